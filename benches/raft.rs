@@ -1,4 +1,5 @@
-//! Measures durable Raft commands per second: three masters in one process, with logs on one disk and in-memory links.
+//! Measures durable Raft commands per second: three masters in one process, with logs on one disk
+//! and in-memory links.
 //!
 //! `cargo bench --bench raft [SECONDS]`; `TMPDIR` chooses the disk.
 // A benchmark needs the clock, and spawns tasks outside any `Tasks` group.

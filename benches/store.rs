@@ -1,4 +1,5 @@
-//! Benchmarks of the store: durable puts and gets of blocks, and appends to the write-ahead log and to a plain file.
+//! Benchmarks of the store: durable puts and gets of blocks, and appends to the write-ahead log and
+//! to a plain file.
 
 use std::{fs::File, io::Write, os::unix::fs::FileExt, sync::mpsc};
 

@@ -1,4 +1,5 @@
-//! Folders: adds one from disk and one that never was on a disk, lists them, and writes one out again.
+//! Folders: adds one from disk and one that never was on a disk, lists them, and writes one out
+//! again.
 //!
 //! Run it with `cargo run --example 03_folders`.
 
@@ -41,7 +42,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         );
     }
 
-    // A folder whose files come from anywhere; a big one is listed as it comes, without holding its entries.
+    // A folder whose files come from anywhere; a big one is listed as it comes, without holding its
+    // entries.
     let mut tree = content.add_tree(AddOptions::default())?;
     for i in 0..2000 {
         let name = format!("many/number-{i:04}-{}", "x".repeat(100));

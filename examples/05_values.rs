@@ -1,4 +1,5 @@
-//! Values: stores JSON as DAG-CBOR, links one value from another, and reads along a path through both.
+//! Values: stores JSON as DAG-CBOR, links one value from another, and reads along a path through
+//! both.
 //!
 //! Run it with `cargo run --example 05_values`.
 

@@ -1,6 +1,7 @@
 //! The typed client: serves a node over HTTP inside this program and talks to it as to any daemon.
 //!
-//! Run it with `cargo run --example 07_client`. Against a daemon that runs, `Client::connect("127.0.0.1:5001")` is all.
+//! Run it with `cargo run --example 07_client`. Against a daemon that runs,
+//! `Client::connect("127.0.0.1:5001")` is all.
 
 use std::time::Duration;
 

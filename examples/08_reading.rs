@@ -1,4 +1,5 @@
-//! Reading: a file as a stream, a range of it, and as something that reads and seeks; and whether it is there at all.
+//! Reading: a file as a stream, a range of it, and as something that reads and seeks; and whether
+//! it is there at all.
 //!
 //! Run it with `cargo run --example 08_reading`.
 

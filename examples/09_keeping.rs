@@ -1,4 +1,5 @@
-//! Keeping a repo in order: what a block links to, how much is stored, what nothing keeps, whether all is sound, a backup.
+//! Keeping a repo in order: what a block links to, how much is stored, what nothing keeps, whether
+//! all is sound, a backup.
 //!
 //! Run it with `cargo run --example 09_keeping`.
 
@@ -22,7 +23,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .await?;
     let content = node.content();
 
-    // Three blocks: one that links to the first and is pinned, so that both stay, and one that nothing keeps.
+    // Three blocks: one that links to the first and is pinned, so that both stay, and one that
+    // nothing keeps.
     let part = content
         .block_put("kept by what links to it", BlockFormat::default(), false)
         .await?;

@@ -1,4 +1,5 @@
-//! Runs the fuzz target that `FUZZ_TARGET` names, one of `ipfs_kit::fuzz::TARGETS`. One program for all of them compiles once.
+//! Runs the fuzz target that `FUZZ_TARGET` names, one of `ipfs_kit::fuzz::TARGETS`. One program for
+//! all of them compiles once.
 #![no_main]
 
 use std::sync::OnceLock;

@@ -1,8 +1,8 @@
 //! A full IPFS peer, and a member of a Raft-coordinated cluster, as one library and one binary.
 //!
-//! The modules form layers: each imports only from lower ones. `docs/architecture.md` lists them and
-//! `tests/integration/architecture.rs` enforces them. Start reading at [`node`], which assembles everything, or at
-//! [`base`], which has the types that all others share.
+//! The modules form layers: each imports only from lower ones. `docs/architecture.md` lists them
+//! and `tests/integration/architecture.rs` enforces them. Start reading at [`node`], which
+//! assembles everything, or at [`base`], which has the types that all others share.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
@@ -116,7 +116,8 @@ pub mod fuzz {
 mod tests {
     use std::{fs, path::Path};
 
-    /// Runs each fuzz target on its corpus (seeds and former findings), and checks that each has one.
+    /// Runs each fuzz target on its corpus (seeds and former findings), and checks that each has
+    /// one.
     #[test]
     fn every_corpus_is_replayed() {
         let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus");

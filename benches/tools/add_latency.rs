@@ -1,7 +1,8 @@
 //! Measures the latency of `add` at a daemon, with 1 MiB of new bytes each time.
 //!
-//! `add_latency API FILE COUNT` writes the bytes to FILE, adds it COUNT times and prints the milliseconds of each, one
-//! per line; with COUNT 0 it repeats until its standard input ends. Driven by `benches/gc_latency.sh`.
+//! `add_latency API FILE COUNT` writes the bytes to FILE, adds it COUNT times and prints the
+//! milliseconds of each, one per line; with COUNT 0 it repeats until its standard input ends.
+//! Driven by `benches/gc_latency.sh`.
 
 use std::{
     io::Read,
@@ -18,7 +19,8 @@ use ipfs_kit::http::{Client, client::AddOptions};
 use crate::Fail;
 
 const BYTES: usize = 1 << 20;
-/// The pause between two adds, so that an add is delayed by the daemon's other work only, not by earlier adds.
+/// The pause between two adds, so that an add is delayed by the daemon's other work only, not by
+/// earlier adds.
 const PAUSE: Duration = Duration::from_millis(5);
 
 #[tokio::main]

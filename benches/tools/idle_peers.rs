@@ -1,4 +1,5 @@
-//! Connects many peers to a daemon, and keeps them connected: `idle_peers ADDRESS COUNT noise|tls|quic`.
+//! Connects many peers to a daemon, and keeps them connected:
+//! `idle_peers ADDRESS COUNT noise|tls|quic`.
 //!
 //! They answer identify and ping, and ask nothing else. Driven by `benches/idle.sh`.
 

@@ -1,9 +1,11 @@
-//! Measures the limits of this machine for file and network I/O, as a baseline for the node's figures.
+//! Measures the limits of this machine for file and network I/O, as a baseline for the node's
+//! figures.
 //!
-//! `limit import FILE DIR` reads a file, sends it through a loopback socket, hashes it in pieces of 256 KiB and writes
-//! it to a new file in DIR, all at the same time, and syncs that file; `limit files DIR FOLDERS FILES BYTES` creates so
-//! many files in each of so many folders, one after another; both print seconds. `limit syncs FILE COUNT` writes 500
-//! bytes and syncs them, each time after 2 ms of rest, and prints p50, p99 and the maximum in milliseconds. Driven by
+//! `limit import FILE DIR` reads a file, sends it through a loopback socket, hashes it in pieces of
+//! 256 KiB and writes it to a new file in DIR, all at the same time, and syncs that file;
+//! `limit files DIR FOLDERS FILES BYTES` creates so many files in each of so many folders, one
+//! after another; both print seconds. `limit syncs FILE COUNT` writes 500 bytes and syncs them,
+//! each time after 2 ms of rest, and prints p50, p99 and the maximum in milliseconds. Driven by
 //! `benches/content.sh` and `tasks.sh`.
 
 use std::{

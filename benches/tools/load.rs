@@ -1,9 +1,12 @@
 //! Measures how many operations a daemon completes in a second for concurrent clients.
 //!
-//! `load API_URL WORK CLIENTS SECONDS` prints the rate and the p99 in milliseconds. The kinds of work:
-//! - `tasks`, `receipts`: no-op tasks from submission to outcome, in one request, or in two with signed receipts;
+//! `load API_URL WORK CLIENTS SECONDS` prints the rate and the p99 in milliseconds. The kinds of
+//! work:
+//! - `tasks`, `receipts`: no-op tasks from submission to outcome, in one request, or in two with
+//!   signed receipts;
 //! - `pubsub`: as `receipts`, but the daemon publishes them;
-//! - `batches`, `pubsub-batches`: as `tasks` and `pubsub`, with as many tasks at a time, but 32 in each request;
+//! - `batches`, `pubsub-batches`: as `tasks` and `pubsub`, with as many tasks at a time, but 32 in
+//!   each request;
 //! - `pins`, `churn`: new pins of the cluster, or in turns a new pin and its removal;
 //! - `ipfs-cluster`: new pins at the REST API of IPFS Cluster.
 

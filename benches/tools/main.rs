@@ -1,5 +1,5 @@
-//! Tools that the scripts in `benches` and `tests/rigs` run: `tools NAME ARGUMENT…`. They are one binary because each
-//! binary links the whole crate again.
+//! Tools that the scripts in `benches` and `tests/rigs` run: `tools NAME ARGUMENT…`. They are one
+//! binary because each binary links the whole crate again.
 // Measurements read the clock, and spawn tasks outside any `Tasks` group.
 #![allow(clippy::disallowed_methods)]
 

@@ -1,7 +1,7 @@
 //! Measures sequential `pin/add` calls over one connection, to any node with Kubo's RPC API.
 //!
-//! `pin_many HOST:PORT` reads CIDs from standard input, one per line, and prints the seconds until the last response.
-//! Driven by `benches/content.sh`.
+//! `pin_many HOST:PORT` reads CIDs from standard input, one per line, and prints the seconds until
+//! the last response. Driven by `benches/content.sh`.
 
 use std::{
     io::{self, BufRead},

@@ -1,8 +1,9 @@
-//! Measures the throughput of one raw stream of `net` between two nodes: the upper limit of any fetch on this machine.
+//! Measures the throughput of one raw stream of `net` between two nodes: the upper limit of any
+//! fetch on this machine.
 //!
-//! `raw_stream serve` prints its addresses, TCP first, and sends the requested bytes; `raw_stream pull ADDRESS BYTES`
-//! reads that many bytes in pieces of 256 KiB and prints bytes per second. Two processes, as two nodes are. Driven by
-//! `benches/fetch.sh`.
+//! `raw_stream serve` prints its addresses, TCP first, and sends the requested bytes;
+//! `raw_stream pull ADDRESS BYTES` reads that many bytes in pieces of 256 KiB and prints bytes per
+//! second. Two processes, as two nodes are. Driven by `benches/fetch.sh`.
 
 use std::{sync::Arc, time::Instant};
 
@@ -26,7 +27,8 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
     match arguments {
         ["serve"] => serve(net).await,
         ["pull", address, bytes] => {
-            // Spawned, as the services of a node are: the main thread is no runtime worker, so waking it costs more.
+            // Spawned, as the services of a node are: the main thread is no runtime worker, so
+            // waking it costs more.
             tokio::spawn(pull(net, address.parse()?, bytes.parse()?)).await?
         }
         _ => Err("usage: raw_stream serve | raw_stream pull ADDRESS BYTES".into()),

@@ -1,7 +1,8 @@
-//! Measures the time from submitting a no-op task to its verified outcome, over a running daemon's API.
+//! Measures the time from submitting a no-op task to its verified outcome, over a running daemon's
+//! API.
 //!
-//! `task_latency API_URL COUNT direct|gossip` submits one task after another and prints p50, p99 and the maximum in
-//! milliseconds. Driven by `benches/tasks.sh`.
+//! `task_latency API_URL COUNT direct|gossip` submits one task after another and prints p50, p99
+//! and the maximum in milliseconds. Driven by `benches/tasks.sh`.
 
 use std::time::{Duration, Instant};
 

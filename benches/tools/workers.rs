@@ -1,7 +1,8 @@
-//! Simulates thousands of workers for a real leader: `workers ADDRESS TOKEN`. Driven by `benches/leader.py`.
+//! Simulates thousands of workers for a real leader: `workers ADDRESS TOKEN`. Driven by
+//! `benches/leader.py`.
 //!
-//! Each line of standard input is `grow WORKERS`, `restart WORKERS`, `pause`, `resume` or `count`. The reply is a line of
-//! JSON with the [counts](crate::fleet::Counts).
+//! Each line of standard input is `grow WORKERS`, `restart WORKERS`, `pause`, `resume` or `count`.
+//! The reply is a line of JSON with the [counts](crate::fleet::Counts).
 
 use tokio::io::{AsyncBufReadExt, BufReader};
 

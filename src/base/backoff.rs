@@ -12,7 +12,8 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// The wait after `failures` failures in a row (0 = none), shortened by up to half by `jitter` in [0, 1).
+    /// The wait after `failures` failures in a row (0 = none), shortened by up to half by `jitter`
+    /// in [0, 1).
     pub fn wait(&self, failures: u32, jitter: f64) -> Duration {
         if failures == 0 {
             return Duration::ZERO;

@@ -4,8 +4,8 @@ use bytes::Bytes;
 
 use super::cid::{self, Cid, CidError, Codec, Hash};
 
-/// Largest block accepted anywhere, in bytes: larger than the specification's limit for Kubo's `--allow-big-block`, and
-/// the most that fits in a message that go-libp2p reads.
+/// Largest block accepted anywhere, in bytes: larger than the specification's limit for Kubo's
+/// `--allow-big-block`, and the most that fits in a message that go-libp2p reads.
 pub const MAX_BLOCK_BYTES: usize = 4 * 1024 * 1024;
 /// Largest block created here by default, in bytes (the Bitswap specification's limit).
 pub const MAX_MADE_BLOCK_BYTES: usize = 2 * 1024 * 1024;

@@ -35,7 +35,8 @@ pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     out.0
 }
 
-/// ciborium writes most headers as one byte and an empty rest, for each of which a plain `Vec` calls `memcpy`.
+/// ciborium writes most headers as one byte and an empty rest, for each of which a plain `Vec`
+/// calls `memcpy`.
 struct Output(Vec<u8>);
 
 impl io::Write for Output {

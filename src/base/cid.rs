@@ -129,8 +129,9 @@ impl Hash {
         })
     }
 
-    /// A hash function for new content, by its name in the multicodec table, such as `sha2-256`; case-insensitive.
-    /// Functions that Kubo lists but cannot compute are refused, because it could not verify the content.
+    /// A hash function for new content, by its name in the multicodec table, such as `sha2-256`;
+    /// case-insensitive. Functions that Kubo lists but cannot compute are refused, because it could
+    /// not verify the content.
     pub fn parse(name: &str) -> Result<Self, CidError> {
         let hash = Hash::named(name)?;
         match hash {
@@ -191,7 +192,8 @@ impl Hash {
                 bytes: data.len(),
             }),
             Hash::Identity => wrap(data),
-            // By far the most common. On a CPU without SHA extensions ring's assembly is 1.7 times as fast as the sha2 crate.
+            // By far the most common. On a CPU without SHA extensions ring's assembly is 1.7 times
+            // as fast as the sha2 crate.
             Hash::Sha2_256 => wrap(ring::digest::digest(&ring::digest::SHA256, data).as_ref()),
             Hash::DoubleSha2_256 => wrap(&sha2::Sha256::digest(sha2::Sha256::digest(data))),
             Hash::Sha1 => wrap(&sha1::Sha1::digest(data)),
@@ -314,7 +316,8 @@ pub fn from_bytes(bytes: &[u8]) -> Result<Cid, CidError> {
     Ok(cid)
 }
 
-/// Reads a CID with any hash function from the front of `bytes` and advances them; the error is a message.
+/// Reads a CID with any hash function from the front of `bytes` and advances them; the error is a
+/// message.
 pub fn read(bytes: &mut &[u8]) -> Result<Cid, String> {
     let whole = bytes.len();
     let cid = Cid::read_bytes(&mut *bytes).map_err(|e| e.to_string())?;

@@ -1,4 +1,5 @@
-//! Error kinds: every error maps to one of nine, from which the CLI and the HTTP API derive their responses.
+//! Error kinds: every error maps to one of nine, from which the CLI and the HTTP API derive their
+//! responses.
 
 /// Kind of an error; it determines the exit code and the HTTP status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]

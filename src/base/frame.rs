@@ -9,8 +9,8 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::cbor::{self, CborError};
 
-/// The time for `bytes` on the slowest supported link, 32 KiB/s. Time limits for large frames add it: a repeated frame
-/// is as large as before, and would never arrive.
+/// The time for `bytes` on the slowest supported link, 32 KiB/s. Time limits for large frames add
+/// it: a repeated frame is as large as before, and would never arrive.
 pub(crate) fn transfer_time(bytes: usize) -> Duration {
     Duration::from_secs_f64(bytes as f64 / 32_768.0)
 }

@@ -1,11 +1,12 @@
 //! Keeps heavy work off the runtime's threads, and ends it when its caller leaves.
 //!
-//! Code awaits [`step`] before work that grows with its input. Every request, response body and background task is
-//! polled through a [`Metered`], which adds up the steps. When they exceed the runtime's budget, the next poll happens
-//! on a pool with one thread for each core. There the futures take turns, and one that was dropped gets no further turn.
+//! Code awaits [`step`] before work that grows with its input. Every request, response body and
+//! background task is polled through a [`Metered`], which adds up the steps. When they exceed the
+//! runtime's budget, the next poll happens on a pool with one thread for each core. There the
+//! futures take turns, and one that was dropped gets no further turn.
 //!
-//! A future occupies a thread of the pool only while it is polled, so it may wait for anything. Outside a [`Metered`],
-//! as in a program's own call of the library, a step does nothing.
+//! A future occupies a thread of the pool only while it is polled, so it may wait for anything.
+//! Outside a [`Metered`], as in a program's own call of the library, a step does nothing.
 
 use std::{
     cell::Cell,
@@ -48,7 +49,8 @@ tokio::task_local! {
     static ABANDONED: CancellationToken;
 }
 
-/// Announces work that takes about as long as decoding `bytes`. The work must follow before the next `await`.
+/// Announces work that takes about as long as decoding `bytes`. The work must follow before the
+/// next `await`.
 pub(crate) fn step(bytes: usize) -> impl Future<Output = ()> + Unpin {
     poll_fn(move |cx| {
         let Some(mut turn) = TURN.get() else {
@@ -66,7 +68,8 @@ pub(crate) fn step(bytes: usize) -> impl Future<Output = ()> + Unpin {
     })
 }
 
-/// Runs `work`, which may wait for the disk and so does not belong on the pool. Its loops ask [`is_abandoned`].
+/// Runs `work`, which may wait for the disk and so does not belong on the pool. Its loops ask
+/// [`is_abandoned`].
 pub(crate) async fn blocking<R: Send + 'static>(
     work: impl FnOnce() -> R + Send + 'static,
 ) -> Result<R, JoinError> {
@@ -129,7 +132,8 @@ impl Turn {
 
 type PollFn<T, R> = fn(Pin<&mut T>, &mut Context<'_>) -> Poll<R>;
 
-/// A future or stream `T` with results `R`, whose heavy steps run on the pool. Awaiting it gives the next result.
+/// A future or stream `T` with results `R`, whose heavy steps run on the pool. Awaiting it gives
+/// the next result.
 pub(crate) struct Metered<T, R> {
     /// `None` while the pool has it.
     work: Option<T>,
@@ -187,7 +191,8 @@ impl<T: Unpin + Send + 'static, R: Send + 'static> Future for Metered<T, R> {
                     ..Turn::default()
                 };
                 if let Poll::Ready(result) = result.unwrap_or_else(|panic| resume_unwind(panic)) {
-                    // A stream that has been heavy stays so as a rule, and gets short turns until it waits.
+                    // A stream that has been heavy stays so as a rule, and gets short turns until
+                    // it waits.
                     this.turn.spent_bytes = BUDGET_BYTES / 4 * 3;
                     return Poll::Ready(result);
                 }
@@ -215,7 +220,8 @@ impl<T: Unpin + Send + 'static, R: Send + 'static> Future for Metered<T, R> {
     }
 }
 
-/// Polls `work` once on the pool, unless the receiver is dropped first. The queue has at most one entry for each future.
+/// Polls `work` once on the pool, unless the receiver is dropped first. The queue has at most one
+/// entry for each future.
 fn queue<T, R>(mut work: T, poll: PollFn<T, R>, waker: Waker) -> oneshot::Receiver<Outcome<T, R>>
 where
     T: Unpin + Send + 'static,
@@ -242,11 +248,13 @@ where
 
     let runtime = Handle::current();
     let pool = match runtime.runtime_flavor() {
-        // Its clock can be paused, and would then jump ahead while the threads of another runtime work.
+        // Its clock can be paused, and would then jump ahead while the threads of another runtime
+        // work.
         RuntimeFlavor::CurrentThread => runtime.clone(),
         _ => POOL.handle().clone(),
     };
-    // The work is polled and dropped in the context of its own runtime, where its timers and tasks belong.
+    // The work is polled and dropped in the context of its own runtime, where its timers and tasks
+    // belong.
     pool.spawn_blocking(move || runtime.block_on(take_turn));
     receiver
 }

@@ -1,7 +1,9 @@
-//! Sans-IO: decodes the text of CIDs, peer IDs, multiaddresses and multibase, within a limit on its length.
+//! Sans-IO: decodes the text of CIDs, peer IDs, multiaddresses and multibase, within a limit on its
+//! length.
 //!
-//! Base58, base36 and base10 take quadratic time, and the crates' own parsers have no limit. Only this file calls them.
-//! Encoding needs no limit, because the types hold digests of at most 128 bytes.
+//! Base58, base36 and base10 take quadratic time, and the crates' own parsers have no limit. Only
+//! this file calls them. Encoding needs no limit, because the types hold digests of at most 128
+//! bytes.
 
 use std::{fmt::Display, str::FromStr};
 

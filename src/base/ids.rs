@@ -4,8 +4,9 @@ pub use libp2p::identity::Keypair;
 pub use libp2p::{Multiaddr, PeerId};
 use serde::{Deserialize, Serialize};
 
-/// A member's id in its cluster: the cluster's epoch in the upper 16 bits, the log index of its admission in the
-/// lower 48. Ids are never reused, so a wiped disk is not mistaken for its former owner.
+/// A member's id in its cluster: the cluster's epoch in the upper 16 bits, the log index of its
+/// admission in the lower 48. Ids are never reused, so a wiped disk is not mistaken for its former
+/// owner.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,4 +1,5 @@
-//! Sans-IO: IPNS records (specs.ipfs.tech/ipns/ipns-record), which the DHT stores and `names` signs and follows.
+//! Sans-IO: IPNS records (specs.ipfs.tech/ipns/ipns-record), which the DHT stores and `names` signs
+//! and follows.
 
 use std::time::Duration;
 
@@ -36,7 +37,8 @@ pub enum RecordError {
     Expired,
 }
 
-/// The order of the records of one name: the sequence number, then the end of validity. The greatest counts.
+/// The order of the records of one name: the sequence number, then the end of validity. The
+/// greatest counts.
 pub type Version = (u64, Timestamp);
 
 /// The signed part of a record. The fields have the order that DAG-CBOR requires.
@@ -161,7 +163,8 @@ impl Record {
         if public.to_peer_id() != *name || !public.verify(&[SIGNED, signed].concat(), signature) {
             return Err(RecordError::Forged);
         }
-        // Nodes that know version 1 only read the fields outside the signed data: they must say the same.
+        // Nodes that know version 1 only read the fields outside the signed data: they must say the
+        // same.
         let repeated = fields.value.as_deref() == Some(&data.value[..])
             && fields.validity.as_deref() == Some(&data.validity[..])
             && fields.validity_type.unwrap_or(0) == data.validity_type

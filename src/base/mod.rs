@@ -1,8 +1,8 @@
 //! Shared basic types: CIDs, blocks, identities, roles, time, error kinds, frames, backoff, tasks.
 //!
-//! This module has no application logic. Invariants: a [`Block`] is always verified ([`block`]), a frame never exceeds
-//! its reader's limit ([`frame`]), and only [`time`] and [`random`] read clocks and randomness. Start with [`block`]
-//! and [`tasks`].
+//! This module has no application logic. Invariants: a [`Block`] is always verified ([`block`]), a
+//! frame never exceeds its reader's limit ([`frame`]), and only [`time`] and [`random`] read clocks
+//! and randomness. Start with [`block`] and [`tasks`].
 
 pub mod backoff;
 pub mod block;

@@ -1,4 +1,5 @@
-//! A bandwidth limiter (leaky bucket): after a transfer, the next one waits for the time its bytes take at the rate.
+//! A bandwidth limiter (leaky bucket): after a transfer, the next one waits for the time its bytes
+//! take at the rate.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},

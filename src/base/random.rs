@@ -1,4 +1,5 @@
-//! Randomness: the only module outside tests that generates it. Sans-IO code gets random values as arguments.
+//! Randomness: the only module outside tests that generates it. Sans-IO code gets random values as
+//! arguments.
 
 /// Draws `N` bytes from the operating system.
 ///

@@ -1,9 +1,10 @@
 //! The retry policy: which errors are retried, and how long to wait between attempts.
 //!
-//! An error is retried if [`is_transient`] says so. The wait doubles up to a ceiling and has jitter,
-//! so that members that failed together do not retry together. A loop keeps its count in a
-//! [`Retry`], with one of the schedules below; sans-IO code calls [`Backoff::wait`] itself. A module
-//! declares its own [`Backoff`] only where a protocol or a cost dictates the timing, and says why.
+//! An error is retried if [`is_transient`] says so. The wait doubles up to a ceiling and has
+//! jitter, so that members that failed together do not retry together. A loop keeps its count in a
+//! [`Retry`], with one of the schedules below; sans-IO code calls [`Backoff::wait`] itself. A
+//! module declares its own [`Backoff`] only where a protocol or a cost dictates the timing, and
+//! says why.
 
 use std::time::Duration;
 

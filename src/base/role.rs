@@ -15,7 +15,8 @@ pub enum Role {
     Master,
     /// Runs tasks and stores content.
     Worker,
-    /// Reads content and may submit tasks; stores no cluster state and has no [`NodeId`](super::NodeId).
+    /// Reads content and may submit tasks; stores no cluster state and has no
+    /// [`NodeId`](super::NodeId).
     Leecher,
 }
 

@@ -11,8 +11,8 @@ use tokio_util::{
 
 use super::heavy::Metered;
 
-/// Runs `work` on a thread that may block. It is boxed for the same reason as [`Tasks::spawn`]'s task: tokio's part is
-/// compiled for each type of result only.
+/// Runs `work` on a thread that may block. It is boxed for the same reason as [`Tasks::spawn`]'s
+/// task: tokio's part is compiled for each type of result only.
 pub(crate) fn spawn_blocking<R: Send + 'static>(
     work: impl FnOnce() -> R + Send + 'static,
 ) -> JoinHandle<R> {
@@ -34,7 +34,8 @@ impl Tasks {
         Self::default()
     }
 
-    /// A group that is stopped with this one, or separately. [`Tasks::shutdown`] of this group waits for its tasks too.
+    /// A group that is stopped with this one, or separately. [`Tasks::shutdown`] of this group
+    /// waits for its tasks too.
     pub fn child(&self) -> Self {
         Tasks {
             tracker: self.tracker.clone(),
@@ -42,7 +43,8 @@ impl Tasks {
         }
     }
 
-    /// Runs `task` until it ends or the group is stopped; see [`Tasks::spawn_graceful`] for tasks that clean up.
+    /// Runs `task` until it ends or the group is stopped; see [`Tasks::spawn_graceful`] for tasks
+    /// that clean up.
     pub fn spawn<F>(&self, name: &'static str, task: F) -> JoinHandle<()>
     where
         F: Future<Output = ()> + Send + 'static,
@@ -58,7 +60,8 @@ impl Tasks {
         self.run(name, None, Box::pin(task))
     }
 
-    /// Takes a boxed task: tokio's part of running one is large, and is compiled once instead of for each task.
+    /// Takes a boxed task: tokio's part of running one is large, and is compiled once instead of
+    /// for each task.
     fn run(
         &self,
         name: &'static str,
@@ -112,7 +115,8 @@ impl Tasks {
     }
 }
 
-/// Awaits `work`, and runs `helper` meanwhile, if there is one. The helper is dropped when the work ends.
+/// Awaits `work`, and runs `helper` meanwhile, if there is one. The helper is dropped when the work
+/// ends.
 pub(crate) async fn alongside<T>(
     work: impl Future<Output = T>,
     helper: Option<impl Future<Output = ()>>,

@@ -1,4 +1,5 @@
-//! Clocks: the only module outside tests that reads them. Sans-IO code gets the time as an argument.
+//! Clocks: the only module outside tests that reads them. Sans-IO code gets the time as an
+//! argument.
 
 use std::{
     sync::{

@@ -1,6 +1,6 @@
-//! Sans-IO: parses sizes and durations, and prints sizes.
+//! Sans-IO: parses sizes and durations, and prints sizes and counts.
 
-use std::time::Duration;
+use std::{fmt::Display, time::Duration};
 
 const UNITS: [(&str, u64); 9] = [
     ("tib", 1 << 40),
@@ -14,8 +14,8 @@ const UNITS: [(&str, u64); 9] = [
     ("b", 1),
 ];
 
-/// Parses `2GB`, `1.5 GiB`, `512k`, or a bare number of bytes. `KB`, `MB`, `GB` and `TB` are powers of 1000, `KiB`,
-/// `MiB`, `GiB` and `TiB` of 1024; the `B` is optional.
+/// Parses `2GB`, `1.5 GiB`, `512k`, or a bare number of bytes. `KB`, `MB`, `GB` and `TB` are powers
+/// of 1000, `KiB`, `MiB`, `GiB` and `TiB` of 1024; the `B` is optional.
 pub fn read_size(text: &str) -> Option<u64> {
     let lower = text.trim().to_ascii_lowercase();
     let digits = lower
@@ -60,6 +60,13 @@ pub fn format_size(n: u64) -> String {
 }
 
 /// Parses `500ms`, `1.5s`, `7d`, Go's `1m30s`, or a bare number of seconds.
+/// A count with a noun whose plural ends in `s`, such as `1 pin` or `2 pins`.
+pub fn plural(count: impl Display, noun: &str) -> String {
+    let count = count.to_string();
+    let ending = if count == "1" { "" } else { "s" };
+    format!("{count} {noun}{ending}")
+}
+
 pub fn read_duration(text: &str) -> Option<Duration> {
     let mut rest = text.trim();
     if rest.is_empty() {

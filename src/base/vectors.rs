@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-/// The directory of published vectors with this name, in `IPFS_KIT_VECTORS`; `None`, with a message, if that is not
-/// set. A missing directory is an error, not a reason to skip.
+/// The directory of published vectors with this name, in `IPFS_KIT_VECTORS`; `None`, with a
+/// message, if that is not set. A missing directory is an error, not a reason to skip.
 pub(crate) fn published(name: &str) -> Option<PathBuf> {
     let named = std::env::var_os("IPFS_KIT_VECTORS").map(PathBuf::from);
     let beside = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../shared/vectors"));
@@ -26,7 +26,8 @@ pub(crate) fn published(name: &str) -> Option<PathBuf> {
 /// Writes to standard error directly, because `cargo test` captures the output of passing tests.
 pub(crate) fn loudly(text: &str) {
     use std::io::Write;
-    // `.ci/run` repeats such lines in its summary. One write keeps the output of other tests out of it.
+    // `.ci/run` repeats such lines in its summary. One write keeps the output of other tests out of
+    // it.
     let line = format!(
         "\nLOUD  {}: {text}\n",
         std::thread::current().name().unwrap_or("a test")

@@ -18,8 +18,8 @@ const FORMAT_VARIABLE: &str = "IPFS_KIT_FORMAT";
 
 /// An IPFS peer and a member of a Raft-coordinated cluster in one program.
 ///
-/// Results go to standard output, everything else to standard error. The exit code is 0 when everything succeeded, 1
-/// when something failed, and 2 when the command line is invalid.
+/// Results go to standard output, everything else to standard error. The exit code is 0 when
+/// everything succeeded, 1 when something failed, and 2 when the command line is invalid.
 #[derive(Parser, Debug)]
 #[command(
     name = "ipfs-kit",
@@ -49,8 +49,8 @@ pub struct Cli {
 }
 
 impl Cli {
-    /// Reads a command line, or prints the error and exits. Every flag accepts `=true` and `=false`, which `--help`
-    /// does not mention.
+    /// Reads a command line, or prints the error and exits. Every flag accepts `=true` and
+    /// `=false`, which `--help` does not mention.
     pub fn read(words: &[OsString]) -> Cli {
         if let Ok(cli) = schema::without_help(|| Cli::try_parse_from(words)) {
             return cli;
@@ -109,10 +109,12 @@ pub struct Common {
     /// Read only this settings file; /dev/null = none [default: the first that is found]
     #[arg(long, global = true, value_name = "FILE", env = FILE_VARIABLE, hide_env = true, display_order = 899)]
     pub config: Option<PathBuf>,
-    /// API address of the daemon: HOST:PORT, https://HOST:PORT, unix:PATH or a multiaddress [default: $IPFS_KIT_API_URL, else the repo's daemon]
+    /// API address of the daemon: HOST:PORT, https://HOST:PORT, unix:PATH or a multiaddress
+    /// [default: $IPFS_KIT_API_URL, else the repo's daemon]
     #[arg(long, global = true, value_name = "ADDR", display_order = 901)]
     pub api_url: Option<String>,
-    /// File with the token for --api-url [default: $IPFS_KIT_API_TOKEN, else the file $IPFS_KIT_API_TOKEN_FILE]
+    /// File with the token for --api-url [default: $IPFS_KIT_API_TOKEN, else the file
+    /// $IPFS_KIT_API_TOKEN_FILE]
     #[arg(long, global = true, value_name = "FILE", display_order = 901)]
     pub api_token_file: Option<PathBuf>,
     /// PEM file with further certificates to trust for --api-url [default: $IPFS_KIT_API_CA_FILE]
@@ -127,10 +129,12 @@ pub struct Common {
     /// Use only blocks in the repo, never the network
     #[arg(long, global = true, display_order = 907)]
     pub offline: bool,
-    /// Time limit for a reply, and for each further piece of it: 500ms, 10s, 2m; 0 = none [default: 60s]
+    /// Time limit for a reply, and for each further piece of it: 500ms, 10s, 2m; 0 = none [default:
+    /// 60s]
     #[arg(long, global = true, value_name = "TIME", value_parser = timeout, display_order = 903)]
     pub timeout: Option<Duration>,
-    /// Role to request when joining a cluster, or of the members to list: master, worker, leecher, gateway, observer or auto [default: the token's role]
+    /// Role to request when joining a cluster, or of the members to list: master, worker, leecher,
+    /// gateway, observer or auto [default: the token's role]
     #[arg(long, global = true, value_name = "ROLE", display_order = 908)]
     pub role: Option<RoleChoice>,
     /// Print no progress and no notes; commands that list CIDs print nothing else

@@ -1,5 +1,5 @@
-//! Hyphenated aliases of cluster commands, such as `cluster-pin`. They are expanded outside clap, whose shell
-//! completions for `cluster-pin` and `cluster pin` would be one function.
+//! Hyphenated aliases of cluster commands, such as `cluster-pin`. They are expanded outside clap,
+//! whose shell completions for `cluster-pin` and `cluster pin` would be one function.
 
 use std::ffi::OsString;
 

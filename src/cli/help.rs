@@ -1,4 +1,5 @@
-//! The first page of `--help`. clap lists all commands under one heading; here each subject has its own.
+//! The first page of `--help`. clap lists all commands under one heading; here each subject has its
+//! own.
 
 use clap::{Command, Subcommand};
 

@@ -1,10 +1,11 @@
 //! The command line: a folder for each [`Subject`], and in it a module for each command.
 //!
-//! Invariants: results go to standard output and everything else to standard error; the exit code is 0 only when
-//! everything is done; with `--format json` a command prints one object whose keys do not change. The struct that a
-//! command gives to [`output::Context::show`] is its JSON, YAML and table, and lists its keys in `--help` ([`schema`]).
-//! Commands call a node through `http::client`; without a daemon, those that need no network open the repo in this
-//! process ([`reach`]). Start with [`main`].
+//! Invariants: results go to standard output and everything else to standard error; the exit code
+//! is 0 only when everything is done; with `--format json` a command prints one object whose keys
+//! do not change. The struct that a command gives to [`output::Context::show`] is its JSON, YAML
+//! and table, and lists its keys in `--help` ([`schema`]). Commands call a node through
+//! `http::client`; without a daemon, those that need no network open the repo in this process
+//! ([`reach`]). Start with [`main`].
 
 mod args;
 mod cluster;
@@ -118,7 +119,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Sends warnings to standard error, with `--verbose` debug messages too. The daemon has settings for its log.
+/// Sends warnings to standard error, with `--verbose` debug messages too. The daemon has settings
+/// for its log.
 fn start_log(command: &Subject, context: &Context) {
     if matches!(command, Subject::Node(command) if matches!(**command, node::Command::Daemon(_) | node::Command::Role(_)))
     {

@@ -1,4 +1,5 @@
-//! The node that a command calls: the daemon named, the daemon on the repo, or a node opened in this process.
+//! The node that a command calls: the daemon named, the daemon on the repo, or a node opened in
+//! this process.
 
 use std::path::{Path, PathBuf};
 
@@ -132,7 +133,8 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
     })
 }
 
-/// The client with the token and the certificates for `--api-url`. The repo's own daemon needs neither.
+/// The client with the token and the certificates for `--api-url`. The repo's own daemon needs
+/// neither.
 fn with_credentials(mut client: Client, context: &Context) -> Result<Client, Failure> {
     let variable = |name| std::env::var_os(name).filter(|value| !value.is_empty());
     if let Some(file) = context
@@ -177,7 +179,8 @@ fn with_global_options(client: Client, context: &Context) -> Client {
     }
 }
 
-/// The daemon at the repo's socket, or at the address in its `api` file; the files of a killed daemon are ignored.
+/// The daemon at the repo's socket, or at the address in its `api` file; the files of a killed
+/// daemon are ignored.
 async fn daemon_on(folder: &Path) -> Result<Option<Client>, Failure> {
     let file = repo::api_file(folder);
     let address = match std::fs::read_to_string(&file) {

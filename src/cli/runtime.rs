@@ -1,5 +1,5 @@
-//! The async runtime of the binary. mimalloc keeps freed memory with the thread that allocated it, until that thread
-//! collects it or ends (ADR 22).
+//! The async runtime of the binary. mimalloc keeps freed memory with the thread that allocated it,
+//! until that thread collects it or ends (ADR 22).
 
 use std::{
     cell::Cell,
@@ -11,9 +11,11 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::base::time;
 
-/// How often free memory goes back to the system. The allocator does that by itself only on a busy thread.
+/// How often free memory goes back to the system. The allocator does that by itself only on a busy
+/// thread.
 pub(super) const PURGE_INTERVAL: Duration = Duration::from_secs(2);
-/// Blocking threads take turns, so with tokio's ten seconds a few calls a second keep dozens of them alive.
+/// Blocking threads take turns, so with tokio's ten seconds a few calls a second keep dozens of
+/// them alive.
 const BLOCKING_KEEP_ALIVE: Duration = Duration::from_millis(100);
 
 thread_local! {

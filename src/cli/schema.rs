@@ -1,4 +1,5 @@
-//! The JSON keys of a command's output type, as its `--help` and `docs/reference/json.md` list them. The test below writes that page.
+//! The JSON keys of a command's output type, as its `--help` and `docs/reference/json.md` list
+//! them. The test below writes that page.
 
 use std::{cell::Cell, fmt::Write};
 
@@ -20,8 +21,8 @@ struct Key {
     about: String,
 }
 
-/// The end of a command's `--help`: the JSON keys of its output type `T`, described by the doc comments of its fields, then
-/// `text` with examples.
+/// The end of a command's `--help`: the JSON keys of its output type `T`, described by the doc
+/// comments of its fields, then `text` with examples.
 pub fn json_help<T: JsonSchema>(text: &str) -> String {
     if !LISTS_KEYS.get() {
         return String::new();
@@ -38,8 +39,8 @@ pub fn json_help<T: JsonSchema>(text: &str) -> String {
     format!("JSON:\n{keys}\n{text}")
 }
 
-/// Runs `parse` with [`json_help`] turned off. clap builds the help of all commands before it parses, and their schemas
-/// take longer than a short command.
+/// Runs `parse` with [`json_help`] turned off. clap builds the help of all commands before it
+/// parses, and their schemas take longer than a short command.
 pub fn without_help<T>(parse: impl FnOnce() -> T) -> T {
     LISTS_KEYS.set(false);
     let parsed = parse();
@@ -79,7 +80,8 @@ fn flatten(object: &Value, path: &str, keys: &mut Vec<Key>) {
     let Some(properties) = object["properties"].as_object() else {
         return;
     };
-    // Properties are sorted; `required` has the order of the fields, and all but those that may be absent.
+    // Properties are sorted; `required` has the order of the fields, and all but those that may be
+    // absent.
     let required: Vec<_> = object["required"]
         .as_array()
         .into_iter()

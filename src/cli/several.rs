@@ -1,4 +1,5 @@
-//! Commands with several arguments: a few are processed concurrently, and results keep the order of the arguments.
+//! Commands with several arguments: a few are processed concurrently, and results keep the order of
+//! the arguments.
 
 use clap::Args;
 
@@ -44,8 +45,8 @@ impl BigBlocks {
     }
 }
 
-/// Errors of a command with several arguments. With one argument its error is the command's; otherwise each error is
-/// printed at once, and the command fails at its end.
+/// Errors of a command with several arguments. With one argument its error is the command's;
+/// otherwise each error is printed at once, and the command fails at its end.
 pub struct Errors {
     total: usize,
     failed: usize,

@@ -16,7 +16,8 @@ use crate::{
     jobs::name_some,
 };
 
-/// Hidden files without which a format cannot be read: those of Zarr v2. The Python SDK has the same list.
+/// Hidden files without which a format cannot be read: those of Zarr v2. The Python SDK has the
+/// same list.
 const KEPT_DOT_FILES: [&str; 4] = [".zarray", ".zattrs", ".zgroup", ".zmetadata"];
 
 /// What a walk finds.

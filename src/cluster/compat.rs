@@ -94,8 +94,8 @@ pub mod plan {
             pub applied: Option<u64>,
         }
 
-        /// The learners to promote: two that have caught up, the earliest admitted first, while fewer than [`MAX_VOTERS`] vote;
-        /// one when a removal left an even number of voters.
+        /// The learners to promote: two that have caught up, the earliest admitted first, while
+        /// fewer than [`MAX_VOTERS`] vote; one when a removal left an even number of voters.
         #[deprecated(note = "it replaces no voter that is lost; use voters::target_voters")]
         pub fn promote(voters: usize, learners: &[Learner], committed: u64) -> Vec<NodeId> {
             let wanted = match voters {

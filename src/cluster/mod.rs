@@ -1,9 +1,11 @@
-//! The cluster's control plane: Raft among the masters, membership and certificates, task scheduling.
+//! The cluster's control plane: Raft among the masters, membership and certificates, task
+//! scheduling.
 //!
-//! The layers above use [`Cluster`] and implement [`DataPlane`], through which tasks run and content is found.
-//! Invariants: a peer is a member only with a certificate of this cluster ([`model`]); durable state goes through the
-//! Raft log ([`raft`], [`state`]), heartbeats, leases and workers' addresses never do. The folders are layers,
-//! which `docs/internals/cluster.md` lists. Start with [`model`] and [`state`], then `service`.
+//! The layers above use [`Cluster`] and implement [`DataPlane`], through which tasks run and
+//! content is found. Invariants: a peer is a member only with a certificate of this cluster
+//! ([`model`]); durable state goes through the Raft log ([`raft`], [`state`]), heartbeats, leases
+//! and workers' addresses never do. The folders are layers, which `docs/internals/cluster.md`
+//! lists. Start with [`model`] and [`state`], then `service`.
 
 mod api;
 pub(crate) mod api_tokens;
@@ -83,7 +85,8 @@ pub use view::{ClusterStatus, MeStatus, MemberStatus, Membership, Submitted, Via
 /// Most published specs kept for [`Cluster::wait_outcome`], which publishes them again.
 const MAX_PUBLISHED: usize = 4_096;
 
-/// This node's membership in a cluster, or the means to found or join one. Cheap to clone; clones share their state.
+/// This node's membership in a cluster, or the means to found or join one. Cheap to clone; clones
+/// share their state.
 #[derive(Clone)]
 pub struct Cluster {
     inner: Arc<Inner>,
@@ -98,7 +101,8 @@ struct Inner {
     absence: Mutex<Option<String>>,
     /// Whether this node's settings found its cluster.
     founds_itself: AtomicBool,
-    /// Whether this node has left a cluster since its start, so that its settings must not make it join.
+    /// Whether this node has left a cluster since its start, so that its settings must not make it
+    /// join.
     has_left: AtomicBool,
     role: watch::Sender<Option<Role>>,
     published: Mutex<Published>,
@@ -126,11 +130,12 @@ impl Published {
 }
 
 impl Cluster {
-    /// Starts the cluster part of the node. A membership in the repo is resumed, and keeps trying to reach the other
-    /// members. Ends when `tasks` are stopped.
+    /// Starts the cluster part of the node. A membership in the repo is resumed, and keeps trying
+    /// to reach the other members. Ends when `tasks` are stopped.
     ///
     /// # Errors
-    /// When the membership's files are damaged or Raft refuses this disk. Unreachable members are no error.
+    /// When the membership's files are damaged or Raft refuses this disk. Unreachable members are
+    /// no error.
     pub async fn start(options: ClusterOptions, tasks: &Tasks) -> Result<Cluster, ClusterError> {
         Cluster::start_by(Clock::default(), options, tasks).await
     }
@@ -219,7 +224,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// As [`Cluster::begin`], even if the caller goes: services that were started halfway would run without a membership.
+    /// As [`Cluster::begin`], even if the caller goes: services that were started halfway would run
+    /// without a membership.
     async fn begin_detached(
         &self,
         file: MemberFile,
@@ -238,8 +244,8 @@ impl Cluster {
         begun.await.map_err(|_| ClusterError::Stopped)?
     }
 
-    /// After a removal by a master, or the end of a role that this node gives up for another. Boxed, because the next
-    /// membership may end in the same way.
+    /// After a removal by a master, or the end of a role that this node gives up for another.
+    /// Boxed, because the next membership may end in the same way.
     fn ended(self, services: Arc<Services>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let link = services.link.clone();
@@ -293,7 +299,8 @@ impl Cluster {
         })
     }
 
-    /// Completes a switch of roles that a restart has interrupted after the old membership had ended.
+    /// Completes a switch of roles that a restart has interrupted after the old membership had
+    /// ended.
     fn resume_switch(&self, file: MemberFile) {
         let Some(next) = file.next else { return };
         let cluster = Arc::downgrade(&self.inner);
@@ -313,7 +320,8 @@ impl Cluster {
         });
     }
 
-    /// Ends the membership and deletes its files, so that this node can join or found a cluster again.
+    /// Ends the membership and deletes its files, so that this node can join or found a cluster
+    /// again.
     async fn end(&self, link: &Link) {
         self.close(link).await;
         self.data().membership_ended().await;
@@ -366,7 +374,8 @@ impl Cluster {
         self.link().map(drop)
     }
 
-    /// Until the next membership begins, errors give this reason instead of the advice to found a cluster.
+    /// Until the next membership begins, errors give this reason instead of the advice to found a
+    /// cluster.
     pub(crate) fn explain_absence(&self, why: String) {
         *self.inner.absence.lock() = Some(why);
     }
@@ -403,12 +412,13 @@ impl Cluster {
         self.status().await
     }
 
-    /// Joins the cluster of `token` through any of `addrs` (with or without `/p2p/…`); returns when admitted, or after
-    /// 10 s. Without an address, masters are searched in the DHT.
+    /// Joins the cluster of `token` through any of `addrs` (with or without `/p2p/…`); returns when
+    /// admitted, or after 10 s. Without an address, masters are searched in the DHT.
     ///
-    /// # Errors [`ClusterError::Token`] when the token is expired, for another cluster or for a lesser role,
-    /// [`ClusterError::Clock`] when this node's wrong clock misjudges the token's expiry, [`ClusterError::Refused`]
-    /// when the members refuse this node, [`ClusterError::JoinFailed`] when none can be reached.
+    /// # Errors [`ClusterError::Token`] when the token is expired, for another cluster or for a
+    /// lesser role, [`ClusterError::Clock`] when this node's wrong clock misjudges the token's
+    /// expiry, [`ClusterError::Refused`] when the members refuse this node,
+    /// [`ClusterError::JoinFailed`] when none can be reached.
     pub async fn join(
         &self,
         addrs: Vec<Multiaddr>,
@@ -469,8 +479,8 @@ impl Cluster {
         })
     }
 
-    /// The role in the membership file of the repo at `dir`, readable before the node starts; `None` without a
-    /// membership.
+    /// The role in the membership file of the repo at `dir`, readable before the node starts;
+    /// `None` without a membership.
     ///
     /// # Errors
     /// [`ClusterError::Membership`] when the file is damaged.
@@ -483,13 +493,15 @@ impl Cluster {
         Ok(member_file::load(dir)?.map(|file| crate::base::cbor::to_vec(&file.certificate)))
     }
 
-    /// Whether the repo at `dir` has a membership whose certificate has expired, by this machine's clock.
+    /// Whether the repo at `dir` has a membership whose certificate has expired, by this machine's
+    /// clock.
     pub(crate) fn has_expired_on_disk(dir: &Path) -> Result<bool, ClusterError> {
         let expires_ms = member_file::load(dir)?.and_then(|file| file.certificate.expires_ms);
         Ok(expires_ms.is_some_and(|end| end <= crate::base::time::unix_ms()))
     }
 
-    /// Checks the cluster's files in the repo at `dir`; returns each damaged file with the reason. Blocks the thread.
+    /// Checks the cluster's files in the repo at `dir`; returns each damaged file with the reason.
+    /// Blocks the thread.
     pub fn check_files(dir: &Path, storage_id: [u8; 16]) -> Vec<(String, String)> {
         let mut out = Vec::new();
         match member_file::load(dir) {
@@ -526,7 +538,8 @@ impl Cluster {
         self.inner.role.subscribe()
     }
 
-    /// Watches the values that the cluster sets for settings of its members; none without a membership.
+    /// Watches the values that the cluster sets for settings of its members; none without a
+    /// membership.
     pub fn watch_member_values(&self) -> watch::Receiver<MemberValues> {
         self.inner.parts.member_values.subscribe()
     }

@@ -48,7 +48,8 @@ impl Settings {
     }
 }
 
-/// An origin as browsers write it; `None` for a pattern, or a URL with more than scheme, host and port.
+/// An origin as browsers write it; `None` for a pattern, or a URL with more than scheme, host and
+/// port.
 pub(super) fn origin(text: &str) -> Option<String> {
     let url = url::Url::parse(text).ok()?;
     let port = url

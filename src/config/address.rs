@@ -91,7 +91,8 @@ pub fn swarm(text: &str) -> Result<Multiaddr, ConfigError> {
     }
 }
 
-/// An address to announce: as [`swarm`], or with a DNS name, which a certificate needs; or a gateway's, by HTTPS.
+/// An address to announce: as [`swarm`], or with a DNS name, which a certificate needs; or a
+/// gateway's, by HTTPS.
 pub(super) fn announced(text: &str) -> Result<Multiaddr, ConfigError> {
     let address = peer(text)?;
     if crate::routing::http::Endpoint::provider(&address).is_some() {
@@ -152,7 +153,8 @@ pub(crate) enum ApiTarget {
     Unix(PathBuf),
 }
 
-/// As [`api`], and `https://HOST[:PORT]`, a multiaddress that ends in `/tls/http`, `unix:PATH` or `/unix/PATH`.
+/// As [`api`], and `https://HOST[:PORT]`, a multiaddress that ends in `/tls/http`, `unix:PATH` or
+/// `/unix/PATH`.
 pub(crate) fn api_target(text: &str) -> Result<ApiTarget, ConfigError> {
     let text = text.trim();
     let as_multiaddr = text

@@ -1,7 +1,8 @@
-//! The settings that a cluster can set for all its members: those whose values are numbers, sizes, times or switches.
+//! The settings that a cluster can set for all its members: those whose values are numbers, sizes,
+//! times or switches.
 //!
-//! Not those of imports: they depend on each other, so that a value of the cluster could contradict a member's own ones, and
-//! its daemon would not start.
+//! Not those of imports: they depend on each other, so that a value of the cluster could contradict
+//! a member's own ones, and its daemon would not start.
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
@@ -42,7 +43,8 @@ pub fn cluster_keys() -> &'static [ClusterKey] {
                 !key.name.starts_with("import.") && !key.name.starts_with("cluster.")
             })?;
             let default = key.value(&config).number().unwrap_or_default();
-            // A wrong value of these stops all members from storing, from copying, or from reaching each other.
+            // A wrong value of these stops all members from storing, from copying, or from reaching
+            // each other.
             let guarded = key.name == "storage.max"
                 || key.name.starts_with("swarm.")
                 || RATES.contains(&key.name);
@@ -79,7 +81,8 @@ impl Settings {
         repo: &std::path::Path,
     ) {
         for (name, (number, revision)) in values {
-            // A cluster of newer builds may set what this one does not know, or values that it does not take.
+            // A cluster of newer builds may set what this one does not know, or values that it does
+            // not take.
             let known = cluster_keys().iter().any(|key| key.name == name);
             let Some(index) = keys::position(name).filter(|_| known) else {
                 continue;

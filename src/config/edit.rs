@@ -1,4 +1,5 @@
-//! Sans-IO: changes one setting in the text of a settings file and leaves every other byte unchanged.
+//! Sans-IO: changes one setting in the text of a settings file and leaves every other byte
+//! unchanged.
 
 use super::tree::{Content, Entry, Node, parse};
 
@@ -61,8 +62,8 @@ pub fn words(node: &Node) -> Vec<String> {
     }
 }
 
-/// Finds the value at `path`. Otherwise returns the innermost existing map on the path, its depth, and the indentation
-/// of new entries if it has none.
+/// Finds the value at `path`. Otherwise returns the innermost existing map on the path, its depth,
+/// and the indentation of new entries if it has none.
 fn find<'a>(root: &'a Node, path: &[&str]) -> (Option<&'a Node>, (&'a Node, usize, usize)) {
     let mut node = root;
     let mut depth = 0;
@@ -314,7 +315,8 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// For any file, the change is refused or affects only this value (which `set` itself checks).
+        /// For any file, the change is refused or affects only this value (which `set` itself
+        /// checks).
         #[test]
         fn other_settings_are_unchanged(text in "[-abc:\\[\\]{},# \n'\"]{0,40}", value in "[ -~]{1,12}") {
             let value = value.trim().to_owned();

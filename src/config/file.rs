@@ -14,7 +14,8 @@ use super::{
 use crate::store::owner::repo_owner;
 
 impl Search {
-    /// Replaces the text of the settings file by what `edit` makes of it; returns the file and its new text. It blocks.
+    /// Replaces the text of the settings file by what `edit` makes of it; returns the file and its
+    /// new text. It blocks.
     pub(crate) fn change(
         &self,
         edit: impl FnOnce(&Path, &str) -> Result<String, ConfigError>,
@@ -77,7 +78,8 @@ fn with_advice(path: &Path, error: &io::Error) -> String {
 
 /// Gives `new` the owner, group and mode of the file that it replaces.
 fn keep_access(new: &File, old: &Metadata) -> io::Result<()> {
-    // Only root can give a file away. Without that, the former owner reads it by its group or as anyone does.
+    // Only root can give a file away. Without that, the former owner reads it by its group or as
+    // anyone does.
     let has_owner =
         new.metadata()?.uid() == old.uid() || fchown(new, Some(old.uid()), None).is_ok();
     let has_group = fchown(new, None, Some(old.gid())).is_ok();

@@ -8,8 +8,8 @@ use super::{
     tree,
 };
 
-/// Values and errors have positions within the file, and a changed setting can be changed again. The first line of the
-/// input is the setting to change and its new value.
+/// Values and errors have positions within the file, and a changed setting can be changed again.
+/// The first line of the input is the setting to change and its new value.
 pub fn settings(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (change, text) = text.split_once('\n').unwrap_or(("", &text));

@@ -1,6 +1,7 @@
 //! Sans-IO: handlers that are written as tables below `tasks.handlers`.
 //!
-//! A setting has one value, so each table becomes an item `KIND={JSON}` of the list that also has the items `KIND=COMMAND`.
+//! A setting has one value, so each table becomes an item `KIND={JSON}` of the list that also has
+//! the items `KIND=COMMAND`.
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 

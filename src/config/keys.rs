@@ -1,5 +1,5 @@
-//! Sans-IO: the table of all settings ([`KEYS`]): name, environment variable, allowed values, description.
-//! Each subject has its rows in a file of its own.
+//! Sans-IO: the table of all settings ([`KEYS`]): name, environment variable, allowed values,
+//! description. Each subject has its rows in a file of its own.
 
 mod access;
 mod cluster;
@@ -43,7 +43,8 @@ type SetField = fn(&mut Config, &Value) -> Result<(), String>;
 type GetField = fn(&Config) -> Value;
 
 impl Key {
-    /// A setting that takes every value of its shape. It needs either [`Key::default`] or [`Key::unset()`].
+    /// A setting that takes every value of its shape. It needs either [`Key::default`] or
+    /// [`Key::unset()`].
     const fn new(
         name: &'static str,
         variable: &'static str,
@@ -77,7 +78,8 @@ impl Key {
         Key { check, ..self }
     }
 
-    /// Shows it in a field of [`Config`], which has its default. Not for new settings: programs name all those fields.
+    /// Shows it in a field of [`Config`], which has its default. Not for new settings: programs
+    /// name all those fields.
     const fn in_config(self, set: SetField, get: GetField) -> Key {
         Key {
             field: Some((set, get)),
@@ -89,7 +91,8 @@ impl Key {
         self.field.is_some()
     }
 
-    /// Checks the value, and sets it in `config` if that has a field for it; the error says why it is invalid.
+    /// Checks the value, and sets it in `config` if that has a field for it; the error says why it
+    /// is invalid.
     pub fn set(&self, config: &mut Config, value: &Value) -> Result<(), String> {
         if !self.shape.has_type_of(value) {
             return Err(WRONG_KIND.into());

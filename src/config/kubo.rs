@@ -89,8 +89,8 @@ const MAPPED: &[(&str, &str, Form)] = &[
     ("Swarm.ConnMgr.LowWater", "swarm.low_water", Form::Plain),
 ];
 
-/// Keys that setup scripts set and that only tune Kubo, with the reason why they can be ignored. A key that restricts or
-/// protects a node does not belong here: it must fail.
+/// Keys that setup scripts set and that only tune Kubo, with the reason why they can be ignored. A
+/// key that restricts or protects a node does not belong here: it must fail.
 const IGNORED: &[(&str, &str)] = &[
     (
         "API.HTTPHeaders.Access-Control-Allow-Headers",
@@ -211,7 +211,8 @@ impl Form {
         }
     }
 
-    /// The value as `config set` takes it, and empty for the default; `None` if it has the wrong type.
+    /// The value as `config set` takes it, and empty for the default; `None` if it has the wrong
+    /// type.
     fn read(self, value: &Json) -> Option<String> {
         let words = match (self, value) {
             (_, Json::Null) => return Some(String::new()),
@@ -291,7 +292,8 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// Of a section, the keys that `value` leaves out stay as they are in `current`, a [`document`].
+    /// Of a section, the keys that `value` leaves out stay as they are in `current`, a
+    /// [`document`].
     pub fn new(name: &str, value: &Json, current: &Json) -> Result<Change, ConfigError> {
         let mut change = Change::default();
         change.add(name, value, current).map(|()| change)

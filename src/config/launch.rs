@@ -1,4 +1,5 @@
-//! Where the last daemon of a repo took its settings from, so that commands read and change the same ones.
+//! Where the last daemon of a repo took its settings from, so that commands read and change the
+//! same ones.
 //!
 //! A daemon writes this record once it has locked its repo, and never takes settings from it.
 
@@ -179,7 +180,8 @@ impl Launch {
         })
     }
 
-    /// The settings that the daemon gets when it is started in the same way again, plus this process's variables.
+    /// The settings that the daemon gets when it is started in the same way again, plus this
+    /// process's variables.
     pub fn settings(&self, search: &Search) -> Result<Settings, ConfigError> {
         let variable =
             |name: &str| variables::get(name).or_else(|| self.variables.get(name).cloned());

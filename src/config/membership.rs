@@ -117,7 +117,8 @@ impl Settings {
         unset.try_for_each(|(name, text)| self.read_flag(name, "--role", text))
     }
 
-    /// Identifies a node across the loss of its disk. Several nodes of one host share the default name, but no repo.
+    /// Identifies a node across the loss of its disk. Several nodes of one host share the default
+    /// name, but no repo.
     fn place(&self, config: &Config) -> u64 {
         let text = match self.get("node.name") {
             Value::Text(name) => name,

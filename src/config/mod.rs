@@ -1,8 +1,8 @@
 //! Configuration of a node from defaults, files, environment and flags. Start with [`Config`].
 //!
-//! A [`Config`] holds parsed values only: paths, socket addresses, multiaddresses. [`address`] and [`duration`] parse
-//! text, [`repo`] finds the repo folder, and [`settings`] reads files and the environment by the table in [`keys`],
-//! which `docs/reference/configuration.md` repeats.
+//! A [`Config`] holds parsed values only: paths, socket addresses, multiaddresses. [`address`] and
+//! [`duration`] parse text, [`repo`] finds the repo folder, and [`settings`] reads files and the
+//! environment by the table in [`keys`], which `docs/reference/configuration.md` repeats.
 
 mod access;
 pub mod address;
@@ -138,7 +138,8 @@ impl Default for Storage {
 pub struct Config {
     /// The repo folder.
     pub repo: PathBuf,
-    /// Swarm listen addresses; `None` = port 4001 of IPv4 and IPv6 over TCP and QUIC, or free ports if it is taken.
+    /// Swarm listen addresses; `None` = port 4001 of IPv4 and IPv6 over TCP and QUIC, or free ports
+    /// if it is taken.
     pub swarm: Option<Vec<Multiaddr>>,
     /// The API's listen address; port 0 = any free port.
     pub api: SocketAddr,
@@ -199,7 +200,8 @@ impl Config {
         }
     }
 
-    /// Resolves a path from a setting: `~/…` is relative to the home folder, other relative paths to the repo.
+    /// Resolves a path from a setting: `~/…` is relative to the home folder, other relative paths
+    /// to the repo.
     pub fn path(&self, path: &Path, home: Option<OsString>) -> PathBuf {
         match (path.strip_prefix("~"), home.filter(|home| !home.is_empty())) {
             (Ok(rest), Some(home)) => PathBuf::from(home).join(rest),
@@ -225,8 +227,8 @@ impl Config {
         }
     }
 
-    /// Swarm addresses to listen on, and the fallback if port 4001 is taken. Callers drop IPv6 defaults on machines
-    /// without IPv6.
+    /// Swarm addresses to listen on, and the fallback if port 4001 is taken. Callers drop IPv6
+    /// defaults on machines without IPv6.
     pub fn listen(&self) -> (Vec<Multiaddr>, Option<Vec<Multiaddr>>) {
         match &self.swarm {
             Some(addresses) => (addresses.clone(), None),

@@ -9,7 +9,8 @@ use crate::cluster::settings::members::MemberValues;
 pub enum Origin {
     /// The default.
     Default,
-    /// A file, with the line; for the file in which a member keeps its cluster's settings, the revision.
+    /// A file, with the line; for the file in which a member keeps its cluster's settings, the
+    /// revision.
     File(PathBuf, usize),
     /// An environment variable.
     Variable(&'static str),

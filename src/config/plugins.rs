@@ -1,4 +1,5 @@
-//! Sans-IO: the list `plugins` of a settings file. Its items are maps, so it is no row of the table of settings.
+//! Sans-IO: the list `plugins` of a settings file. Its items are maps, so it is no row of the table
+//! of settings.
 
 use std::time::Duration;
 
@@ -94,7 +95,8 @@ fn word(value: &Value) -> String {
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// The plugins of the file `text`. Wrong ones are `skipped`, not errors: earlier releases took anything under this key.
+/// The plugins of the file `text`. Wrong ones are `skipped`, not errors: earlier releases took
+/// anything under this key.
 pub(super) fn read(
     root: &Node,
     text: &str,

@@ -18,15 +18,18 @@ const PUBLIC_ROUTERS: [&str; 2] = [
     "https://delegated-ipfs.dev",
 ];
 
-/// Delegated routers, fallback gateways and deny lists, for [`NodeBuilder::retrieval`](crate::node::NodeBuilder::retrieval).
+/// Delegated routers, fallback gateways and deny lists, for
+/// [`NodeBuilder::retrieval`](crate::node::NodeBuilder::retrieval).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Retrieval {
-    /// URLs of servers of `/routing/v1`. The default, `auto`, stands for the public ones on a node of the public network.
+    /// URLs of servers of `/routing/v1`. The default, `auto`, stands for the public ones on a node
+    /// of the public network.
     pub routers: Vec<String>,
     /// URLs of trustless gateways, asked for blocks that no peer offers.
     pub gateways: Vec<String>,
-    /// A PEM file with certificates to trust beside the system's; a relative path begins at the repo.
+    /// A PEM file with certificates to trust beside the system's; a relative path begins at the
+    /// repo.
     pub ca_file: Option<PathBuf>,
     /// Folders with `*.deny` files, beside the repo's `denylists`.
     pub deny_folders: Vec<PathBuf>,

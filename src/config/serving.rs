@@ -13,7 +13,8 @@ pub(crate) struct ServingOptions {
     /// 0 is one for each core.
     pub workers: usize,
     pub heartbeat_interval: Duration,
-    /// How long requests in flight may run on; without it, only those that move data are waited for.
+    /// How long requests in flight may run on; without it, only those that move data are waited
+    /// for.
     pub drain_timeout: Option<Duration>,
     /// The listener for probes and metrics.
     pub monitor: Option<SocketAddr>,

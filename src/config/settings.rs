@@ -1,4 +1,5 @@
-//! Settings from the cluster, a file, the environment and flags; later sources override earlier ones. Start with [`Settings::load`].
+//! Settings from the cluster, a file, the environment and flags; later sources override earlier
+//! ones. Start with [`Settings::load`].
 
 use std::{
     collections::{BTreeSet, HashSet},
@@ -71,7 +72,8 @@ impl Search {
         self.candidates().into_iter().find(|path| path.exists())
     }
 
-    /// Whether `path` is in a working or home folder that cannot be entered, as `sudo -u` leaves them.
+    /// Whether `path` is in a working or home folder that cannot be entered, as `sudo -u` leaves
+    /// them.
     fn is_out_of_reach(&self, path: &Path) -> bool {
         let is_required =
             [self.repo.as_deref(), Some(self.system.as_path())].contains(&path.parent());
@@ -81,7 +83,8 @@ impl Search {
                 .is_err_and(|e| e.kind() == std::io::ErrorKind::PermissionDenied)
     }
 
-    /// Finds and reads the settings file; `None` if there is none. `passed` gets the reasons for skipped files.
+    /// Finds and reads the settings file; `None` if there is none. `passed` gets the reasons for
+    /// skipped files.
     fn find(
         &self,
         passed: &mut Vec<ConfigError>,
@@ -141,7 +144,8 @@ fn trusted(file: &std::fs::File) -> bool {
         .is_ok_and(|facts| facts.uid() == me || facts.uid() == 0)
 }
 
-/// The values of all settings, each with its origin. A [`Config`] is a view of those that it has fields for.
+/// The values of all settings, each with its origin. A [`Config`] is a view of those that it has
+/// fields for.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     /// The file that was read.
@@ -155,7 +159,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Reads the settings file, the environment variables, and what the cluster sets for this repo's node.
+    /// Reads the settings file, the environment variables, and what the cluster sets for this
+    /// repo's node.
     pub fn load(
         search: &Search,
         variable: &dyn Fn(&str) -> Option<String>,
@@ -332,7 +337,8 @@ impl Settings {
             .collect()
     }
 
-    /// The value of the setting `name`, which is in [`KEYS`]: the one that was given, or its default.
+    /// The value of the setting `name`, which is in [`KEYS`]: the one that was given, or its
+    /// default.
     pub(crate) fn get(&self, name: &str) -> Value {
         let wanted = keys::position(name).expect("the code reads only settings of the table");
         match self.chosen.iter().find(|(index, ..)| *index == wanted) {
@@ -341,7 +347,8 @@ impl Settings {
         }
     }
 
-    /// The value of a setting, with the changes that were made to `config` after [`Settings::config`].
+    /// The value of a setting, with the changes that were made to `config` after
+    /// [`Settings::config`].
     pub fn value(&self, key: &Key, config: &Config) -> Value {
         // `Config` has only the role that a preset stands for.
         let is_preset = key.name == "role" && self.preset().is_some();
@@ -355,7 +362,8 @@ impl Settings {
         }
     }
 
-    /// The name of the space in which records about CIDs are shared, if any, and the authors whose records are taken.
+    /// The name of the space in which records about CIDs are shared, if any, and the authors whose
+    /// records are taken.
     pub fn metadata_space(&self, _config: &Config) -> Option<(String, BTreeSet<PeerId>)> {
         let Value::Text(name) = self.get("metadata.space") else {
             return None;

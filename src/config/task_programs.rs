@@ -8,7 +8,8 @@ use crate::cluster::model::needs::Feature;
 /// Programs that run tasks, and their limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskPrograms {
-    /// Kinds, each with its program and arguments. Handlers in table form are left out, since they need their sandbox.
+    /// Kinds, each with its program and arguments. Handlers in table form are left out, since they
+    /// need their sandbox.
     pub commands: Vec<(String, Vec<String>)>,
     /// This machine's labels, for tasks that need them.
     pub labels: Vec<Feature>,

@@ -234,7 +234,8 @@ impl<'a> TreeReader<'a> {
                     let (event, span) = self.more()?;
                     let mut value = self.node(event, span, depth + 1)?;
                     if value.span.is_empty() {
-                        // An empty value is located right after the colon, wherever the parser reports it.
+                        // An empty value is located right after the colon, wherever the parser
+                        // reports it.
                         let after = key_span.end.byte_offset().unwrap_or_default();
                         let colon = self
                             .text

@@ -174,7 +174,8 @@ impl Shape {
         }
     }
 
-    /// The value that [`Value::number`] describes by `number`; `None` when such values are no numbers.
+    /// The value that [`Value::number`] describes by `number`; `None` when such values are no
+    /// numbers.
     pub fn value(&self, number: u64) -> Option<Value> {
         match self {
             Shape::Number(..) => Some(Value::Number(number)),

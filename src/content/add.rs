@@ -21,7 +21,8 @@ use crate::{
 
 /// Chunks up to this size are hashed inline, as a handover to another thread costs more.
 const INLINE_HASH_BYTES: usize = 16 * 1024;
-/// A batch is stored when it reaches any of these limits. The links of a folder take more memory than its bytes.
+/// A batch is stored when it reaches any of these limits. The links of a folder take more memory
+/// than its bytes.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
 const BATCH_BLOCKS: usize = 1024;
 const BATCH_LINKS: usize = 8192;
@@ -212,8 +213,8 @@ pub(super) fn split_chunks(
 }
 
 impl Content {
-    /// Adds one file from a stream of pieces of any size. Returns when it is durable, pinned if requested, and queued
-    /// to be announced.
+    /// Adds one file from a stream of pieces of any size. Returns when it is durable, pinned if
+    /// requested, and queued to be announced.
     pub async fn add_stream(
         &self,
         source: impl Stream<Item = io::Result<Bytes>> + Send,
@@ -307,7 +308,8 @@ impl Content {
         }
     }
 
-    /// As [`Content::announce`], within seconds: for one of many copies of content that others provide already.
+    /// As [`Content::announce`], within seconds: for one of many copies of content that others
+    /// provide already.
     pub(crate) async fn announce_later(&self, root: &Cid) {
         let Some(routing) = &self.routing else { return };
         routing.provide_later(root).await;

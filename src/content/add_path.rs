@@ -1,4 +1,5 @@
-//! [`Content::add_path`]: a blocking thread reads local files and folders, the async side hashes and stores them.
+//! [`Content::add_path`]: a blocking thread reads local files and folders, the async side hashes
+//! and stores them.
 
 use std::{
     fs::File,
@@ -78,7 +79,8 @@ pub(super) async fn add_path(
     })
 }
 
-/// The chunks of one file. A type of its own, because the future around a closure here would not be `Send`.
+/// The chunks of one file. A type of its own, because the future around a closure here would not be
+/// `Send`.
 struct FileChunks<'a> {
     events: &'a mut mpsc::Receiver<ReadEvent>,
     ended: bool,

@@ -1,5 +1,6 @@
-//! Questions about DAGs whose blocks are partly archived or lost: what they lack, and which of their blocks a recovery
-//! would need. Links come from the store's records; only the names of paths are read from a tier.
+//! Questions about DAGs whose blocks are partly archived or lost: what they lack, and which of
+//! their blocks a recovery would need. Links come from the store's records; only the names of paths
+//! are read from a tier.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ use crate::{
 
 /// The most paths that are named for a root.
 const MAX_PATHS: usize = 100;
-/// The most blocks that are read for the paths of all roots. Beyond that, a folder stands for what it lacks.
+/// The most blocks that are read for the paths of all roots. Beyond that, a folder stands for what
+/// it lacks.
 const MAX_PATH_READS: usize = 2_000;
 const MAX_PATH_BYTES: usize = 4_096;
 
@@ -95,7 +97,8 @@ impl Content {
         Ok(found)
     }
 
-    /// Fetches what kept DAGs have lost in damaged packs, as far as peers have it within `limit` for a block.
+    /// Fetches what kept DAGs have lost in damaged packs, as far as peers have it within `limit`
+    /// for a block.
     pub(crate) async fn heal_archived(&self, limit: Duration) -> Result<(), ContentError> {
         let repairing = self.for_purpose(Purpose::Repair).with_timeout(limit);
         let mut search = LackSearch::new(self, Lack::InDamagedPack);
@@ -124,7 +127,8 @@ impl Content {
         Ok(self.repo.blocks().sync().await?)
     }
 
-    /// Those of these DAGs of which a tier has blocks, but not all that have links, and the latter blocks.
+    /// Those of these DAGs of which a tier has blocks, but not all that have links, and the latter
+    /// blocks.
     pub(crate) async fn branches_outside(
         &self,
         roots: &[Cid],

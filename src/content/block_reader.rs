@@ -23,12 +23,14 @@ impl BlockReader {
         self.0.get(cid).await
     }
 
-    /// The same reader for a depth-first walk of all links below `root`, which are fetched into the store ahead of it.
+    /// The same reader for a depth-first walk of all links below `root`, which are fetched into the
+    /// store ahead of it.
     pub(crate) fn with_prefetch(&self, root: Cid) -> Self {
         BlockReader(self.0.with_prefetch(root, Follow::Links))
     }
 
-    /// Fetches a block into the store until the handle is dropped. `None` as long as no block was missing.
+    /// Fetches a block into the store until the handle is dropped. `None` as long as no block was
+    /// missing.
     pub(crate) fn fetch_ahead(&self, cid: Cid) -> Option<AbortOnDropHandle<()>> {
         let session = self.0.unpaced_session()?;
         let source = self.0.without_prefetch();

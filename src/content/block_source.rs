@@ -1,4 +1,5 @@
-//! [`BlockSource`]: reads blocks from the local store, then from the disk cache and the network if there is one.
+//! [`BlockSource`]: reads blocks from the local store, then from the disk cache and the network if
+//! there is one.
 
 mod member;
 
@@ -44,7 +45,8 @@ pub(crate) fn empty_dir() -> &'static Block {
     })
 }
 
-/// Blocks for one operation. Clones share the exchange session, which opens at the first missing block.
+/// Blocks for one operation. Clones share the exchange session, which opens at the first missing
+/// block.
 #[derive(Clone)]
 pub(crate) struct BlockSource {
     pub(crate) blocks: Blocks,
@@ -142,7 +144,8 @@ impl BlockSource {
         }
     }
 
-    /// The same source for a caller that only passes the bytes on, and relies on no block being stored.
+    /// The same source for a caller that only passes the bytes on, and relies on no block being
+    /// stored.
     pub(super) fn caching(self) -> Self {
         BlockSource {
             reader: self.blocks.disk_cache().map(|cache| cache.reader()),
@@ -151,7 +154,8 @@ impl BlockSource {
         }
     }
 
-    /// The same source for a caller that relies on no block being stored. Only those of large cluster pins are not.
+    /// The same source for a caller that relies on no block being stored. Only those of large
+    /// cluster pins are not.
     pub(super) fn reading(self) -> Self {
         BlockSource {
             keeping: Keeping::Usual,
@@ -176,7 +180,8 @@ impl BlockSource {
         BlockSource { throttle, ..self }
     }
 
-    /// The same source for a depth-first reader of all blocks below `root`, which are fetched ahead of it.
+    /// The same source for a depth-first reader of all blocks below `root`, which are fetched ahead
+    /// of it.
     pub(super) fn with_prefetch(&self, root: Cid, follow: Follow) -> Self {
         BlockSource {
             prefetch: Some(Arc::new(BlockPrefetch::new(root, follow))),
@@ -269,7 +274,8 @@ impl BlockSource {
     }
 
     /// Reads a block that is not stored from the disk cache, or fetches it. Unless this source is
-    /// [`caching`](BlockSource::caching), the block is stored in both cases, as it would be without a cache.
+    /// [`caching`](BlockSource::caching), the block is stored in both cases, as it would be without
+    /// a cache.
     async fn get_by_cache(&self, cid: &Cid, declared: Option<u64>) -> Result<Bytes, ContentError> {
         let Some(cache) = self.blocks.disk_cache() else {
             return self.fetch(cid, declared).await;
@@ -408,7 +414,8 @@ impl BlockSource {
         )
     }
 
-    /// Fetches a block if needed, protects it from running garbage collections, and returns its size in bytes.
+    /// Fetches a block if needed, protects it from running garbage collections, and returns its
+    /// size in bytes.
     pub(crate) async fn claim(&self, cid: &Cid) -> Result<u64, ContentError> {
         self.claim_sized(cid, None).await
     }
@@ -419,7 +426,8 @@ impl BlockSource {
         cid: &Cid,
         declared: Option<u64>,
     ) -> Result<u64, ContentError> {
-        // Only a pack that is found lost matters: its blocks are then absent. An outage is no reason to fetch them.
+        // Only a pack that is found lost matters: its blocks are then absent. An outage is no
+        // reason to fetch them.
         self.blocks.is_in_doubt(cid).await?;
         if let Some(bytes) = self.blocks.claim(cid) {
             return Ok(bytes.into());
@@ -485,7 +493,8 @@ impl BlockSource {
 /// Sends the items of a [`channel_stream`].
 pub(crate) type Sender<T> = mpsc::Sender<Result<T, ContentError>>;
 
-/// A stream of the items that `produce` sends. Polling the stream runs `produce`; dropping it cancels the work.
+/// A stream of the items that `produce` sends. Polling the stream runs `produce`; dropping it
+/// cancels the work.
 pub(crate) fn channel_stream<T, P, F>(
     bound: usize,
     produce: P,

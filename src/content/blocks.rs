@@ -45,8 +45,9 @@ impl Content {
         }
     }
 
-    /// Stores a block durably. As in Kubo, the bytes may be invalid for the codec; such a block can only be pinned
-    /// directly, not recursively. Blocks of over 2 MiB need [`Content::with_big_blocks`].
+    /// Stores a block durably. As in Kubo, the bytes may be invalid for the codec; such a block can
+    /// only be pinned directly, not recursively. Blocks of over 2 MiB need
+    /// [`Content::with_big_blocks`].
     pub async fn block_put(
         &self,
         data: impl Into<Bytes>,
@@ -59,8 +60,9 @@ impl Content {
         Ok(cid)
     }
 
-    /// The first half of [`Content::block_put`], for several blocks that share a sync. The caller holds
-    /// [`Blocks::adding`](crate::store::Blocks::adding) until [`Content::commit_blocks`] has returned.
+    /// The first half of [`Content::block_put`], for several blocks that share a sync. The caller
+    /// holds [`Blocks::adding`](crate::store::Blocks::adding) until [`Content::commit_blocks`] has
+    /// returned.
     pub(crate) async fn store_block(
         &self,
         data: Bytes,
@@ -103,8 +105,8 @@ impl Content {
             .await
     }
 
-    /// Removes blocks that no pin, hold or running operation needs; durable when it returns. The result has, for each
-    /// CID in order, the reason when it was kept.
+    /// Removes blocks that no pin, hold or running operation needs; durable when it returns. The
+    /// result has, for each CID in order, the reason when it was kept.
     ///
     /// Errors as a whole when the pinned set cannot be determined.
     pub async fn block_remove(

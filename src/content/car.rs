@@ -1,4 +1,5 @@
-//! CAR archives: [`Content::export`] writes a DAG as a CARv1 in Kubo's block order, [`Content::import`] reads archives.
+//! CAR archives: [`Content::export`] writes a DAG as a CARv1 in Kubo's block order,
+//! [`Content::import`] reads archives.
 
 use std::{io, sync::Arc};
 
@@ -45,8 +46,8 @@ pub struct ExportOptions {
 }
 
 impl Content {
-    /// A whole DAG as a CARv1 with one root: every block once, depth first, links in the order of their node. The first
-    /// item is an error when the root is unavailable.
+    /// A whole DAG as a CARv1 with one root: every block once, depth first, links in the order of
+    /// their node. The first item is an error when the root is unavailable.
     pub fn export(
         &self,
         root: Cid,
@@ -182,8 +183,8 @@ pub struct CarImport {
 }
 
 impl CarImport {
-    /// Reads one archive: verifies each block, decodes its links and stores it. An error names the last block before
-    /// the malformed section.
+    /// Reads one archive: verifies each block, decodes its links and stores it. An error names the
+    /// last block before the malformed section.
     pub async fn archive(
         &mut self,
         pieces: impl Stream<Item = io::Result<Bytes>> + Send,
@@ -228,8 +229,8 @@ impl CarImport {
         self.stats
     }
 
-    /// Makes everything durable; returns the distinct roots of the archives, and a guard that protects their blocks
-    /// from garbage collection until they are pinned.
+    /// Makes everything durable; returns the distinct roots of the archives, and a guard that
+    /// protects their blocks from garbage collection until they are pinned.
     pub async fn finish(self) -> Result<(Vec<Cid>, AddGuard), ContentError> {
         self.content.repo.blocks().sync().await?;
         self.content.list_added(&self.roots).await?;

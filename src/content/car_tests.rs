@@ -108,8 +108,8 @@ async fn import(
     Ok((import.finish().await?.0, stats))
 }
 
-/// A block with two links is exported at its first position in depth-first order, even if the other link was read
-/// ahead.
+/// A block with two links is exported at its first position in depth-first order, even if the other
+/// link was read ahead.
 #[tokio::test]
 async fn an_export_is_depth_first_and_each_block_once() {
     let fixture = fixture();

@@ -7,7 +7,8 @@ use std::{
 
 use crate::base::Cid;
 
-/// Values by CID. Each map stores keyed hashes of CIDs with its own random keys, so a peer cannot craft colliding CIDs.
+/// Values by CID. Each map stores keyed hashes of CIDs with its own random keys, so a peer cannot
+/// craft colliding CIDs.
 pub(super) struct CidMap<V> {
     keys: [RandomState; 2],
     values: HashMap<[u64; 2], V>,

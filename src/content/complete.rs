@@ -1,4 +1,5 @@
-//! Remembers for some seconds that a large DAG is stored whole: the scheduler asks about a part for each of its tasks.
+//! Remembers for some seconds that a large DAG is stored whole: the scheduler asks about a part for
+//! each of its tasks.
 
 use std::{
     collections::HashMap,

@@ -1,4 +1,5 @@
-//! Fetches DAGs for the cluster and for pin requests, within the storage limit and a quota. Start with [`Copier::fetch`].
+//! Fetches DAGs for the cluster and for pin requests, within the storage limit and a quota. Start
+//! with [`Copier::fetch`].
 
 use std::{
     num::NonZeroUsize,
@@ -81,8 +82,8 @@ impl Copier {
 
     /// Fetches a DAG and syncs it. `quota` is awaited only for a DAG of several blocks.
     ///
-    /// Returns a hold on `root`. As blocks arrive from the root down, it protects them without an `AddGuard`, which would
-    /// keep all newer garbage too.
+    /// Returns a hold on `root`. As blocks arrive from the root down, it protects them without an
+    /// `AddGuard`, which would keep all newer garbage too.
     pub(crate) async fn fetch(
         &self,
         root: Cid,
@@ -243,7 +244,8 @@ impl Copier {
         }
     }
 
-    /// Remembers the size of a DAG that does not fit, and gives up its blocks, although its pin lacks copies.
+    /// Remembers the size of a DAG that does not fit, and gives up its blocks, although its pin
+    /// lacks copies.
     async fn abandon(&self, root: Cid, failure: &CopyFailure) -> Result<(), ContentError> {
         let stored = self.content.stored_bytes(root).await?;
         let (bytes, is_for_quota) = match failure {

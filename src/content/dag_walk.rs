@@ -29,8 +29,8 @@ const AHEAD_BLOCKS: usize = 64;
 const AHEAD_IN_DIR: usize = 32;
 
 impl Content {
-    /// Streams a file, a symbolic link or a whole directory. Entries are fetched ahead, so that small files do not cost
-    /// a round trip each.
+    /// Streams a file, a symbolic link or a whole directory. Entries are fetched ahead, so that
+    /// small files do not cost a round trip each.
     pub fn walk(
         &self,
         root: Cid,
@@ -53,7 +53,8 @@ impl Content {
         })
     }
 
-    /// Walks a directory without its entries `skipped`. It has no prefetch, which would fetch those too.
+    /// Walks a directory without its entries `skipped`. It has no prefetch, which would fetch those
+    /// too.
     pub(crate) fn walk_except(
         &self,
         root: Cid,

@@ -39,8 +39,9 @@ pub struct Resolved {
 }
 
 impl Content {
-    /// Resolves a path through nodes of any codec: names of UnixFS entries and DAG-PB links, map keys and list indexes,
-    /// across links. The last block is fetched only if the path continues inside it.
+    /// Resolves a path through nodes of any codec: names of UnixFS entries and DAG-PB links, map
+    /// keys and list indexes, across links. The last block is fetched only if the path continues
+    /// inside it.
     pub async fn resolve_path(&self, path: &DagPath) -> Result<Resolved, ContentError> {
         resolve_steps(&self.source(path.root).reading(), path).await
     }
@@ -61,7 +62,8 @@ impl Content {
         Ok(codec::encode(output, at)?)
     }
 
-    /// Decodes values as `input`, stores them as `store` and pins them if requested. Durable when it returns.
+    /// Decodes values as `input`, stores them as `store` and pins them if requested. Durable when
+    /// it returns.
     pub async fn dag_put(
         &self,
         values: Vec<Vec<u8>>,
@@ -88,7 +90,8 @@ impl Content {
         Ok(cids)
     }
 
-    /// Measures DAGs and fetches missing blocks. The stream has intermediate totals and, last, the final ones.
+    /// Measures DAGs and fetches missing blocks. The stream has intermediate totals and, last, the
+    /// final ones.
     pub fn dag_stat(
         &self,
         roots: Vec<Cid>,

@@ -36,7 +36,8 @@ impl Content {
         Ok(entries)
     }
 
-    /// Stores a directory, sharded if it is large, and neither syncs nor pins it. Returns its CID and the DAG's size.
+    /// Stores a directory, sharded if it is large, and neither syncs nor pins it. Returns its CID
+    /// and the DAG's size.
     pub(crate) async fn put_directory(
         &self,
         entries: &[DirEntry],

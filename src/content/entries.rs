@@ -1,4 +1,5 @@
-//! [`Content::entries`]: the nodes of a tree as a file system needs them, with exact names and checked sizes.
+//! [`Content::entries`]: the nodes of a tree as a file system needs them, with exact names and
+//! checked sizes.
 
 use futures::{StreamExt, TryStreamExt, stream, stream::BoxStream};
 

@@ -1,5 +1,6 @@
-//! External sort of directory entries by the hash of their name, the order in which HAMT shards are built. Entries are
-//! packed in memory and spill to an unnamed temporary file, so that memory does not grow with the directory.
+//! External sort of directory entries by the hash of their name, the order in which HAMT shards are
+//! built. Entries are packed in memory and spill to an unnamed temporary file, so that memory does
+//! not grow with the directory.
 
 use std::{
     cmp::Ordering, collections::BinaryHeap, fs::File, io, os::unix::fs::FileExt, path::Path,

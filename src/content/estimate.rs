@@ -1,7 +1,7 @@
 //! Estimates the size of a DAG from a few of its blocks. Start with [`Content::size_above`].
 //!
-//! Declared sizes count repeated blocks each time, and can lie. So only those of distinct small subtrees are added up,
-//! and only if a sample of them is as large as declared.
+//! Declared sizes count repeated blocks each time, and can lie. So only those of distinct small
+//! subtrees are added up, and only if a sample of them is as large as declared.
 
 use super::{
     Content, ContentError,
@@ -13,7 +13,8 @@ use crate::{
     dag::pb::PbNode,
 };
 
-/// The largest declared size that is taken without a look at the block: a chunk of 1 MiB with its framing.
+/// The largest declared size that is taken without a look at the block: a chunk of 1 MiB with its
+/// framing.
 const MAX_TRUSTED_BYTES: u64 = (1 << 20) + 1_024;
 /// The most links of a root without sizes, such as a manifest, whose blocks are asked for theirs.
 const MAX_UNSIZED_LINKS: usize = 8;
@@ -47,7 +48,8 @@ impl Content {
         Ok(total)
     }
 
-    /// A size above `limit` that the distinct blocks of a DAG have at least; `None` if they may fit.
+    /// A size above `limit` that the distinct blocks of a DAG have at least; `None` if they may
+    /// fit.
     pub(crate) async fn size_above(
         &self,
         root: Cid,

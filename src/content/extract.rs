@@ -1,11 +1,12 @@
 //! [`extract`]: writes a UnixFS tree or tar stream to disk, and never outside the output folder.
 //!
-//! Every folder is opened relative to its parent's descriptor with `O_NOFOLLOW`, so symbolic links, from the tree or
-//! already on disk, are never followed. A new output folder is written under a temporary name beside its target and
-//! renamed when complete; in an existing folder each file is written and renamed in this way.
+//! Every folder is opened relative to its parent's descriptor with `O_NOFOLLOW`, so symbolic links,
+//! from the tree or already on disk, are never followed. A new output folder is written under a
+//! temporary name beside its target and renamed when complete; in an existing folder each file is
+//! written and renamed in this way.
 //!
-//! Recorded modes and times are set on complete items: a file before its rename, a folder after its last entry. Items
-//! without them get the system's defaults.
+//! Recorded modes and times are set on complete items: a file before its rename, a folder after its
+//! last entry. Items without them get the system's defaults.
 
 use std::{
     fs::{File, Metadata},
@@ -42,11 +43,12 @@ const MIN_ALLOCATION_BYTES: u64 = 1 << 20;
 /// Is called with the path of each complete file.
 pub(crate) type FileObserver = Box<dyn FnMut(&[Vec<u8>], Attributes, &Metadata) + Send>;
 
-/// Writes a tree. A root that is a file goes to `out`, or to `name` in it when `out` is a folder; a root that is a
-/// directory becomes `out`, or is merged into it. A new `out` appears complete or not at all. Recorded modes and times
-/// are set, but never setuid, setgid or sticky.
+/// Writes a tree. A root that is a file goes to `out`, or to `name` in it when `out` is a folder; a
+/// root that is a directory becomes `out`, or is merged into it. A new `out` appears complete or
+/// not at all. Recorded modes and times are set, but never setuid, setgid or sticky.
 ///
-/// Errors with [`ContentError::Unsafe`] instead of writing through a symbolic link or outside `out`.
+/// Errors with [`ContentError::Unsafe`] instead of writing through a symbolic link or outside
+/// `out`.
 pub async fn extract(
     events: impl Stream<Item = Result<TreeEvent, ContentError>> + Send,
     out: &Path,
@@ -513,7 +515,8 @@ impl TreeWriter {
         };
         let open = self.open.as_mut().ok_or_else(stray)?;
 
-        // Not for a file that replaces another: ext4 flushes that at its rename only if it has no space yet.
+        // Not for a file that replaces another: ext4 flushes that at its rename only if it has no
+        // space yet.
         let offset = open.size - open.left;
         if open.temp.is_none() && offset >= open.allocated && open.left >= MIN_ALLOCATION_BYTES {
             open.allocated = offset + open.left.min(ALLOCATION_BYTES);
@@ -577,7 +580,8 @@ impl TreeWriter {
                 RenameFlags::NOREPLACE,
             );
             let moved = match moved {
-                // A file system without `RENAME_NOREPLACE`: this may replace an empty folder created meanwhile.
+                // A file system without `RENAME_NOREPLACE`: this may replace an empty folder
+                // created meanwhile.
                 Err(Errno::INVAL | Errno::NOSYS) if kind_at(parent, name).is_none() => {
                     rfs::renameat(parent, temp.as_str(), parent, name.as_slice())
                 }
@@ -639,7 +643,8 @@ impl Drop for TreeWriter {
     }
 }
 
-/// Sets the recorded mode and time. Drops setuid and setgid, which would let untrusted content choose a program's user.
+/// Sets the recorded mode and time. Drops setuid and setgid, which would let untrusted content
+/// choose a program's user.
 pub(crate) fn set_attributes(file: impl AsFd, attributes: &Attributes) -> Result<(), Errno> {
     if let Some(mode) = attributes.mode.filter(|mode| mode & 0o7777 != 0) {
         rfs::fchmod(&file, Mode::from_raw_mode((mode & 0o777) as rfs::RawMode))?;

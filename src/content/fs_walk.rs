@@ -1,4 +1,5 @@
-//! Walks the local file system in the order in which items are added: a folder before its entries, sorted by name.
+//! Walks the local file system in the order in which items are added: a folder before its entries,
+//! sorted by name.
 
 use std::{
     ffi::OsString,
@@ -133,7 +134,8 @@ impl Walker {
 
     /// Opens a file that the walk returned.
     pub fn open(&self, path: &Path) -> Result<File, ContentError> {
-        // The file may have been replaced since: NOFOLLOW refuses a link, NONBLOCK keeps a pipe from blocking.
+        // The file may have been replaced since: NOFOLLOW refuses a link, NONBLOCK keeps a pipe
+        // from blocking.
         let nofollow = if self.options.dereference {
             OFlags::empty()
         } else {
@@ -253,7 +255,8 @@ fn attributes(meta: &Metadata) -> Attributes {
     }
 }
 
-/// The path and its last component, also for "." and paths with ".."; `dereference` resolves links first.
+/// The path and its last component, also for "." and paths with ".."; `dereference` resolves links
+/// first.
 pub fn root_of(path: &Path, dereference: bool) -> Result<(PathBuf, Vec<u8>), ContentError> {
     let fail = |error| ContentError::io(path, error);
     // The shell's `<(command)` is a link to a pipe that has no path.

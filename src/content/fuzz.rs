@@ -63,7 +63,8 @@ pub(super) fn read(bytes: &[u8], piece: usize) -> Result<Vec<TreeEvent>, Content
     reader.check_end().map(|()| out)
 }
 
-/// Every line is a rule, an invalid rule or a comment, and the rules accept any name. The first line is the name.
+/// Every line is a rule, an invalid rule or a comment, and the rules accept any name. The first
+/// line is the name.
 pub fn rules(data: &[u8]) {
     let (name, lines) = match data.iter().position(|byte| *byte == b'\n') {
         Some(at) => (&data[..at], &data[at + 1..]),

@@ -1,7 +1,8 @@
-//! The one set of a node's holds: users' pins, the stored holds of other owners, the files tree and running operations.
+//! The one set of a node's holds: users' pins, the stored holds of other owners, the files tree and
+//! running operations.
 //!
-//! Garbage collection, verification, exports and tiers read this set, and know no owner by name. Start with
-//! [`Content::hold_pages`].
+//! Garbage collection, verification, exports and tiers read this set, and know no owner by name.
+//! Start with [`Content::hold_pages`].
 
 use futures::{
     StreamExt, TryStreamExt,
@@ -29,8 +30,8 @@ const PAGE: usize = 4096;
 type Pages<T> = BoxStream<'static, Result<Vec<T>, ContentError>>;
 
 impl Content {
-    /// Keeps the blocks that this node has of a DAG until the guard is dropped, also from a collection that is running.
-    /// Nothing is fetched.
+    /// Keeps the blocks that this node has of a DAG until the guard is dropped, also from a
+    /// collection that is running. Nothing is fetched.
     pub(crate) async fn hold(&self, root: Cid) -> Result<HoldGuard, ContentError> {
         let guard = self.repo.pins().under_way(&root);
         let _adding = match self.store_cached(root).await {
@@ -62,8 +63,8 @@ impl Content {
         Ok(self.repo.pins().hold_for(owner, &root).await?)
     }
 
-    /// Copies the blocks of a DAG that only the disk cache has to the repo, where a hold can keep them. The guard
-    /// protects them until the hold is made.
+    /// Copies the blocks of a DAG that only the disk cache has to the repo, where a hold can keep
+    /// them. The guard protects them until the hold is made.
     pub(crate) async fn store_cached(&self, root: Cid) -> Result<Option<AddGuard>, ContentError> {
         if self.repo.blocks().disk_cache().is_none() {
             return Ok(None);
@@ -78,8 +79,8 @@ impl Content {
         Ok(Some(adding))
     }
 
-    /// All holds. They come in the order in which a root is handed on, so that it is listed under one owner at least:
-    /// from an operation to a stored hold, and from there to a pin.
+    /// All holds. They come in the order in which a root is handed on, so that it is listed under
+    /// one owner at least: from an operation to a stored hold, and from there to a pin.
     pub(crate) fn hold_pages(&self) -> Pages<Hold> {
         let pins = self
             .pin_pages()
@@ -100,7 +101,8 @@ impl Content {
         stream::iter([self.partial_holds()]).chain(stored).boxed()
     }
 
-    /// All holds but users' pins. The stored ones are read at once, so that none is missed that changes its owner. Blocks.
+    /// All holds but users' pins. The stored ones are read at once, so that none is missed that
+    /// changes its owner. Blocks.
     pub(super) fn holds_without_pins(&self) -> Result<impl Iterator<Item = Hold>, ContentError> {
         let partial = self.partial_holds()?;
         let stored = self.repo.pins().holds_after(None, None, usize::MAX)?;
@@ -127,8 +129,8 @@ impl Content {
             .collect())
     }
 
-    /// The complete DAGs that this node has promised to keep: users' pins, and a pin for each root of a lasting hold
-    /// that has none.
+    /// The complete DAGs that this node has promised to keep: users' pins, and a pin for each root
+    /// of a lasting hold that has none.
     pub(crate) fn kept_roots(&self) -> Pages<Pin> {
         let content = self.clone();
         let held = stream::try_unfold(
@@ -189,7 +191,8 @@ impl Content {
         self.pages_without_pins().try_fold(pins, add_matching).await
     }
 
-    /// The holds that link to `cid` below their root. It walks all held DAGs offline, and shared blocks once.
+    /// The holds that link to `cid` below their root. It walks all held DAGs offline, and shared
+    /// blocks once.
     pub(crate) async fn holds_above(&self, cid: Cid) -> Result<Vec<Hold>, ContentError> {
         let source = &self.source(cid).offline();
         let inspect = move |block: Cid| async move {

@@ -1,5 +1,5 @@
-//! Tests of malicious DAGs: the cost of reading is bounded by the stored blocks, not by the sizes and structure that
-//! they declare.
+//! Tests of malicious DAGs: the cost of reading is bounded by the stored blocks, not by the sizes
+//! and structure that they declare.
 
 use std::{path::Path, time::Duration};
 
@@ -284,7 +284,8 @@ async fn a_repeated_wide_node_costs_only_its_bytes() {
     );
 }
 
-/// Each node links to the next and to thousands of inline CIDs: few bytes, but an endless queue of links.
+/// Each node links to the next and to thousands of inline CIDs: few bytes, but an endless queue of
+/// links.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn too_many_queued_links_are_refused() {
@@ -420,8 +421,8 @@ fn malformed(error: &ContentError) -> bool {
     error.kind() == Kind::Corrupt
 }
 
-/// A million entries in two blocks: each slot of the root links to the same shard, so no entry is in the slot of its
-/// hash.
+/// A million entries in two blocks: each slot of the root links to the same shard, so no entry is
+/// in the slot of its hash.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_shard_is_refused_at_its_first_slot() {
     let fixture = fixture();
@@ -661,7 +662,8 @@ async fn wrong_declared_sizes_are_found() {
     assert_eq!(stat.cumulative_size, u64::MAX);
 }
 
-/// Inline CIDs, and the same bytes under other codecs: each is decoded by its own codec, or refused.
+/// Inline CIDs, and the same bytes under other codecs: each is decoded by its own codec, or
+/// refused.
 #[tokio::test(flavor = "multi_thread")]
 async fn inline_blocks_and_wrong_codecs_are_handled() {
     let fixture = fixture();

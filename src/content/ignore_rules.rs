@@ -1,5 +1,5 @@
-//! Ignore rules in gitignore syntax, applied as Kubo does: to the name of each file and folder, not to its path. CIDs
-//! depend on the ignored names, so the rules match exactly what Kubo's match.
+//! Ignore rules in gitignore syntax, applied as Kubo does: to the name of each file and folder, not
+//! to its path. CIDs depend on the ignored names, so the rules match exactly what Kubo's match.
 
 use std::sync::Arc;
 
@@ -22,8 +22,9 @@ struct Rule {
 }
 
 impl IgnoreRules {
-    /// Parses rules, one a line. Also returns the lines that can match no name: invalid patterns, and those with a
-    /// slash except at the start or next to a leading or trailing `**`. Kubo drops these silently.
+    /// Parses rules, one a line. Also returns the lines that can match no name: invalid patterns,
+    /// and those with a slash except at the start or next to a leading or trailing `**`. Kubo drops
+    /// these silently.
     pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> (Self, Vec<String>) {
         let mut rules = Vec::new();
         let mut invalid = Vec::new();

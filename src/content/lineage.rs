@@ -1,7 +1,8 @@
 //! Finds the part of a cluster pin that has a block. Start with [`Content::place_of`].
 //!
-//! The cluster knows only roots. So a member remembers the links below the large nodes that it has read, and asks about
-//! those nodes when a block is missing. This outlasts a request: a mount or a verifying client asks for each link by its CID.
+//! The cluster knows only roots. So a member remembers the links below the large nodes that it has
+//! read, and asks about those nodes when a block is missing. This outlasts a request: a mount or a
+//! verifying client asks for each link by its CID.
 
 use std::{
     collections::HashMap,
@@ -24,7 +25,8 @@ const LARGE_BYTES: u64 = 4 << 20;
 const HUGE_BYTES: u64 = 1 << 30;
 /// The links of one generation, in about 6 MiB.
 const GENERATION_LINKS: usize = 220_000;
-/// The most large nodes above a block that are asked about, and the most levels of manifests below each.
+/// The most large nodes above a block that are asked about, and the most levels of manifests below
+/// each.
 const MAX_DEPTH: usize = 32;
 
 /// A part, or a pin that is kept whole.
@@ -105,8 +107,9 @@ impl Lineage {
             .cloned()
     }
 
-    /// Remembers the links of a block that is large, or is below a large one. Returns its node in the first case.
-    /// Links of other codecs than DAG-PB have no sizes, so there the root of a read counts as large.
+    /// Remembers the links of a block that is large, or is below a large one. Returns its node in
+    /// the first case. Links of other codecs than DAG-PB have no sizes, so there the root of a read
+    /// counts as large.
     pub(super) fn note(&self, cid: &Cid, block: &[u8], is_root: bool) -> Option<Arc<LargeNode>> {
         let mut keys = Vec::new();
         let mut bytes = block.len() as u64;
@@ -184,7 +187,8 @@ impl LargeNode {
 }
 
 impl Origin {
-    /// Asks about the nodes above the block from the top down, as far as they are spread or not pinned.
+    /// Asks about the nodes above the block from the top down, as far as they are spread or not
+    /// pinned.
     pub(super) async fn place(&self, placements: &Placements) -> Result<Option<Place>, Unanswered> {
         let mut path = Vec::new();
         let mut next = Some(self);

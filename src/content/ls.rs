@@ -33,9 +33,11 @@ const QUEUE: usize = 64;
 /// How a directory is listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LsOptions {
-    /// Reads the root block of each entry to determine its type. Otherwise only raw leaves have a type, from their CID.
+    /// Reads the root block of each entry to determine its type. Otherwise only raw leaves have a
+    /// type, from their CID.
     pub look: bool,
-    /// Lists entries whose blocks are unavailable or not UnixFS as unknown, instead of ending with an error.
+    /// Lists entries whose blocks are unavailable or not UnixFS as unknown, instead of ending with
+    /// an error.
     pub lenient: bool,
 }
 
@@ -58,8 +60,8 @@ pub struct LsEntry {
     pub cid: Cid,
     /// Its type.
     pub kind: EntryKind,
-    /// Bytes of a file's content or of a symbolic link's target; 0 for directories; for unknown entries the link's size
-    /// if `look` was set, else 0.
+    /// Bytes of a file's content or of a symbolic link's target; 0 for directories; for unknown
+    /// entries the link's size if `look` was set, else 0.
     pub size: u64,
     /// The target of a symbolic link.
     pub target: Option<String>,
@@ -68,10 +70,11 @@ pub struct LsEntry {
 }
 
 impl Content {
-    /// A directory's entries with their types, sorted by name; the type may be unknown. A file or a symbolic link has
-    /// no entries.
+    /// A directory's entries with their types, sorted by name; the type may be unknown. A file or a
+    /// symbolic link has no entries.
     ///
-    /// Errors when the path does not exist, and above a million entries; [`Content::ls_stream`] has no such limit.
+    /// Errors when the path does not exist, and above a million entries; [`Content::ls_stream`] has
+    /// no such limit.
     pub async fn ls(&self, path: &DagPath) -> Result<Vec<LsEntry>, ContentError> {
         let mut entries = self.ls_stream(
             path.clone(),
@@ -100,8 +103,9 @@ impl Content {
         Ok(all)
     }
 
-    /// Streams a directory's entries in the order of its node or of its shards. For other nodes it lists the links, as
-    /// Kubo does: a file's chunks, without names. Memory does not grow with the directory.
+    /// Streams a directory's entries in the order of its node or of its shards. For other nodes it
+    /// lists the links, as Kubo does: a file's chunks, without names. Memory does not grow with the
+    /// directory.
     ///
     /// The stream ends with its first error.
     pub fn ls_stream(
@@ -114,7 +118,8 @@ impl Content {
         channel_stream(QUEUE, move |sender| async move {
             let source = &content.source(path.root).caching();
             let root = resolve(source, &path).await?;
-            // Most blocks are local; their entries are decoded on blocking threads, beside the sender.
+            // Most blocks are local; their entries are decoded on blocking threads, beside the
+            // sender.
             let batches = links(source, root).await?.ready_chunks(BATCH).map(|batch| {
                 let blocks = source.blocks.clone();
                 let look_up_cached = move |entry| look_up_cached(&blocks, entry, options);
@@ -350,7 +355,8 @@ mod tests {
             bare.iter()
                 .all(|e| (e.kind, e.size) == (EntryKind::Unknown, 0))
         );
-        // With a missing block a strict listing fails; a lenient one and one without `look` continue.
+        // With a missing block a strict listing fails; a lenient one and one without `look`
+        // continue.
         let gone = fixture.content.ls(&root.into()).await.unwrap()[2].cid;
         fixture
             .content

@@ -1,4 +1,5 @@
-//! Many small files at once, for data loaders: a request for each would take longer than reading it.
+//! Many small files at once, for data loaders: a request for each would take longer than reading
+//! it.
 
 use std::future::ready;
 
@@ -29,7 +30,8 @@ const PAGE_ENTRIES: usize = 1_024;
 const MAX_PATH_BYTES: u64 = 4_096;
 
 impl Content {
-    /// All entries below a directory except directories, in pages and named by path. The order depends on the CID only.
+    /// All entries below a directory except directories, in pages and named by path. The order
+    /// depends on the CID only.
     pub(crate) fn files_below(
         &self,
         root: Cid,
@@ -70,7 +72,8 @@ impl Content {
         })
     }
 
-    /// The bytes of `files`, one after another. Missing blocks are searched at the providers of `root`.
+    /// The bytes of `files`, one after another. Missing blocks are searched at the providers of
+    /// `root`.
     pub(crate) fn cat_many(
         &self,
         root: Cid,

@@ -1,8 +1,9 @@
 //! Content API of a node: add, cat, get, ls, pin, and single blocks.
 //!
-//! Used by the CLI, the HTTP APIs and cluster tasks. Invariants: an operation returns only after its blocks are synced;
-//! reads write to no path outside the output folder; offline, a missing block is an error; read-ahead windows bound
-//! memory, whatever the size of a file. Start with [`Content`].
+//! Used by the CLI, the HTTP APIs and cluster tasks. Invariants: an operation returns only after
+//! its blocks are synced; reads write to no path outside the output folder; offline, a missing
+//! block is an error; read-ahead windows bound memory, whatever the size of a file. Start with
+//! [`Content`].
 
 mod add;
 mod add_path;
@@ -142,7 +143,8 @@ pub struct Content {
 }
 
 impl Content {
-    /// Content over a repo. Without an exchange it works offline, without routing nothing is announced.
+    /// Content over a repo. Without an exchange it works offline, without routing nothing is
+    /// announced.
     pub fn new(repo: Repo, exchange: Option<Exchange>, routing: Option<Routing>) -> Self {
         let files = Arc::new(mfs::TreeState::new());
         let collection_lock = gc::CollectionLock::default();
@@ -176,7 +178,8 @@ impl Content {
         }
     }
 
-    /// The same content, whose fetches, and adds without a pin or a hold, leave the sync to the caller.
+    /// The same content, whose fetches, and adds without a pin or a hold, leave the sync to the
+    /// caller.
     pub(crate) fn without_syncs(&self) -> Self {
         Content {
             syncs: false,
@@ -210,7 +213,8 @@ impl Content {
     }
 
     /// The same content, accepting blocks of up to [`MAX_BLOCK_BYTES`] that callers supply whole
-    /// ([`Content::block_put`], [`Content::dag_put`], [`Content::import`]), which other peers may refuse.
+    /// ([`Content::block_put`], [`Content::dag_put`], [`Content::import`]), which other peers may
+    /// refuse.
     pub fn with_big_blocks(&self) -> Self {
         Content {
             max_supplied_bytes: MAX_BLOCK_BYTES,
@@ -218,7 +222,8 @@ impl Content {
         }
     }
 
-    /// The same content, whose pending blocks are listed under this request ID ([`crate::exchange::Exchange::waits`]).
+    /// The same content, whose pending blocks are listed under this request ID
+    /// ([`crate::exchange::Exchange::waits`]).
     pub fn for_request(&self, request: &str) -> Self {
         Content {
             request: Some(request.into()),
@@ -253,8 +258,9 @@ impl Content {
         .listing_in(self.repo.pins(), self.purpose.list_of_fetched())
     }
 
-    /// Adds a file, a symbolic link or, when `recursive`, a folder of the local file system. Syncs and pins once at the
-    /// end; on failure nothing is pinned. Symbolic links are kept as links. The same tree gives the same CID.
+    /// Adds a file, a symbolic link or, when `recursive`, a folder of the local file system. Syncs
+    /// and pins once at the end; on failure nothing is pinned. Symbolic links are kept as links.
+    /// The same tree gives the same CID.
     pub async fn add_path(
         &self,
         path: &Path,
@@ -269,9 +275,9 @@ impl Content {
         TreeAdder::new(self, options)
     }
 
-    /// Writes the node at `path`: a file to `out` (into it under the CID's name, when `out` is a folder), a directory
-    /// as `out`. Existing files are replaced; nothing is written through a symbolic link or outside `out`. Recorded
-    /// modes and times are restored.
+    /// Writes the node at `path`: a file to `out` (into it under the CID's name, when `out` is a
+    /// folder), a directory as `out`. Existing files are replaced; nothing is written through a
+    /// symbolic link or outside `out`. Recorded modes and times are restored.
     pub async fn get_to(
         &self,
         path: &crate::dag::DagPath,

@@ -1,4 +1,5 @@
-//! [`ContentFile`]: a UnixFS file open for reading, as a stream of a byte range or by `AsyncRead` and `AsyncSeek`.
+//! [`ContentFile`]: a UnixFS file open for reading, as a stream of a byte range or by `AsyncRead`
+//! and `AsyncSeek`.
 
 use std::{
     io::{self, SeekFrom},
@@ -30,9 +31,9 @@ const SEEK_WINDOW_BYTES: u64 = 4 * 1024 * 1024;
 
 /// A file open for reading. Blocks are fetched as they are read, some ahead, and verified.
 ///
-/// Reads and seeks as [`tokio::io::AsyncRead`] and [`tokio::io::AsyncSeek`] define it; seeking past the end is no
-/// error, reading there returns 0 bytes. A read error wraps the [`ContentError`] under the nearest `io::ErrorKind`; a
-/// later read tries again.
+/// Reads and seeks as [`tokio::io::AsyncRead`] and [`tokio::io::AsyncSeek`] define it; seeking past
+/// the end is no error, reading there returns 0 bytes. A read error wraps the [`ContentError`]
+/// under the nearest `io::ErrorKind`; a later read tries again.
 pub struct ContentFile {
     source: BlockSource,
     cid: Cid,
@@ -120,7 +121,8 @@ impl ContentFile {
         self.size
     }
 
-    /// The bytes of a range, in order, independent of the read position. The range is cut off at the file's end.
+    /// The bytes of a range, in order, independent of the read position. The range is cut off at
+    /// the file's end.
     pub fn range(&self, range: Range<u64>) -> BoxStream<'static, Result<Bytes, ContentError>> {
         self.stream(range, DEFAULT_WINDOW_BYTES)
     }

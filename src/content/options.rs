@@ -9,7 +9,8 @@ use crate::{
     dag::{ImportParams, unixfs::Attributes},
 };
 
-/// Options of adding. The default pins, skips hidden files and produces the same CIDs as Kubo's defaults.
+/// Options of adding. The default pins, skips hidden files and produces the same CIDs as Kubo's
+/// defaults.
 #[derive(Debug, Clone)]
 pub struct AddOptions {
     /// Chunker, DAG layout and CID format.
@@ -38,7 +39,8 @@ pub struct AddOptions {
     pub only_hash: bool,
     /// Hold the root for this owner (see the store's pins) until it is released.
     pub hold: Option<String>,
-    /// Receives progress and added items. Progress is dropped while the queue is full, [`AddEvent::Added`] is not.
+    /// Receives progress and added items. Progress is dropped while the queue is full,
+    /// [`AddEvent::Added`] is not.
     pub events: Option<mpsc::Sender<AddEvent>>,
     /// Which events are sent.
     pub news: AddEventFilter,
@@ -171,8 +173,8 @@ pub struct Stat {
     pub links: usize,
 }
 
-/// An event of a UnixFS tree in write order: a directory precedes its entries, a file precedes its data. Paths are
-/// relative to the root, whose path is empty.
+/// An event of a UnixFS tree in write order: a directory precedes its entries, a file precedes its
+/// data. Paths are relative to the root, whose path is empty.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TreeEvent {
     /// Attributes of the next directory, file or symbolic link; omitted when it has none.

@@ -18,7 +18,8 @@ use crate::{
 const MAX_SHARDS: usize = 64;
 
 impl Content {
-    /// Cuts a node into parts, and stores their manifests as reclaimable blocks. Fetches only the node.
+    /// Cuts a node into parts, and stores their manifests as reclaimable blocks. Fetches only the
+    /// node.
     pub(crate) async fn cut(&self, node: Cid, part_bytes: u64) -> Result<Vec<Part>, ContentError> {
         let links = parts::sized_links(&node, &self.block_alone(&node).await?)?;
         let parts = parts::cut(&node, &links, part_bytes);
@@ -34,7 +35,8 @@ impl Content {
         }
     }
 
-    /// Builds the manifest of a part from its node, so that no copy depends on the member that has cut it.
+    /// Builds the manifest of a part from its node, so that no copy depends on the member that has
+    /// cut it.
     pub(crate) async fn build_manifest(&self, node: Cid, part: Part) -> Result<(), ContentError> {
         let links = parts::sized_links(&node, &self.block_alone(&node).await?)?;
         self.store_manifests(Vec::from_iter(parts::manifest(&node, &links, &part)))
@@ -58,8 +60,8 @@ impl Content {
             blocks.push(LinkedBlock { block, links });
         }
 
-        // An unlisted manifest would keep its part for good. The first rows outlast a crash, but may be pruned while
-        // they have no block.
+        // An unlisted manifest would keep its part for good. The first rows outlast a crash, but
+        // may be pruned while they have no block.
         self.list_released(&roots).await?;
         self.repo.pins().save_lists().await?;
         self.repo.blocks().put(blocks).await?;
@@ -76,8 +78,9 @@ impl Content {
         Ok(())
     }
 
-    /// The files and folders below `root` with data in a part. `route` has the parts from the root down to that one, and
-    /// `holders` may have it. Where a block cannot be read, the folder above it is named.
+    /// The files and folders below `root` with data in a part. `route` has the parts from the root
+    /// down to that one, and `holders` may have it. Where a block cannot be read, the folder above
+    /// it is named.
     pub(crate) async fn paths_in_part(
         &self,
         root: Cid,
@@ -86,7 +89,8 @@ impl Content {
     ) -> Vec<String> {
         let mut node = root;
         let mut path = String::new();
-        // The links of `node` that the route has narrowed down to: their first position, and their number.
+        // The links of `node` that the route has narrowed down to: their first position, and their
+        // number.
         let mut first = 0;
         let mut count = None;
 
@@ -121,7 +125,8 @@ impl Content {
         }
     }
 
-    /// The entries below some links of a directory; `None` if it is none, or they cannot all be read.
+    /// The entries below some links of a directory; `None` if it is none, or they cannot all be
+    /// read.
     async fn names_in(
         &self,
         node: Cid,
@@ -155,7 +160,8 @@ impl Content {
         Some(names)
     }
 
-    /// The links of a UnixFS node, without the prefixes that a shard gives their names. Other nodes have none.
+    /// The links of a UnixFS node, without the prefixes that a shard gives their names. Other nodes
+    /// have none.
     async fn named_links(&self, node: &Cid) -> Option<(DataType, Vec<PbLink>)> {
         if Codec::from(node.codec()) != Codec::DagPb {
             return Some((DataType::Raw, Vec::new()));

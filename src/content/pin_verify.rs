@@ -1,4 +1,5 @@
-//! `pin verify`: checks that all blocks of kept DAGs, or of other roots, are stored and match their CIDs.
+//! `pin verify`: checks that all blocks of kept DAGs, or of other roots, are stored and match their
+//! CIDs.
 
 use futures::{Stream, TryStreamExt};
 
@@ -17,7 +18,8 @@ use crate::{
 type BadBlock = (Cid, String);
 
 impl Content {
-    /// Checks the recursive pins and the roots of other lasting holds, one by one. Shared blocks are read once.
+    /// Checks the recursive pins and the roots of other lasting holds, one by one. Shared blocks
+    /// are read once.
     pub fn check_pins(
         &self,
     ) -> impl Stream<Item = Result<PinCheck, ContentError>> + Send + Unpin + 'static {

@@ -28,7 +28,8 @@ use crate::{
 
 /// Concurrent block requests while a DAG is fetched.
 const CONCURRENT_FETCHES: usize = 64;
-/// While blocks are small there are more, for this many bytes, so that a round trip brings more than 64 of them.
+/// While blocks are small there are more, for this many bytes, so that a round trip brings more
+/// than 64 of them.
 const AHEAD_BYTES: u64 = 4 * 1024 * 1024;
 const MAX_FETCHES: usize = 768;
 /// Leaves counted from the index before the task yields to the runtime.
@@ -62,7 +63,8 @@ impl PinProgress {
 }
 
 impl Content {
-    /// Fetches missing blocks, syncs them, then records the pin. True when the pin is new or its kind changed.
+    /// Fetches missing blocks, syncs them, then records the pin. True when the pin is new or its
+    /// kind changed.
     pub async fn pin(
         &self,
         cid: &Cid,
@@ -73,8 +75,8 @@ impl Content {
             .await
     }
 
-    /// As [`Content::pin`], counting in `progress`. After an interruption only the missing blocks are fetched, unless
-    /// garbage was collected in between.
+    /// As [`Content::pin`], counting in `progress`. After an interruption only the missing blocks
+    /// are fetched, unless garbage was collected in between.
     pub async fn pin_watched(
         &self,
         cid: &Cid,
@@ -94,8 +96,8 @@ impl Content {
         Ok(new)
     }
 
-    /// Moves the recursive pin of `from`, with its name, to `to`, and fetches the blocks that differ. `unpin` removes
-    /// the old pin.
+    /// Moves the recursive pin of `from`, with its name, to `to`, and fetches the blocks that
+    /// differ. `unpin` removes the old pin.
     pub async fn update_pin(&self, from: &Cid, to: &Cid, unpin: bool) -> Result<(), ContentError> {
         if self
             .repo
@@ -113,15 +115,16 @@ impl Content {
         let base = (!self.repo.blocks().has_archive()).then_some(*from);
         fetch_all(&self.source(*to), *to, base, &PinProgress::default()).await?;
         self.repo.blocks().sync().await?;
-        // Shared blocks were not visited. This comes before the pin moves, as the caller may cancel this future after
-        // it.
+        // Shared blocks were not visited. This comes before the pin moves, as the caller may cancel
+        // this future after it.
         self.protect(*to).await?;
         self.repo.pins().update(from, to, unpin).await?;
         self.announce(to).await;
         Ok(())
     }
 
-    /// Fetches a whole DAG into the local store and makes it durable; returns its number of distinct blocks.
+    /// Fetches a whole DAG into the local store and makes it durable; returns its number of
+    /// distinct blocks.
     pub async fn fetch(&self, cid: &Cid) -> Result<u64, ContentError> {
         let progress = PinProgress::default();
         let _kept = (self.repo.pins().under_way(cid), self.repo.blocks().adding());
@@ -132,8 +135,8 @@ impl Content {
         Ok(progress.blocks())
     }
 
-    /// Fetches a block, and tells whether it links to others. It also fetches the way to its last leaf, which a partial copy
-    /// is most likely to lack.
+    /// Fetches a block, and tells whether it links to others. It also fetches the way to its last
+    /// leaf, which a partial copy is most likely to lack.
     pub(crate) async fn has_links(&self, cid: &Cid) -> Result<bool, ContentError> {
         let source = self.source(*cid);
         let mut block = *cid;
@@ -192,7 +195,8 @@ impl Content {
         })
     }
 
-    /// Streams the pins. Indirect ones are found by walking the recursive ones locally; each CID is listed once.
+    /// Streams the pins. Indirect ones are found by walking the recursive ones locally; each CID is
+    /// listed once.
     pub fn pins(
         &self,
         filter: PinFilter,
@@ -382,8 +386,8 @@ impl From<Pin> for PinEntry {
     }
 }
 
-/// Walks a DAG and fetches missing blocks. `base` is a DAG that is complete locally: subtrees at the same position in
-/// both are skipped.
+/// Walks a DAG and fetches missing blocks. `base` is a DAG that is complete locally: subtrees at
+/// the same position in both are skipped.
 pub(super) async fn fetch_all(
     source: &BlockSource,
     root: Cid,
@@ -450,12 +454,14 @@ pub(super) async fn fetch_all(
 
 /// What [`fetch_all`] knows about a queued link.
 struct FetchNote {
-    /// The block at the same position in the base. Boxed, as most links have none and the queue may be long.
+    /// The block at the same position in the base. Boxed, as most links have none and the queue may
+    /// be long.
     base: Option<Box<Cid>>,
     declared_size: Option<u64>,
 }
 
-/// Claims, counts and removes the links to stored leaves. These are most links of a local DAG, and need no read.
+/// Claims, counts and removes the links to stored leaves. These are most links of a local DAG, and
+/// need no read.
 fn claim_leaves(source: &BlockSource, links: &mut Vec<(Cid, FetchNote)>, progress: &PinProgress) {
     let mut sizes = source.blocks.claim_leaves(links.iter().map(|(cid, _)| cid));
     if source.blocks.has_archive() {
@@ -473,7 +479,8 @@ fn claim_leaves(source: &BlockSource, links: &mut Vec<(Cid, FetchNote)>, progres
     links.retain(|_| sizes.next().flatten().is_none());
 }
 
-/// The concurrent requests after `blocks` with `bytes` in all, under a limit of `rate` bytes a second.
+/// The concurrent requests after `blocks` with `bytes` in all, under a limit of `rate` bytes a
+/// second.
 pub(super) fn fetch_window(blocks: u64, bytes: u64, rate: Option<u64>) -> usize {
     let window = (blocks * AHEAD_BYTES / bytes.max(1)).min(4 * blocks);
     // If the next blocks are larger than expected, they pass the limit in one burst.

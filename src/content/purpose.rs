@@ -12,7 +12,8 @@ pub(crate) enum Purpose {
     User,
     /// Copies and tasks. What is fetched is reclaimed, and what is added when its hold is released.
     Cluster,
-    /// The leader's work on a detached job, and a member's on a push. What is added or fetched is reclaimed.
+    /// The leader's work on a detached job, and a member's on a push. What is added or fetched is
+    /// reclaimed.
     Job,
     /// A fetched block replaces a damaged one, and belongs to the same roots.
     Repair,

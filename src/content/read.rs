@@ -34,8 +34,8 @@ pub(super) const MAX_ENTRIES: usize = 1_000_000;
 /// Maximum depth of a sharded directory: 64 bits of hash, at least 3 a level.
 const MAX_SHARD_LEVELS: u64 = 22;
 
-/// Sends a byte range of a file in order, with `window` bytes of read-ahead. `bytes` is the root's block, if already
-/// read.
+/// Sends a byte range of a file in order, with `window` bytes of read-ahead. `bytes` is the root's
+/// block, if already read.
 pub(super) async fn send_file<T>(
     source: &BlockSource,
     root: Cid,
@@ -87,8 +87,8 @@ pub(super) async fn send_file<T>(
 }
 
 impl Content {
-    /// Streams a file or a byte range of it; for a symbolic link its target, as in Kubo. The first item is an error
-    /// when `path` is neither.
+    /// Streams a file or a byte range of it; for a symbolic link its target, as in Kubo. The first
+    /// item is an error when `path` is neither.
     pub fn cat(
         &self,
         path: impl Into<DagPath>,
@@ -128,8 +128,8 @@ impl Content {
         Ok(out.into())
     }
 
-    /// Whether a path resolves to a block that is stored locally or, with a network, can be fetched within the timeout.
-    /// Fetches the blocks on the path and the block itself.
+    /// Whether a path resolves to a block that is stored locally or, with a network, can be fetched
+    /// within the timeout. Fetches the blocks on the path and the block itself.
     ///
     /// Errors other than "not found" are returned.
     pub async fn exists(&self, path: impl Into<DagPath>) -> Result<bool, ContentError> {
@@ -175,8 +175,8 @@ impl Content {
     }
 }
 
-/// Reads a node; the entries of a sharded directory are collected and sorted by name. An entry outside its hash's slot
-/// is an error, so no shard and no name counts twice.
+/// Reads a node; the entries of a sharded directory are collected and sorted by name. An entry
+/// outside its hash's slot is an error, so no shard and no name counts twice.
 pub(super) async fn node(
     source: &BlockSource,
     cid: &Cid,
@@ -279,7 +279,8 @@ fn shard_entries(
         .boxed())
 }
 
-/// Looks up an entry by name; a sharded directory reads only the shards on the path of the name's hash.
+/// Looks up an entry by name; a sharded directory reads only the shards on the path of the name's
+/// hash.
 pub(super) async fn find(
     source: &BlockSource,
     dir: &Cid,

@@ -1,4 +1,5 @@
-//! [`Content::refs`] and [`Content::local_refs`]: links between blocks in depth-first order, and all stored CIDs.
+//! [`Content::refs`] and [`Content::local_refs`]: links between blocks in depth-first order, and
+//! all stored CIDs.
 
 use std::collections::{HashMap, hash_map::Entry};
 
@@ -20,7 +21,8 @@ use crate::{
 
 /// Blocks requested ahead of the current one.
 const AHEAD: usize = 32;
-/// The deepest level that reads ahead: each keeps the links of those blocks while the levels below it are walked.
+/// The deepest level that reads ahead: each keeps the links of those blocks while the levels below
+/// it are walked.
 const AHEAD_LEVELS: u32 = 12;
 /// Blocks listed at a time.
 const PAGE: usize = 512;
@@ -58,8 +60,8 @@ struct Link {
 }
 
 impl Content {
-    /// Streams the references of DAGs; each listed block was fetched. An error ends the walk of its root, and the next
-    /// root follows.
+    /// Streams the references of DAGs; each listed block was fetched. An error ends the walk of its
+    /// root, and the next root follows.
     pub fn refs(
         &self,
         roots: Vec<Cid>,
@@ -188,7 +190,8 @@ impl RefsWalk<'_> {
         Ok(())
     }
 
-    /// The links of a block. Without `deeper` the result is empty, and the block is only fetched if missing.
+    /// The links of a block. Without `deeper` the result is empty, and the block is only fetched if
+    /// missing.
     fn request_links(&self, cid: Cid, deeper: bool) -> ReadAhead<Links> {
         let source = self.source.clone();
         let names = self.options.names;

@@ -1,4 +1,5 @@
-//! The size of a DAG that may still be arriving: its distinct blocks, whatever sizes their parents declare.
+//! The size of a DAG that may still be arriving: its distinct blocks, whatever sizes their parents
+//! declare.
 
 use futures::stream::FuturesUnordered;
 
@@ -50,7 +51,8 @@ impl Content {
         }
     }
 
-    /// As [`Content::fetch`], counting in `progress`. The caller keeps the blocks from garbage collection.
+    /// As [`Content::fetch`], counting in `progress`. The caller keeps the blocks from garbage
+    /// collection.
     pub(crate) async fn fetch_counted(
         &self,
         root: &Cid,

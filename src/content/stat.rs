@@ -24,7 +24,8 @@ pub struct NodeStat {
     pub block_size: u64,
     /// Number of links.
     pub links: u64,
-    /// Bytes of the whole DAG with duplicates, as its links declare; `None` when the codec does not record it.
+    /// Bytes of the whole DAG with duplicates, as its links declare; `None` when the codec does not
+    /// record it.
     pub cumulative_size: Option<u64>,
     /// Bytes of a file's content.
     pub size: Option<u64>,

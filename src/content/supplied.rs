@@ -1,4 +1,5 @@
-//! What a node needs to complete a DAG whose blocks a client supplies. The caller holds the root throughout.
+//! What a node needs to complete a DAG whose blocks a client supplies. The caller holds the root
+//! throughout.
 
 use std::{io, time::Duration};
 
@@ -22,7 +23,8 @@ const CONCURRENT_DAGS: usize = 64;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Content {
-    /// Whether all blocks of a DAG are stored. It trusts no pin, and protects them from a running collection.
+    /// Whether all blocks of a DAG are stored. It trusts no pin, and protects them from a running
+    /// collection.
     pub(crate) async fn is_complete(&self, root: Cid) -> Result<bool, ContentError> {
         Ok(Box::pin(self.are_complete(&[root])).await?[0])
     }

@@ -1,7 +1,9 @@
-//! Streaming writer and reader of tar archives: POSIX ustar, with pax headers for values that do not fit.
+//! Streaming writer and reader of tar archives: POSIX ustar, with pax headers for values that do
+//! not fit.
 //!
-//! The reader accepts untrusted archives: it checks sizes and checksums, and supports only files, folders and symbolic
-//! links. It returns names unchecked; [`super::extract_tar`] writes them safely.
+//! The reader accepts untrusted archives: it checks sizes and checksums, and supports only files,
+//! folders and symbolic links. It returns names unchecked; [`super::extract_tar`] writes them
+//! safely.
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::{FutureExt, Stream, StreamExt};
@@ -24,7 +26,8 @@ const WHOLE_BYTES: usize = 32 * 1024;
 const MAX_EXTENSION_BYTES: u64 = 64 * 1024;
 
 impl Content {
-    /// The DAG of `root` as a tar stream; `name` is the first component of every path, as in Kubo's `get`.
+    /// The DAG of `root` as a tar stream; `name` is the first component of every path, as in Kubo's
+    /// `get`.
     pub fn tar(
         &self,
         root: Cid,
@@ -81,7 +84,8 @@ pub enum TarMetadata {
     Seconds,
     /// The same with fractions of seconds.
     Fractions,
-    /// Only recorded ones. Items without them have mode 0 and an empty time field, which tar readers take for 0.
+    /// Only recorded ones. Items without them have mode 0 and an empty time field, which tar
+    /// readers take for 0.
     Recorded,
 }
 
@@ -209,7 +213,8 @@ fn pax_record(out: &mut Vec<u8>, key: &str, value: &[u8]) {
 /// The first time, in seconds since 1970, that the header field cannot hold.
 const MAX_TIME: i64 = 1 << 33;
 
-/// Seconds with their fraction as in pax headers, where the fraction of a negative time counts down.
+/// Seconds with their fraction as in pax headers, where the fraction of a negative time counts
+/// down.
 fn decimal_time(seconds: i64, nanos: u32) -> String {
     let (sign, whole, part) = match (seconds < 0, nanos) {
         (true, 1..) => ("-", (seconds + 1).unsigned_abs(), 1_000_000_000 - nanos),

@@ -1,7 +1,7 @@
 //! [`Throttle`]: a bandwidth limit for fetches of blocks, such as `pins.copy_rate`.
 //!
-//! A request is charged before it is sent, by the block's expected size, and corrected when the block arrives. Charging only
-//! on arrival would let all concurrent requests pass in one burst.
+//! A request is charged before it is sent, by the block's expected size, and corrected when the
+//! block arrives. Charging only on arrival would let all concurrent requests pass in one burst.
 
 use std::{
     sync::atomic::{AtomicUsize, Ordering},
@@ -12,13 +12,16 @@ use tokio::sync::Mutex;
 
 use crate::base::{pace::Pace, time};
 
-/// The usual size of a large block, and the most that a request is charged: a link declares the size of a whole DAG.
+/// The usual size of a large block, and the most that a request is charged: a link declares the
+/// size of a whole DAG.
 pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 /// How far requests may be ahead of the rate, so that late timers do not lower it.
 const BURST: Duration = Duration::from_millis(250);
-/// Waiting requests pass at this interval: small ones share messages and syncs, and a refund or a new rate is noticed.
+/// Waiting requests pass at this interval: small ones share messages and syncs, and a refund or a
+/// new rate is noticed.
 const TICK: Duration = Duration::from_millis(25);
-/// A root that takes longer lowers the estimate, so that many which no peer has do not use up the rate.
+/// A root that takes longer lowers the estimate, so that many which no peer has do not use up the
+/// rate.
 const UNANSWERED: Duration = Duration::from_secs(1);
 
 /// One limit for many fetches, which pass in the order of their requests.
@@ -26,7 +29,8 @@ const UNANSWERED: Duration = Duration::from_secs(1);
 pub(crate) struct Throttle {
     pub(crate) pace: Pace,
     queue: Mutex<()>,
-    /// The expected size of a block whose size is not declared, such as a root: a decaying maximum of the latest.
+    /// The expected size of a block whose size is not declared, such as a root: a decaying maximum
+    /// of the latest.
     estimate: AtomicUsize,
 }
 

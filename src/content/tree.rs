@@ -26,7 +26,8 @@ use crate::{
 
 /// Maximum nesting of folders.
 pub(crate) const MAX_DEPTH: usize = 128;
-/// Maximum open folders. Above it, all folders except the parents of the last item are built, and accept no more items.
+/// Maximum open folders. Above it, all folders except the parents of the last item are built, and
+/// accept no more items.
 const MAX_OPEN: usize = 65_536;
 /// Maximum top-level items when they are not wrapped in a folder.
 const MAX_ROOTS: usize = 65_536;
@@ -66,8 +67,8 @@ struct OpenFolder {
     used: bool,
 }
 
-/// Adds files, folders and symbolic links by path; [`TreeAdder::finish`] builds the folders, syncs and pins. Memory
-/// depends on the number of open folders, not on their entries.
+/// Adds files, folders and symbolic links by path; [`TreeAdder::finish`] builds the folders, syncs
+/// and pins. Memory depends on the number of open folders, not on their entries.
 pub struct TreeAdder {
     content: Content,
     options: AddOptions,
@@ -76,7 +77,8 @@ pub struct TreeAdder {
     root: OpenFolder,
     /// Finished top-level items, when they are not wrapped in a folder.
     roots: BTreeMap<Vec<u8>, FinishedItem>,
-    /// Top-level files and links in order of arrival, which are reported after they are durable and pinned.
+    /// Top-level files and links in order of arrival, which are reported after they are durable and
+    /// pinned.
     unreported: Vec<Added>,
     open_count: usize,
     memory: usize,
@@ -106,8 +108,8 @@ impl TreeAdder {
         })
     }
 
-    /// Adds a file at `path` (names separated by slashes) from pieces of any size. `found` has its attributes; the
-    /// options decide whether they are preserved.
+    /// Adds a file at `path` (names separated by slashes) from pieces of any size. `found` has its
+    /// attributes; the options decide whether they are preserved.
     pub async fn file(
         &mut self,
         path: &[u8],
@@ -200,7 +202,8 @@ impl TreeAdder {
         .await
     }
 
-    /// Adds a folder at `path`, which may stay empty. Parent folders of files are created implicitly.
+    /// Adds a folder at `path`, which may stay empty. Parent folders of files are created
+    /// implicitly.
     pub async fn dir(&mut self, path: &[u8], found: Attributes) -> Result<(), ContentError> {
         let names = split(path)?;
         let (folder, new) = open_folder(&mut self.root, &names);
@@ -311,8 +314,9 @@ impl TreeAdder {
         self.finish_folder(&names, folder).await
     }
 
-    /// Builds a folder and all folders in it, innermost first; roots are reported later, after pinning. `None` for an
-    /// empty folder that the options skip. [`MAX_DEPTH`] bounds the recursion.
+    /// Builds a folder and all folders in it, innermost first; roots are reported later, after
+    /// pinning. `None` for an empty folder that the options skip. [`MAX_DEPTH`] bounds the
+    /// recursion.
     fn build(
         &mut self,
         mut folder: OpenFolder,
@@ -412,7 +416,8 @@ impl TreeAdder {
             }
             return Ok(root);
         }
-        // Reading spilled runs and hashing shards blocks the thread; finished shards arrive through a channel.
+        // Reading spilled runs and hashing shards blocks the thread; finished shards arrive through
+        // a channel.
         let (sender, mut shards) = mpsc::channel::<LinkedBlock>(SHARDS_AHEAD);
         let dir = repo.to_owned();
         let building = crate::base::spawn_blocking(move || {
@@ -439,9 +444,9 @@ impl TreeAdder {
         building.await.map_err(ContentError::joined)?
     }
 
-    /// Builds the folders and makes everything durable; then the roots are pinned and announced. With
-    /// [`AddOptions::wrap`] the only root is an unnamed folder around all items; otherwise each top-level item is a
-    /// root.
+    /// Builds the folders and makes everything durable; then the roots are pinned and announced.
+    /// With [`AddOptions::wrap`] the only root is an unnamed folder around all items; otherwise
+    /// each top-level item is a root.
     pub async fn finish(mut self) -> Result<Vec<Added>, ContentError> {
         let mut top = std::mem::take(&mut self.root);
         let mut roots = Vec::new();

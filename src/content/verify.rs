@@ -1,4 +1,5 @@
-//! [`Content::verify`]: checks every block and file of the repo, and reports, removes or refetches damaged blocks.
+//! [`Content::verify`]: checks every block and file of the repo, and reports, removes or refetches
+//! damaged blocks.
 
 use std::{
     collections::HashSet,
@@ -30,7 +31,8 @@ pub enum Repair {
     Nothing,
     /// Remove them.
     Drop,
-    /// Replace them by copies from the network, with this timeout per block; leave those that are not found.
+    /// Replace them by copies from the network, with this timeout per block; leave those that are
+    /// not found.
     Heal(Duration),
 }
 
@@ -44,8 +46,8 @@ pub enum VerifyEvent {
 }
 
 impl Content {
-    /// Hashes every block and checks every other file of the repo except the cluster's. The last event is the final
-    /// count.
+    /// Hashes every block and checks every other file of the repo except the cluster's. The last
+    /// event is the final count.
     pub fn verify(
         &self,
         repair: Repair,
@@ -169,7 +171,8 @@ impl Content {
         })
     }
 
-    /// Reports the packs of tiers that are missing or known to be damaged. Their stubs are never dropped.
+    /// Reports the packs of tiers that are missing or known to be damaged. Their stubs are never
+    /// dropped.
     async fn check_packs(
         &self,
         repair: Repair,

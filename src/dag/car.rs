@@ -1,7 +1,7 @@
 //! Sans-IO: CAR archives: writes CARv1; reads CARv1 and CARv2 from a stream of bytes.
 //!
-//! Specifications: <https://ipld.io/specs/transport/car/carv1/> and `/carv2/`. A section becomes a block only after its
-//! hash was verified; an archive's index is skipped, not trusted.
+//! Specifications: <https://ipld.io/specs/transport/car/carv1/> and `/carv2/`. A section becomes a
+//! block only after its hash was verified; an archive's index is skipped, not trusted.
 
 use std::collections::VecDeque;
 
@@ -100,7 +100,8 @@ pub struct CarReader {
     state: State,
     /// The unread rest of the last piece. Items are slices of it, not copies.
     buffer: Bytes,
-    /// A header or section that spans several pieces, and the number of bytes missing for the next step.
+    /// A header or section that spans several pieces, and the number of bytes missing for the next
+    /// step.
     cut: BytesMut,
     missing: usize,
     /// Unread bytes of a CARv2's data; unlimited for CARv1.

@@ -1,5 +1,5 @@
-//! Sans-IO: finds the links (tag 42) of a DAG-CBOR block (<https://ipld.io/specs/codecs/dag-cbor/spec/>) without
-//! decoding its values.
+//! Sans-IO: finds the links (tag 42) of a DAG-CBOR block
+//! (<https://ipld.io/specs/codecs/dag-cbor/spec/>) without decoding its values.
 
 use super::{DagError, codec::MAX_DEPTH, pb::MAX_LINKS};
 use crate::base::{Cid, MAX_BLOCK_BYTES};
@@ -8,8 +8,8 @@ const CODEC: &str = "dag-cbor";
 
 /// The links of a block, in order.
 ///
-/// Errors on invalid DAG-CBOR (indefinite lengths, other tags, trailing bytes), on nesting over 1,024 and on more than
-/// 65,536 links.
+/// Errors on invalid DAG-CBOR (indefinite lengths, other tags, trailing bytes), on nesting over
+/// 1,024 and on more than 65,536 links.
 pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
     let err = |reason: &str| DagError::malformed(CODEC, reason);
     if bytes.len() > MAX_BLOCK_BYTES {

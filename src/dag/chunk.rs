@@ -1,4 +1,5 @@
-//! Sans-IO: splits a stream of bytes into chunks. Only chunks that span several pieces of input are copied.
+//! Sans-IO: splits a stream of bytes into chunks. Only chunks that span several pieces of input are
+//! copied.
 
 use bytes::{Bytes, BytesMut};
 
@@ -27,8 +28,8 @@ impl Chunker {
         }
     }
 
-    /// Adds the next piece of input. Take all chunks with [`Chunker::next_chunk`] before the next call; otherwise the
-    /// rest of the last piece is copied.
+    /// Adds the next piece of input. Take all chunks with [`Chunker::next_chunk`] before the next
+    /// call; otherwise the rest of the last piece is copied.
     pub fn push(&mut self, input: Bytes) {
         if self.input.is_empty() {
             self.input = input;
@@ -59,7 +60,8 @@ impl Chunker {
         }
     }
 
-    /// The last chunk, after all complete ones were taken; `None` when the input ended at a boundary or was empty.
+    /// The last chunk, after all complete ones were taken; `None` when the input ended at a
+    /// boundary or was empty.
     pub fn finish(mut self) -> Option<Bytes> {
         self.part.extend_from_slice(&self.input);
         (!self.part.is_empty()).then(|| self.part.freeze())

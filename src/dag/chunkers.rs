@@ -1,7 +1,8 @@
-//! Sans-IO: the chunking algorithms: fixed size, and content-defined by Rabin fingerprints or buzhash.
+//! Sans-IO: the chunking algorithms: fixed size, and content-defined by Rabin fingerprints or
+//! buzhash.
 //!
-//! Both rolling hashes cover a window of the last bytes only, so a change in a file moves only the boundaries near it.
-//! The constants are those of boxo's chunkers; others would give other CIDs.
+//! Both rolling hashes cover a window of the last bytes only, so a change in a file moves only the
+//! boundaries near it. The constants are those of boxo's chunkers; others would give other CIDs.
 
 use std::sync::LazyLock;
 
@@ -27,8 +28,8 @@ impl Splitter {
         }
     }
 
-    /// Scans the next bytes. `Some(n)`: the chunk ends after `n` of them, and the caller passes the rest again; `None`:
-    /// the chunk contains all of them and continues.
+    /// Scans the next bytes. `Some(n)`: the chunk ends after `n` of them, and the caller passes the
+    /// rest again; `None`: the chunk contains all of them and continues.
     pub(super) fn scan(&mut self, bytes: &[u8]) -> Option<usize> {
         match self {
             Splitter::Size { size, seen } => {
@@ -155,7 +156,8 @@ impl Buzhash {
         self.seen += at;
         while let Some(&byte) = bytes.get(at) {
             let place = self.seen % BUZ_WINDOW;
-            // After the window's 32 rotations by one a byte's value is unchanged, so it leaves by a plain XOR.
+            // After the window's 32 rotations by one a byte's value is unchanged, so it leaves by a
+            // plain XOR.
             let left = if self.seen < BUZ_MIN {
                 0
             } else {

@@ -48,8 +48,8 @@ fn base_name(base: Base) -> &'static str {
         .map_or("unknown", |(name, _)| name)
 }
 
-/// The text form of CIDs in responses: unchanged, or in a multibase, for which version 0 becomes version 1 if
-/// necessary.
+/// The text form of CIDs in responses: unchanged, or in a multibase, for which version 0 becomes
+/// version 1 if necessary.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CidText {
     base: Option<Base>,

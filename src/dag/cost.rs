@@ -7,7 +7,8 @@ use crate::base::{Cid, Codec};
 /// How many bytes are copied in the time that decoding one takes.
 const COPY_SPEEDUP: usize = 256;
 
-/// The work of reading a block, in decoded bytes. The data of a file is only copied, and counts for little.
+/// The work of reading a block, in decoded bytes. The data of a file is only copied, and counts for
+/// little.
 pub(crate) fn decoding_cost(cid: &Cid, block: &[u8]) -> usize {
     let copied = match Codec::from(cid.codec()) {
         Codec::Raw => block.len(),
@@ -17,7 +18,8 @@ pub(crate) fn decoding_cost(cid: &Cid, block: &[u8]) -> usize {
     block.len() - copied + copied / COPY_SPEEDUP
 }
 
-/// The size of the data in a UnixFS leaf, which begins with DAG-PB's field `Data`, and in it `Type` and `Data`.
+/// The size of the data in a UnixFS leaf, which begins with DAG-PB's field `Data`, and in it `Type`
+/// and `Data`.
 fn leaf_data_bytes(block: &[u8]) -> Option<usize> {
     let (length, rest) = decode::usize(block.strip_prefix(&[0x0a])?).ok()?;
     let [0x08, 0 | 2, 0x12, data @ ..] = rest.get(..length)? else {

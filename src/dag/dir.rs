@@ -15,8 +15,8 @@ pub const MAX_NAME_BYTES: usize = 255;
 /// Longest target of a symbolic link, in bytes, as in Linux.
 pub const MAX_TARGET_BYTES: usize = 4096;
 
-/// Checks the name of an entry that is added or written to disk: as [`check_entry`], and not too long for a file
-/// system.
+/// Checks the name of an entry that is added or written to disk: as [`check_entry`], and not too
+/// long for a file system.
 pub fn check_name(name: &[u8]) -> Result<(), DagError> {
     if name.len() > MAX_NAME_BYTES {
         return Err(DagError::BadName {
@@ -88,8 +88,8 @@ impl DirBuilder {
         self.links.is_empty()
     }
 
-    /// The directory's node and the size of the whole DAG. Errors when two entries have the same name, and when the
-    /// parameters require a sharded directory.
+    /// The directory's node and the size of the whole DAG. Errors when two entries have the same
+    /// name, and when the parameters require a sharded directory.
     pub fn build(mut self, params: &ImportParams) -> Result<(LinkedBlock, u64), DagError> {
         params.validate()?;
         let bytes = params.directory_bytes(&self.attributes);

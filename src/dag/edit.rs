@@ -1,9 +1,9 @@
-//! Sans-IO: adds an entry to a directory or removes one. The directory becomes sharded, or a single node again, at the
-//! same sizes as in Kubo.
+//! Sans-IO: adds an entry to a directory or removes one. The directory becomes sharded, or a single
+//! node again, at the same sizes as in Kubo.
 //!
-//! In a sharded directory only the shards on the path to the entry are read and written. After a removal others are
-//! read, until it is certain that the directory stays sharded. The CID depends on the entries alone, not on the order
-//! of changes.
+//! In a sharded directory only the shards on the path to the entry are read and written. After a
+//! removal others are read, until it is certain that the directory stays sharded. The CID depends
+//! on the entries alone, not on the order of changes.
 
 use std::collections::VecDeque;
 
@@ -40,8 +40,8 @@ pub struct Edited {
     pub at_least: Option<u64>,
 }
 
-/// One change of a directory: [`feed`](Edit::feed) it the blocks that it [`needs`](Edit::needs), until there are none;
-/// then [`finish`](Edit::finish) returns [`Edited`].
+/// One change of a directory: [`feed`](Edit::feed) it the blocks that it [`needs`](Edit::needs),
+/// until there are none; then [`finish`](Edit::finish) returns [`Edited`].
 #[derive(Debug)]
 pub struct Edit {
     params: ImportParams,
@@ -99,8 +99,9 @@ pub fn like(params: &ImportParams, cid: &Cid) -> Result<ImportParams, DagError> 
 }
 
 impl Edit {
-    /// Adds an entry to the directory `root`, or replaces the one with its name. `tsize` is the size of the whole DAG
-    /// below it. `params` are used for directories, with the CID version and hash function of `root`.
+    /// Adds an entry to the directory `root`, or replaces the one with its name. `tsize` is the
+    /// size of the whole DAG below it. `params` are used for directories, with the CID version and
+    /// hash function of `root`.
     pub fn put(
         params: ImportParams,
         root: Cid,
@@ -313,7 +314,8 @@ impl Edit {
         let limit = self.params.hamt_threshold_bytes;
         let may_fit = match self.params.size_estimation {
             SizeEstimation::Disabled => self.params.max_directory_links > 0,
-            // As in Kubo: a growing directory is not measured, so one that was sharded early stays sharded.
+            // As in Kubo: a growing directory is not measured, so one that was sharded early stays
+            // sharded.
             _ => limit > 0 && delta < 0 && known <= limit,
         };
         if !may_fit {
@@ -437,7 +439,8 @@ impl Edit {
                 (_, replace) => replace,
             };
             shard.set(slot, replace.take());
-            // A shard below the root with a single entry is replaced by that entry, an empty one is removed.
+            // A shard below the root with a single entry is replaced by that entry, an empty one is
+            // removed.
             match (level, shard.slots.as_slice()) {
                 (1.., []) => continue,
                 (1.., [Slot::Entry(entry)]) => {

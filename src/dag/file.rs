@@ -1,7 +1,7 @@
 //! Sans-IO: builds UnixFS files from chunks, holding one node's links per level and no data.
 //!
-//! [`leaf`] is pure and can run on any thread; the [`TreeBuilder`] takes its results in order. [`FileBuilder`] combines
-//! the two for callers that need no parallel hashing.
+//! [`leaf`] is pure and can run on any thread; the [`TreeBuilder`] takes its results in order.
+//! [`FileBuilder`] combines the two for callers that need no parallel hashing.
 
 use bytes::Bytes;
 
@@ -29,7 +29,8 @@ pub fn leaf(params: &ImportParams, chunk: Bytes) -> Result<(LinkedBlock, FileRoo
     leaf_with(params, chunk, NONE)
 }
 
-/// Builds the leaf of a chunk that is the whole file, with the file's attributes. Raw leaves have none.
+/// Builds the leaf of a chunk that is the whole file, with the file's attributes. Raw leaves have
+/// none.
 pub fn leaf_with(
     params: &ImportParams,
     chunk: Bytes,
@@ -123,8 +124,9 @@ impl TreeBuilder {
         Ok(out)
     }
 
-    /// The remaining inner nodes and the root. An inner node as root gets the file's attributes; a leaf must have them
-    /// from [`leaf_with`]. A balanced tree without leaves is an error: an empty file has one empty leaf.
+    /// The remaining inner nodes and the root. An inner node as root gets the file's attributes; a
+    /// leaf must have them from [`leaf_with`]. A balanced tree without leaves is an error: an empty
+    /// file has one empty leaf.
     pub fn finish(self, attributes: &Attributes) -> Result<(Vec<LinkedBlock>, FileRoot), DagError> {
         let mut out = Vec::new();
         let root = match self.shape {
@@ -135,7 +137,8 @@ impl TreeBuilder {
     }
 }
 
-/// Adds a node to a level. A full level becomes a node of the next one only when another node follows.
+/// Adds a node to a level. A full level becomes a node of the next one only when another node
+/// follows.
 fn insert(
     params: &ImportParams,
     levels: &mut Vec<Vec<FileRoot>>,
@@ -250,7 +253,8 @@ impl FileBuilder {
         })
     }
 
-    /// Adds the next chunk of a [`super::chunk::Chunker`]; returns the leaf and the inner nodes that are complete.
+    /// Adds the next chunk of a [`super::chunk::Chunker`]; returns the leaf and the inner nodes
+    /// that are complete.
     pub fn push(&mut self, chunk: Bytes) -> Result<Vec<LinkedBlock>, DagError> {
         self.any = true;
         let (block, root) = leaf(&self.tree.params, chunk)?;

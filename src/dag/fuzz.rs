@@ -91,8 +91,8 @@ pub fn unixfs(data: &[u8]) {
     }
 }
 
-/// HAMT shards: slots are within the width, names are valid, shards survive a round trip, and lookups find every entry
-/// in the slot of its hash. The input is a block or its fields.
+/// HAMT shards: slots are within the width, names are valid, shards survive a round trip, and
+/// lookups find every entry in the slot of its hash. The input is a block or its fields.
 pub fn hamt(data: &[u8]) {
     let mut input = Input(data);
     let bytes = if input.byte() & 1 == 0 {
@@ -156,8 +156,8 @@ fn leaf(data: &[u8]) -> Cid {
         .cid()
 }
 
-/// A file of a few blocks with links and sizes from the input, possibly wrong: the reader terminates, and returns the
-/// expected bytes if the sizes are right.
+/// A file of a few blocks with links and sizes from the input, possibly wrong: the reader
+/// terminates, and returns the expected bytes if the sizes are right.
 pub fn file(data: &[u8]) {
     const MOST_BYTES: usize = 64 * 1024;
     let mut input = Input(data);
@@ -302,8 +302,8 @@ fn value(codec: Codec, data: &[u8]) {
     }
 }
 
-/// Whether it contains a float that JSON formats as an integer of more than 64 bits, which cannot be decoded, as in
-/// Kubo.
+/// Whether it contains a float that JSON formats as an integer of more than 64 bits, which cannot
+/// be decoded, as in Kubo.
 fn wide(value: &Ipld) -> bool {
     match value {
         Ipld::Float(n) => n.fract() == 0.0 && n.abs() >= 18_446_744_073_709_551_616.0,
@@ -329,8 +329,8 @@ fn plain(value: Ipld) -> Ipld {
     }
 }
 
-/// Whether a value survived a round trip. In text a float without a fraction becomes an integer, whose last digits may
-/// be zeros.
+/// Whether a value survived a round trip. In text a float without a fraction becomes an integer,
+/// whose last digits may be zeros.
 fn same(again: &Ipld, value: &Ipld, text: bool) -> bool {
     match (again, value) {
         (Ipld::Int(n), Ipld::Float(float)) if text && float.fract() == 0.0 => *n as f64 == *float,
@@ -346,7 +346,8 @@ fn same(again: &Ipld, value: &Ipld, text: bool) -> bool {
     }
 }
 
-/// DAG-CBOR: as [`value`]; the encoding's length is unique, and the link scanner agrees with the decoder.
+/// DAG-CBOR: as [`value`]; the encoding's length is unique, and the link scanner agrees with the
+/// decoder.
 pub fn dag_cbor(data: &[u8]) {
     value(Codec::DagCbor, data);
     let links = super::cbor::link_cids(data);

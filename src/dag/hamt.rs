@@ -1,7 +1,9 @@
-//! Sans-IO: sharded directories (HAMT): building them from entries in any order, and reading one shard at a time.
+//! Sans-IO: sharded directories (HAMT): building them from entries in any order, and reading one
+//! shard at a time.
 //!
-//! Each level uses the next few bits of a name's murmur3 hash as the slot in its shard: 8 bits for 256 slots. The shape
-//! depends on the set of names alone, so the CID does not depend on the order of the entries.
+//! Each level uses the next few bits of a name's murmur3 hash as the slot in its shard: 8 bits for
+//! 256 slots. The shape depends on the set of names alone, so the CID does not depend on the order
+//! of the entries.
 
 use std::ops::ControlFlow::{self, Break, Continue};
 
@@ -78,8 +80,8 @@ impl HamtBuilder {
         Ok(())
     }
 
-    /// Builds all shards, the deepest first, and passes each to `out`; returns the root's CID and the size of the whole
-    /// DAG. Errors when two entries have the same name.
+    /// Builds all shards, the deepest first, and passes each to `out`; returns the root's CID and
+    /// the size of the whole DAG. Errors when two entries have the same name.
     pub fn build(
         mut self,
         params: &ImportParams,
@@ -229,8 +231,9 @@ impl Shard {
         }
     }
 
-    /// Checks that every name is in the slot of its hash; `path` has the slots that lead to this shard. So no name can
-    /// occur twice in a directory, and no shard with entries at two positions.
+    /// Checks that every name is in the slot of its hash; `path` has the slots that lead to this
+    /// shard. So no name can occur twice in a directory, and no shard with entries at two
+    /// positions.
     pub fn check_places(&self, cid: &Cid, path: &[usize]) -> Result<(), DagError> {
         let bad = |why| Err(DagError::malformed("unixfs shard", format!("{cid}: {why}")));
         if self.slots.is_empty() && !path.is_empty() {
@@ -286,8 +289,8 @@ impl Shard {
         .into_block(params)
     }
 
-    /// Reads a shard. Errors when its width, bit field and links contradict each other, and on names that could lead
-    /// out of the directory.
+    /// Reads a shard. Errors when its width, bit field and links contradict each other, and on
+    /// names that could lead out of the directory.
     pub fn decode(cid: &Cid, bytes: &Bytes) -> Result<Self, DagError> {
         let node = PbNode::decode_shared(bytes)?;
         let bad = |why: String| DagError::malformed("unixfs shard", format!("{cid}: {why}"));
@@ -377,8 +380,8 @@ impl Shard {
         })
     }
 
-    /// Looks up `name` in this shard, which is `level` levels below the root: its entry, or the child shard to read
-    /// next. `None` when the directory has no such entry.
+    /// Looks up `name` in this shard, which is `level` levels below the root: its entry, or the
+    /// child shard to read next. `None` when the directory has no such entry.
     pub fn find(&self, name: &[u8], level: usize) -> Option<&Slot> {
         let wanted = self.slot_of(name, level)?;
         self.slots.iter().find(|slot| match slot {
@@ -393,8 +396,8 @@ impl Shard {
     }
 }
 
-/// Looks up a name in a directory's root node, or in a shard `level` levels below it: `Continue` with the next shard,
-/// or `Break` with the entry's CID.
+/// Looks up a name in a directory's root node, or in a shard `level` levels below it: `Continue`
+/// with the next shard, or `Break` with the entry's CID.
 pub fn look(
     cid: &Cid,
     bytes: &Bytes,
@@ -441,7 +444,8 @@ mod tests {
         out
     }
 
-    /// The directories of IPIP-499: names are consecutive parts of a keystream, every file contains "x".
+    /// The directories of IPIP-499: names are consecutive parts of a keystream, every file contains
+    /// "x".
     fn names(seed: &str, count: usize, length: usize, last: usize) -> Vec<Vec<u8>> {
         const LETTERS: &[u8; 38] = b"abcdefghijklmnopqrstuvwxyz01234567890-";
         let stream = keystream(seed, count * length + last);
@@ -550,7 +554,8 @@ mod tests {
             change(&mut node, &mut fs);
             node.data = Some(fs.encode().into());
             let block = Block::new(Codec::DagPb, Hash::Sha2_256, node.encode()).unwrap();
-            // The encoder sorts links by name, which undoes the swap; every other change must be refused.
+            // The encoder sorts links by name, which undoes the swap; every other change must be
+            // refused.
             let refused = Shard::decode(block.cid(), block.data()).is_err();
             assert!(refused || block.data() == &blocks[&root], "change {i}");
         }

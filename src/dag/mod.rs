@@ -1,9 +1,9 @@
-//! Sans-IO: pure content addressing: DAG-PB and UnixFS codecs, chunking, building and reading files and directories,
-//! content paths.
+//! Sans-IO: pure content addressing: DAG-PB and UnixFS codecs, chunking, building and reading files
+//! and directories, content paths.
 //!
-//! Invariants: the default parameters give the same CIDs as Kubo's defaults (IPIP-499 profile `unixfs-v0-2015`), no
-//! input causes a panic, and memory for a file is bounded by a window. Start with [`mod@file`] to write and [`read`]
-//! to read.
+//! Invariants: the default parameters give the same CIDs as Kubo's defaults (IPIP-499 profile
+//! `unixfs-v0-2015`), no input causes a panic, and memory for a file is bounded by a window. Start
+//! with [`mod@file`] to write and [`read`] to read.
 
 pub mod car;
 pub mod cbor;
@@ -40,7 +40,8 @@ pub use path::DagPath;
 
 use crate::base::{Block, BlockError, Cid, Codec, LinkedBlock};
 
-/// The CIDs of a block's links, in order, with duplicates. Raw blocks and those of an unknown codec have none.
+/// The CIDs of a block's links, in order, with duplicates. Raw blocks and those of an unknown codec
+/// have none.
 ///
 /// Errors when the bytes are malformed for their codec.
 pub fn links(cid: &Cid, data: &[u8]) -> Result<Vec<Cid>, DagError> {
@@ -48,13 +49,14 @@ pub fn links(cid: &Cid, data: &[u8]) -> Result<Vec<Cid>, DagError> {
         Codec::DagPb => pb::link_cids(data),
         Codec::DagCbor => cbor::link_cids(data),
         Codec::DagJson => codec::json_links(data),
-        // DAG-JOSE too: released pins and exports hold a JWS without its payload, and must stay complete.
+        // DAG-JOSE too: released pins and exports hold a JWS without its payload, and must stay
+        // complete.
         Codec::Raw | Codec::Cbor | Codec::Json | Codec::Other(_) => Ok(Vec::new()),
     }
 }
 
-/// A block with its links, for the store. A malformed one (`links` is `None`) becomes a raw block of the same bytes, so
-/// that it is available, but does not count as a complete DAG without links.
+/// A block with its links, for the store. A malformed one (`links` is `None`) becomes a raw block
+/// of the same bytes, so that it is available, but does not count as a complete DAG without links.
 pub fn with_links(block: Block, links: Option<Vec<Cid>>) -> Result<LinkedBlock, BlockError> {
     match links {
         Some(links) => Ok(LinkedBlock { block, links }),

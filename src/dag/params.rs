@@ -38,8 +38,8 @@ pub enum Chunking {
 }
 
 impl Chunking {
-    /// Parses Kubo's notation: `size-N`, `rabin`, `rabin-AVG`, `rabin-MIN-AVG-MAX`, `buzhash`; an empty text or
-    /// `default` is the default size.
+    /// Parses Kubo's notation: `size-N`, `rabin`, `rabin-AVG`, `rabin-MIN-AVG-MAX`, `buzhash`; an
+    /// empty text or `default` is the default size.
     pub fn parse(text: &str) -> Result<Self, DagError> {
         let bad = |reason: &str| DagError::BadParams {
             reason: format!("chunker '{text}': {reason}"),
@@ -141,7 +141,8 @@ pub enum SizeEstimation {
     Disabled,
 }
 
-/// Parameters for building the blocks of files and directories. The default is Kubo's, `unixfs-v0-2015`.
+/// Parameters for building the blocks of files and directories. The default is Kubo's,
+/// `unixfs-v0-2015`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImportParams {
     /// The chunker.
@@ -162,7 +163,8 @@ pub struct ImportParams {
     pub max_directory_links: usize,
     /// Slots of a shard: a power of two, 8 to 1,024.
     pub hamt_fanout: usize,
-    /// A directory of more bytes, estimated by [`Self::size_estimation`], is sharded; 0: size does not matter.
+    /// A directory of more bytes, estimated by [`Self::size_estimation`], is sharded; 0: size does
+    /// not matter.
     pub hamt_threshold_bytes: u64,
     /// How a directory's size is estimated.
     pub size_estimation: SizeEstimation,
@@ -187,8 +189,8 @@ impl Default for ImportParams {
 }
 
 impl ImportParams {
-    /// The parameters of IPIP-499's `unixfs-v1-2025`: CIDv1, raw leaves, 1 MiB chunks, 1,024 links, directories sharded
-    /// by the size of their block.
+    /// The parameters of IPIP-499's `unixfs-v1-2025`: CIDv1, raw leaves, 1 MiB chunks, 1,024 links,
+    /// directories sharded by the size of their block.
     pub fn v1_2025() -> Self {
         ImportParams {
             chunker: Chunking::Size(1_048_576),
@@ -303,8 +305,8 @@ impl ImportParams {
         }
     }
 
-    /// Whether a directory of this estimated size ([`Self::directory_bytes`] plus all [`Self::entry_bytes`]) and number
-    /// of entries is sharded.
+    /// Whether a directory of this estimated size ([`Self::directory_bytes`] plus all
+    /// [`Self::entry_bytes`]) and number of entries is sharded.
     pub fn must_shard(&self, bytes: u64, entries: usize) -> bool {
         let by_size = self.hamt_threshold_bytes > 0 && bytes > self.hamt_threshold_bytes;
         by_size || (self.max_directory_links > 0 && entries > self.max_directory_links)

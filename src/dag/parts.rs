@@ -1,7 +1,9 @@
-//! Sans-IO: cuts the links of a large node into parts, which different members can keep. Start with [`cut`].
+//! Sans-IO: cuts the links of a large node into parts, which different members can keep. Start with
+//! [`cut`].
 //!
-//! A part is a run of consecutive links. The hashes of the links decide where a run ends, so an edit changes few parts.
-//! A run of one link has that link as its root. A longer one has a manifest: a DAG-PB node with just those links.
+//! A part is a run of consecutive links. The hashes of the links decide where a run ends, so an
+//! edit changes few parts. A run of one link has that link as its root. A longer one has a
+//! manifest: a DAG-PB node with just those links.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -23,7 +25,8 @@ const MAX_WEIGHT: u64 = 1 << 44;
 /// A node whose links understate their sizes is cut as if it filled this many parts.
 const ASSUMED_PARTS: u64 = 8;
 
-/// Manifests have a hash that little other content has, so a member can tell them before it has their block.
+/// Manifests have a hash that little other content has, so a member can tell them before it has
+/// their block.
 const SHA3_256: u64 = 0x16;
 const MANIFEST_DATA: &[u8] = b"ipfs-kit part 1";
 
@@ -44,7 +47,8 @@ pub fn is_manifest(cid: &Cid) -> bool {
     cid.codec() == Codec::DagPb.code() && cid.hash().code() == SHA3_256
 }
 
-/// The CID by which a hold keeps a block without what it links to. Blocks are stored by their hashes.
+/// The CID by which a hold keeps a block without what it links to. Blocks are stored by their
+/// hashes.
 pub fn block_alone(node: &Cid) -> Cid {
     Cid::new_v1(Codec::Raw.code(), *node.hash())
 }
@@ -72,7 +76,8 @@ pub fn sized_links(node: &Cid, block: &Bytes) -> Result<Vec<(Cid, u64)>, DagErro
 
 /// The parts of a node that is larger than `part_bytes`. Together they have every block of its DAG.
 ///
-/// Everything below a node is lost with its block, so two parts keep that block, which doubles its copies.
+/// Everything below a node is lost with its block, so two parts keep that block, which doubles its
+/// copies.
 pub fn cut(node: &Cid, links: &[(Cid, u64)], part_bytes: u64) -> Vec<Part> {
     let mut bound = part_bytes.clamp(1, MAX_WEIGHT);
     let weighted = with_weights(links, bound);
@@ -139,7 +144,8 @@ fn with_weights(links: &[(Cid, u64)], bound: u64) -> Vec<(Cid, u64)> {
     links.iter().map(|(cid, _)| (*cid, each)).collect()
 }
 
-/// The number of links in each run. Runs have half of `bound` on average, and only a single link has more than all of it.
+/// The number of links in each run. Runs have half of `bound` on average, and only a single link
+/// has more than all of it.
 fn run_lengths(links: &[(Cid, u64)], bound: u64) -> Vec<usize> {
     let quarter = bound.div_ceil(4);
     let mut lengths = Vec::new();

@@ -20,8 +20,8 @@ pub struct DagPath {
 }
 
 impl DagPath {
-    /// Parses a path. Repeated and trailing slashes are ignored; "." and ".." are errors, because implementations
-    /// resolve them differently.
+    /// Parses a path. Repeated and trailing slashes are ignored; "." and ".." are errors, because
+    /// implementations resolve them differently.
     pub fn parse(text: &str) -> Result<Self, DagError> {
         if text.starts_with("/ipns/") || text.starts_with("ipns:") {
             return Err(bad_path(

@@ -1,5 +1,5 @@
-//! Sans-IO: the DAG-PB codec, the node format of UnixFS (<https://ipld.io/specs/codecs/dag-pb/spec/>): canonical
-//! encoding, strict decoding.
+//! Sans-IO: the DAG-PB codec, the node format of UnixFS
+//! (<https://ipld.io/specs/codecs/dag-pb/spec/>): canonical encoding, strict decoding.
 
 use bytes::Bytes;
 
@@ -9,7 +9,8 @@ use super::{
 };
 use crate::base::{Cid, LinkedBlock, MAX_BLOCK_BYTES};
 
-/// Most links read from one node. A node of the largest block size with real CIDs has fewer than 55,000.
+/// Most links read from one node. A node of the largest block size with real CIDs has fewer than
+/// 55,000.
 pub const MAX_LINKS: usize = 65_536;
 
 const CODEC: &str = "dag-pb";
@@ -21,7 +22,8 @@ pub struct PbLink {
     pub cid: Cid,
     /// Its name; empty in files.
     pub name: Vec<u8>,
-    /// Size of the whole DAG below, in bytes, as declared by its author: the sum of the block sizes, with duplicates.
+    /// Size of the whole DAG below, in bytes, as declared by its author: the sum of the block
+    /// sizes, with duplicates.
     pub tsize: u64,
 }
 
@@ -35,7 +37,8 @@ pub struct PbNode {
 }
 
 impl PbNode {
-    /// The canonical encoding: links before data, each link with CID, name and size, in the given order.
+    /// The canonical encoding: links before data, each link with CID, name and size, in the given
+    /// order.
     pub fn encode(&self) -> Vec<u8> {
         let data_len = self.data.as_ref().map_or(0, |data| data.len() + 6);
         let mut out = Vec::with_capacity(
@@ -93,8 +96,9 @@ impl PbNode {
 
     /// Reads a node.
     ///
-    /// Refused: unknown or repeated fields, links after data after links, links without a CID, links' fields out of
-    /// order, numbers over 64 bits, lengths beyond the end, more than [`MAX_LINKS`] links, blocks over the size limit.
+    /// Refused: unknown or repeated fields, links after data after links, links without a CID,
+    /// links' fields out of order, numbers over 64 bits, lengths beyond the end, more than
+    /// [`MAX_LINKS`] links, blocks over the size limit.
     pub fn decode(bytes: &[u8]) -> Result<Self, DagError> {
         Self::decode_shared(&Bytes::copy_from_slice(bytes))
     }
@@ -112,7 +116,8 @@ pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
     Ok(cids)
 }
 
-/// The mean size of the chunks that a file's node links to, by its own account; `None` for other nodes.
+/// The mean size of the chunks that a file's node links to, by its own account; `None` for other
+/// nodes.
 pub(crate) fn mean_chunk_bytes(bytes: &[u8]) -> Option<u32> {
     let mut links = 0;
     let mut total = 0u64;

@@ -1,5 +1,6 @@
-//! Sans-IO: reads UnixFS nodes, directories and files. A [`FileReader`] lists the blocks it needs next, takes them in
-//! any order, and returns the file's bytes in order; its memory is bounded by a window.
+//! Sans-IO: reads UnixFS nodes, directories and files. A [`FileReader`] lists the blocks it needs
+//! next, takes them in any order, and returns the file's bytes in order; its memory is bounded by a
+//! window.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -58,7 +59,8 @@ pub struct FileNode {
 }
 
 impl UnixFsNode {
-    /// Reads a node. Errors on sharded directories, on codecs other than UnixFS and raw, and on contradictory sizes.
+    /// Reads a node. Errors on sharded directories, on codecs other than UnixFS and raw, and on
+    /// contradictory sizes.
     pub fn decode(cid: &Cid, bytes: &Bytes) -> Result<Self, DagError> {
         match Codec::from(cid.codec()) {
             Codec::Raw => {
@@ -166,8 +168,8 @@ fn directory(links: Vec<PbLink>) -> Result<Vec<DirEntry>, DagError> {
     Ok(entries)
 }
 
-/// The entries of a directory, in their order. Errors when the node is no directory, or when a name could lead out of
-/// it.
+/// The entries of a directory, in their order. Errors when the node is no directory, or when a name
+/// could lead out of it.
 pub fn entries(cid: &Cid, bytes: &Bytes) -> Result<Vec<DirEntry>, DagError> {
     match UnixFsNode::decode(cid, bytes)? {
         UnixFsNode::Directory(entries) => Ok(entries),
@@ -180,8 +182,8 @@ pub fn entries(cid: &Cid, bytes: &Bytes) -> Result<Vec<DirEntry>, DagError> {
 
 #[derive(Debug)]
 enum FilePart {
-    /// A missing child: its CID, its size as declared by the parent (unknown for the root), and its offset. One that
-    /// was `postponed` for its many links is requested again when it is the next.
+    /// A missing child: its CID, its size as declared by the parent (unknown for the root), and its
+    /// offset. One that was `postponed` for its many links is requested again when it is the next.
     Wanted {
         cid: Cid,
         size: Option<u64>,
@@ -282,7 +284,8 @@ impl FileReader {
                     ..
                 } => {
                     ahead = ahead.saturating_add(size.unwrap_or(0));
-                    // A block may occur several times in a file; one fetch serves all occurrences in the window.
+                    // A block may occur several times in a file; one fetch serves all occurrences
+                    // in the window.
                     if !*requested && !pending.contains(cid) && !out.contains(cid) {
                         out.push(*cid);
                     } else if *requested {
@@ -300,8 +303,8 @@ impl FileReader {
 
     /// Takes a block. Blocks that are not needed are ignored.
     ///
-    /// Errors when the block is no part of a file or its size differs from the one in its parent; the reader is then
-    /// unusable.
+    /// Errors when the block is no part of a file or its size differs from the one in its parent;
+    /// the reader is then unusable.
     pub fn feed(&mut self, cid: &Cid, bytes: &Bytes) -> Result<(), DagError> {
         let mut at = 0;
         let mut left = self.outstanding;
@@ -394,8 +397,9 @@ impl FileReader {
         }
         let mut start = data_end;
         for &(cid, size) in &node.children {
-            // Sums were checked when the node was decoded and against its parent, so this cannot overflow. Children
-            // outside the range are not fetched: the work is bounded by the returned bytes.
+            // Sums were checked when the node was decoded and against its parent, so this cannot
+            // overflow. Children outside the range are not fetched: the work is bounded by the
+            // returned bytes.
             let end = start + size;
             if !self.overlap(start, end).is_empty() {
                 new.push(FilePart::wanted(cid, Some(size), start, depth + 1));
@@ -439,7 +443,8 @@ impl FileReader {
     }
 }
 
-/// Reads a file node and drops its empty children: a node can occur many times, and each child costs work every time.
+/// Reads a file node and drops its empty children: a node can occur many times, and each child
+/// costs work every time.
 fn file_node(cid: &Cid, bytes: &Bytes) -> Result<FileNode, DagError> {
     let decoded = match UnixFsNode::decode(cid, bytes) {
         Err(DagError::Sharded { cid }) => {

@@ -1,5 +1,5 @@
-//! Sans-IO: builds a sharded directory from entries in the order of their names' hashes. Memory is bounded by one shard
-//! per level, for any number of entries.
+//! Sans-IO: builds a sharded directory from entries in the order of their names' hashes. Memory is
+//! bounded by one shard per level, for any number of entries.
 
 use super::{
     DagError, ImportParams,
@@ -32,8 +32,8 @@ impl ShardBuilder {
         })
     }
 
-    /// Adds the next entry, ordered by [`hash_name`] and then by name; complete shards are added to `out`, the deepest
-    /// first. Errors on entries out of order and when two have the same name.
+    /// Adds the next entry, ordered by [`hash_name`] and then by name; complete shards are added to
+    /// `out`, the deepest first. Errors on entries out of order and when two have the same name.
     pub fn push(&mut self, entry: DirEntry, out: &mut Vec<LinkedBlock>) -> Result<(), DagError> {
         check_name(&entry.name)?;
         let hash = hash_name(&entry.name);

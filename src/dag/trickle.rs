@@ -1,5 +1,5 @@
-//! Sans-IO: the trickle layout: a node has leaves first, then subtrees of growing depth, four of each, so that
-//! sequential reads get data early.
+//! Sans-IO: the trickle layout: a node has leaves first, then subtrees of growing depth, four of
+//! each, so that sequential reads get data early.
 
 use super::{
     DagError, ImportParams,

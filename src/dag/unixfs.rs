@@ -171,8 +171,9 @@ impl UnixFs {
         out
     }
 
-    /// Reads a message; its data is a slice of `bytes`. Unknown fields are skipped. Repeated or mistyped fields, and
-    /// more block sizes than a node may have links, are errors, because implementations interpret them differently.
+    /// Reads a message; its data is a slice of `bytes`. Unknown fields are skipped. Repeated or
+    /// mistyped fields, and more block sizes than a node may have links, are errors, because
+    /// implementations interpret them differently.
     pub fn decode(bytes: &Bytes) -> Result<Self, DagError> {
         let mut reader = Reader::new(CODEC, bytes);
         let mut kind = None;

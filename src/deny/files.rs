@@ -74,7 +74,8 @@ impl ListFile {
     }
 }
 
-/// The lists of `folders`, ordered by name, and then by folder. A folder that cannot be read has an entry too.
+/// The lists of `folders`, ordered by name, and then by folder. A folder that cannot be read has an
+/// entry too.
 pub(super) fn scan(folders: &[PathBuf], known: &[ListFile]) -> Vec<ListFile> {
     let entry = |path: &Path| match known.iter().find(|file| file.path == path) {
         Some(file) => file.clone(),

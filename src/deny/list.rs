@@ -1,4 +1,5 @@
-//! Sans-IO: reads one list: an optional header up to `---`, then a rule with optional hints on each line.
+//! Sans-IO: reads one list: an optional header up to `---`, then a rule with optional hints on each
+//! line.
 
 use std::io::{self, BufRead, BufReader, Read};
 

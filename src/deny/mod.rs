@@ -1,7 +1,7 @@
 //! Deny lists in the compact format of IPIP-383: content that the node neither fetches nor serves.
 //!
-//! Invariants: a check never waits for the disk; the last matching rule of the last list decides; a list that becomes
-//! unreadable keeps its rules. Start reading at [`DenyList`], then [`rules`].
+//! Invariants: a check never waits for the disk; the last matching rule of the last list decides; a
+//! list that becomes unreadable keeps its rules. Start reading at [`DenyList`], then [`rules`].
 
 mod files;
 mod header;
@@ -78,7 +78,8 @@ struct Inner {
 }
 
 impl DenyList {
-    /// Reads the `*.deny` files of `folders`, which need not exist, and follows their changes until `tasks` stop.
+    /// Reads the `*.deny` files of `folders`, which need not exist, and follows their changes until
+    /// `tasks` stop.
     pub(crate) async fn watch(
         folders: Vec<PathBuf>,
         tasks: &Tasks,
@@ -138,7 +139,8 @@ impl DenyList {
         self.check(Root::Cid(cid), &[])
     }
 
-    /// Checks a path before it is resolved. Without a rule for the path itself, that of its root applies.
+    /// Checks a path before it is resolved. Without a rule for the path itself, that of its root
+    /// applies.
     pub(crate) fn check(&self, root: Root<'_>, segments: &[String]) -> Result<(), Denied> {
         if self.is_empty() || matches!(root, Root::Cid(cid) if rules::is_exempt(cid)) {
             return Ok(());

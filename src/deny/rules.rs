@@ -257,7 +257,8 @@ fn multihash_of(text: &str) -> Option<Vec<u8>> {
     )
 }
 
-/// Whether it is the empty block, file, directory or map. They are parts of countless DAGs, and lists name them by mistake.
+/// Whether it is the empty block, file, directory or map. They are parts of countless DAGs, and
+/// lists name them by mistake.
 pub(super) fn is_exempt(cid: &Cid) -> bool {
     const EMPTY: [&[u8]; 5] = [
         b"",

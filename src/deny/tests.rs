@@ -5,7 +5,8 @@ use std::{fs, path::Path};
 use super::*;
 use crate::base::cid;
 
-/// One multihash as dag-pb, raw and CIDv0. These CIDs and the double hashes are the specification's examples.
+/// One multihash as dag-pb, raw and CIDv0. These CIDs and the double hashes are the specification's
+/// examples.
 const PB: &str = "bafybeihvvulpp4evxj7x7armbqcyg6uezzuig6jp3lktpbovlqfkuqeuoq";
 const RAW: &str = "bafkreihvvulpp4evxj7x7armbqcyg6uezzuig6jp3lktpbovlqfkuqeuoq";
 const V0: &str = "QmesfgDQ3q6prBy2Kg2gKbW4MAGuWiRP2DVuGA5MZSERLo";

@@ -1,4 +1,5 @@
-//! Sans-IO: the latest events of each topic, which all readers share. A flood in one topic displaces none of another.
+//! Sans-IO: the latest events of each topic, which all readers share. A flood in one topic
+//! displaces none of another.
 
 use std::{collections::VecDeque, sync::Arc};
 
@@ -42,7 +43,8 @@ pub struct Backlog {
 pub struct Position {
     /// It has read everything up to this id.
     pub id: u64,
-    /// For each of its topics, how many events are behind it; `None` if it resumes before the oldest.
+    /// For each of its topics, how many events are behind it; `None` if it resumes before the
+    /// oldest.
     read: Vec<(Topic, Option<u64>)>,
 }
 
@@ -53,7 +55,8 @@ impl Position {
 }
 
 impl Backlog {
-    /// Ids count up from the time in microseconds: they exceed those of an earlier run, and JavaScript can hold them.
+    /// Ids count up from the time in microseconds: they exceed those of an earlier run, and
+    /// JavaScript can hold them.
     pub fn new(now_ms: u64) -> Self {
         Backlog::after(now_ms * 1_000)
     }

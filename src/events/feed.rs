@@ -1,7 +1,8 @@
-//! `/ipfs-kit/events/1.0.0`: a master sends the changes of tasks and pins to members that have readers but no log.
+//! `/ipfs-kit/events/1.0.0`: a master sends the changes of tasks and pins to members that have
+//! readers but no log.
 //!
-//! The member sends its certificate. Each frame of the master is a list of [`Notice`]s; the first is empty, and so are
-//! its heartbeats. A master refuses by resetting the stream.
+//! The member sends its certificate. Each frame of the master is a list of [`Notice`]s; the first
+//! is empty, and so are its heartbeats. A master refuses by resetting the stream.
 
 use std::{
     collections::{HashMap, VecDeque},

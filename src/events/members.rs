@@ -1,5 +1,5 @@
-//! Sans-IO: events of members, as the differences between two statuses of the cluster. The log would not do: it has
-//! neither suspicions nor elections.
+//! Sans-IO: events of members, as the differences between two statuses of the cluster. The log
+//! would not do: it has neither suspicions nor elections.
 
 use std::collections::BTreeMap;
 

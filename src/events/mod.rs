@@ -1,9 +1,9 @@
 //! What happens on a node and in its cluster, as a stream of events for any number of readers.
 //!
-//! `sources` watch the services below and append to the `backlog`, in which each [`Reader`] has a position. Workers and
-//! leechers get the changes of tasks and pins from a master (`feed`). Invariants: no source waits for a reader; a reader
-//! gets each event of its topics in order, or a `missed` in its place; without readers the sources do not run. Start
-//! with [`Events::subscribe`].
+//! `sources` watch the services below and append to the `backlog`, in which each [`Reader`] has a
+//! position. Workers and leechers get the changes of tasks and pins from a master (`feed`).
+//! Invariants: no source waits for a reader; a reader gets each event of its topics in order, or a
+//! `missed` in its place; without readers the sources do not run. Start with [`Events::subscribe`].
 
 mod backlog;
 mod event;
@@ -99,8 +99,8 @@ impl Events {
         events
     }
 
-    /// Reads the events of `topics` from now on, or those `after` an id. The reader begins with a heartbeat, and has
-    /// another whenever it was silent for that interval.
+    /// Reads the events of `topics` from now on, or those `after` an id. The reader begins with a
+    /// heartbeat, and has another whenever it was silent for that interval.
     pub async fn subscribe(
         &self,
         topics: &[Topic],
@@ -121,7 +121,8 @@ impl Events {
     async fn while_read(&self, sources: impl Future<Output = ()>) {
         let mut demand = self.0.demand.subscribe();
         let _ = demand.wait_for(|demand| demand.readers > 0).await;
-        // Under the lock that new readers take, so that none relies on sources that are about to end.
+        // Under the lock that new readers take, so that none relies on sources that are about to
+        // end.
         let end = |demand: &mut Demand| {
             if demand.readers == 0 {
                 demand.is_met = false;

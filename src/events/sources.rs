@@ -27,8 +27,8 @@ const STATUS_PAUSE: Duration = Duration::from_secs(1);
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(2);
 const RETRY: Duration = Duration::from_secs(1);
 
-/// A source drops this once it reports every change. `None` for a membership that begins while events are read: then
-/// its members and alerts are news.
+/// A source drops this once it reports every change. `None` for a membership that begins while
+/// events are read: then its members and alerts are news.
 type Starting = Option<mpsc::Sender<()>>;
 
 pub struct Sources {

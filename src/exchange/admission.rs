@@ -1,4 +1,5 @@
-//! Follows the network's filter of peers. A private node answers an outsider's wants with silence, whatever it stores.
+//! Follows the network's filter of peers. A private node answers an outsider's wants with silence,
+//! whatever it stores.
 
 use std::sync::Arc;
 

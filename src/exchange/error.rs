@@ -8,7 +8,8 @@ use crate::base::{Cid, HasKind, Kind, MAX_BLOCK_BYTES};
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum ExchangeError {
-    /// No peer delivered the block in time. Kubo's clients recognise a timeout by the last words of the message.
+    /// No peer delivered the block in time. Kubo's clients recognise a timeout by the last words of
+    /// the message.
     #[error(
         "{cid} was not found locally; asked {asked} connected peers ({refused} said they do not have it) and routing \
          named {providers} providers within {} s (context deadline exceeded)",

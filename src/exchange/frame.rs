@@ -5,7 +5,8 @@ use futures::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::message::MAX_MESSAGE_BYTES;
 
-/// The buffer of a body grows in steps of this size, so that a long length without data takes little memory.
+/// The buffer of a body grows in steps of this size, so that a long length without data takes
+/// little memory.
 pub const STEP_BYTES: usize = 128 * 1024;
 
 /// A message over the size limit.
@@ -16,8 +17,8 @@ pub struct TooLong {
     pub bytes: usize,
 }
 
-/// Reads a message's length; `None` when the stream ended cleanly before it. Longer than the limit is an error
-/// ([`TooLong`]).
+/// Reads a message's length; `None` when the stream ended cleanly before it. Longer than the limit
+/// is an error ([`TooLong`]).
 pub async fn read_length<R: AsyncRead + Unpin>(io: &mut R) -> std::io::Result<Option<usize>> {
     let mut value = 0usize;
     for n in 0..4 {

@@ -26,8 +26,8 @@ fn body(segments: &[Bytes]) -> Bytes {
     })
 }
 
-/// A decoded message survives encoding and decoding in every version; blocks match their prefix. The first byte of the
-/// input selects one message or a stream of them.
+/// A decoded message survives encoding and decoding in every version; blocks match their prefix.
+/// The first byte of the input selects one message or a stream of them.
 pub fn bitswap(data: &[u8]) {
     let mut input = Input(data);
     if input.byte() & 1 == 0 {

@@ -1,5 +1,5 @@
-//! Reads inbound Bitswap messages: one task per stream, many streams per peer (Go nodes open one for every reply).
-//! Blocks are hashed in other tasks, while the next message is read.
+//! Reads inbound Bitswap messages: one task per stream, many streams per peer (Go nodes open one
+//! for every reply). Blocks are hashed in other tasks, while the next message is read.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -42,7 +42,8 @@ const SMALL_BYTES: usize = 16 * 1024;
 const REPORT_EVERY: (usize, Duration) = (128 * 1024, Duration::from_millis(100));
 /// Blocks of at most this many bytes in total are hashed in the stream's task.
 const HASH_HERE_BYTES: usize = 32 * 1024;
-/// A sync begins after this many bytes: the disk works during a fetch, which would otherwise wait at every full segment.
+/// A sync begins after this many bytes: the disk works during a fetch, which would otherwise wait
+/// at every full segment.
 const SYNC_EVERY: u64 = 16 * 1024 * 1024;
 
 /// Accepts inbound streams.
@@ -166,7 +167,8 @@ async fn read_body(
     Ok(body.into_bytes())
 }
 
-/// A message with blocks that is being received or processed; until it is dropped, its blocks are not requested again.
+/// A message with blocks that is being received or processed; until it is dropped, its blocks are
+/// not requested again.
 pub(super) struct ReceiveGuard {
     inner: Arc<Inner>,
     peer: PeerId,
@@ -213,7 +215,8 @@ async fn handle(
     held: (MemoryReservation, Option<ReceiveGuard>),
 ) {
     if !message.presences.is_empty() {
-        // Only the first presence of each CID counts, which bounds the work for a message that contradicts itself.
+        // Only the first presence of each CID counts, which bounds the work for a message that
+        // contradicts itself.
         let mut said = HashSet::new();
         inner.with_client(|client, now| {
             for (cid, have) in message
@@ -268,7 +271,8 @@ async fn handle(
     });
 }
 
-/// Handles blocks over the size limit. A requested one ends the fetch and is not charged to the peer.
+/// Handles blocks over the size limit. A requested one ends the fetch and is not charged to the
+/// peer.
 fn refuse_large(
     inner: &Arc<Inner>,
     peer: PeerId,
@@ -333,7 +337,8 @@ async fn take_wants(
 }
 
 pub(super) struct Hashed {
-    /// `None` when the prefix names an inadmissible CID; the links are `None` when the block is malformed.
+    /// `None` when the prefix names an inadmissible CID; the links are `None` when the block is
+    /// malformed.
     block: Option<(Block, Option<Vec<Cid>>)>,
     bytes: usize,
 }
@@ -363,7 +368,8 @@ fn links(block: &Block) -> Option<Vec<Cid>> {
         .ok()
 }
 
-/// Checks hashed blocks against the wantlist, stores the wanted ones and delivers them to waiting sessions.
+/// Checks hashed blocks against the wantlist, stores the wanted ones and delivers them to waiting
+/// sessions.
 pub(super) async fn take_blocks(
     inner: &Arc<Inner>,
     peer: PeerId,

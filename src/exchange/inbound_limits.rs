@@ -1,5 +1,6 @@
-//! Limits inbound streams and the memory of inbound messages. A peer's share shrinks as they fill up, so that a few
-//! greedy or silent peers leave enough for the others. Start at [`InboundLimits::enter`].
+//! Limits inbound streams and the memory of inbound messages. A peer's share shrinks as they fill
+//! up, so that a few greedy or silent peers leave enough for the others. Start at
+//! [`InboundLimits::enter`].
 
 use std::{
     collections::HashMap,
@@ -14,7 +15,8 @@ use tokio::sync::{Mutex as AsyncMutex, Notify, OwnedMutexGuard, OwnedSemaphorePe
 
 use crate::base::PeerId;
 
-/// Inbound streams; further ones are closed. The minimum is what a Go node needs, which opens a stream for every reply.
+/// Inbound streams; further ones are closed. The minimum is what a Go node needs, which opens a
+/// stream for every reply.
 const STREAMS: Limit = Limit {
     all: 4096,
     least: 16,
@@ -24,8 +26,8 @@ const BYTES: Limit = Limit {
     all: 128 * 1024 * 1024,
     least: 128 * 1024,
 };
-/// Messages that may exceed the memory limit, one per peer. Without them, partly read messages that each need more
-/// memory could deadlock.
+/// Messages that may exceed the memory limit, one per peer. Without them, partly read messages that
+/// each need more memory could deadlock.
 const FINISHING: usize = 8;
 
 struct Limit {
@@ -36,7 +38,8 @@ struct Limit {
 }
 
 impl Limit {
-    /// Whether a peer that uses `held` of `taken` in all may use `more`: its share is an eighth of what is free.
+    /// Whether a peer that uses `held` of `taken` in all may use `more`: its share is an eighth of
+    /// what is free.
     fn admits(&self, held: usize, more: usize, taken: usize) -> bool {
         held + more <= (self.all.saturating_sub(taken) / 8).max(self.least)
     }
@@ -169,8 +172,8 @@ pub(super) struct MemoryReservation {
 }
 
 impl MemoryReservation {
-    /// Waits until `bytes` more can be reserved. Memory is reserved as the message arrives, so that a declared length
-    /// without data takes none.
+    /// Waits until `bytes` more can be reserved. Memory is reserved as the message arrives, so that
+    /// a declared length without data takes none.
     pub(super) async fn grow(&mut self, bytes: usize) {
         if bytes == 0 || self.take(bytes) {
             return;

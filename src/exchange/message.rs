@@ -1,4 +1,5 @@
-//! Sans-IO: Bitswap messages, versions 1.2.0 down to the unversioned one (IPFS specifications, `bitswap-protocol.md`).
+//! Sans-IO: Bitswap messages, versions 1.2.0 down to the unversioned one (IPFS specifications,
+//! `bitswap-protocol.md`).
 //!
 //! Messages are encoded in segments, so that the data of large blocks is not copied.
 
@@ -15,15 +16,17 @@ mod pb {
     include!("../../proto/bitswap.rs");
 }
 
-/// Largest message read, in bytes. The specification's 4 MiB are too small for a block of [`MAX_BLOCK_BYTES`] with its
-/// headers, and a block over that limit can be named in an error only after it was read.
+/// Largest message read, in bytes. The specification's 4 MiB are too small for a block of
+/// [`MAX_BLOCK_BYTES`] with its headers, and a block over that limit can be named in an error only
+/// after it was read.
 pub const MAX_MESSAGE_BYTES: usize = 2 * MAX_BLOCK_BYTES;
 /// Most entries read of one message; further ones are ignored.
 pub const MAX_ENTRIES: usize = 16_384;
 
 /// Data below this is copied next to its header; larger data becomes a segment of its own.
 const INLINE_BYTES: usize = 4 * 1024;
-/// Smaller blocks are copied out of a much larger message, so that they do not keep its buffer alive.
+/// Smaller blocks are copied out of a much larger message, so that they do not keep its buffer
+/// alive.
 const DETACH_BYTES: usize = 64 * 1024;
 
 /// A protocol version; newer ones compare greater.
@@ -212,7 +215,8 @@ pub struct IncomingMessage {
     pub malformed: usize,
 }
 
-/// Decodes a message's body (without the length before it). Malformed CIDs inside are skipped and counted.
+/// Decodes a message's body (without the length before it). Malformed CIDs inside are skipped and
+/// counted.
 pub fn decode(body: Bytes) -> Result<IncomingMessage, prost::DecodeError> {
     Ok(decode_all(body)?.0)
 }
@@ -279,7 +283,8 @@ pub fn decode_all(body: Bytes) -> Result<(IncomingMessage, Vec<RawBlock>), prost
     Ok((out, oversized))
 }
 
-/// Encodes a wantlist, with the message's length. For versions before 1.2.0 every entry is a want-block.
+/// Encodes a wantlist, with the message's length. For versions before 1.2.0 every entry is a
+/// want-block.
 pub fn encode_wants(entries: &[WantlistEntry], full: bool, version: Version) -> Bytes {
     let presences = version.has_presences();
     let entries = entries
@@ -322,8 +327,8 @@ impl Reply {
         self.blocks.is_empty() && self.presences.is_empty()
     }
 
-    /// Encodes the reply, with the message's length, in segments to be written in order. Before 1.2.0 presences are
-    /// left out, and blocks have that version's format.
+    /// Encodes the reply, with the message's length, in segments to be written in order. Before
+    /// 1.2.0 presences are left out, and blocks have that version's format.
     pub fn encode(&self, version: Version) -> Vec<Bytes> {
         let presences = if version.has_presences() {
             &self.presences[..]
@@ -496,7 +501,8 @@ mod tests {
 
     #[test]
     fn the_bytes_are_those_of_other_implementations() {
-        // As go-bitswap and js-bitswap write a want for `bafkqaaa`-like short CIDs: field 1, entry, CID, priority 1.
+        // As go-bitswap and js-bitswap write a want for `bafkqaaa`-like short CIDs: field 1, entry,
+        // CID, priority 1.
         let cid = *Block::new(Codec::Raw, Hash::Sha2_256, &b"hello world"[..])
             .unwrap()
             .cid();

@@ -1,8 +1,10 @@
-//! Bitswap, 1.2.0 down to the unversioned protocol: fetches and serves blocks. Sans-IO client and server, run by tasks.
+//! Bitswap, 1.2.0 down to the unversioned protocol: fetches and serves blocks. Sans-IO client and
+//! server, run by tasks.
 //!
-//! Invariants: a block is stored or delivered only after its CID was computed from its bytes; every queue, wantlist
-//! and buffer is bounded; replies are accepted on any stream of a peer. Start reading at [`service`], then [`client`]
-//! and [`server`]; `http` adds gateways and HTTP providers to the client's peers.
+//! Invariants: a block is stored or delivered only after its CID was computed from its bytes; every
+//! queue, wantlist and buffer is bounded; replies are accepted on any stream of a peer. Start
+//! reading at [`service`], then [`client`] and [`server`]; `http` adds gateways and HTTP providers
+//! to the client's peers.
 
 mod admission;
 pub mod client;

@@ -1,7 +1,8 @@
-//! Time limits for writing a reply: generous for slow links, strict while other replies need the memory.
+//! Time limits for writing a reply: generous for slow links, strict while other replies need the
+//! memory.
 //!
-//! Progress shows late on a slow link. A Yamux receiver grants credit for half a window at once, 128 KiB or more, so a
-//! writer waits for minutes while its earlier bytes flow steadily.
+//! Progress shows late on a slow link. A Yamux receiver grants credit for half a window at once,
+//! 128 KiB or more, so a writer waits for minutes while its earlier bytes flow steadily.
 
 use std::{io, pin::pin, time::Duration};
 
@@ -10,7 +11,8 @@ use futures::{AsyncWrite, AsyncWriteExt};
 
 use crate::base::time;
 
-/// Time limit without any progress, and the age from which a reply must have been written at [`SLOWEST`].
+/// Time limit without any progress, and the age from which a reply must have been written at
+/// [`SLOWEST`].
 const PATIENCE: Duration = Duration::from_secs(300);
 /// The same two while replies exceed their memory limit.
 pub(super) const SILENCE_IN_NEED: Duration = Duration::from_secs(10);
@@ -76,7 +78,8 @@ mod tests {
 
     use super::*;
 
-    /// Writes 1 MiB to a peer that grants `credit` bytes after each pause. Returns the seconds after which it gave up.
+    /// Writes 1 MiB to a peer that grants `credit` bytes after each pause. Returns the seconds
+    /// after which it gave up.
     async fn given_up(credit: usize, pause_s: u64, crowded: bool) -> Option<u64> {
         let (near, mut far) = tokio::io::duplex(credit);
         let reading = async {

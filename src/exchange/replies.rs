@@ -47,7 +47,8 @@ pub(super) async fn assemble(inner: Arc<Inner>) {
         };
         // Another worker may take the next job.
         inner.to_serve.notify_one();
-        // A slow archive must not hold up local blocks. The server's limit of outstanding bytes bounds these tasks.
+        // A slow archive must not hold up local blocks. The server's limit of outstanding bytes
+        // bounds these tasks.
         if inner.blocks.has_archive()
             && job
                 .blocks
@@ -110,8 +111,8 @@ async fn read(inner: &Inner, job: ReplyJob) -> Reply {
                 if send_dont_have {
                     reply.presences.push((cid, false));
                 }
-                // The block was removed after its lookup. The peer gets it when it is stored again, which may have just
-                // happened.
+                // The block was removed after its lookup. The peer gets it when it is stored again,
+                // which may have just happened.
                 inner.server().vanished(&peer, &cid);
                 if inner.stored_blocks.load(Acquire) != before
                     && let Some(size) = inner.served_size(&cid).await
@@ -139,7 +140,8 @@ fn hand_over(inner: &Arc<Inner>, peer: PeerId, ready: ReadyReply) -> bool {
         .is_ok()
 }
 
-/// Opens the stream for replies when a peer opens its own, so that the first reply waits for no negotiation.
+/// Opens the stream for replies when a peer opens its own, so that the first reply waits for no
+/// negotiation.
 pub(super) fn prepare(inner: &Arc<Inner>, peer: PeerId) {
     // A peer that got this node's wants has most likely opened its stream to reply.
     if !inner.want_writers.lock().contains_key(&peer) {
@@ -193,7 +195,8 @@ async fn write(
             release(&inner, &peer, ready.bytes, true);
             continue;
         }
-        // A peer that has restarted asks on a new connection, and what is written to the former one is lost.
+        // A peer that has restarted asks on a new connection, and what is written to the former one
+        // is lost.
         let superseded =
             stream.take_if(|(_, io)| inner.net.streams().is_superseded(&peer, Class::Bulk, io));
         if let Some((_, former)) = superseded {
@@ -204,7 +207,8 @@ async fn write(
         let flush = queue.is_empty();
         let mut result = send(&inner, peer, &mut stream, &ready.reply, flush).await;
         if matches!(result, Err(NetError::Closed { .. })) && stream.take().is_some() {
-            // The peer may have closed the idle stream, or refused the proposed version: retry once on a new one.
+            // The peer may have closed the idle stream, or refused the proposed version: retry once
+            // on a new one.
             result = send(&inner, peer, &mut stream, &ready.reply, flush).await;
         }
         let well = result.is_ok();
@@ -216,7 +220,8 @@ async fn write(
                 inner.server().gone(&peer);
             }
             if matches!(error, NetError::Timeout { .. }) {
-                // The peer does not read: the queued replies would hold their memory until they time out too.
+                // The peer does not read: the queued replies would hold their memory until they
+                // time out too.
                 while let Ok(ready) = queue.try_recv() {
                     release(&inner, &peer, ready.bytes, false);
                 }

@@ -1,4 +1,5 @@
-//! The provider search of a session: takes candidates from routing, connects to them, and adds them to the session.
+//! The provider search of a session: takes candidates from routing, connects to them, and adds them
+//! to the session.
 
 use std::{
     sync::Arc,
@@ -19,14 +20,16 @@ use crate::{
     routing::{Candidate, CandidateSource, Observation},
 };
 
-/// Concurrent dials of one provider search: those younger than [`SLOW_DIAL`], and all. Departed providers take until the timeout.
+/// Concurrent dials of one provider search: those younger than [`SLOW_DIAL`], and all. Departed
+/// providers take until the timeout.
 const DIALS: (usize, usize) = (8, 32);
 const SLOW_DIAL: Duration = Duration::from_secs(1);
 /// A search ends when it has dialled and reached so many providers.
 const ENOUGH: usize = 32;
 /// With more sessions than this, connected peers get a head start on a search.
 const MANY_SESSIONS: usize = 8;
-/// A head start lasts this long; and up to the second time while the first block waits behind others that do arrive.
+/// A head start lasts this long; and up to the second time while the first block waits behind
+/// others that do arrive.
 const HEAD_START: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
 /// A head start is checked at this interval.
 const HEAD_START_STEP: Duration = Duration::from_millis(50);
@@ -35,7 +38,8 @@ const FOUND: usize = 64;
 /// How often a provider search checks that its session still wants blocks.
 const WANTED_EVERY: Duration = Duration::from_millis(250);
 
-/// Searches providers for a session and connects to them; ends early when the session wants no more blocks.
+/// Searches providers for a session and connects to them; ends early when the session wants no more
+/// blocks.
 pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
     let _disclosed = inner.disclose(session, &cid);
     let repeated = inner.fetching().client.report(session).searches > 1;
@@ -73,7 +77,8 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
                         return;
                     }
                     inner.add_dht_provider(session, &candidate.addrs);
-                    // A peer that only delivered other blocks before gets a want-have like the rest.
+                    // A peer that only delivered other blocks before gets a want-have like the
+                    // rest.
                     if candidate.source == CandidateSource::Connected {
                         continue;
                     }
@@ -103,7 +108,8 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
     inner.with_client(|client, now| client.search_done(session, now));
 }
 
-/// The candidates that this node's cluster names. A read that connected peers answer at once costs the leader nothing.
+/// The candidates that this node's cluster names. A read that connected peers answer at once costs
+/// the leader nothing.
 async fn members(
     inner: Arc<Inner>,
     session: SessionId,
@@ -120,7 +126,8 @@ async fn members(
     found.unwrap_or_else(|| stream::empty().boxed())
 }
 
-/// Connects to a provider, also when it has left the addresses of its record. The semaphores are those of [`DIALS`].
+/// Connects to a provider, also when it has left the addresses of its record. The semaphores are
+/// those of [`DIALS`].
 async fn connect(
     net: &Net,
     candidate: Candidate,
@@ -152,8 +159,8 @@ async fn connect(
     }
 }
 
-/// Waits while a peer that was asked may still deliver; returns whether the session wants blocks then. A lookup in the DHT
-/// asks twenty servers, which costs many times as much as a small block.
+/// Waits while a peer that was asked may still deliver; returns whether the session wants blocks
+/// then. A lookup in the DHT asks twenty servers, which costs many times as much as a small block.
 async fn head_start(inner: Arc<Inner>, session: SessionId) -> bool {
     let began = time::now();
     loop {

@@ -1,4 +1,5 @@
-//! The exchange service: its handle, the state shared by its tasks, and the execution of the client's actions.
+//! The exchange service: its handle, the state shared by its tasks, and the execution of the
+//! client's actions.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -69,7 +70,8 @@ pub(super) struct Inner {
     pub(super) repliers: Mutex<HashMap<PeerId, mpsc::Sender<replies::ReadyReply>>>,
     pub(super) inbound_limits: Arc<InboundLimits>,
     pub(super) counters: Counters,
-    /// Incremented with every stored block: a wantlist whose lookup overlapped with one is looked up again.
+    /// Incremented with every stored block: a wantlist whose lookup overlapped with one is looked
+    /// up again.
     pub(super) stored_blocks: AtomicU64,
     /// Bytes of all fetched blocks, by which syncs are begun.
     pub(super) fetched_bytes: AtomicU64,
@@ -147,8 +149,8 @@ impl Exchange {
         &self.inner.http.routing
     }
 
-    /// Opens a session for the DAG of `root`, whose fetches share their providers. It ends when the last clone is
-    /// dropped.
+    /// Opens a session for the DAG of `root`, whose fetches share their providers. It ends when the
+    /// last clone is dropped.
     pub fn session(&self, root: &Cid) -> Session {
         let id = self.inner.fetching().client.open(*root);
         if self.asks_outside {
@@ -176,7 +178,8 @@ impl Exchange {
         session
     }
 
-    /// The sessions that wait for blocks, the longest waiting first, at most `limit`: those of one request, or all.
+    /// The sessions that wait for blocks, the longest waiting first, at most `limit`: those of one
+    /// request, or all.
     pub fn waits(&self, request: Option<&str>, limit: usize) -> Vec<SessionWait> {
         self.inner
             .fetching()
@@ -263,8 +266,8 @@ impl Inner {
         }
     }
 
-    /// A peer's score for the client, and whether it may get requests. A peer in backoff gets them only when there is
-    /// no other, a banned one never.
+    /// A peer's score for the client, and whether it may get requests. A peer in backoff gets them
+    /// only when there is no other, a banned one never.
     pub(super) fn rating(&self, peer: &PeerId) -> (f64, bool) {
         let score = self.routing.score(peer);
         let banned = score.banned_until_ms.is_some();
@@ -358,7 +361,8 @@ impl Inner {
         let awaited = self.server().is_awaited();
         let waited: Vec<Cid> = {
             let fetching = self.fetching();
-            // Blocks received from a peer are delivered by the storing task, which also credits that peer.
+            // Blocks received from a peer are delivered by the storing task, which also credits
+            // that peer.
             let waited = |cid: &&Cid| {
                 fetching.waiters.has(cid.hash()) && !fetching.storing.contains(cid.hash())
             };
@@ -393,7 +397,8 @@ impl Inner {
         }
     }
 
-    /// Ends all waits for a block that is stored or cannot be accepted, and cancels the requests for it.
+    /// Ends all waits for a block that is stored or cannot be accepted, and cancels the requests
+    /// for it.
     pub(super) fn end_waiting(self: &Arc<Self>, cid: &Cid, outcome: Outcome) {
         let (waiters, actions) = {
             let mut fetching = self.fetching();
@@ -535,7 +540,8 @@ async fn watch_store(inner: Arc<Inner>, mut stored: broadcast::Receiver<Arc<[Cid
         match stored.recv().await {
             Ok(cids) => inner.stored(&cids).await,
             Err(broadcast::error::RecvError::Lagged(_)) => {
-                // Events were lost, so all wanted blocks are looked up; that covers the events still queued.
+                // Events were lost, so all wanted blocks are looked up; that covers the events
+                // still queued.
                 stored = stored.resubscribe();
                 inner.recheck().await;
             }

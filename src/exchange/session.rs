@@ -47,9 +47,9 @@ impl Session {
         }
     }
 
-    /// Returns a block, from the store or from peers; received blocks are stored first. Without a timeout: the caller
-    /// sets one and gets the error from [`Session::reason`], or uses [`Session::get_within`]. Dropping the future
-    /// cancels the want.
+    /// Returns a block, from the store or from peers; received blocks are stored first. Without a
+    /// timeout: the caller sets one and gets the error from [`Session::reason`], or uses
+    /// [`Session::get_within`]. Dropping the future cancels the want.
     pub async fn get(&self, cid: &Cid) -> Result<Bytes, ExchangeError> {
         cid::admit(cid)?;
         let inner = &self.handle.inner;
@@ -81,8 +81,9 @@ impl Session {
         result
     }
 
-    /// As [`Session::get`], with a timeout; it ends with the error of [`Session::reason`]. The time counts from the last
-    /// progress, so a block may wait for its turn behind others on a slow link.
+    /// As [`Session::get`], with a timeout; it ends with the error of [`Session::reason`]. The time
+    /// counts from the last progress, so a block may wait for its turn behind others on a slow
+    /// link.
     pub async fn get_within(&self, cid: &Cid, timeout: Duration) -> Result<Bytes, ExchangeError> {
         let mut getting = std::pin::pin!(self.get(cid));
         let mut left = timeout;
@@ -103,8 +104,8 @@ impl Session {
         }
     }
 
-    /// Returns blocks as they arrive, in any order, each once. About 48 MiB of them are wanted at once; dropping the
-    /// receiver cancels the wants. The first error ends it.
+    /// Returns blocks as they arrive, in any order, each once. About 48 MiB of them are wanted at
+    /// once; dropping the receiver cancels the wants. The first error ends it.
     pub fn get_many(&self, cids: Vec<Cid>) -> mpsc::Receiver<Result<(Cid, Bytes), ExchangeError>> {
         let (out, results) = mpsc::channel(RESULTS);
         let session = self.clone();

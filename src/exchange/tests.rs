@@ -1,4 +1,5 @@
-//! Tests with real nodes on loopback, and with mock peers that behave like other implementations or maliciously.
+//! Tests with real nodes on loopback, and with mock peers that behave like other implementations or
+//! maliciously.
 
 mod search;
 
@@ -346,8 +347,8 @@ async fn a_stream_for_every_reply_is_fine() {
     assert_eq!(node.exchange.stat().unasked_blocks, 0);
 }
 
-/// Replies like boxo's server: each wanted block is sent once, on a new stream, eight at a time. Every `reset`th
-/// stream is reset in the middle of its message.
+/// Replies like boxo's server: each wanted block is sent once, on a new stream, eight at a time.
+/// Every `reset`th stream is reset in the middle of its message.
 async fn serve_like_boxo(peer: &mut Raw, all: &[Block], reset: usize) {
     let all: std::collections::HashMap<Cid, Block> =
         all.iter().map(|b| (*b.cid(), b.clone())).collect();
@@ -641,7 +642,8 @@ async fn wanted_blocks_are_delivered_after_lost_store_events() {
     let node = Node::new().await;
     let mut peer = Raw::new(PROTOCOLS).await;
     meet(&peer.net, &node.net).await;
-    // So large that each write takes few blocks, which gives more events than a receiver may lag behind.
+    // So large that each write takes few blocks, which gives more events than a receiver may lag
+    // behind.
     let many = blocks(48, 1 << 20);
     let (first, last) = (*many[0].cid(), many[47].cid());
     let entry = WantlistEntry {
@@ -704,7 +706,8 @@ async fn a_stalling_provider_ranks_last_also_after_a_restart() {
     let session = node.exchange.session(want[0].cid());
     session.add_provider(bad);
     session.add_provider(best);
-    // Without deliveries, the good peer gets no requests for the blocks requested from the stalling one.
+    // Without deliveries, the good peer gets no requests for the blocks requested from the stalling
+    // one.
     fetch_all(&session, &want).await;
     drop(session);
     soon("the charge", async {

@@ -99,7 +99,8 @@ async fn send(
     full: bool,
 ) -> Result<(), NetError> {
     if stream.is_none() {
-        // Nearly every peer speaks the newest version, so the first message does not wait for the negotiation.
+        // Nearly every peer speaks the newest version, so the first message does not wait for the
+        // negotiation.
         let io = inner
             .net
             .streams()

@@ -12,7 +12,8 @@ use super::{
 };
 use crate::node::share;
 
-/// Checks that the headers of a request carry a token that may read; fails with a status and its reason.
+/// Checks that the headers of a request carry a token that may read; fails with a status and its
+/// reason.
 pub(crate) type TokenCheck =
     Arc<dyn Fn(HeaderMap) -> BoxFuture<'static, Result<(), (StatusCode, String)>> + Send + Sync>;
 
@@ -20,7 +21,8 @@ const NO_CREDENTIALS: &str = "this gateway is private; open a link from 'ipfs-ki
                               scope read as 'Authorization: Bearer TOKEN'";
 
 impl Gateway {
-    /// The route that a request may take. It is decided before any lookup, so a refusal says nothing about the content.
+    /// The route that a request may take. It is decided before any lookup, so a refusal says
+    /// nothing about the content.
     pub(super) async fn authorize(
         &self,
         request: &Parts,

@@ -9,8 +9,9 @@ use super::{
 };
 use crate::config::gateway::Hosts;
 
-/// The lines of the input are a host, a path, a query, an `Accept` header and an item of `gateway.hosts`. Paths
-/// survive encoding, redirects stay on the gateway, and no name breaks out of a header.
+/// The lines of the input are a host, a path, a query, an `Accept` header and an item of
+/// `gateway.hosts`. Paths survive encoding, redirects stay on the gateway, and no name breaks out
+/// of a header.
 pub fn request(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let mut lines = text.lines();
@@ -75,7 +76,8 @@ pub fn request(data: &[u8]) {
     }
 }
 
-/// The first line of the input is a requested path, the rest is the file. Only the file can name another host.
+/// The first line of the input is a requested path, the rest is the file. Only the file can name
+/// another host.
 pub fn redirects(data: &[u8]) {
     let (request, file) = data.split_at(
         data.iter()

@@ -1,7 +1,7 @@
 //! Limits on the number and duration of requests.
 //!
-//! A request takes a slot when it has to wait or its response is large. So small stored files are served even while
-//! slow clients hold all slots.
+//! A request takes a slot when it has to wait or its response is large. So small stored files are
+//! served even while slow clients hold all slots.
 
 use std::{
     collections::{HashMap, hash_map::Entry},
@@ -43,8 +43,8 @@ pub fn is_nearby(client: IpAddr) -> bool {
     }
 }
 
-/// The address whose share a request takes. Each nearby proxy appends its client to `X-Forwarded-For`; what comes
-/// before the last public address is the visitor's own claim.
+/// The address whose share a request takes. Each nearby proxy appends its client to
+/// `X-Forwarded-For`; what comes before the last public address is the visitor's own claim.
 pub fn visitor(mut client: IpAddr, headers: &HeaderMap) -> IpAddr {
     let lists = headers.get_all("x-forwarded-for").into_iter().rev();
     for hop in lists.flat_map(|list| list.as_bytes().rsplit(|byte| *byte == b',')) {
@@ -169,7 +169,8 @@ impl Drop for Slot {
     }
 }
 
-/// Keeps the slot until the piece is written: the server drops a body as soon as it has buffered the last piece.
+/// Keeps the slot until the piece is written: the server drops a body as soon as it has buffered
+/// the last piece.
 struct HeldPiece {
     piece: Bytes,
     _slot: Arc<Slot>,

@@ -1,9 +1,10 @@
 //! The HTTP gateway: content by URL, as <https://specs.ipfs.tech/http-gateways/> specifies it.
 //!
-//! The daemon calls [`start`]. Invariants: the gateway has its own listener and none of the API's routes; a response
-//! keeps only the blocks in memory that it is sending; a failed response never looks complete; names from content
-//! are escaped in every page and header. Start with [`service`]: it admits a request, [`request`] parses it, [`read`]
-//! walks the DAG, and [`reply`] makes the response.
+//! The daemon calls [`start`]. Invariants: the gateway has its own listener and none of the API's
+//! routes; a response keeps only the blocks in memory that it is sending; a failed response never
+//! looks complete; names from content are escaped in every page and header. Start with [`service`]:
+//! it admits a request, [`request`] parses it, [`read`] walks the DAG, and [`reply`] makes the
+//! response.
 
 mod access;
 mod error;
@@ -40,8 +41,8 @@ use crate::{
 /// The file in the repo in which programs find the gateway's URL (IPIP-280).
 const URL_FILE: &str = "gateway";
 
-/// Serves until the node stops, and returns the URL. `None` when the gateway is off or its default port is taken.
-/// `accept` runs the accept loop.
+/// Serves until the node stops, and returns the URL. `None` when the gateway is off or its default
+/// port is taken. `accept` runs the accept loop.
 pub(crate) async fn start(
     node: &Node,
     options: GatewayOptions,

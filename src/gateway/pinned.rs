@@ -1,9 +1,10 @@
-//! For `gateway.serve: cluster`: which CIDs the cluster's pins cover. The holds of jobs do not count, because
-//! submitters who may not pin can cause them.
+//! For `gateway.serve: cluster`: which CIDs the cluster's pins cover. The holds of jobs do not
+//! count, because submitters who may not pin can cause them.
 //!
-//! The cluster knows only roots. A client that verifies asks for a DAG block by block, so the gateway remembers the
-//! links that it has shown below a pin, and serves them for as long as that root is pinned. It reports them to the
-//! leader too: behind a load balancer, the client's next request reaches another gateway.
+//! The cluster knows only roots. A client that verifies asks for a DAG block by block, so the
+//! gateway remembers the links that it has shown below a pin, and serves them for as long as that
+//! root is pinned. It reports them to the leader too: behind a load balancer, the client's next
+//! request reaches another gateway.
 
 use std::{
     num::NonZeroUsize,
@@ -27,11 +28,13 @@ use crate::{
 const FRESH: Duration = Duration::from_secs(2);
 /// How long a request waits for the cluster when there is an older answer.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a pin is served without a leader's word. A member that is cut off may have been removed.
+/// How long a pin is served without a leader's word. A member that is cut off may have been
+/// removed.
 const MAX_STALE: Duration = Duration::from_secs(3600);
 /// How long a response waits for the report of its links.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How soon a block is reported again, as a new leader knows none; also the pause after a failed report.
+/// How soon a block is reported again, as a new leader knows none; also the pause after a failed
+/// report.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 /// Lookups that requests may cause on the leader at once.
 const CONCURRENT_LOOKUPS: usize = 16;
@@ -159,7 +162,8 @@ impl Pinned {
         Ok(None)
     }
 
-    /// Tells the leader the links of a block, before the client has them. If that fails, only this gateway serves them.
+    /// Tells the leader the links of a block, before the client has them. If that fails, only this
+    /// gateway serves them.
     pub async fn report(&self, cluster: &Cluster, cid: Cid, block: &[u8]) {
         let cid = v1(cid);
         let last = {

@@ -1,4 +1,5 @@
-//! Sans-IO: the `_redirects` file of a site (<https://specs.ipfs.tech/http-gateways/web-redirects-file/>).
+//! Sans-IO: the `_redirects` file of a site
+//! (<https://specs.ipfs.tech/http-gateways/web-redirects-file/>).
 
 use axum::http::StatusCode;
 use percent_encoding::{AsciiSet, percent_encode};

@@ -202,7 +202,8 @@ impl Gateway {
         let error = match self.look_up(domain, || self.names.resolve(domain)).await {
             Ok(_) => return url.route_as(HostKind::DnsLink),
             Err(GatewayError::Name(why)) => match &*why {
-                // It is a site whose DNSLink leads nowhere now. Other content must not get its origin.
+                // It is a site whose DNSLink leads nowhere now. Other content must not get its
+                // origin.
                 NameError::Unresolved { name, .. }
                     if **name != *domain || why.kind() == Kind::Invalid =>
                 {
@@ -224,7 +225,8 @@ impl Gateway {
         self.routing.is_some() && url.path.starts_with(routing::PREFIX)
     }
 
-    /// Runs a lookup of `name` within the time limit. Its large future is boxed, as most requests need none.
+    /// Runs a lookup of `name` within the time limit. Its large future is boxed, as most requests
+    /// need none.
     pub async fn look_up<T, F>(&self, name: &Name, lookup: impl FnOnce() -> F) -> Result<T>
     where
         F: Future<Output = Result<T, NameError>>,

@@ -42,7 +42,8 @@ impl Sites {
         }
     }
 
-    /// Whether an unlisted host has a DNSLink, as far as is known soon. A late answer counts for later requests.
+    /// Whether an unlisted host has a DNSLink, as far as is known soon. A late answer counts for
+    /// later requests.
     pub async fn is_site(&self, host: &Name) -> bool {
         if self.names.has_link(host) {
             return true;

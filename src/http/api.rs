@@ -1,4 +1,5 @@
-//! A daemon's API as its settings describe it: the router with its access rules, TLS and the Unix socket.
+//! A daemon's API as its settings describe it: the router with its access rules, TLS and the Unix
+//! socket.
 
 use std::{
     fs, io,

@@ -35,7 +35,8 @@ pub struct ErrorBody {
     /// Always `error`.
     #[serde(rename = "Type")]
     pub kind_of_reply: String,
-    /// `not_found`, `invalid`, `denied`, `conflict`, `busy`, `timeout`, `offline`, `corrupt` or `bug`; not in Kubo.
+    /// `not_found`, `invalid`, `denied`, `conflict`, `busy`, `timeout`, `offline`, `corrupt` or
+    /// `bug`; not in Kubo.
     #[schemars(with = "Option<String>")]
     #[serde(rename = "Kind", default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<Kind>,
@@ -107,7 +108,8 @@ impl HttpError {
         }
     }
 
-    /// The status. Kubo's clients know only 500 (failures), 400 (bad arguments) and 403 (forbidden requests).
+    /// The status. Kubo's clients know only 500 (failures), 400 (bad arguments) and 403 (forbidden
+    /// requests).
     pub fn status(&self) -> StatusCode {
         match self.kind {
             Kind::Invalid => StatusCode::BAD_REQUEST,
@@ -132,8 +134,8 @@ impl IntoResponse for HttpError {
     }
 }
 
-/// Adapts responses under `/api/v0` to Kubo: status 400 is for malformed requests only, and other invalid arguments
-/// give
+/// Adapts responses under `/api/v0` to Kubo: status 400 is for malformed requests only, and other
+/// invalid arguments give
 /// 500. Empty responses have the type JSON: Kubo's command line rejects those without a type.
 pub async fn as_kubo(mut response: Response) -> Response {
     if !response.headers().contains_key(header::CONTENT_TYPE) {

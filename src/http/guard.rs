@@ -1,5 +1,6 @@
-//! Rejects requests of foreign web pages (CSRF) and DNS rebinding. A browser sends the origin of the page (`Origin`,
-//! `Referer`, `Sec-Fetch-Site`) and the resolved name (`Host`); by default only loopback names are allowed.
+//! Rejects requests of foreign web pages (CSRF) and DNS rebinding. A browser sends the origin of
+//! the page (`Origin`, `Referer`, `Sec-Fetch-Site`) and the resolved name (`Host`); by default only
+//! loopback names are allowed.
 
 use axum::{
     extract::Request,

@@ -14,8 +14,8 @@ pub const DEFAULT_LEVEL: u32 = 6;
 /// The most pieces compressed in one blocking call.
 const MAX_BATCH: usize = 64;
 
-/// Compresses a stream at a level from 1 (fast) to 9 (small), on blocking threads. Memory is bounded by the ready
-/// pieces.
+/// Compresses a stream at a level from 1 (fast) to 9 (small), on blocking threads. Memory is
+/// bounded by the ready pieces.
 pub fn pack<S>(level: u32, items: S) -> impl Stream<Item = Result<Bytes, HttpError>> + Send
 where
     S: Stream<Item = Result<Bytes, HttpError>> + Send + Unpin + 'static,

@@ -1,9 +1,10 @@
 //! The HTTP APIs of a node, and their typed client.
 //!
-//! [`rpc`] is the Kubo-compatible `/api/v0`, [`rest`] this project's `/api/v1`, `/api/v2`, `/health` and `/metrics`;
-//! [`client`] calls both, for the command line and for programs. Invariants: every route is a row of one table
-//! (`route`), `access` checks the origin and the token of a request before its handler runs, bodies are streamed in both
-//! directions, and errors have a status and a message. Start reading at [`router`].
+//! [`rpc`] is the Kubo-compatible `/api/v0`, [`rest`] this project's `/api/v1`, `/api/v2`,
+//! `/health` and `/metrics`; [`client`] calls both, for the command line and for programs.
+//! Invariants: every route is a row of one table (`route`), `access` checks the origin and the
+//! token of a request before its handler runs, bodies are streamed in both directions, and errors
+//! have a status and a message. Start reading at [`router`].
 
 pub(crate) mod access;
 mod api;
@@ -51,8 +52,8 @@ const BUFFER_BYTES: usize = 400 * 1024;
 /// How long pending requests may run on after the daemon was told to stop.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(150);
 
-/// All routes of a node, behind the origin check. They require tokens if the node's [`Config::api`](crate::Config::api)
-/// is beyond loopback; otherwise serve them on loopback only.
+/// All routes of a node, behind the origin check. They require tokens if the node's
+/// [`Config::api`](crate::Config::api) is beyond loopback; otherwise serve them on loopback only.
 pub fn router(node: Node) -> Router {
     let requires_token = !node.config().api.ip().is_loopback();
     embedded_router(node, requires_token)
@@ -63,8 +64,8 @@ fn embedded_router(node: Node, requires_token: bool) -> Router {
     route::guarded(node, access)
 }
 
-/// Serves `router` on `listener` until `tasks` are stopped. Pending requests then have [`SHUTDOWN_GRACE`] to finish
-/// before they fail, and connections that stay open are abandoned.
+/// Serves `router` on `listener` until `tasks` are stopped. Pending requests then have
+/// [`SHUTDOWN_GRACE`] to finish before they fail, and connections that stay open are abandoned.
 pub fn serve(listener: TcpListener, router: Router, tasks: &Tasks) {
     server(listener.into(), None).spawn(handler(router, tasks), tasks);
 }

@@ -1,4 +1,5 @@
-//! Sans-IO: the JSON of `/api/v0`, with Kubo's keys. The types of `/api/v1` are beside their routes in [`super::rest`].
+//! Sans-IO: the JSON of `/api/v0`, with Kubo's keys. The types of `/api/v1` are beside their routes
+//! in [`super::rest`].
 
 pub mod dag;
 pub mod files;

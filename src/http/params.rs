@@ -1,5 +1,5 @@
-//! Query parameters in Kubo's format: `arg` may repeat, options have short names too, flags are `true` or `1`, unknown
-//! names are ignored.
+//! Query parameters in Kubo's format: `arg` may repeat, options have short names too, flags are
+//! `true` or `1`, unknown names are ignored.
 
 use std::{convert::Infallible, str::FromStr, time::Duration};
 
@@ -21,8 +21,8 @@ use crate::{
 /// The longest format string. Each of its placeholders multiplies the size of the reply.
 const MAX_FORMAT_BYTES: usize = 256;
 
-/// Kubo's short names of options, which also work over HTTP. A command that uses a letter for another option reads it
-/// itself.
+/// Kubo's short names of options, which also work over HTTP. A command that uses a letter for
+/// another option reads it itself.
 const SHORT: &[(&str, &str)] = &[
     ("archive", "a"),
     ("chunker", "s"),

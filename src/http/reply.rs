@@ -1,5 +1,6 @@
-//! Streamed responses with error reporting: a failure before the first item sets the status, a later one is sent in the
-//! trailer `X-Stream-Error` if the client accepts trailers, else it aborts the connection.
+//! Streamed responses with error reporting: a failure before the first item sets the status, a
+//! later one is sent in the trailer `X-Stream-Error` if the client accepts trailers, else it aborts
+//! the connection.
 
 use std::{convert::Infallible, io, time::Duration};
 
@@ -47,7 +48,8 @@ pub fn takes_trailers(headers: &HeaderMap) -> bool {
     })
 }
 
-/// A streamed response; waits for the first item, so that a failure before it becomes an error status.
+/// A streamed response; waits for the first item, so that a failure before it becomes an error
+/// status.
 pub async fn stream<S>(
     content: StreamType,
     trailers: bool,

@@ -40,7 +40,8 @@ impl ShortPath {
     }
 }
 
-/// Listens at `path` for this user only. It replaces the socket of a process that has ended, and no other file.
+/// Listens at `path` for this user only. It replaces the socket of a process that has ended, and no
+/// other file.
 pub(super) async fn bind(path: &Path) -> io::Result<UnixListener> {
     let short = ShortPath::of(path)?;
     if fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket())

@@ -1,5 +1,6 @@
-//! Reads the rest of a request's body that its handler has left, such as the last, empty chunk after a form. Otherwise the
-//! connection is closed with unread bytes, which resets it, and the client loses the end of the response.
+//! Reads the rest of a request's body that its handler has left, such as the last, empty chunk
+//! after a form. Otherwise the connection is closed with unread bytes, which resets it, and the
+//! client loses the end of the response.
 
 use std::{
     pin::Pin,
@@ -19,7 +20,8 @@ const LIMIT: Duration = Duration::from_secs(2);
 
 struct ReadToEnd {
     body: Body,
-    /// Whether the client sends more. One that expects `100 Continue` does not before the first read.
+    /// Whether the client sends more. One that expects `100 Continue` does not before the first
+    /// read.
     is_open: bool,
     tasks: Tasks,
 }

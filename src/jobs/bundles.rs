@@ -1,4 +1,5 @@
-//! The node's part in packing a [bundle](crate::cluster::model::bundle), and what a stage's tasks say about their program.
+//! The node's part in packing a [bundle](crate::cluster::model::bundle), and what a stage's tasks
+//! say about their program.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -54,7 +55,8 @@ pub(crate) struct PackedBundle {
 }
 
 impl Jobs {
-    /// Asks the connected workers, or only this node if `is_local` or without a cluster. Fails if none runs bundles.
+    /// Asks the connected workers, or only this node if `is_local` or without a cluster. Fails if
+    /// none runs bundles.
     pub async fn pythons(&self, is_local: bool) -> Result<WorkerPythons, Error> {
         let has_workers = |cluster: &Cluster| {
             !is_local && !matches!(cluster.check_member(), Err(ClusterError::NotMember))
@@ -183,7 +185,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Tells the workers which entries to cache, unless one of an earlier release would show that to the program.
+    /// Tells the workers which entries to cache, unless one of an earlier release would show that
+    /// to the program.
     pub async fn share_entries(&self, params: &mut BTreeMap<String, String>, plan: &Plan) {
         if !plan.with.is_empty()
             && let Ok(Some(handlers)) = self.jobs.handlers(&plan.kind, self.author).await

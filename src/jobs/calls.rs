@@ -1,4 +1,5 @@
-//! The calls of members to the leader about jobs. They are JSON, which programs also send over pubsub.
+//! The calls of members to the leader about jobs. They are JSON, which programs also send over
+//! pubsub.
 
 use futures::FutureExt;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -22,7 +23,8 @@ const UNKNOWN_TO_LEADER: &str = "unexpected JSON: unknown ";
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(crate) enum Request {
-    /// The job's ID derives from the caller and `key`, so a repetition is the same job. Waits while the job is pending.
+    /// The job's ID derives from the caller and `key`, so a repetition is the same job. Waits while
+    /// the job is pending.
     Submit {
         key: String,
         job: Box<Job>,
@@ -73,7 +75,8 @@ pub(crate) enum Request {
     LookUp(Vec<Key>),
     /// Puts the results of completed tasks into it.
     Remember(Vec<TaskId>),
-    /// Puts the results of chunks that have shared a task into it. Only masters may, and not over pubsub.
+    /// Puts the results of chunks that have shared a task into it. Only masters may, and not over
+    /// pubsub.
     RememberJoined(Vec<Cached>),
 }
 
@@ -153,7 +156,8 @@ impl Jobs {
         job.check()?;
         self.cluster()?.check_member()?;
 
-        // What this node fetches for the job is the cluster's, and must not keep its copies after the job's removal.
+        // What this node fetches for the job is the cluster's, and must not keep its copies after
+        // the job's removal.
         let jobs = self.for_cluster();
         let inputs = jobs.resolve_inputs(&mut job).await?;
         let _inputs = self.content.hold_all(&inputs).await?;

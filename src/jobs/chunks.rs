@@ -8,7 +8,8 @@ use super::digest;
 pub const TASKS: usize = 100;
 /// By default a task gets at most this many times its share of the bytes, or one entry.
 const MOST_SHARES: u64 = 2;
-/// The most entries and bytes of a small chunk: what one changed entry causes to be processed again.
+/// The most entries and bytes of a small chunk: what one changed entry causes to be processed
+/// again.
 pub const SMALL: (usize, u64) = (16, 4 << 20);
 
 /// The most bytes of a chunk of the default size.
@@ -16,7 +17,8 @@ pub fn most_bytes(sizes: impl Iterator<Item = u64>) -> u64 {
     sizes.fold(0, u64::saturating_add).div_ceil(TASKS as u64) * MOST_SHARES
 }
 
-/// Chunks of `count` entries, which have these sizes. By default, large entries make smaller chunks.
+/// Chunks of `count` entries, which have these sizes. By default, large entries make smaller
+/// chunks.
 pub fn even(sizes: &[u64], count: Option<NonZeroUsize>) -> Vec<Range<usize>> {
     let (count, bytes) = match count {
         Some(count) => (count.get(), u64::MAX),
@@ -67,7 +69,8 @@ pub fn small(ranks: &[u64], sizes: &[u64], count: Option<NonZeroUsize>) -> Vec<R
     })
 }
 
-/// A task's share of `entries`. Each rank rounds at another total, so that no single entry changes the limit of all.
+/// A task's share of `entries`. Each rank rounds at another total, so that no single entry changes
+/// the limit of all.
 fn share(entries: usize, rank: u64) -> usize {
     (entries + (rank % TASKS as u64) as usize) / TASKS
 }
@@ -81,7 +84,8 @@ fn cut(ranks: &[u64], fits: impl Fn(&Range<usize>) -> bool) -> Vec<Range<usize>>
     let mut chunks = Vec::new();
     let mut open = Vec::from_iter((!ranks.is_empty()).then_some(0..ranks.len()));
     while let Some(range) = open.pop() {
-        // Among equal lines of a list the middle one wins, which keeps the time from being quadratic.
+        // Among equal lines of a list the middle one wins, which keeps the time from being
+        // quadratic.
         let order = |at: &usize| {
             (
                 ranks[*at],

@@ -40,15 +40,18 @@ const CHECK_WORKER: Duration = Duration::from_secs(2);
 const CHECK_WAITING: Duration = Duration::from_secs(3);
 /// The pause before a submission, a cancellation or an attempt on this node is repeated.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Most tasks that are submitted again at a time; the others wait behind them, and cost the masters nothing.
+/// Most tasks that are submitted again at a time; the others wait behind them, and cost the masters
+/// nothing.
 const RETRIES: usize = 32;
 /// Most tasks for one chunk whose results cannot be fetched, or whose records are deleted.
 const MAX_RUNS: usize = 3;
 /// Time limit of one wait for a task's outcome.
 const RECEIPT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The lifetime of a task that has expired once. Not the first choice, because masters keep its record for so long.
+/// The lifetime of a task that has expired once. Not the first choice, because masters keep its
+/// record for so long.
 const LONG_LIFE: Duration = Duration::from_millis(MAX_LIFE_MS);
-/// For so long every leader derives the same IDs for the tasks of a detached job, which have one to two such times to end.
+/// For so long every leader derives the same IDs for the tasks of a detached job, which have one to
+/// two such times to end.
 const WINDOW_MS: u64 = 3_600_000;
 /// The longest name of an entry in the list of tasks, in bytes.
 const MAX_NAME_BYTES: usize = 256;
@@ -138,7 +141,8 @@ impl<'a> Executor<'a> {
         &self.run.plans[self.number].kind
     }
 
-    /// Asks the leader now and then why a task waits, and puts the answer into the stage's progress; never returns.
+    /// Asks the leader now and then why a task waits, and puts the answer into the stage's
+    /// progress; never returns.
     pub async fn report_waiting(&self) {
         loop {
             tokio::time::sleep(CHECK_WAITING).await;
@@ -158,7 +162,8 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Runs a task and fetches its result. Only its worker has that, so the task runs again if the worker is lost first.
+    /// Runs a task and fetches its result. Only its worker has that, so the task runs again if the
+    /// worker is lost first.
     pub async fn run(&self, task: &Task) -> Result<(Option<TaskId>, Ended), Error> {
         if self.run.is_local() {
             let (id, ended) = self.run_here(task.input).boxed().await;
@@ -199,7 +204,8 @@ impl<'a> Executor<'a> {
         }
     }
 
-    /// Runs a task on this node, with as many attempts as in a cluster. Only a failure with a log has an ID.
+    /// Runs a task on this node, with as many attempts as in a cluster. Only a failure with a log
+    /// has an ID.
     async fn run_here(&self, input: Cid) -> (Option<TaskId>, Ended) {
         let mut attempts = 1;
         loop {
@@ -377,7 +383,8 @@ impl<'a> Executor<'a> {
         });
     }
 
-    /// The spec of a detached job's task. The next leader derives the same first one, and so finds the task in the log.
+    /// The spec of a detached job's task. The next leader derives the same first one, and so finds
+    /// the task in the log.
     fn spec(
         &self,
         job: &Detached<'_>,

@@ -1,7 +1,7 @@
 //! Keeps a running job's content from garbage collection on the node that runs it.
 //!
-//! A job may wait for days, so it holds roots. An `adding()` guard protects every block that the node stores meanwhile,
-//! and is held only during a local write.
+//! A job may wait for days, so it holds roots. An `adding()` guard protects every block that the
+//! node stores meanwhile, and is held only during a local write.
 
 use std::{collections::HashMap, future::poll_fn, task::Poll};
 

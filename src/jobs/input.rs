@@ -108,7 +108,8 @@ impl Input {
         }
     }
 
-    /// A program sees which entries share its task, so reuse may change the chunks only with `each`.
+    /// A program sees which entries share its task, so reuse may change the chunks only with
+    /// `each`.
     pub fn chunks(&self, plan: &Plan, is_reused: bool) -> Vec<Range<usize>> {
         let all = 0..self.len();
         let sizes: Vec<_> = all
@@ -167,7 +168,8 @@ fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
     Ok(lines)
 }
 
-/// The entries of a folder. Only built-in kinds get parts of subfolders: a program may need their files together.
+/// The entries of a folder. Only built-in kinds get parts of subfolders: a program may need their
+/// files together.
 async fn entries(
     run: &Run<'_>,
     mut over: Cid,
@@ -206,7 +208,8 @@ async fn entries(
     Ok(top)
 }
 
-/// Opens the subfolders that are too large for one task. Only the first blocks of large entries are fetched.
+/// Opens the subfolders that are too large for one task. Only the first blocks of large entries are
+/// fetched.
 async fn open_large(jobs: &Jobs, top: Vec<DirEntry>) -> Result<Vec<DirEntry>, Error> {
     let large = chunks::most_bytes(top.iter().map(|entry| entry.tsize)) + 1;
     let opened = match open(jobs, top.clone(), large).await {

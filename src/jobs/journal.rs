@@ -1,4 +1,5 @@
-//! Sans-IO: what a detached job has done so far. A checkpoint stores it, and another leader or a retry continues from it.
+//! Sans-IO: what a detached job has done so far. A checkpoint stores it, and another leader or a
+//! retry continues from it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -12,7 +13,8 @@ const MAX_TASKS: usize = 20_000;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Journal {
-    /// Results by [`stage_key`] and [`chunk_key`], with the sizes of their DAGs. A checkpoint has them as links.
+    /// Results by [`stage_key`] and [`chunk_key`], with the sizes of their DAGs. A checkpoint has
+    /// them as links.
     #[serde(skip)]
     pub results: BTreeMap<String, (Cid, u64)>,
     /// The chunks that were split.

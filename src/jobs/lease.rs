@@ -1,4 +1,5 @@
-//! A hold of the cluster that lasts as long as a value in this process, and expires if the process dies.
+//! A hold of the cluster that lasts as long as a value in this process, and expires if the process
+//! dies.
 
 use std::time::Duration;
 

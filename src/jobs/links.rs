@@ -1,4 +1,5 @@
-//! Finds the symbolic links of a stage's inputs and follows them. A link that is not followed is named in a note.
+//! Finds the symbolic links of a stage's inputs and follows them. A link that is not followed is
+//! named in a note.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -26,7 +27,8 @@ use crate::{
 
 /// Entries whose type is read at once.
 pub const READS: usize = 64;
-/// The most that is fetched only to find links: the first block of a small file is all of it, and belongs on a worker.
+/// The most that is fetched only to find links: the first block of a small file is all of it, and
+/// belongs on a worker.
 const MAX_FETCHED_BYTES: u64 = 16 << 20;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The most paths in a note.
@@ -92,7 +94,8 @@ pub async fn follow(
     Ok(followed)
 }
 
-/// A note if an entry of `with` has links that dangle in a task. Tasks get it whole, so its other links work.
+/// A note if an entry of `with` has links that dangle in a task. Tasks get it whole, so its other
+/// links work.
 pub async fn check_shared(jobs: &Jobs, name: &str, root: Cid) -> Result<Option<String>, Error> {
     let tree = scan(&jobs.content, root, Extent::Nearby).await?;
     if matches!(tree.nodes.get(&root), Some(Node::Link(_))) {

@@ -1,7 +1,7 @@
 //! Where the cluster keeps the entries of a stage, and chunks that follow those parts.
 //!
-//! Only chunks of `--each` follow them. A program that sees its whole chunk would otherwise give results that depend on
-//! the sizes of the workers.
+//! Only chunks of `--each` follow them. A program that sees its whole chunk would otherwise give
+//! results that depend on the sizes of the workers.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -71,7 +71,8 @@ impl Locality {
         (self.parts, *entries) = placed.into_iter().unzip();
     }
 
-    /// Cuts chunks where a part ends, unless their results are reused or the user has chosen their size.
+    /// Cuts chunks where a part ends, unless their results are reused or the user has chosen their
+    /// size.
     pub fn align(
         &self,
         chunks: Vec<Range<usize>>,

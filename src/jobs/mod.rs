@@ -1,9 +1,11 @@
-//! Jobs: runs kinds of tasks over the entries of a folder or the lines of a list, in stages, and merges the results.
+//! Jobs: runs kinds of tasks over the entries of a folder or the lines of a list, in stages, and
+//! merges the results.
 //!
-//! A foreground job lives in the node that runs it; a detached one in the cluster's log, and the `leader` runs it. Both
-//! use `run`, in which `input` and `chunks` divide a stage's input, `stage` runs its tasks or takes their results from
-//! `reuse`, and `results` merges them. Invariant: the result does not depend on where or in which order tasks run, nor
-//! on reuse. Start with [`Jobs::run`] and [`Jobs::submit`].
+//! A foreground job lives in the node that runs it; a detached one in the cluster's log, and the
+//! `leader` runs it. Both use `run`, in which `input` and `chunks` divide a stage's input, `stage`
+//! runs its tasks or takes their results from `reuse`, and `results` merges them. Invariant: the
+//! result does not depend on where or in which order tasks run, nor on reuse. Start with
+//! [`Jobs::run`] and [`Jobs::submit`].
 
 mod bundles;
 mod calls;
@@ -129,7 +131,8 @@ impl Jobs {
         self.cluster.as_ref().ok_or(ClusterError::NotMember)
     }
 
-    /// Cancels the tasks of foreground jobs while the cluster can still be reached: only this node would fetch their results.
+    /// Cancels the tasks of foreground jobs while the cluster can still be reached: only this node
+    /// would fetch their results.
     pub async fn stop(&self) {
         self.stopping.cancel();
         self.stages.close();

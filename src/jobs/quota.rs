@@ -1,4 +1,5 @@
-//! Counts the bytes that jobs keep for submitters who may not pin: leechers, and tokens without the scope `write`.
+//! Counts the bytes that jobs keep for submitters who may not pin: leechers, and tokens without the
+//! scope `write`.
 //!
 //! The leader counts the blocks that it fetches, so the sizes that a DAG declares do not matter.
 

@@ -1,7 +1,8 @@
 //! Results that are too large for the node that runs the job.
 //!
-//! They stay on their workers until their stage ends. Then the cluster copies the merged folder from there, under a
-//! lease. If a result is lost before that, the stage runs again for it. Start with [`Remote::takes`].
+//! They stay on their workers until their stage ends. Then the cluster copies the merged folder
+//! from there, under a lease. If a result is lost before that, the stage runs again for it. Start
+//! with [`Remote::takes`].
 
 use std::{
     collections::{HashMap, HashSet},
@@ -20,7 +21,8 @@ use crate::{
     dag::read::DirEntry,
 };
 
-/// Of the results of one detached job, the leader stores at most so many bytes, and this part of its capacity.
+/// Of the results of one detached job, the leader stores at most so many bytes, and this part of
+/// its capacity.
 const LEADER_BYTES: u64 = 64 << 20;
 const LEADER_SHARE: u64 = 32;
 /// How often the results of a long stage are copied. Workers keep them for an hour at least.
@@ -95,7 +97,8 @@ impl Remote {
         self.state().is_active
     }
 
-    /// The declared size of a result that stays on other members; `None` if this node is to fetch it.
+    /// The declared size of a result that stays on other members; `None` if this node is to fetch
+    /// it.
     pub async fn takes(&self, content: &Content, result: Cid) -> Result<Option<u64>, Error> {
         if content.has_all_blocks(&result).boxed().await? {
             return Ok(None);
@@ -242,7 +245,8 @@ impl Remote {
             .await;
     }
 
-    /// Has the cluster copy the result of a stage, and keep it while the job runs. Returns a note if copies are lacking.
+    /// Has the cluster copy the result of a stage, and keep it while the job runs. Returns a note
+    /// if copies are lacking.
     pub async fn copy(&self, root: Cid) -> Result<Option<String>, Error> {
         self.jobs.content.announce(&root).await;
         let lease = Lease::new(&self.jobs, &self.owner, root).await?;
@@ -309,8 +313,8 @@ impl Remote {
 }
 
 impl Jobs {
-    /// The same jobs for content that the cluster keeps: a folder that is listed as the user's own would keep this
-    /// member's copies of its entries after their pin is removed.
+    /// The same jobs for content that the cluster keeps: a folder that is listed as the user's own
+    /// would keep this member's copies of its entries after their pin is removed.
     pub(super) fn for_cluster(&self) -> Jobs {
         Jobs {
             content: self.content.for_purpose(Purpose::Job),
@@ -332,8 +336,8 @@ impl Jobs {
         needed <= blocks.free_bytes()
     }
 
-    /// Whether an input is in a spread pin. If so, frees space first: what is left here of its upload cannot be reclaimed
-    /// while the job holds it.
+    /// Whether an input is in a spread pin. If so, frees space first: what is left here of its
+    /// upload cannot be reclaimed while the job holds it.
     pub(super) async fn prepare_for_spread(&self, inputs: &[Cid]) -> bool {
         for input in inputs {
             if self.content.is_in_spread_pin(*input).boxed().await {

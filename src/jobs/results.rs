@@ -1,4 +1,5 @@
-//! Merges the results of a job's tasks into one folder. Only folders that several results have are read.
+//! Merges the results of a job's tasks into one folder. Only folders that several results have are
+//! read.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +45,8 @@ impl Results {
         count(&mut self.counts.read, entries, 0)
     }
 
-    /// Adds the entries of a result. Two different files of one name are an error, after which none is added.
+    /// Adds the entries of a result. Two different files of one name are an error, after which none
+    /// is added.
     pub async fn add(&mut self, jobs: &Jobs, entries: Vec<DirEntry>) -> Result<(), Error> {
         let changes = changes(jobs, &self.root, entries, &mut self.counts, 0).await?;
         apply(&mut self.root, changes);

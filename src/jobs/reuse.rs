@@ -1,8 +1,9 @@
-//! The cache of results, by a hash of kind, parameters and input; the parameters name the handler's version.
+//! The cache of results, by a hash of kind, parameters and input; the parameters name the handler's
+//! version.
 //!
-//! The cluster's cache is a table, which the leader fills from the records of completed tasks, and from what masters report
-//! of joint tasks. Jobs without a cluster have one in the repo.
-//! Both name results and pin none: one that cannot be fetched is a miss.
+//! The cluster's cache is a table, which the leader fills from the records of completed tasks, and
+//! from what masters report of joint tasks. Jobs without a cluster have one in the repo. Both name
+//! results and pin none: one that cannot be fetched is a miss.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -36,7 +37,8 @@ use crate::{
 /// A cache has so many buckets, each with its latest [`WAYS`] results.
 const BUCKETS: u16 = 1 << 14;
 const WAYS: usize = 16;
-/// The most keys of one lookup, and the most results of one write, whose buckets fit into a log entry.
+/// The most keys of one lookup, and the most results of one write, whose buckets fit into a log
+/// entry.
 pub const MAX_KEYS: usize = 1_000;
 pub const MAX_WRITES: usize = 32;
 /// Results that wait to be written, and how long a few wait for more.
@@ -274,7 +276,8 @@ impl Reuse {
         Some(cached)
     }
 
-    /// Caches a result. `task` is the task of the cluster that had just this input, if there was one.
+    /// Caches a result. `task` is the task of the cluster that had just this input, if there was
+    /// one.
     pub async fn remember(&self, task: Option<TaskId>, input: &Cid, result: Option<Cid>) {
         let _ = self
             .new

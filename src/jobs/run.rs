@@ -57,7 +57,8 @@ pub struct Detached<'a> {
 }
 
 impl Jobs {
-    /// Runs a job in the foreground and pins its results on this node. Dropping the future cancels its tasks.
+    /// Runs a job in the foreground and pins its results on this node. Dropping the future cancels
+    /// its tasks.
     pub async fn run(
         &self,
         mut job: Job,
@@ -68,7 +69,8 @@ impl Jobs {
 
         let cluster = match self.cluster().and_then(Cluster::check_member) {
             _ if job.parallel == Some(0) => None,
-            // A node that is joining, or was removed, is an error: its jobs are meant for the workers.
+            // A node that is joining, or was removed, is an error: its jobs are meant for the
+            // workers.
             Err(ClusterError::NotMember) => None,
             membership => membership.map(|()| self.cluster.clone())?,
         };
@@ -140,7 +142,8 @@ impl Jobs {
             }),
         };
 
-        // Also after an error: the stages before may have taken hours. A version holds its files itself.
+        // Also after an error: the stages before may have taken hours. A version holds its files
+        // itself.
         if ended.as_ref().is_ok_and(|output| output.pushed.is_some()) {
             return ended;
         }
@@ -229,7 +232,8 @@ impl Jobs {
         Ok(plans)
     }
 
-    /// The handlers of a kind that answer now; `None` if the leader is of a release that cannot tell.
+    /// The handlers of a kind that answer now; `None` if the leader is of a release that cannot
+    /// tell.
     pub(super) async fn handlers(
         &self,
         kind: &str,
@@ -360,7 +364,8 @@ impl Run<'_> {
         Ok(outcome)
     }
 
-    /// Stores the merged results of a stage, and has the cluster copy them unless this node has them all.
+    /// Stores the merged results of a stage, and has the cluster copy them unless this node has
+    /// them all.
     pub async fn keep_stage(
         &self,
         number: usize,

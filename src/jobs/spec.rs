@@ -1,4 +1,5 @@
-//! Sans-IO: the description of a job, as requests and job files have it, and the checked plan that follows from it.
+//! Sans-IO: the description of a job, as requests and job files have it, and the checked plan that
+//! follows from it.
 
 use std::{collections::BTreeMap, num::NonZeroUsize, time::Duration};
 
@@ -37,11 +38,14 @@ pub struct Job {
     pub over: String,
     /// Further entries of every task's input by their names, each written as `over`.
     pub with: BTreeMap<String, String>,
-    /// Entries for each task; by default as many as make about 100 tasks, and fewer where they are large.
+    /// Entries for each task; by default as many as make about 100 tasks, and fewer where they are
+    /// large.
     pub chunk: Option<NonZeroUsize>,
-    /// Most tasks at a time; 0 runs them on this node alone. By default 256, and more while tasks are short.
+    /// Most tasks at a time; 0 runs them on this node alone. By default 256, and more while tasks
+    /// are short.
     pub parallel: Option<usize>,
-    /// Later stages, each of which runs over the results of the one before: kinds, or programs as `/ipfs/CID`.
+    /// Later stages, each of which runs over the results of the one before: kinds, or programs as
+    /// `/ipfs/CID`.
     pub then: Vec<String>,
     /// Parameters of every task.
     pub params: BTreeMap<String, String>,
@@ -62,22 +66,26 @@ pub struct Job {
     /// The first stage's program runs once for each file, and its standard output is the result.
     #[serde(skip_serializing_if = "is_unset")]
     pub each: bool,
-    /// Whether results of the same handler, parameters and input are reused; by default those of deterministic handlers.
+    /// Whether results of the same handler, parameters and input are reused; by default those of
+    /// deterministic handlers.
     #[serde(skip_serializing_if = "is_unset")]
     pub reuse: Option<bool>,
     /// Runs every task, and replaces the results that later jobs reuse.
     #[serde(skip_serializing_if = "is_unset")]
     pub refresh: bool,
-    /// `dataset:NAME` or `model:NAME`, whose next version the result becomes if every task completes.
+    /// `dataset:NAME` or `model:NAME`, whose next version the result becomes if every task
+    /// completes.
     #[serde(skip_serializing_if = "is_unset")]
     pub push: Option<String>,
-    /// What that version was made from: references or CIDs; by default the job's inputs and programs.
+    /// What that version was made from: references or CIDs; by default the job's inputs and
+    /// programs.
     #[serde(skip_serializing_if = "is_unset")]
     pub sources: Vec<String>,
     /// How often a failed task is repeated.
     #[serde(skip_serializing_if = "is_unset")]
     pub retries: u32,
-    /// Stages with settings of their own, instead of `kind`, `program`, `then` and `reduce`. The last has the job's result.
+    /// Stages with settings of their own, instead of `kind`, `program`, `then` and `reduce`. The
+    /// last has the job's result.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) stages: Vec<StageSpec>,
     /// Set for a caller that may not pin: a foreground job then keeps its results only for a while.
@@ -220,7 +228,8 @@ impl Job {
         inputs
     }
 
-    /// Rewrites a job with programs in `then` or `reduce` as one with `stages`, where a program can be a bare CID.
+    /// Rewrites a job with programs in `then` or `reduce` as one with `stages`, where a program can
+    /// be a bare CID.
     pub(crate) fn expand_programs(&mut self) -> Result<(), Error> {
         if !self
             .then

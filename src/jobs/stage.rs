@@ -1,4 +1,5 @@
-//! One stage of a job: gets a result for each chunk, a limited number at a time, splits failed chunks, and merges the results.
+//! One stage of a job: gets a result for each chunk, a limited number at a time, splits failed
+//! chunks, and merges the results.
 
 mod joint;
 
@@ -41,9 +42,11 @@ const AT_ONCE: usize = 256;
 const AHEAD: Duration = Duration::from_secs(4);
 /// Inputs that are stored at once.
 const WRITES: usize = 64;
-/// After so many failures without one success the handler is at fault and not an entry, so nothing more is split.
+/// After so many failures without one success the handler is at fault and not an entry, so nothing
+/// more is split.
 const HOPELESS: usize = 32;
-/// Tasks at a time until that is known, so that a few chunks are split down to their entries before all others.
+/// Tasks at a time until that is known, so that a few chunks are split down to their entries before
+/// all others.
 const PROBES: usize = 8;
 /// How often a stage asks for its handler's version while no worker answers.
 const ASK_VERSION: Duration = Duration::from_millis(500);
@@ -76,8 +79,8 @@ enum Step {
     Alone,
 }
 
-/// The parts that have ended, by their first entries. They are merged in this order, so that the same task fails in every
-/// run when two results clash.
+/// The parts that have ended, by their first entries. They are merged in this order, so that the
+/// same task fails in every run when two results clash.
 type Ends = BTreeMap<usize, (Range<usize>, Option<TaskId>, Result<Vec<DirEntry>, String>)>;
 
 struct Stage<'a> {
@@ -192,7 +195,8 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     Ok(Outcome { cid, failed, notes })
 }
 
-/// The version of the stage's handler whose results are reused, and its slots; waits for a worker that has one.
+/// The version of the stage's handler whose results are reused, and its slots; waits for a worker
+/// that has one.
 async fn version(
     run: &Run<'_>,
     number: usize,
@@ -234,7 +238,8 @@ impl Stage<'_> {
         let began = time::now();
         let mut ran = 0u32;
         let mut failed = 0;
-        // The parts of tasks that have ended, and how many parts have started and are not yet in `ends`.
+        // The parts of tasks that have ended, and how many parts have started and are not yet in
+        // `ends`.
         let mut ended = Vec::new();
         let mut started = 0;
         let mut computed_entries = 0;
@@ -364,7 +369,8 @@ impl Stage<'_> {
         // These writes are local, and the task then holds their root.
         let _adding = self.run.jobs.content.repo().blocks().adding();
         let mut entries = self.input.part(self.run.jobs, range.clone()).await?;
-        // No worker stores the new folder, but one may store its entries. Shared ones are fetched once at most.
+        // No worker stores the new folder, but one may store its entries. Shared ones are fetched
+        // once at most.
         let largest = entries
             .iter()
             .max_by_key(|entry| entry.tsize)
@@ -549,7 +555,8 @@ impl Stage<'_> {
         failed
     }
 
-    /// Takes a result that cannot be merged out of the journal, so that a retry computes it again; returns the error.
+    /// Takes a result that cannot be merged out of the journal, so that a retry computes it again;
+    /// returns the error.
     async fn reject(&self, range: Range<usize>, id: Option<TaskId>, error: String) -> String {
         if let Ok(task) = self.store_input(range).boxed().await {
             self.run.journal(|journal| {

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use super::spec::Plan;
 use crate::registry::Version;
 
-/// The state of a job, a stage or a task. A failed task is `split` when two smaller ones replace it, `retried` when one does.
+/// The state of a job, a stage or a task. A failed task is `split` when two smaller ones replace
+/// it, `retried` when one does.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum JobState {
@@ -158,7 +159,8 @@ pub(crate) struct JobStatus {
     pub created_ms: u64,
     /// When it ended, in milliseconds since 1970
     pub ended_ms: Option<u64>,
-    /// When it is removed with its input and results, in milliseconds since 1970; null until it ends, or if it never is
+    /// When it is removed with its input and results, in milliseconds since 1970; null until it
+    /// ends, or if it never is
     pub expires_ms: Option<u64>,
     /// Number of entries of the stages that have begun
     pub entries: usize,

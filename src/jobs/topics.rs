@@ -1,7 +1,7 @@
 //! Calls about jobs over pubsub, for programs without a daemon; `proto/job.cddl` has the messages.
 //!
-//! Gossipsub's signature names a message's author, and the certificate in it says that this is a member. Masters pass
-//! calls on to each other; the leader answers on the author's own topic.
+//! Gossipsub's signature names a message's author, and the certificate in it says that this is a
+//! member. Masters pass calls on to each other; the leader answers on the author's own topic.
 
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};

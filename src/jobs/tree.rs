@@ -1,6 +1,8 @@
-//! Sans-IO: the folders and symbolic links of an input, and the paths that it has when its links are followed.
+//! Sans-IO: the folders and symbolic links of an input, and the paths that it has when its links
+//! are followed.
 //!
-//! A task gets only some entries, so a link to another one would dangle there. Start with [`Tree::flatten`].
+//! A task gets only some entries, so a link to another one would dangle there. Start with
+//! [`Tree::flatten`].
 
 use std::collections::HashMap;
 

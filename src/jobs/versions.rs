@@ -1,4 +1,5 @@
-//! Datasets and models in jobs: inputs such as `dataset:photos@3/train`, and the push of a result with its lineage.
+//! Datasets and models in jobs: inputs such as `dataset:photos@3/train`, and the push of a result
+//! with its lineage.
 
 use futures::FutureExt;
 
@@ -48,8 +49,8 @@ impl Job {
 }
 
 impl Jobs {
-    /// Replaces the job's paths, names and references by CIDs, so that it always reads the same; returns those. A job
-    /// that pushes keeps in `sources` which versions they were.
+    /// Replaces the job's paths, names and references by CIDs, so that it always reads the same;
+    /// returns those. A job that pushes keeps in `sources` which versions they were.
     pub(super) async fn resolve_inputs(&self, job: &mut Job) -> Result<Vec<Cid>, Error> {
         let mut cids = Vec::new();
         let mut sources = Vec::new();
@@ -77,7 +78,8 @@ impl Jobs {
         Ok(cids)
     }
 
-    /// The version of `NAME[@VERSION][/PATH]`, and the path. Names have slashes too, so without `@` the longest counts.
+    /// The version of `NAME[@VERSION][/PATH]`, and the path. Names have slashes too, so without `@`
+    /// the longest counts.
     async fn version<'a>(
         &self,
         collection: Collection,
@@ -132,7 +134,8 @@ impl Jobs {
             .map_err(RegistryError::from)?)
     }
 
-    /// Pushes the result if the job asks for that. A repetition, as by the next leader, finds the same version.
+    /// Pushes the result if the job asks for that. A repetition, as by the next leader, finds the
+    /// same version.
     pub(super) async fn push(&self, job: &Job, result: Cid) -> Result<Option<Version>, Error> {
         let Some((collection, draft)) = job.draft()? else {
             return Ok(None);

@@ -24,7 +24,8 @@ impl Folders {
         })
     }
 
-    /// The file or folder at `path`, without links. One error for all refusals, so that it does not tell what exists.
+    /// The file or folder at `path`, without links. One error for all refusals, so that it does not
+    /// tell what exists.
     pub(super) fn resolve(&self, path: &str) -> Result<PathBuf, ToolError> {
         if self.allowed.is_empty() {
             return Err(ToolError::Refused(

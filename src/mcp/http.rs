@@ -1,4 +1,5 @@
-//! MCP over HTTP, without sessions. Each request reaches the node with its own token, never with this process's rights.
+//! MCP over HTTP, without sessions. Each request reaches the node with its own token, never with
+//! this process's rights.
 
 use std::sync::Arc;
 

@@ -71,7 +71,8 @@ pub(super) async fn find(client: &Client, location: &str) -> Result<Found, ToolE
     })
 }
 
-/// Splits `NAME[@VERSION][/PATH]`. A name may have slashes too, so the longest one that exists is meant.
+/// Splits `NAME[@VERSION][/PATH]`. A name may have slashes too, so the longest one that exists is
+/// meant.
 async fn version_and_path<'a>(
     client: &Client,
     kind: &str,

@@ -1,7 +1,7 @@
 //! The Model Context Protocol: tools and resources for AI assistants, as a client of a node's API.
 //!
-//! Invariants: a tool that changes anything exists only with [`Permissions::write`]; no local file is read outside
-//! [`Folders`]; every answer is bounded. Start reading at [`tools`].
+//! Invariants: a tool that changes anything exists only with [`Permissions::write`]; no local file
+//! is read outside [`Folders`]; every answer is bounded. Start reading at [`tools`].
 
 mod folders;
 mod http;

@@ -1,4 +1,5 @@
-//! `ipfs://`, `ipns://`, `dataset://` and `model://` resources. The node's pins are the listed ones.
+//! `ipfs://`, `ipns://`, `dataset://` and `model://` resources. The node's pins are the listed
+//! ones.
 
 use data_encoding::BASE64;
 use rmcp::{

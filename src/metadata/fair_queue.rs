@@ -1,4 +1,5 @@
-//! Sans-IO: gossip that waits for validation. Publishers take turns, so a flood delays and displaces only itself.
+//! Sans-IO: gossip that waits for validation. Publishers take turns, so a flood delays and
+//! displaces only itself.
 
 use std::collections::VecDeque;
 

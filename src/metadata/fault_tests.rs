@@ -1,4 +1,5 @@
-//! Five nodes that share records while their network is split, one of them is stopped, and another's clock was wrong.
+//! Five nodes that share records while their network is split, one of them is stopped, and
+//! another's clock was wrong.
 
 use super::{
     record::tests::cid,
@@ -74,7 +75,8 @@ async fn five_nodes_hold_the_same_records_after_a_split() {
         nodes[*b].net.peers().unblock(nodes[*a].net.local_peer());
         nodes[*a].connect(&nodes[*b]).await;
     }
-    // After one round the first node has the records of all; those compared early may still lack the last ones.
+    // After one round the first node has the records of all; those compared early may still lack
+    // the last ones.
     for node in nodes[1..].iter().chain(&nodes[1..]) {
         node.agrees(&nodes[0]).await;
     }

@@ -1,4 +1,5 @@
-//! Says why a valid query finds nothing, where it is likely to mean something else than its author thinks.
+//! Says why a valid query finds nothing, where it is likely to mean something else than its author
+//! thinks.
 
 use super::{
     MetadataError, Order, Query, Record,

@@ -1,8 +1,9 @@
 //! The index of the entries, in segments of consecutive entry numbers.
 //!
-//! The newest segment is in memory, and is read from its entries at the start. A full one is sorted and written once, so
-//! that no write goes to a random place. A replaced entry only loses its bit in [`Segment::live`], until half of a segment
-//! is dead and it is written anew. All of it can be rebuilt from the entries.
+//! The newest segment is in memory, and is read from its entries at the start. A full one is sorted
+//! and written once, so that no write goes to a random place. A replaced entry only loses its bit
+//! in [`Segment::live`], until half of a segment is dead and it is written anew. All of it can be
+//! rebuilt from the entries.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -176,7 +177,8 @@ impl OpenSegment {
     }
 }
 
-/// For each entry 24 bits of its CID's hash, then its number. Keys of replaced entries stay until the next merge.
+/// For each entry 24 bits of its CID's hash, then its number. Keys of replaced entries stay until
+/// the next merge.
 struct CidKeys {
     sorted: Vec<u64>,
     /// Added since the last segment was sealed.
@@ -210,7 +212,8 @@ impl CidKeys {
     }
 }
 
-/// See the module. Changes go into a batch; if that is not committed, the index must be loaded again.
+/// See the module. Changes go into a batch; if that is not committed, the index must be loaded
+/// again.
 #[derive(Default)]
 pub struct Index {
     sealed: Vec<Segment>,
@@ -407,7 +410,8 @@ impl Index {
         Ok(())
     }
 
-    /// Stamps and numbers of the entries in the segment `at` that have a term in a range of one kind; unsorted.
+    /// Stamps and numbers of the entries in the segment `at` that have a term in a range of one
+    /// kind; unsorted.
     pub fn find(
         &self,
         kv: &dyn Kv,

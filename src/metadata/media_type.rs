@@ -3,7 +3,8 @@
 /// How many bytes of the file are enough.
 pub const HEAD_BYTES: u64 = 4096;
 
-/// The media type of a file that begins with `head`. The content decides where it has a signature, else the name.
+/// The media type of a file that begins with `head`. The content decides where it has a signature,
+/// else the name.
 pub fn detect(name: Option<&str>, head: &[u8]) -> String {
     let by_name = name.and_then(|name| mime_guess::from_path(name).first_raw());
     // Documents of office programs, books and packages are ZIP archives: their names say more.

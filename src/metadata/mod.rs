@@ -1,10 +1,13 @@
-//! Metadata about content: what a CID names, as signed records that members of a space share without a server.
+//! Metadata about content: what a CID names, as signed records that members of a space share
+//! without a server.
 //!
-//! [`record`] has the records, [`store`] keeps them with their [`index`], [`query`] is the query language, and [`sync`] exchanges
-//! records with other members: new ones by gossip, and what gossip lost by set reconciliation with one of them at a time ([`replica`]), for which [`sketch`] finds few differences at once.
-//! `files` reads and writes the tables and JSON of other tools.
-//! Invariants: the newest record of an author about a CID replaces older ones, on every node alike; nothing is stored without a
-//! valid signature by an author that the space allows. Start with [`Metadata`].
+//! [`record`] has the records, [`store`] keeps them with their [`index`], [`query`] is the query
+//! language, and [`sync`] exchanges records with other members: new ones by gossip, and what gossip
+//! lost by set reconciliation with one of them at a time ([`replica`]), for which [`sketch`] finds
+//! few differences at once. `files` reads and writes the tables and JSON of other tools.
+//! Invariants: the newest record of an author about a CID replaces older ones, on every node alike;
+//! nothing is stored without a valid signature by an author that the space allows. Start with
+//! [`Metadata`].
 
 mod error;
 mod fair_queue;
@@ -49,7 +52,8 @@ use store::Store;
 
 /// The file in the repo, without its extension.
 const FILE: &str = "metadata";
-/// Enough for the inner pages of a million records. Leaves are seldom read twice, and the kernel caches them.
+/// Enough for the inner pages of a million records. Leaves are seldom read twice, and the kernel
+/// caches them.
 const CACHE_BYTES: usize = 4 * 1024 * 1024;
 /// Gathers records that arrive one by one; large batches go to the file at once.
 const BUFFER_BYTES: usize = 256 * 1024;
@@ -67,11 +71,13 @@ struct Inner {
     /// Opened at the first use.
     store: OnceLock<Store>,
     opening: Mutex<()>,
-    /// The queue of [`Metadata::on_own_thread`], whose thread starts at the first use and ends with it.
+    /// The queue of [`Metadata::on_own_thread`], whose thread starts at the first use and ends with
+    /// it.
     thread: OnceLock<Option<mpsc::Sender<Work>>>,
     /// Boxed, because the queue takes the memory for all its slots at the start.
     new: broadcast::Sender<Box<Entry>>,
-    /// Requests for a comparison with other members; the space that the node takes part in locks the receiver.
+    /// Requests for a comparison with other members; the space that the node takes part in locks
+    /// the receiver.
     requests: (
         mpsc::Sender<SyncReply>,
         tokio::sync::Mutex<mpsc::Receiver<SyncReply>>,
@@ -137,8 +143,8 @@ impl Metadata {
             .map_err(|_| MetadataError::Stopped)?
     }
 
-    /// As [`Metadata::with`], always on the same thread: the allocator keeps the memory of bulk work once for each thread
-    /// that has done some.
+    /// As [`Metadata::with`], always on the same thread: the allocator keeps the memory of bulk
+    /// work once for each thread that has done some.
     async fn on_own_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Store) -> Result<T, MetadataError> + Send + 'static,
@@ -172,10 +178,12 @@ impl Metadata {
         done.await.map_err(|_| MetadataError::Stopped)?
     }
 
-    /// Stores records, replacing this node's earlier ones about their CIDs; `None` removes those. Durable on return.
+    /// Stores records, replacing this node's earlier ones about their CIDs; `None` removes those.
+    /// Durable on return.
     ///
     /// # Errors
-    /// [`MetadataError::Invalid`] for a record beyond the limits, and then none is stored; errors of the disk.
+    /// [`MetadataError::Invalid`] for a record beyond the limits, and then none is stored; errors
+    /// of the disk.
     pub async fn put(
         &self,
         records: Vec<(Cid, Option<Record>)>,
@@ -229,7 +237,8 @@ impl Metadata {
             .await
     }
 
-    /// The records after `after`, in the order in which they were stored, and what to ask for next unless these are the last.
+    /// The records after `after`, in the order in which they were stored, and what to ask for next
+    /// unless these are the last.
     ///
     /// # Errors
     /// Errors of the disk.
@@ -240,7 +249,8 @@ impl Metadata {
         self.with(move |store| store.page(after)).await
     }
 
-    /// Compares the records with other members now; returns how many members were reached, and how many records were new.
+    /// Compares the records with other members now; returns how many members were reached, and how
+    /// many records were new.
     ///
     /// # Errors
     /// [`MetadataError::Alone`] when the node shares its records with no other one.

@@ -74,7 +74,8 @@ impl Record {
             .chain(&self.tags)
     }
 
-    /// Checks the limits before the record is signed; author, CID and stamp may still make it too large.
+    /// Checks the limits before the record is signed; author, CID and stamp may still make it too
+    /// large.
     pub(crate) fn check(&self) -> Result<(), MetadataError> {
         self.check_with(cbor::to_vec(self).len())
             .map_err(|reason| MetadataError::Invalid { reason })
@@ -115,8 +116,9 @@ impl Record {
 /// How far an author's clock may be ahead, in milliseconds.
 pub(super) const MAX_AHEAD_MS: u64 = 24 * 3_600_000;
 
-/// When an author wrote a record: the author's clock, or one after its newest stamp if that is ahead. So a later
-/// record of an author about a CID has a greater stamp, even if its clock goes back.
+/// When an author wrote a record: the author's clock, or one after its newest stamp if that is
+/// ahead. So a later record of an author about a CID has a greater stamp, even if its clock goes
+/// back.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

@@ -1,4 +1,5 @@
-//! A member's replica of a space: validates and forwards entries, and runs both sides of set reconciliation.
+//! A member's replica of a space: validates and forwards entries, and runs both sides of set
+//! reconciliation.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -38,7 +39,8 @@ pub struct Replica {
 /// The result of storing a message's entries.
 pub struct Ingested {
     pub new: usize,
-    /// Why some were left out. The others count, since members may differ in their clocks and lists of authors.
+    /// Why some were left out. The others count, since members may differ in their clocks and lists
+    /// of authors.
     pub refusal: Option<MetadataError>,
 }
 
@@ -70,7 +72,8 @@ impl Replica {
         }
     }
 
-    /// Checks and stores entries of others. Their authors had to be members when they wrote them, or at `at_ms`.
+    /// Checks and stores entries of others. Their authors had to be members when they wrote them,
+    /// or at `at_ms`.
     pub async fn take(
         &self,
         message: Message,
@@ -163,7 +166,8 @@ impl Replica {
         }
     }
 
-    /// Reads the other member's handshake: its totals, and this node's digest if syncing with it gave nothing new.
+    /// Reads the other member's handshake: its totals, and this node's digest if syncing with it
+    /// gave nothing new.
     async fn read_hello(
         &self,
         peer: &PeerId,
@@ -193,8 +197,8 @@ impl Replica {
 
     /// Compares entries with another member's; returns how many were new here.
     ///
-    /// Unless the user has `requested` it, a member that is far behind is left to compare by itself: otherwise all others
-    /// would send it the same entries at once.
+    /// Unless the user has `requested` it, a member that is far behind is left to compare by
+    /// itself: otherwise all others would send it the same entries at once.
     pub async fn compare(
         &self,
         peer: PeerId,
@@ -242,8 +246,9 @@ impl Replica {
             .difference(&theirs))
     }
 
-    /// Finds any number of differences, in several steps, and exchanges them as they are found: on a slow link the ids alone
-    /// may take longer than a comparison may. Returns how many entries were new here.
+    /// Finds any number of differences, in several steps, and exchanges them as they are found: on
+    /// a slow link the ids alone may take longer than a comparison may. Returns how many entries
+    /// were new here.
     async fn exchange_many(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -281,7 +286,8 @@ impl Replica {
         Ok(new)
     }
 
-    /// Sends the entries that only this node has, and gets the others; returns how many were new here.
+    /// Sends the entries that only this node has, and gets the others; returns how many were new
+    /// here.
     async fn exchange(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),

@@ -1,5 +1,5 @@
-//! Answers a query from the index, segment by segment. In the order of time it reads no more entries than it returns or
-//! rules out.
+//! Answers a query from the index, segment by segment. In the order of time it reads no more
+//! entries than it returns or rules out.
 
 use std::{cmp::Reverse, collections::HashSet};
 
@@ -115,7 +115,8 @@ fn candidates(
     Ok(out)
 }
 
-/// Sorts entries and keeps the first. One that was replaced during the query may have been read twice.
+/// Sorts entries and keeps the first. One that was replaced during the query may have been read
+/// twice.
 fn keep(entries: &mut Vec<Entry>, order: Order, limit: usize) {
     let mut seen = HashSet::with_capacity(entries.len());
     entries.retain(|entry| seen.insert((entry.cid, entry.author)));

@@ -1,7 +1,8 @@
 //! Sans-IO: signs entries in batches, and verifies each alone.
 //!
-//! An author signs the root of a Merkle tree over the ids of up to 16 entries. Each entry carries its path to the root, so
-//! a node can pass it on without the others, and a receiver checks the signature once for all of them.
+//! An author signs the root of a Merkle tree over the ids of up to 16 entries. Each entry carries
+//! its path to the root, so a node can pass it on without the others, and a receiver checks the
+//! signature once for all of them.
 
 use std::collections::HashSet;
 

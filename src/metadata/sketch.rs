@@ -1,5 +1,6 @@
-//! Sans-IO: a short summary of a set of ids, from which the owner of another set learns how the two differ, if by little: an
-//! invertible Bloom lookup table. Its size does not depend on that of the sets.
+//! Sans-IO: a short summary of a set of ids, from which the owner of another set learns how the two
+//! differ, if by little: an invertible Bloom lookup table. Its size does not depend on that of the
+//! sets.
 
 use std::array;
 
@@ -80,7 +81,8 @@ impl Sketch {
         }
     }
 
-    /// The ids that only this set has, and those that only `other` has; `None` when they differ by too many.
+    /// The ids that only this set has, and those that only `other` has; `None` when they differ by
+    /// too many.
     pub fn difference(mut self, other: &Sketch) -> Option<(Vec<ShortId>, Vec<ShortId>)> {
         if self.salt != other.salt {
             return None;

@@ -1,4 +1,5 @@
-//! The stored entries: the newest of each author about a CID, within the quotas, with the authors' credentials.
+//! The stored entries: the newest of each author about a CID, within the quotas, with the authors'
+//! credentials.
 
 use std::{
     collections::{HashMap, HashSet, hash_map},
@@ -49,7 +50,8 @@ pub struct Totals {
     pub newest: Stamp,
 }
 
-/// The credential that allowed an author to publish, and the time of the newest entry that came with it. It proves earlier entries, too.
+/// The credential that allowed an author to publish, and the time of the newest entry that came
+/// with it. It proves earlier entries, too.
 #[derive(Debug, Serialize, Deserialize)]
 struct Author {
     newest_ms: u64,
@@ -89,7 +91,8 @@ struct Changes {
     usage: HashMap<PeerId, Usage>,
 }
 
-/// The first bytes of all ids with the numbers of their entries, sorted. It lives as long as one comparison.
+/// The first bytes of all ids with the numbers of their entries, sorted. It lives as long as one
+/// comparison.
 pub struct Locator(Vec<([u8; 8], u64)>);
 
 impl Locator {
@@ -161,7 +164,8 @@ impl Store {
         *locked(&self.totals)
     }
 
-    /// Gives each CID the version under which `author` has a record already, so that a new record replaces that one.
+    /// Gives each CID the version under which `author` has a record already, so that a new record
+    /// replaces that one.
     pub(super) fn match_versions<'c>(
         &self,
         author: &PeerId,
@@ -180,8 +184,8 @@ impl Store {
         Ok(())
     }
 
-    /// Stamps for new entries of this node about `cids`, greater than its earlier ones. The clocks of other authors have no
-    /// effect: their entries never compete with these.
+    /// Stamps for new entries of this node about `cids`, greater than its earlier ones. The clocks
+    /// of other authors have no effect: their entries never compete with these.
     pub fn stamps(
         &self,
         me: &PeerId,
@@ -201,8 +205,8 @@ impl Store {
         Ok(cids.iter().map(next).collect())
     }
 
-    /// Stamps that only exceed those about the same CID. After one write with a clock far ahead, others would otherwise refuse
-    /// all later ones until that time.
+    /// Stamps that only exceed those about the same CID. After one write with a clock far ahead,
+    /// others would otherwise refuse all later ones until that time.
     fn stamps_by_cid(
         &self,
         me: &PeerId,
@@ -226,7 +230,8 @@ impl Store {
         })
     }
 
-    /// Stores verified entries that are newer than those there, with the credentials of their authors; returns how many.
+    /// Stores verified entries that are newer than those there, with the credentials of their
+    /// authors; returns how many.
     pub fn insert(
         &self,
         entries: Vec<Entry>,
@@ -299,7 +304,8 @@ impl Store {
         })
     }
 
-    /// Picks the entries that win. Beyond a quota `own` ones are an error, and those of others are left out.
+    /// Picks the entries that win. Beyond a quota `own` ones are an error, and those of others are
+    /// left out.
     fn changes(
         &self,
         index: &mut Index,
@@ -383,7 +389,8 @@ impl Store {
             .collect())
     }
 
-    /// The records after a key, in the order in which they were stored, and the key of the last unless there are no more.
+    /// The records after a key, in the order in which they were stored, and the key of the last
+    /// unless there are no more.
     pub fn page(
         &self,
         after: Option<Vec<u8>>,
@@ -451,7 +458,8 @@ impl Store {
     }
 }
 
-/// Of two entries of the same author and CID the greater one replaces the other, on every node alike.
+/// Of two entries of the same author and CID the greater one replaces the other, on every node
+/// alike.
 fn precedence(one: &Entry, other: &Entry) -> std::cmp::Ordering {
     one.stamp
         .cmp(&other.stamp)

@@ -1,7 +1,7 @@
 //! Exchanges metadata with the other members of a space.
 //!
-//! New entries are published on the space's topic. Every few seconds a member also compares its entries with those of one
-//! other member, and both get what they miss.
+//! New entries are published on the space's topic. Every few seconds a member also compares its
+//! entries with those of one other member, and both get what they miss.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,7 +20,8 @@ use crate::{
 
 /// How often entries are compared with those of another member.
 const COMPARE: Duration = Duration::from_secs(2);
-/// The shortest pause after a comparison that returned new entries: other members may lack them too.
+/// The shortest pause after a comparison that returned new entries: other members may lack them
+/// too.
 pub(super) const NEXT: Duration = Duration::from_millis(200);
 /// How much longer than the comparison itself that pause is.
 const REST: u32 = 4;
@@ -38,7 +39,8 @@ const RETRY: Duration = Duration::from_secs(1);
 pub trait Members: Send + Sync + 'static {
     /// This node's proof of membership.
     fn credential(&self) -> Option<Vec<u8>>;
-    /// Whether a peer with this credential may read the space at the time `at_ms`, or publish in it.
+    /// Whether a peer with this credential may read the space at the time `at_ms`, or publish in
+    /// it.
     fn allows(&self, peer: &PeerId, credential: &[u8], at_ms: u64, publish: bool) -> bool;
 }
 
@@ -51,7 +53,8 @@ struct Space {
     received: Notify,
 }
 
-/// The pause after a comparison; `productive` has its duration if it brought new entries, `jitter` is from 0 to 1.
+/// The pause after a comparison; `productive` has its duration if it brought new entries, `jitter`
+/// is from 0 to 1.
 pub(super) fn pause(productive: Option<Duration>, jitter: f64) -> Duration {
     productive
         .map_or(COMPARE, |took| (took * REST).clamp(NEXT, COMPARE))
@@ -106,7 +109,8 @@ impl Space {
     }
 
     async fn hear(&self, message: Incoming) {
-        // A removed member's certificate is still valid. The comparison finds the entries of a new member.
+        // A removed member's certificate is still valid. The comparison finds the entries of a new
+        // member.
         if !self.net.filter().admitted().to_topics(&message.via) {
             return message.ignore();
         }
@@ -188,7 +192,8 @@ impl Space {
                 () = notified => None,
             };
             let others = self.net.gossip().subscribers(&self.topic).await;
-            // Entries that were refused as ahead are taken in time, or once this node's clock is set.
+            // Entries that were refused as ahead are taken in time, or once this node's clock is
+            // set.
             let same_hour = std::mem::replace(&mut hour, time::unix_ms() / HOUR_MS) == hour;
             in_vain.retain(|peer, _| same_hour && others.contains(peer));
             if let Some(reply) = asked {

@@ -26,8 +26,9 @@ pub fn damaged(reason: impl ToString) -> MetadataError {
     }
 }
 
-/// A capacity for a list with an item for each entry. glibc maps 32 MiB or more by itself and returns it to the system;
-/// after a smaller list it would keep twice that size for each thread. Unused capacity takes no memory.
+/// A capacity for a list with an item for each entry. glibc maps 32 MiB or more by itself and
+/// returns it to the system; after a smaller list it would keep twice that size for each thread.
+/// Unused capacity takes no memory.
 pub const fn mapped_capacity<T>() -> usize {
     (32 << 20) / size_of::<T>() + 1
 }

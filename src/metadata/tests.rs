@@ -344,7 +344,8 @@ async fn members_get_new_records_by_gossip_and_others_by_comparison() {
     one.agrees(&two).await;
     assert!(two.metadata.get(cid("one1")).await.unwrap().is_empty());
 
-    // A third node gets the records of the second from the first, which passes on what proves that they may be there.
+    // A third node gets the records of the second from the first, which passes on what proves that
+    // they may be there.
     let author = two.net.local_peer();
     two.tasks.shutdown(LIMIT).await;
     let three = Node::start("space").await;

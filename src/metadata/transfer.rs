@@ -1,4 +1,5 @@
-//! The records in a repo's export: all entries as they were signed, with the credentials that let members pass them on.
+//! The records in a repo's export: all entries as they were signed, with the credentials that let
+//! members pass them on.
 
 use std::{collections::BTreeSet, ops::Bound};
 
@@ -24,8 +25,8 @@ pub(crate) struct RecordPage {
     /// With the removals, so that no old copy of a record returns.
     entries: Vec<Entry>,
     credentials: Vec<(PeerId, ByteBuf)>,
-    /// The exported node, if it was in no cluster. Its records become those of the importing node, which could neither
-    /// change nor share them otherwise.
+    /// The exported node, if it was in no cluster. Its records become those of the importing node,
+    /// which could neither change nor share them otherwise.
     lone_author: Option<PeerId>,
 }
 
@@ -39,7 +40,8 @@ impl RecordPage {
 }
 
 impl Metadata {
-    /// The page after a key, which is empty at first, and the page's last key. `certificate` is this node's in its cluster.
+    /// The page after a key, which is empty at first, and the page's last key. `certificate` is
+    /// this node's in its cluster.
     pub(crate) async fn export_page(
         &self,
         after: Vec<u8>,
@@ -113,7 +115,8 @@ impl Metadata {
     }
 }
 
-/// Signs those entries anew, with their old times, about whose CIDs this node has no record of its own.
+/// Signs those entries anew, with their old times, about whose CIDs this node has no record of its
+/// own.
 fn sign_as_own(
     store: &Store,
     key: &Keypair,

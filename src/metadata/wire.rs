@@ -1,5 +1,5 @@
-//! Sans-IO: the messages by which members exchange metadata: on the topic `ipfs-kit/SPACE/metadata`, and on streams of
-//! `/ipfs-kit/metadata/1.0.0`.
+//! Sans-IO: the messages by which members exchange metadata: on the topic
+//! `ipfs-kit/SPACE/metadata`, and on streams of `/ipfs-kit/metadata/1.0.0`.
 
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -52,7 +52,8 @@ impl Message {
         Ok(message)
     }
 
-    /// Packs entries into as few messages as fit the limit, without those whose authors have no credential.
+    /// Packs entries into as few messages as fit the limit, without those whose authors have no
+    /// credential.
     ///
     /// # Errors
     /// Those of `credential`.
@@ -97,7 +98,8 @@ impl Message {
     }
 }
 
-/// A frame on a stream. The member that opened it sends [`Frame::Hello`]; the other answers with its own, or ends the stream.
+/// A frame on a stream. The member that opened it sends [`Frame::Hello`]; the other answers with
+/// its own, or ends the stream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Frame {
@@ -112,14 +114,16 @@ pub enum Frame {
         /// The receiver's digest with which the sender, as it is, has compared in vain.
         vain: Option<ByteBuf>,
     },
-    /// From the responder, right after its `Hello`, unless the digests are equal or were reconciled without effect: the
-    /// [`Sketch`](super::sketch::Sketch) of its ids, empty when the sets differ by too many.
+    /// From the responder, right after its `Hello`, unless the digests are equal or were reconciled
+    /// without effect: the [`Sketch`](super::sketch::Sketch) of its ids, empty when the sets differ
+    /// by too many.
     Sketch(ByteBuf),
     /// A step of the reconciliation of both sets of ids, by the protocol negentropy 1.
     Compare(ByteBuf),
     /// Entries that the receiver does not have.
     Entries(Message),
-    /// Asks for entries by their ids, or the first 16 bytes of these; the answer ends with [`Frame::Done`].
+    /// Asks for entries by their ids, or the first 16 bytes of these; the answer ends with
+    /// [`Frame::Done`].
     Want(Vec<ByteBuf>),
     /// The end of the entries.
     Done,

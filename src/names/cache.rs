@@ -27,7 +27,8 @@ pub(super) struct Entry {
     pub target: Result<Target, NameError>,
     /// The end of its use, as time since boot.
     pub until: Duration,
-    /// The record that this node held as a DHT server then. When the publisher replaces it, the entry is outdated.
+    /// The record that this node held as a DHT server then. When the publisher replaces it, the
+    /// entry is outdated.
     pub held: Option<Bytes>,
 }
 

@@ -56,7 +56,8 @@ impl Dns {
         Ok((path, Duration::from_secs(ttl.into())))
     }
 
-    /// A new resolver each time follows changes of the system's settings, and has no cache besides ours.
+    /// A new resolver each time follows changes of the system's settings, and has no cache besides
+    /// ours.
     fn resolver(&self) -> Result<TokioResolver, NetError> {
         let server = |address: &SocketAddr| {
             let mut server = NameServerConfig::udp_and_tcp(address.ip());
@@ -83,7 +84,8 @@ pub(super) fn unanswered(domain: &Name) -> NameError {
     NameError::unresolved(domain, Kind::Timeout, reason)
 }
 
-/// The link among TXT records. Of several, the first in sorted order counts: DNS servers shuffle them.
+/// The link among TXT records. Of several, the first in sorted order counts: DNS servers shuffle
+/// them.
 pub(super) fn choose(texts: impl Iterator<Item = Vec<u8>>) -> Option<ContentPath> {
     let link = |text: Vec<u8>| {
         ContentPath::parse(str::from_utf8(&text).ok()?.strip_prefix("dnslink=")?.trim()).ok()

@@ -1,5 +1,5 @@
-//! Keeps DNSLink sites up while DNS fails or is slow: their last link is served stale, as in RFC 8767, and lookups of
-//! other domains cannot take their permits.
+//! Keeps DNSLink sites up while DNS fails or is slow: their last link is served stale, as in RFC
+//! 8767, and lookups of other domains cannot take their permits.
 
 use std::{collections::HashMap, num::NonZeroUsize, sync::Arc, time::Duration};
 

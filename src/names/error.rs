@@ -9,7 +9,8 @@ use crate::{
     store::StoreError,
 };
 
-/// Why a name was not resolved or published, or a key not changed. Clients match the words that Kubo has too.
+/// Why a name was not resolved or published, or a key not changed. Clients match the words that
+/// Kubo has too.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NameError {
     #[error(

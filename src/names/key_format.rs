@@ -1,4 +1,5 @@
-//! Sans-IO: private keys as files: libp2p's protobuf, which the keystore holds, and PKCS #8 in PEM (RFC 5958).
+//! Sans-IO: private keys as files: libp2p's protobuf, which the keystore holds, and PKCS #8 in PEM
+//! (RFC 5958).
 
 use prost::Message;
 use yasna::{Tag, models::ObjectIdentifier};

@@ -1,4 +1,5 @@
-//! The keys that sign names and messages: the node's identity, called `self`, and those of the keystore.
+//! The keys that sign names and messages: the node's identity, called `self`, and those of the
+//! keystore.
 
 use aws_lc_rs::{encoding::AsDer, rsa};
 
@@ -8,7 +9,8 @@ use crate::{
     store::{Keys, keys::OWN_KEY},
 };
 
-/// Precedes every signed message, so that no caller obtains the signature of a record or a handshake.
+/// Precedes every signed message, so that no caller obtains the signature of a record or a
+/// handshake.
 const MESSAGE_PREFIX: &[u8] = b"libp2p-key signed message:";
 
 /// A key without its secret.
@@ -46,7 +48,8 @@ fn missing(name: &str) -> NameError {
     NameError::NoKey { name: name.into() }
 }
 
-/// A named key with its secret, as protobuf. It takes no node: secrets leave a repo only for a process that may read it.
+/// A named key with its secret, as protobuf. It takes no node: secrets leave a repo only for a
+/// process that may read it.
 pub fn export_key(store: &Keys, name: &str) -> Result<Vec<u8>, NameError> {
     refuse_own(name, "export")?;
     store.encoded(name)?.ok_or_else(|| missing(name))

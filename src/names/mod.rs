@@ -1,9 +1,10 @@
 //! Names whose content can change: IPNS, its keys, and DNSLink.
 //!
-//! The HTTP API and the gateway resolve names here, so `content` sees only CIDs. Invariants: every record from outside
-//! is verified; a record is durable before it leaves the node; the sequence number of a name never goes back; no record
-//! is used past its expiry, and a DNSLink past its TTL only while DNS fails. Start with `resolve.rs` and `publish.rs`;
-//! `service.rs` republishes, and `base::ipns` has the format of records.
+//! The HTTP API and the gateway resolve names here, so `content` sees only CIDs. Invariants: every
+//! record from outside is verified; a record is durable before it leaves the node; the sequence
+//! number of a name never goes back; no record is used past its expiry, and a DNSLink past its TTL
+//! only while DNS fails. Start with `resolve.rs` and `publish.rs`; `service.rs` republishes, and
+//! `base::ipns` has the format of records.
 
 mod cache;
 mod dnslink;
@@ -109,7 +110,8 @@ impl Names {
         self.inner.delegated.lock().push(router);
     }
 
-    /// Marks a domain as the operator's: lookups of others neither delay its own nor evict its last link.
+    /// Marks a domain as the operator's: lookups of others neither delay its own nor evict its last
+    /// link.
     pub fn reserve(&self, domain: Name) {
         self.inner.domains.reserve(domain);
     }
@@ -132,7 +134,8 @@ impl Names {
         }
     }
 
-    /// A handle for serving as a router: two nodes that delegate to each other must not pass a request back and forth.
+    /// A handle for serving as a router: two nodes that delegate to each other must not pass a
+    /// request back and forth.
     pub fn without_routers(&self) -> Names {
         Names {
             reach: self.reach.min(Reach::Dht),

@@ -50,7 +50,8 @@ impl NameOptions {
 /// Options of [`super::Names::publish`].
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PublishOptions {
-    /// How long a record is valid, and so how long the name outlives this node; by default 48 hours.
+    /// How long a record is valid, and so how long the name outlives this node; by default 48
+    /// hours.
     pub lifetime: Option<Duration>,
     /// How long readers cache it; by default five minutes.
     pub ttl: Option<Duration>,
@@ -77,8 +78,8 @@ impl PublishOptions {
         }
     }
 
-    /// The sequence number after `current`. It is at least the time, so it rises even when a restored repo has
-    /// forgotten its latest records and no peer can tell.
+    /// The sequence number after `current`. It is at least the time, so it rises even when a
+    /// restored repo has forgotten its latest records and no peer can tell.
     pub(super) fn sequence_after(
         &self,
         current: Option<u64>,

@@ -46,8 +46,8 @@ fn check_replaces(offered: &Record, current: Option<&Record>) -> Result<(), Name
 }
 
 impl Names {
-    /// Points the name of a key, given by its name or ID, to `path`. It succeeds without peers too: they get the record
-    /// when they appear.
+    /// Points the name of a key, given by its name or ID, to `path`. It succeeds without peers too:
+    /// they get the record when they appear.
     pub async fn publish(
         &self,
         key: &str,
@@ -103,7 +103,8 @@ impl Names {
         self.store_and_spread(name, replace).await
     }
 
-    /// Passes a record on once. It enters bounded caches only, so anyone may be allowed to call this.
+    /// Passes a record on once. It enters bounded caches only, so anyone may be allowed to call
+    /// this.
     pub async fn put(&self, name: PeerId, bytes: Bytes) -> Result<(), NameError> {
         let record = Record::verified(&name, &bytes, time::unix_ms())?;
         check_replaces(&record, self.newest_known(name, None)?.as_ref())?;
@@ -113,7 +114,8 @@ impl Names {
         Ok(())
     }
 
-    /// The newest record here or in the network: the repo may come from a backup, or share its key with another.
+    /// The newest record here or in the network: the repo may come from a backup, or share its key
+    /// with another.
     pub(super) async fn current(&self, name: PeerId) -> Result<Option<Record>, NameError> {
         let found = match self.routers() {
             Some(routers) => routers.get(name, CHECK_TIMEOUT, GRACE).await.newest,
@@ -127,7 +129,8 @@ impl Names {
         name: PeerId,
         replace: impl FnOnce(Option<Row>) -> Result<Row, NameError> + Send + 'static,
     ) -> Result<Published, NameError> {
-        // One blocking call, so that a cancelled caller leaves no record that is stored but not scheduled.
+        // One blocking call, so that a cancelled caller leaves no record that is stored but not
+        // scheduled.
         let stored = self.blocking(move |inner| {
             let row = inner.table.update(name, |row| {
                 let new = replace(row.take())?;

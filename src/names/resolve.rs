@@ -77,7 +77,8 @@ impl Names {
         }
     }
 
-    /// Replaces the name of a path by what it stands for, which may be another name; also returns the remaining TTL.
+    /// Replaces the name of a path by what it stands for, which may be another name; also returns
+    /// the remaining TTL.
     pub async fn step(
         &self,
         path: ContentPath,
@@ -181,7 +182,8 @@ impl Names {
             Some(routers) if self.fresh => {
                 routers.get(name, ROUTING_TIMEOUT, ROUTING_TIMEOUT).await
             }
-            // A stored record counts as the first answer. For another's name a walk of the DHT may finish, though.
+            // A stored record counts as the first answer. For another's name a walk of the DHT may
+            // finish, though.
             Some(routers)
                 if row
                     .as_ref()

@@ -1,4 +1,5 @@
-//! Republishes records: servers drop them or leave, and a record must be signed again before it expires.
+//! Republishes records: servers drop them or leave, and a record must be signed again before it
+//! expires.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -12,7 +13,8 @@ use crate::{
     net::PeerEvent,
 };
 
-/// The intervals double from the first to the longest: a node that has just started knows few servers.
+/// The intervals double from the first to the longest: a node that has just started knows few
+/// servers.
 const FIRST_INTERVAL: Duration = Duration::from_secs(60);
 const LONGEST_INTERVAL: Duration = Duration::from_secs(4 * 3600);
 /// The wait after a new peer appears, in which it enters the routing table and others join it.
@@ -165,8 +167,9 @@ async fn republish(names: &Names, name: PeerId) -> Result<(), NameError> {
     Ok(())
 }
 
-/// Adopts `current` if it is newer, and extends the record's validity if its key is here. The sequence number stays, so
-/// a node that has missed an update never overrides it. Returns the record unless it has expired.
+/// Adopts `current` if it is newer, and extends the record's validity if its key is here. The
+/// sequence number stays, so a node that has missed an update never overrides it. Returns the
+/// record unless it has expired.
 pub(super) fn renew(
     inner: &Inner,
     name: PeerId,

@@ -29,8 +29,8 @@ impl Names {
         .await
     }
 
-    /// Stores and republishes a record, unless this node has a newer one. Returns its name if the exported node renewed
-    /// it with a key that this node lacks.
+    /// Stores and republishes a record, unless this node has a newer one. Returns its name if the
+    /// exported node renewed it with a key that this node lacks.
     pub(crate) async fn import(&self, exported: ExportedName) -> Result<Option<Name>, NameError> {
         let name = exported.name;
         let imported = Row::decode(&exported.row)

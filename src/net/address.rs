@@ -76,7 +76,8 @@ pub(super) fn is_relayed(address: &Multiaddr) -> bool {
     address.iter().any(|part| part == Protocol::P2pCircuit)
 }
 
-/// Whether it is the address of a [tunnel](super::transport::tunnels), which names its relay by peer id only.
+/// Whether it is the address of a [tunnel](super::transport::tunnels), which names its relay by
+/// peer id only.
 pub(super) fn is_tunnel(address: &Multiaddr) -> bool {
     matches!(address.iter().next(), Some(Protocol::P2p(_))) && is_relayed(address)
 }
@@ -141,8 +142,8 @@ pub(super) fn ip(address: &Multiaddr) -> Option<IpAddr> {
     }
 }
 
-/// The key of limits per address: the IPv4 address, or the /56 network of an IPv6 one, which one site commonly has. `None`
-/// for `localhost`, from which a reverse proxy passes on all its clients.
+/// The key of limits per address: the IPv4 address, or the /56 network of an IPv6 one, which one
+/// site commonly has. `None` for `localhost`, from which a reverse proxy passes on all its clients.
 pub(super) fn origin(ip: IpAddr) -> Option<IpAddr> {
     match ip {
         IpAddr::V4(Ipv4Addr::LOCALHOST) | IpAddr::V6(Ipv6Addr::LOCALHOST) => None,
@@ -156,8 +157,8 @@ pub(super) fn is_private(address: &Multiaddr) -> bool {
     ip(address).is_some_and(|ip| !ip.is_loopback()) && is_local_or_named(address)
 }
 
-/// The addresses of a node behind a NAT that has the address `outer`: its private ones, with the same ports. None if the
-/// node has that address itself.
+/// The addresses of a node behind a NAT that has the address `outer`: its private ones, with the
+/// same ports. None if the node has that address itself.
 pub(crate) fn translated(own: &[Multiaddr], outer: IpAddr) -> Vec<Multiaddr> {
     let mut addrs = Vec::new();
     if outer.is_loopback() || own.iter().any(|own| ip(own) == Some(outer)) {
@@ -174,8 +175,9 @@ pub(crate) fn translated(own: &[Multiaddr], outer: IpAddr) -> Vec<Multiaddr> {
     addrs
 }
 
-/// Limits of one peer's addresses in a message, in number and in bytes with `/p2p/…`: twenty providers and the twenty
-/// closest peers then fit into a DHT response that every implementation reads.
+/// Limits of one peer's addresses in a message, in number and in bytes with `/p2p/…`: twenty
+/// providers and the twenty closest peers then fit into a DHT response that every implementation
+/// reads.
 const MAX_ADVERTISED: usize = 16;
 const MAX_ADVERTISED_BYTES: usize = 1400;
 /// Bytes that `/p2p/…` adds to an address in a message.
@@ -203,7 +205,8 @@ pub(super) fn is_ipv6(address: &Multiaddr) -> bool {
     matches!(address.iter().next(), Some(Protocol::Ip6(_)))
 }
 
-/// Whether dialling needs an interface name (zone id), as for IPv6 link-local addresses; these are not supported.
+/// Whether dialling needs an interface name (zone id), as for IPv6 link-local addresses; these are
+/// not supported.
 pub(super) fn needs_interface(address: &Multiaddr) -> bool {
     matches!(address.iter().next(), Some(Protocol::Ip6(ip)) if ip.is_unicast_link_local())
 }

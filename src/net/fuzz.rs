@@ -1,4 +1,5 @@
-//! Fuzz target: answers of routers, AutoNAT requests, the files of a swarm key and a certificate, and saved rows.
+//! Fuzz target: answers of routers, AutoNAT requests, the files of a swarm key and a certificate,
+//! and saved rows.
 
 use std::sync::Arc;
 

@@ -1,9 +1,10 @@
 //! The libp2p swarm of a node, behind four handles.
 //!
-//! [`Peers`] manages connections and addresses, [`Streams`] opens and accepts negotiated substreams, [`Dht`] finds and
-//! announces providers, [`Gossip`] publishes to topics. Invariants: one task owns the swarm and only routes commands
-//! and events to the driver of each handle; it never blocks; stream data bypasses it. Start reading at `service.rs`,
-//! then `streams/`. `transport/` makes connections, `swarm/` assembles the protocols, `discovery/` finds peers, and
+//! [`Peers`] manages connections and addresses, [`Streams`] opens and accepts negotiated
+//! substreams, [`Dht`] finds and announces providers, [`Gossip`] publishes to topics. Invariants:
+//! one task owns the swarm and only routes commands and events to the driver of each handle; it
+//! never blocks; stream data bypasses it. Start reading at `service.rs`, then `streams/`.
+//! `transport/` makes connections, `swarm/` assembles the protocols, `discovery/` finds peers, and
 //! `reachability/` gets through routers.
 
 mod address;
@@ -51,8 +52,9 @@ const MAX_PORTS: usize = 16;
 const LAN_DHT: &str = "/ipfs/lan/kad/1.0.0";
 const PUBLIC_DHT: &str = "/ipfs/kad/1.0.0";
 
-/// The tag of [`Peers::protect`] for hubs: peers that all nodes of a group reach, as a cluster's masters. They get every
-/// provider record and are asked in every search, because the closest servers of a key may be out of reach for some nodes.
+/// The tag of [`Peers::protect`] for hubs: peers that all nodes of a group reach, as a cluster's
+/// masters. They get every provider record and are asked in every search, because the closest
+/// servers of a key may be out of reach for some nodes.
 pub(crate) const HUB: &str = "hub";
 
 pub(crate) use address::{is_loopback, translated};
@@ -99,11 +101,12 @@ struct Inner {
 }
 
 impl Net {
-    /// Builds the swarm and listens; returns when every address of `options.listen` is bound. `records` persists DHT
-    /// records across restarts. The network stops with `tasks`.
+    /// Builds the swarm and listens; returns when every address of `options.listen` is bound.
+    /// `records` persists DHT records across restarts. The network stops with `tasks`.
     ///
     /// # Errors
-    /// [`NetError::Listen`] when an address cannot be listened on, [`NetError::Setup`] when the swarm cannot be built.
+    /// [`NetError::Listen`] when an address cannot be listened on, [`NetError::Setup`] when the
+    /// swarm cannot be built.
     ///
     /// Boxed, so that the large future is compiled once, with this crate.
     pub fn start(

@@ -10,14 +10,15 @@ use crate::base::{Keypair, Multiaddr};
 pub struct NetOptions {
     /// The node's identity.
     pub keypair: Keypair,
-    /// Listen addresses: an unspecified address (`0.0.0.0`) means all interfaces, port 0 any free port. The start
-    /// fails when one cannot be bound.
+    /// Listen addresses: an unspecified address (`0.0.0.0`) means all interfaces, port 0 any free
+    /// port. The start fails when one cannot be bound.
     pub listen: Vec<Multiaddr>,
     /// The agent version in identify messages, `ipfs-kit/<version>`.
     pub agent_version: String,
     /// The DHT's protocol name, such as `/ipfs/lan/kad/1.0.0`.
     pub kad_protocol: String,
-    /// Whether this node is a DHT server: answers queries and stores provider records of other peers.
+    /// Whether this node is a DHT server: answers queries and stores provider records of other
+    /// peers.
     pub kad_server: bool,
     /// Addresses to announce in addition to the listen addresses.
     pub announce: Vec<Multiaddr>,
@@ -52,7 +53,8 @@ pub enum Profile {
     Local,
     /// Also the public IPFS network, as a full peer.
     Public,
-    /// As `Public`, on a machine with a public address: never dials private addresses that other peers name.
+    /// As `Public`, on a machine with a public address: never dials private addresses that other
+    /// peers name.
     Server,
     /// As `Public`, with few connections and without serving others.
     LowPower,
@@ -84,8 +86,8 @@ impl std::str::FromStr for Profile {
     }
 }
 
-/// How a node finds peers and is reached by them. [`NetOptions`] has no fields for it, because programs written for 0.1.0
-/// name all of its fields.
+/// How a node finds peers and is reached by them. [`NetOptions`] has no fields for it, because
+/// programs written for 0.1.0 name all of its fields.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Connectivity {
@@ -107,11 +109,11 @@ pub struct Connectivity {
     pub provide_all: Option<bool>,
     /// The certificate for listen addresses that end in `/tls/ws` or `/wss`.
     pub certificate: Option<WebSocketCertificate>,
-    /// The most inbound connections from one IP address, protected peers and `localhost` aside; `None` is
-    /// [`Connectivity::PER_ADDRESS`].
+    /// The most inbound connections from one IP address, protected peers and `localhost` aside;
+    /// `None` is [`Connectivity::PER_ADDRESS`].
     pub connections_per_address: Option<u32>,
-    /// How many connections stay when [`NetLimits::connections`] is near and idle ones are closed; `None` closes only as
-    /// many as new ones need.
+    /// How many connections stay when [`NetLimits::connections`] is near and idle ones are closed;
+    /// `None` closes only as many as new ones need.
     pub low_water: Option<u32>,
     /// What outsiders are kept from, from the first connection on.
     pub(crate) privacy: super::Privacy,
@@ -121,7 +123,8 @@ impl Connectivity {
     /// The default of [`Connectivity::connections_per_address`].
     pub const PER_ADDRESS: u32 = 128;
 
-    /// Whether every stored block is announced. Peers of a local network ask each other directly, so roots suffice there.
+    /// Whether every stored block is announced. Peers of a local network ask each other directly,
+    /// so roots suffice there.
     pub fn provides_all(&self) -> bool {
         self.provide_all
             .unwrap_or(matches!(self.profile, Profile::Public | Profile::Server))
@@ -139,8 +142,9 @@ pub struct NetLimits {
     pub pending_connections: u32,
     /// Concurrent inbound raw streams of one connection.
     pub inbound_streams_per_connection: usize,
-    /// Concurrent streams of one QUIC connection, of any protocol (TCP: see `MAX_STREAMS` in `muxer.rs`). Keep it
-    /// above `inbound_streams_per_connection`. Each takes up to 100 bytes in a busy connection, also while it is unused.
+    /// Concurrent streams of one QUIC connection, of any protocol (TCP: see `MAX_STREAMS` in
+    /// `muxer.rs`). Keep it above `inbound_streams_per_connection`. Each takes up to 100 bytes in a
+    /// busy connection, also while it is unused.
     pub streams_per_connection: usize,
     /// How long an idle connection stays open.
     pub idle_timeout: Duration,

@@ -1,4 +1,5 @@
-//! Which peers may see a node's reserved topics and its content. A higher layer names them; an unknown peer is an outsider.
+//! Which peers may see a node's reserved topics and its content. A higher layer names them; an
+//! unknown peer is an outsider.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -12,7 +13,8 @@ use tokio::sync::watch;
 
 use crate::base::PeerId;
 
-/// What only members get: nothing (`open`), the cluster's `topics`, or those and all content (`private`).
+/// What only members get: nothing (`open`), the cluster's `topics`, or those and all content
+/// (`private`).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -93,7 +95,8 @@ impl PeerFilter {
         self.add_disclosure((Extent::All, key.to_vec()))
     }
 
-    /// As [`PeerFilter::disclose`], for a search only. The content may be announced before that search has ended.
+    /// As [`PeerFilter::disclose`], for a search only. The content may be announced before that
+    /// search has ended.
     pub fn disclose_search(&self, key: &[u8]) -> Disclosure {
         self.add_disclosure((Extent::Search, key.to_vec()))
     }

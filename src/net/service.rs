@@ -71,7 +71,8 @@ impl Service {
         cleanup.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut redial = tokio::time::interval(REDIAL_INTERVAL);
         redial.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        // A peer that is still connected after the idle timeout is in use: worth a probe of its addresses.
+        // A peer that is still connected after the idle timeout is in use: worth a probe of its
+        // addresses.
         let mut probe_addresses =
             tokio::time::interval(self.idle_timeout.max(Duration::from_millis(1)));
         probe_addresses.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -112,7 +113,8 @@ impl Service {
             self.apply_filter();
         }
 
-        // Keeps the order of a caller's calls: those without a reply were queued before this command.
+        // Keeps the order of a caller's calls: those without a reply were queued before this
+        // command.
         self.peers.run_pending_commands(&mut self.swarm);
         match command {
             Command::Dial(request) => self.peers.dial(&mut self.swarm, request),
@@ -142,7 +144,8 @@ impl Service {
                             .observed
                             .add(address::split(&info.observed_addr).0);
                     }
-                    // The routing table before the event, so that it has the peer when `PeerEvent::Identified` goes out.
+                    // The routing table before the event, so that it has the peer when
+                    // `PeerEvent::Identified` goes out.
                     self.peers.identified(peer_id, &info);
                     self.dht.identified(peer_id, &info);
                     self.peers.state.identified(peer_id, &info);
@@ -278,7 +281,8 @@ impl Service {
     }
 }
 
-/// Fails when the port is in use: libp2p sets `SO_REUSEPORT`, so its own bind would succeed beside another daemon's.
+/// Fails when the port is in use: libp2p sets `SO_REUSEPORT`, so its own bind would succeed beside
+/// another daemon's.
 fn probe(address: &Multiaddr) -> io::Result<()> {
     let mut parts = address.iter();
     let ip: IpAddr = match parts.next() {

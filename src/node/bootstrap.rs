@@ -1,5 +1,5 @@
-//! The bootstrap peers of a repo: the file `bootstrap`, one address a line. Without the file they are the profile's
-//! defaults.
+//! The bootstrap peers of a repo: the file `bootstrap`, one address a line. Without the file they
+//! are the profile's defaults.
 
 use std::{collections::HashSet, fs, io, path::Path};
 
@@ -85,8 +85,8 @@ impl Node {
         Ok(read(self.repo().dir(), self.inner.connectivity.clone())?.bootstrap)
     }
 
-    /// Changes the bootstrap peers, also for later starts; returns what `change` returns. Changes are durable, and run one
-    /// at a time.
+    /// Changes the bootstrap peers, also for later starts; returns what `change` returns. Changes
+    /// are durable, and run one at a time.
     pub async fn change_bootstrap_peers<T: Send + 'static>(
         &self,
         change: impl FnOnce(&mut Vec<Multiaddr>) -> T + Send + 'static,

@@ -112,13 +112,15 @@ impl NodeBuilder {
         self
     }
 
-    /// Runs tasks of this kind by `handler`, when the node is a member of a cluster that runs tasks.
+    /// Runs tasks of this kind by `handler`, when the node is a member of a cluster that runs
+    /// tasks.
     pub fn task_handler(mut self, kind: impl Into<String>, handler: impl TaskHandler) -> Self {
         self.handlers.register(kind, handler);
         self
     }
 
-    /// Runs tasks by the handlers of the settings, and follows their changes. With them, an offline node runs jobs too.
+    /// Runs tasks by the handlers of the settings, and follows their changes. With them, an offline
+    /// node runs jobs too.
     pub(crate) fn task_programs(mut self, programs: Arc<Programs>) -> Self {
         self.handlers.set_programs(programs);
         self
@@ -166,7 +168,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Adopts the values that a cluster sets for settings of its members while the node runs, but for those in `own`.
+    /// Adopts the values that a cluster sets for settings of its members while the node runs, but
+    /// for those in `own`.
     pub fn cluster_settings(mut self, own: BTreeSet<&'static str>) -> Self {
         self.own_settings = Some(own);
         self
@@ -352,8 +355,8 @@ impl NodeBuilder {
     }
 }
 
-/// Opens the repo. After a node of this process has stopped, the blocking threads of its cancelled work may hold the
-/// lock a little longer, so this waits for them.
+/// Opens the repo. After a node of this process has stopped, the blocking threads of its cancelled
+/// work may hold the lock a little longer, so this waits for them.
 async fn open(config: &Config) -> Result<Repo, StoreError> {
     let began = time::now();
     let own = std::process::id().to_string();
@@ -521,8 +524,8 @@ async fn listen(
     }
 }
 
-/// The role of a node: that of its membership, else the one it requests to join with; `None` without a cluster and for
-/// an invalid token.
+/// The role of a node: that of its membership, else the one it requests to join with; `None`
+/// without a cluster and for an invalid token.
 fn role(member: Option<Role>, join: Option<&Join>) -> Option<Role> {
     let asked = || {
         let join = join?;

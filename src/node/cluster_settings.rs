@@ -1,4 +1,5 @@
-//! Adopts the cluster's values for settings of its members while the node runs. Those that need a restart are read from the repo then.
+//! Adopts the cluster's values for settings of its members while the node runs. Those that need a
+//! restart are read from the repo then.
 
 use std::collections::BTreeSet;
 
@@ -28,7 +29,8 @@ impl Adopter {
     /// Runs until the node stops.
     pub async fn run(self, cluster: Cluster) {
         let mut values = cluster.watch_member_values();
-        // The cluster runs already, and may have brought newer values than those that the node started with.
+        // The cluster runs already, and may have brought newer values than those that the node
+        // started with.
         if values.borrow().revision > 0 {
             values.mark_changed();
         }

@@ -1,4 +1,5 @@
-//! Shares metadata with the other members of the cluster, or else with the nodes that name the same space.
+//! Shares metadata with the other members of the cluster, or else with the nodes that name the same
+//! space.
 
 use std::{collections::BTreeSet, sync::Arc};
 

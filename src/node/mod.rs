@@ -1,8 +1,8 @@
 //! Assembles a node: starts all services in the order of the layers, and stops them together.
 //!
-//! Used by the HTTP API, the command line and programs that embed a node. Invariants: a [`Node`] is complete once built
-//! (an offline one returns an error for the network), and [`Node::stop`] ends all services within its time limit. Start
-//! reading at [`Node::builder`].
+//! Used by the HTTP API, the command line and programs that embed a node. Invariants: a [`Node`] is
+//! complete once built (an offline one returns an error for the network), and [`Node::stop`] ends
+//! all services within its time limit. Start reading at [`Node::builder`].
 
 mod bootstrap;
 mod builder;
@@ -54,7 +54,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(4);
 /// The part of that for flushing the files tree (MFS).
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A node. Cheap to clone; all clones are the same node. Its services run, and keep the repo locked, until
+/// A node. Cheap to clone; all clones are the same node. Its services run, and keep the repo
+/// locked, until
 /// [`Node::stop`]: dropping it does not end them.
 #[derive(Clone)]
 pub struct Node {
@@ -114,7 +115,8 @@ impl Node {
         runner.handler_notes().await
     }
 
-    /// Where the settings file is looked for; only in the repo, unless the command line has started the node.
+    /// Where the settings file is looked for; only in the repo, unless the command line has started
+    /// the node.
     pub(crate) fn settings_search(&self) -> Search {
         let repo = || self.repo().dir().to_owned();
         let in_repo = || Search {
@@ -190,8 +192,9 @@ impl Node {
         &self.inner.notices
     }
 
-    /// Joins a cluster; a member of the token's cluster keeps its role, unless it was removed while it was off. Fails
-    /// within ten seconds; a removed master takes ten more to end its old membership.
+    /// Joins a cluster; a member of the token's cluster keeps its role, unless it was removed while
+    /// it was off. Fails within ten seconds; a removed master takes ten more to end its old
+    /// membership.
     pub async fn join(&self, join: &Join) -> Result<(), NodeError> {
         let cluster = &self.online()?.cluster;
         let token: Token = join.token.trim().parse().map_err(ClusterError::Token)?;
@@ -242,8 +245,9 @@ impl Node {
         storage_limit::apply(&storage, &self.inner.repo)
     }
 
-    /// Stops all services; false when they did not end within four seconds. Work that they left on a blocking thread
-    /// keeps the repo locked until it is done; [`NodeBuilder::start`] waits up to four seconds for that.
+    /// Stops all services; false when they did not end within four seconds. Work that they left on
+    /// a blocking thread keeps the repo locked until it is done; [`NodeBuilder::start`] waits up to
+    /// four seconds for that.
     pub async fn stop(&self) -> bool {
         let began = time::now();
         if let Some(jobs) = &self.inner.jobs {

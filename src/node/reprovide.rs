@@ -22,7 +22,8 @@ pub fn pages(repo: Repo) -> RootPages {
     })
 }
 
-/// Outside peers know no manifest, and search for its links. These come first, as the next page follows the last CID.
+/// Outside peers know no manifest, and search for its links. These come first, as the next page
+/// follows the last CID.
 async fn with_links_of_manifests(repo: &Repo, roots: Vec<Cid>) -> Vec<Cid> {
     let mut cids = Vec::new();
     for root in roots {

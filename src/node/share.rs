@@ -1,4 +1,5 @@
-//! Signed links, with which anyone reads one DAG at the gateways of a private cluster until the link expires.
+//! Signed links, with which anyone reads one DAG at the gateways of a private cluster until the
+//! link expires.
 
 use data_encoding::BASE64URL_NOPAD;
 use libp2p::identity::PublicKey;

@@ -71,8 +71,8 @@ struct GcTrigger {
 }
 
 impl GcTrigger {
-    /// Whether to collect when a put would raise `used` to `demand` bytes. A repeated collection is useless unless
-    /// blocks were added since, or enough time has passed for some to be unpinned.
+    /// Whether to collect when a put would raise `used` to `demand` bytes. A repeated collection is
+    /// useless unless blocks were added since, or enough time has passed for some to be unpinned.
     fn should_collect(
         &self,
         used: u64,

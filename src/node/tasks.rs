@@ -9,7 +9,8 @@ use crate::{
 };
 
 impl Node {
-    /// Runs a task of this kind here; tasks beyond the setting `tasks.parallel` wait. Its result is kept for ten minutes.
+    /// Runs a task of this kind here; tasks beyond the setting `tasks.parallel` wait. Its result is
+    /// kept for ten minutes.
     ///
     /// # Errors
     /// Those of the task, and [`WorkError::Stopped`] on a node that has no network or stops.

@@ -1,4 +1,5 @@
-//! The users of the Pinning Service API. In a cluster, no two members' own tokens may pin under one name.
+//! The users of the Pinning Service API. In a cluster, no two members' own tokens may pin under one
+//! name.
 
 use std::time::Duration;
 

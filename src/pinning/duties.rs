@@ -1,4 +1,5 @@
-//! The background loops for pending pins, on a lone node and on the leader; and the one that publishes a member's site.
+//! The background loops for pending pins, on a lone node and on the leader; and the one that
+//! publishes a member's site.
 
 use std::{sync::Arc, time::Duration};
 
@@ -132,7 +133,8 @@ fn pause_after(steps: u32) -> Duration {
     )
 }
 
-/// Hands a node's own requests over once it is in a cluster, and ends the holds that no request needs.
+/// Hands a node's own requests over once it is in a cluster, and ends the holds that no request
+/// needs.
 pub(super) async fn tidy_requests(pinning: Arc<Pinning>) {
     let mut role = pinning.cluster.watch_role();
     let mut tries = 0;
@@ -161,7 +163,8 @@ pub(super) async fn tidy_requests(pinning: Arc<Pinning>) {
     }
 }
 
-/// Tells the cluster this member's zone and capacity when a membership begins, and when the capacity changes.
+/// Tells the cluster this member's zone and capacity when a membership begins, and when the
+/// capacity changes.
 pub(super) async fn publish_site(cluster: Cluster, zone: Option<String>) {
     let mut role = cluster.watch_role();
     let mut published = None::<Site>;
@@ -179,7 +182,8 @@ pub(super) async fn publish_site(cluster: Cluster, zone: Option<String>) {
                     tracing::debug!(%error, "the zone and the capacity are published later")
                 }
             }
-            // Also after a success: a new member gets the storage limit of its role a moment after its join.
+            // Also after a success: a new member gets the storage limit of its role a moment after
+            // its join.
             pause = RETRY;
         }
         if tokio::time::timeout(pause, role.changed()).await.is_ok() {

@@ -1,5 +1,5 @@
-//! Pins that follow a name. The leader resolves it whenever its TTL has passed, and republishes its record, which is in the
-//! log so that it outlasts both the publisher and the leader.
+//! Pins that follow a name. The leader resolves it whenever its TTL has passed, and republishes its
+//! record, which is in the log so that it outlasts both the publisher and the leader.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,5 @@
-//! The pin requests of a node without a cluster: a catalog in its repo, and a hold on each root that has been fetched.
+//! The pin requests of a node without a cluster: a catalog in its repo, and a hold on each root
+//! that has been fetched.
 
 mod audit;
 pub(super) mod transfer;
@@ -58,7 +59,8 @@ pub(super) struct LocalRequests {
     cluster: Cluster,
     rows: Rows,
     writing: Arc<Mutex<()>>,
-    /// Keeps a new request's hold from coming between the decision to release a root and its release.
+    /// Keeps a new request's hold from coming between the decision to release a root and its
+    /// release.
     holding: tokio::sync::RwLock<()>,
     pub changed: Arc<Notify>,
     /// Whether the requests were compared with the stored blocks since the start.
@@ -137,7 +139,8 @@ impl LocalRequests {
         Ok(())
     }
 
-    /// Fetches the content of a request, and holds it. It stops early when the request is deleted or over its quota.
+    /// Fetches the content of a request, and holds it. It stops early when the request is deleted
+    /// or over its quota.
     pub async fn fetch(&self, entry: &Entry) -> Result<Progress, PinningError> {
         let origins = entry
             .request
@@ -190,8 +193,8 @@ impl LocalRequests {
         })
     }
 
-    /// Ends the hold on a root unless a request keeps it, or the cluster that took the request has yet to copy it.
-    /// Returns whether it did.
+    /// Ends the hold on a root unless a request keeps it, or the cluster that took the request has
+    /// yet to copy it. Returns whether it did.
     async fn release(&self, root: Cid) -> Result<bool, PinningError> {
         if self.catalog().keeps(&root)? {
             return Ok(false);
@@ -239,7 +242,8 @@ impl LocalRequests {
         }
     }
 
-    /// Moves the requests into the cluster that this node has founded or joined. They keep their ids, whatever the quota.
+    /// Moves the requests into the cluster that this node has founded or joined. They keep their
+    /// ids, whatever the quota.
     pub async fn hand_over(&self) -> Result<(), PinningError> {
         while let Some(id) = self.catalog().first(1)?.pop() {
             let missing = || {
@@ -251,7 +255,8 @@ impl LocalRequests {
             let holds = self.catalog().get(&id)?.ok_or_else(missing)?.history();
             let ids = holds.iter().map(|hold| hold.id.clone()).collect();
 
-            // A replacement goes after the request that it replaces, unless an earlier try has brought both.
+            // A replacement goes after the request that it replaces, unless an earlier try has
+            // brought both.
             if self.cluster.entry(id).await?.is_none() {
                 let mut replaces = None;
                 for mut entry in holds.into_iter().map(Box::new) {

@@ -1,9 +1,11 @@
-//! Looks after pins while a node runs: requests of the Pinning Service API, followed names, updates that wait for their
-//! copies, the scrub, reclaiming; and [`remote`], the client of other pinning services.
+//! Looks after pins while a node runs: requests of the Pinning Service API, followed names, updates
+//! that wait for their copies, the scrub, reclaiming; and [`remote`], the client of other pinning
+//! services.
 //!
-//! The HTTP API calls it. Invariants: a request is durable before it is acknowledged; content that an update or a
-//! replacement supersedes stays until its successor is stored. Start with `requests.rs`, which uses the cluster's catalog
-//! or that of `local.rs`; `schedule.rs` runs the steps of `duties.rs` and `follow.rs`.
+//! The HTTP API calls it. Invariants: a request is durable before it is acknowledged; content that
+//! an update or a replacement supersedes stays until its successor is stored. Start with
+//! `requests.rs`, which uses the cluster's catalog or that of `local.rs`; `schedule.rs` runs the
+//! steps of `duties.rs` and `follow.rs`.
 
 mod accounts;
 mod duties;

@@ -1,5 +1,5 @@
-//! Decides when released blocks are reclaimed: after their grace time, or when a put needs their space. The leader is
-//! asked about each root first. Start with [`Reclaimer::run`].
+//! Decides when released blocks are reclaimed: after their grace time, or when a put needs their
+//! space. The leader is asked about each root first. Start with [`Reclaimer::run`].
 
 use std::{
     collections::HashSet,
@@ -23,7 +23,8 @@ const TICK: Duration = Duration::from_secs(1);
 /// A pause is at least so many times as long as the work before it, which may walk all holds.
 const PAUSE_FACTOR: u32 = 10;
 const ROUNDS_PER_GRACE: u32 = 4;
-/// How long a put waits for the copies of uploads, whose space it would get, and the pause between two looks at them.
+/// How long a put waits for the copies of uploads, whose space it would get, and the pause between
+/// two looks at them.
 const COPIES_TIMEOUT: Duration = Duration::from_secs(5);
 const COPIES_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_REQUESTS: usize = 256;
@@ -34,7 +35,8 @@ pub(super) struct Reclaimer {
     grace: Duration,
     requests: mpsc::Receiver<SpaceRequest>,
     next_round: Instant,
-    /// After a request that could not be met: the count of releases, and until when a further attempt is useless.
+    /// After a request that could not be met: the count of releases, and until when a further
+    /// attempt is useless.
     exhausted: Option<(u64, Instant)>,
     /// The log against which the inherited roots were checked.
     checked_history: Option<String>,
@@ -102,7 +104,8 @@ impl Reclaimer {
         let took = self.reclaim(self.grace).await?;
         self.next_round = time::now() + (self.grace / ROUNDS_PER_GRACE).max(took * PAUSE_FACTOR);
 
-        // Also when nothing was removed now: a crash may have come between a sweep and its compaction.
+        // Also when nothing was removed now: a crash may have come between a sweep and its
+        // compaction.
         if self.pins().may_reclaim()? {
             self.content.compact_for(0).await?;
         }
@@ -158,8 +161,8 @@ impl Reclaimer {
         self.content.repo().blocks().free_bytes() >= bytes
     }
 
-    /// Reclaims the roots that were released at least `grace` ago, as far as the cluster can do without them. Returns
-    /// how long the collection took.
+    /// Reclaims the roots that were released at least `grace` ago, as far as the cluster can do
+    /// without them. Returns how long the collection took.
     async fn reclaim(&mut self, grace: Duration) -> Result<Duration, PinningError> {
         let mut leftovers = HashSet::new();
         let mut rows = Vec::new();
@@ -207,7 +210,8 @@ impl Reclaimer {
         Ok(took)
     }
 
-    /// Unlists the inherited roots that the current log pins: if they are unpinned later, that is intended.
+    /// Unlists the inherited roots that the current log pins: if they are unpinned later, that is
+    /// intended.
     async fn check_inherited(&mut self) -> Result<(), PinningError> {
         let history = self.pins().history()?;
         let rows = self.pins().listed(RootList::Inherited).await?;

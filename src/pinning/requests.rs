@@ -1,4 +1,5 @@
-//! The operations of the Pinning Service API: in the cluster's catalog on masters and workers, otherwise in the node's own.
+//! The operations of the Pinning Service API: in the cluster's catalog on masters and workers,
+//! otherwise in the node's own.
 
 use std::time::Duration;
 
@@ -20,11 +21,13 @@ use crate::{
 /// The most requests of a token without a quota of its own.
 const DEFAULT_MAX_PINS: u64 = 100_000;
 const MAX_ORIGIN_BYTES: usize = 512;
-/// The first pin of a cluster has no holders at first; its reply waits this long for their addresses.
+/// The first pin of a cluster has no holders at first; its reply waits this long for their
+/// addresses.
 const HOLDERS_WAIT: Duration = Duration::from_secs(2);
 const HOLDERS_PAUSE: Duration = Duration::from_millis(100);
 
-/// Whether the cluster keeps this node's requests. The repo also knows that while the node switches its role.
+/// Whether the cluster keeps this node's requests. The repo also knows that while the node switches
+/// its role.
 pub(super) fn is_shared(cluster: &Cluster, repo: &std::path::Path) -> bool {
     let role = *cluster.watch_role().borrow();
     role.or_else(|| Cluster::role_on_disk(repo).ok().flatten())
@@ -180,7 +183,8 @@ impl Pinning {
     }
 }
 
-/// Kubo sends all its addresses, also more than the specification allows, and may know transports that this node does not.
+/// Kubo sends all its addresses, also more than the specification allows, and may know transports
+/// that this node does not.
 fn origins(texts: &[String]) -> Result<Vec<Multiaddr>, PinningError> {
     if texts.iter().any(|text| !text.starts_with('/')) {
         return Err(PinningError::new(

@@ -1,5 +1,5 @@
-//! Repeats a step for each entry of a changing list. Owners take turns, so that the unavailable content of one does not
-//! hold up the others.
+//! Repeats a step for each entry of a changing list. Owners take turns, so that the unavailable
+//! content of one does not hold up the others.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -33,7 +33,8 @@ struct Turn {
     steps: u32,
 }
 
-/// Runs until the list is empty. `list` takes a limit, and `step` the number of the entry's earlier steps.
+/// Runs until the list is empty. `list` takes a limit, and `step` the number of the entry's earlier
+/// steps.
 pub(super) async fn run<'a>(
     list: &(dyn Fn(usize) -> Result<Vec<EntryId>, StateError> + Sync),
     step: &(dyn Fn(EntryId, u32) -> Step<'a> + Sync),

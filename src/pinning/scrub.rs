@@ -1,5 +1,5 @@
-//! Hashes all stored blocks now and then, at a limited rate, and fetches damaged ones again. A member also reports a
-//! damaged copy to its cluster as missing, until it is whole.
+//! Hashes all stored blocks now and then, at a limited rate, and fetches damaged ones again. A
+//! member also reports a damaged copy to its cluster as missing, until it is whole.
 
 use std::time::Duration;
 

@@ -1,8 +1,10 @@
-//! Plugins: child processes of the daemon that receive its events, offer methods, and call its API with a token of their own.
+//! Plugins: child processes of the daemon that receive its events, offer methods, and call its API
+//! with a token of their own.
 //!
-//! Each has a `supervisor`, which starts its `process` and sends it one request at a time. Invariants: nothing in the node
-//! waits for a plugin except the callers of its methods, and those for a limited time; a process that is late or breaks the
-//! protocol is killed and started again; a token ends with its process. Start with [`Plugins::start`].
+//! Each has a `supervisor`, which starts its `process` and sends it one request at a time.
+//! Invariants: nothing in the node waits for a plugin except the callers of its methods, and those
+//! for a limited time; a process that is late or breaks the protocol is killed and started again; a
+//! token ends with its process. Start with [`Plugins::start`].
 
 mod error;
 mod process;

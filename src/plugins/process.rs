@@ -1,4 +1,5 @@
-//! One process of a plugin: a line of JSON to its input is answered by a line on its output; its errors go to the log.
+//! One process of a plugin: a line of JSON to its input is answered by a line on its output; its
+//! errors go to the log.
 
 use std::{process::Stdio, time::Duration};
 

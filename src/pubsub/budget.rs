@@ -1,4 +1,5 @@
-//! Sans-IO: limits the rate of users' messages, which wait in the same queues of gossipsub as the cluster's.
+//! Sans-IO: limits the rate of users' messages, which wait in the same queues of gossipsub as the
+//! cluster's.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! Users' own gossipsub topics, each with any number of subscribers on this node.
 //!
-//! They share connections and queues with the cluster's topics. Invariants: users can neither read nor write those, and
-//! the number of their topics and the rate of their messages (`budget`) leave room for them. Start with [`Pubsub`].
+//! They share connections and queues with the cluster's topics. Invariants: users can neither read
+//! nor write those, and the number of their topics and the rate of their messages (`budget`) leave
+//! room for them. Start with [`Pubsub`].
 
 mod budget;
 mod error;
@@ -89,7 +90,8 @@ impl Pubsub {
         }))
     }
 
-    /// Sends a message to the topic's subscribers, on this node too. As in Kubo, it is no error that there are none.
+    /// Sends a message to the topic's subscribers, on this node too. As in Kubo, it is no error
+    /// that there are none.
     pub async fn publish(&self, topic: &str, data: Bytes) -> Result<(), PubsubError> {
         check(topic)?;
         let wait = spend(&self.0.published, &data, MAX_WAIT).ok_or(PubsubError::TooFast)?;

@@ -1,4 +1,5 @@
-//! The differences between two versions. Folders with equal CIDs are skipped, and of a file only the first block is read.
+//! The differences between two versions. Folders with equal CIDs are skipped, and of a file only
+//! the first block is read.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,5 @@
-//! Sans-IO: the versions and aliases of one name, and the rows that change them. The order of its rows does not matter.
+//! Sans-IO: the versions and aliases of one name, and the rows that change them. The order of its
+//! rows does not matter.
 
 use std::{
     cmp::Reverse,

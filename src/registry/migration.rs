@@ -1,5 +1,6 @@
-//! Reads the metadata records in which earlier releases store versions and aliases. Members of those releases may write
-//! more at any time, so this is repeated. It only adds rows: no record changes a version or undoes its removal.
+//! Reads the metadata records in which earlier releases store versions and aliases. Members of
+//! those releases may write more at any time, so this is repeated. It only adds rows: no record
+//! changes a version or undoes its removal.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -55,7 +56,8 @@ impl Registry {
             let mut rows = Vec::new();
             for entry in entries {
                 let origin = match is_lone {
-                    // Nodes that share a space have no leader, and know each other's versions by the records alone.
+                    // Nodes that share a space have no leader, and know each other's versions by
+                    // the records alone.
                     true if entry.author != repo.peer_id() => Origin::Foreign,
                     _ if records::is_search_only(&entry) => continue,
                     true => Origin::Lone,
@@ -125,7 +127,8 @@ impl Registry {
         }
     }
 
-    /// Asks other nodes for their newest records. A node that is alone or cut off works with those that it has.
+    /// Asks other nodes for their newest records. A node that is alone or cut off works with those
+    /// that it has.
     pub(super) async fn sync_records(&self) {
         let _ = tokio::time::timeout(RECORD_SYNC_TIMEOUT, self.metadata.sync()).await;
     }

@@ -1,9 +1,10 @@
 //! Datasets and models: named, numbered versions of content, with aliases, metrics and lineage.
 //!
-//! Versions, removals and moves of aliases are `rows`. Each node has them in its `table`; in a cluster that is a copy of
-//! a Raft table (`sync`). Metadata records are derived from the rows for search (`upkeep`).
-//! Invariants: a version is committed with its hold and never changes; a number is never given twice; a number that
-//! migrated versions share resolves to an error, never to either version. Start with [`Registry::push`].
+//! Versions, removals and moves of aliases are `rows`. Each node has them in its `table`; in a
+//! cluster that is a copy of a Raft table (`sync`). Metadata records are derived from the rows for
+//! search (`upkeep`). Invariants: a version is committed with its hold and never changes; a number
+//! is never given twice; a number that migrated versions share resolves to an error, never to
+//! either version. Start with [`Registry::push`].
 
 mod diff;
 mod error;
@@ -84,7 +85,8 @@ impl Registry {
         }
     }
 
-    /// Points an alias to a version; with `remove` to none. Returns the version that gets or loses it.
+    /// Points an alias to a version; with `remove` to none. Returns the version that gets or loses
+    /// it.
     pub async fn tag(
         &self,
         collection: Collection,
@@ -114,7 +116,8 @@ impl Registry {
         self.describe(&history, history.select(&tagged)?)
     }
 
-    /// Removes a version, or `all` of its name, and releases their holds. Only `force` removes one that has an alias.
+    /// Removes a version, or `all` of its name, and releases their holds. Only `force` removes one
+    /// that has an alias.
     pub async fn remove(
         &self,
         collection: Collection,
@@ -124,7 +127,8 @@ impl Registry {
     ) -> Result<Vec<Version>> {
         self.check_may_write()?;
 
-        // Chosen once: after a conflict, `latest` or an alias may mean a version that the user has never seen.
+        // Chosen once: after a conflict, `latest` or an alias may mean a version that the user has
+        // never seen.
         let mut ids = HashSet::new();
         let mut removed = Vec::new();
         let mut plan = |history: &History, authority: Authority<'_>| {
@@ -293,7 +297,8 @@ impl Registry {
         Ok(version)
     }
 
-    /// From the disk, because a member is one also without its daemon, and while it changes its role.
+    /// From the disk, because a member is one also without its daemon, and while it changes its
+    /// role.
     fn role(&self) -> Result<Option<Role>> {
         Ok(Cluster::role_on_disk(self.content.repo().dir())?)
     }

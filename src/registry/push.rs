@@ -1,4 +1,5 @@
-//! A push: holds the content, waits for its copies, then commits the number and the aliases together.
+//! A push: holds the content, waits for its copies, then commits the number and the aliases
+//! together.
 
 use std::time::Duration;
 
@@ -24,7 +25,8 @@ use crate::{
     store::pins::HoldGuard,
 };
 
-/// The life of the cluster's hold for a push that is not committed yet. So long an interrupted push leaves it behind.
+/// The life of the cluster's hold for a push that is not committed yet. So long an interrupted push
+/// leaves it behind.
 const LEASE: Duration = Duration::from_secs(60);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
 /// How long an upload waits for its push.
@@ -78,7 +80,8 @@ impl Registry {
         found.map(|at| uploads.remove(at)).is_some()
     }
 
-    /// Gives `root` to the cluster if it was uploaded for it, so that it is reclaimed once the guard is dropped.
+    /// Gives `root` to the cluster if it was uploaded for it, so that it is reclaimed once the
+    /// guard is dropped.
     pub async fn take_upload(&self, root: Cid) -> Result<HoldGuard> {
         let hold = self.content.hold(root).await?;
         if self.release_upload(root) && self.role()?.is_some() {
@@ -87,7 +90,8 @@ impl Registry {
         Ok(hold)
     }
 
-    /// On a member, what a push fetches or writes is the cluster's, so that an interrupted push leaves nothing.
+    /// On a member, what a push fetches or writes is the cluster's, so that an interrupted push
+    /// leaves nothing.
     pub fn content_for_push(&self) -> Result<Content> {
         Ok(self.content.for_purpose(if self.role()?.is_some() {
             Purpose::Job
@@ -359,7 +363,8 @@ impl Registry {
     }
 }
 
-/// Waits for as many of a lease's copies as the live members can keep. Fails if those are fewer than the minimum.
+/// Waits for as many of a lease's copies as the live members can keep. Fails if those are fewer
+/// than the minimum.
 async fn wait_for_copies(
     cluster: &Cluster,
     lease: &Entry,
@@ -368,7 +373,8 @@ async fn wait_for_copies(
     let mut status = cluster.wait_for_copies(lease.cid).await?;
     let min = status.min as usize;
 
-    // A holder that is away is replaced at once only below the minimum, so the lease asks for the target as its minimum.
+    // A holder that is away is replaced at once only below the minimum, so the lease asks for the
+    // target as its minimum.
     if status.complete() < status.target as usize
         && status.replicas.iter().any(|copy| copy.state == "away")
         && may_substitute

@@ -1,5 +1,5 @@
-//! Sans-IO: versions and moves of aliases as metadata records, which queries and members of earlier releases read.
-//! Any member may write any record, so one that is malformed is skipped.
+//! Sans-IO: versions and moves of aliases as metadata records, which queries and members of earlier
+//! releases read. Any member may write any record, so one that is malformed is skipped.
 
 use std::collections::BTreeMap;
 
@@ -49,8 +49,9 @@ pub(super) fn is_search_only(entry: &Entry) -> bool {
         .is_some_and(|record| record.properties.contains_key(SEARCH_ONLY))
 }
 
-/// A version's manifest in DAG-JSON. Sources are no links: holding a model must not fetch its training data.
-/// It is copied before the version has a number, so the `nonce` gives equal content an id for each push.
+/// A version's manifest in DAG-JSON. Sources are no links: holding a model must not fetch its
+/// training data. It is copied before the version has a number, so the `nonce` gives equal content
+/// an id for each push.
 pub(super) fn manifest(record: &Record, root: Cid, nonce: [u8; 16]) -> Vec<u8> {
     let manifest = json!({
         "type": record.media_type,
@@ -102,7 +103,8 @@ pub(super) fn of_move(row: &Row, moved: &Move) -> (Cid, Record) {
     (*key.expect("a name and an alias fit a block").cid(), record)
 }
 
-/// Whether `found` makes `derived` needless. Two migrated moves may differ only in their targets, and share one record.
+/// Whether `found` makes `derived` needless. Two migrated moves may differ only in their targets,
+/// and share one record.
 pub(super) fn covers(found: &Record, derived: &Record) -> bool {
     let mut properties = derived
         .properties

@@ -14,7 +14,8 @@ use crate::{
 const SMALL_BYTES: u64 = 2 << 20;
 
 impl Registry {
-    /// Whether a version is to have `root` as a part. Only a push that waits learns whether new content can be found.
+    /// Whether a version is to have `root` as a part. Only a push that waits learns whether new
+    /// content can be found.
     pub(super) async fn is_for_parts(
         &self,
         cluster: &Cluster,
@@ -36,8 +37,9 @@ impl Registry {
         Ok(is_kept || (wait && will_be_spread))
     }
 
-    /// For a node that has left its cluster. No member has all of a spread version, so those that held its top block
-    /// bring it to the next cluster, where it is whole again once the other members have followed.
+    /// For a node that has left its cluster. No member has all of a spread version, so those that
+    /// held its top block bring it to the next cluster, where it is whole again once the other
+    /// members have followed.
     pub(super) async fn keep_if_spread(&self, row: &mut Row) -> Result<bool> {
         let Item::Version(version) = &mut row.item else {
             return Ok(false);
@@ -52,7 +54,8 @@ impl Registry {
         Ok(version.is_held)
     }
 
-    /// Adds the lease of a new version with its content as a part, so that the content is held from now on.
+    /// Adds the lease of a new version with its content as a part, so that the content is held from
+    /// now on.
     pub(super) async fn hold_in_parts(&self, cluster: &Cluster, lease: Entry) -> Result<()> {
         let parts = Box::pin(self.content.cut(lease.cid, SMALL_BYTES)).await?;
         Ok(Box::pin(cluster.hold_spread(lease, None, parts)).await?)

@@ -1,6 +1,7 @@
 //! Keeps a node's table and its cluster's in step, and commits changes to whichever of them counts.
 //!
-//! A change is planned from a current copy, and the leader accepts it only if no other has come first.
+//! A change is planned from a current copy, and the leader accepts it only if no other has come
+//! first.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -38,15 +39,18 @@ const HOLD_BYTES: usize = 768;
 pub(super) enum Authority<'a> {
     Lone,
     Leader(&'a Cluster),
-    /// Some masters are of an earlier release. Until they are upgraded, members exchange metadata records, as it does.
+    /// Some masters are of an earlier release. Until they are upgraded, members exchange metadata
+    /// records, as it does.
     Upgrading(&'a Cluster),
 }
 
-/// Returns the rows of a change. It runs again after a conflict, and for the rest of rows that exceed a log entry.
+/// Returns the rows of a change. It runs again after a conflict, and for the rest of rows that
+/// exceed a log entry.
 pub(super) type Plan<'a> = dyn FnMut(&History, Authority<'_>) -> Result<Vec<Row>> + Send + 'a;
 
 impl Registry {
-    /// Makes the table current within `scope`, and gives the cluster the rows that only this node has.
+    /// Makes the table current within `scope`, and gives the cluster the rows that only this node
+    /// has.
     pub(super) async fn sync(&self, scope: Scope<'_>) -> Result<Authority<'_>> {
         let writer = self.table.writer().await;
         self.migrate(&writer, scope).await?;
@@ -106,7 +110,8 @@ impl Registry {
             return Ok(true);
         }
 
-        // A member keeps this hold until the cluster has its copies, unless the content has only passed through.
+        // A member keeps this hold until the cluster has its copies, unless the content has only
+        // passed through.
         for row in &rows {
             if let Some(version) = row.version()
                 && (!matches!(authority, Authority::Leader(_))
@@ -215,7 +220,8 @@ impl Registry {
                 }
                 truncate_to_entry(&mut rows);
 
-                // A hold of files that were deleted under an earlier release would lack its copies for good.
+                // A hold of files that were deleted under an earlier release would lack its copies
+                // for good.
                 for row in &mut rows {
                     if let Item::Version(version) = &mut row.item
                         && !version.is_held
@@ -296,7 +302,8 @@ impl Registry {
         )))
     }
 
-    /// The rows that the cluster lacks. What a node did before it joined moves no alias that another member has set.
+    /// The rows that the cluster lacks. What a node did before it joined moves no alias that
+    /// another member has set.
     async fn unsent_rows(&self, writer: &Writer, scope: Scope<'_>) -> Result<Vec<Row>> {
         let rows = self.table.rows(scope).await?;
 
@@ -334,7 +341,8 @@ impl Registry {
         Ok(unsent)
     }
 
-    /// After a restore from a backup, the table is read anew, and the cluster gets back the rows that it has lost.
+    /// After a restore from a backup, the table is read anew, and the cluster gets back the rows
+    /// that it has lost.
     async fn restart_copy(&self, writer: &Writer, cluster: ClusterId) -> Result<()> {
         let mut rows = self.table.rows(Scope::All).await?;
         rows.retain(|stored| matches!(stored.origin, Origin::Cluster(_)));
@@ -352,7 +360,8 @@ impl Registry {
             .await
     }
 
-    /// Makes the copy of a former cluster's table this node's own, as far as the node has the files or their top part.
+    /// Makes the copy of a former cluster's table this node's own, as far as the node has the files
+    /// or their top part.
     async fn leave_cluster(&self, writer: &Writer) -> Result<()> {
         let mut rows = self.table.rows(Scope::All).await?;
         rows.retain(|stored| stored.origin != Origin::Foreign);

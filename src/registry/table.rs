@@ -1,4 +1,5 @@
-//! A node's table of rows: the registry itself on a lone node, and a copy of the cluster's on a member.
+//! A node's table of rows: the registry itself on a lone node, and a copy of the cluster's on a
+//! member.
 
 use std::{ops::Bound, sync::Arc};
 

@@ -84,7 +84,8 @@ pub async fn import(registry: &Registry, exported: &[u8]) -> Result<Imported> {
     Ok(imported)
 }
 
-/// Gives a version a hold of this node if all its blocks are here, and notes the outcome in the row.
+/// Gives a version a hold of this node if all its blocks are here, and notes the outcome in the
+/// row.
 pub(super) async fn hold_if_stored(content: &Content, row: &mut Row) -> Result<bool> {
     let owner = row.local_owner();
     let Item::Version(version) = &mut row.item else {

@@ -1,5 +1,6 @@
-//! What follows from the rows on each node: its own holds, and the metadata records for search. Every step compares
-//! the wanted state with the actual one, so a daemon completes whatever an interrupted command has left.
+//! What follows from the rows on each node: its own holds, and the metadata records for search.
+//! Every step compares the wanted state with the actual one, so a daemon completes whatever an
+//! interrupted command has left.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -21,12 +22,14 @@ use crate::{
 };
 
 const MIN_PAUSE: Duration = Duration::from_secs(2);
-/// A pause is this many times as long as the work before it, so a large registry takes little of a core.
+/// A pause is this many times as long as the work before it, so a large registry takes little of a
+/// core.
 const PAUSE_FACTOR: u32 = 20;
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// A member also asks the leader whenever metadata records arrive, which most changes bring.
 const POLL_INTERVAL: Duration = Duration::from_secs(15);
-/// The time that a row's author gets to publish its record, before the leader does; in milliseconds.
+/// The time that a row's author gets to publish its record, before the leader does; in
+/// milliseconds.
 const AUTHOR_GRACE_MS: u64 = 60_000;
 
 /// While these stay the same, finished upkeep need not be repeated.
@@ -118,7 +121,8 @@ impl Registry {
         })
     }
 
-    /// Removes this node's record of a removed version, and the pin that a push of an earlier release has made.
+    /// Removes this node's record of a removed version, and the pin that a push of an earlier
+    /// release has made.
     async fn remove_leftovers(&self, row: &Row, id: Cid, number: u32) -> Result<()> {
         let repo = self.content.repo();
         if repo
@@ -199,8 +203,8 @@ impl Registry {
         Ok(true)
     }
 
-    /// Releases this node's holds that have no version, or whose version has its copies in the cluster.
-    /// False if some wait for copies.
+    /// Releases this node's holds that have no version, or whose version has its copies in the
+    /// cluster. False if some wait for copies.
     async fn release_holds(&self, scope: Scope<'_>) -> Result<bool> {
         let pins = self.content.repo().pins();
         let listed = pins.clone();

@@ -1,7 +1,8 @@
 //! Announces every stored block in the DHT, beside the roots that `service.rs` announces at once.
 //!
-//! Blocks are listed in the order in which they were stored, so one saved position serves as the queue of new blocks. All
-//! blocks behind it form a sweep, which announces them in the order of the DHT. They get no record in this node's memory.
+//! Blocks are listed in the order in which they were stored, so one saved position serves as the
+//! queue of new blocks. All blocks behind it form a sweep, which announces them in the order of the
+//! DHT. They get no record in this node's memory.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -70,8 +71,8 @@ struct Announcer<P> {
     waiting: Waiting,
 }
 
-/// Runs until the node stops. `publish` takes multihashes, and returns those that no server has stored;
-/// `addresses` changes with this node's addresses.
+/// Runs until the node stops. `publish` takes multihashes, and returns those that no server has
+/// stored; `addresses` changes with this node's addresses.
 pub(super) async fn announce<F: Future<Output = Vec<Vec<u8>>>>(
     blocks: Blocks,
     soft: Arc<dyn Kv>,
@@ -112,7 +113,8 @@ impl<F: Future<Output = Vec<Vec<u8>>>, P: Fn(Vec<Vec<u8>>) -> F> Announcer<P> {
         // Whether the round has reached the last block. More may have been stored since.
         let mut ended = false;
         loop {
-            // Records name the addresses. Only a round that has ended is followed by another, so that each ends.
+            // Records name the addresses. Only a round that has ended is followed by another, so
+            // that each ends.
             let moved = self.addresses.has_changed().unwrap_or_default();
             if ended
                 && (moved

@@ -1,4 +1,5 @@
-//! One sweep over all roots, in the order of their positions in the DHT. After a restart it resumes at the saved slice.
+//! One sweep over all roots, in the order of their positions in the DHT. After a restart it resumes
+//! at the saved slice.
 
 use std::{io, sync::Arc};
 

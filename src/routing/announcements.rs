@@ -153,7 +153,8 @@ impl Sweep {
         done
     }
 
-    /// Adds about [`MAX_QUEUED`] CIDs. False when the disk does not take them: they are left to another sweep.
+    /// Adds about [`MAX_QUEUED`] CIDs. False when the disk does not take them: they are left to
+    /// another sweep.
     pub(super) async fn add(&mut self, cids: Vec<Cid>) -> bool {
         let added = self.call(move |order| order.push(&cids)).await;
         added

@@ -20,8 +20,8 @@ use crate::{
 const LOOK: Duration = Duration::from_secs(10);
 /// Without new CIDs for this long, no add or pin is running.
 const QUIET: Duration = Duration::from_millis(50);
-/// At most [`MAX_ACTIVE`] announcements start within this time. A DHT of near servers would otherwise keep up with
-/// thousands of pins a second, and each would get a lookup of its own.
+/// At most [`MAX_ACTIVE`] announcements start within this time. A DHT of near servers would
+/// otherwise keep up with thousands of pins a second, and each would get a lookup of its own.
 const PACE: Duration = Duration::from_millis(250);
 /// The pause between two bursts of [`forward_in_bursts`].
 const BURST_PAUSE: Duration = Duration::from_secs(2);
@@ -48,7 +48,8 @@ pub(super) trait ProviderPublisher: Clone + Send + Sync + 'static {
     /// The size of the routing table.
     fn servers(&self) -> usize;
 
-    /// Publishes this node as provider of multihashes; returns how many peers stored each record. Tells `waiting` of each.
+    /// Publishes this node as provider of multihashes; returns how many peers stored each record.
+    /// Tells `waiting` of each.
     fn publish(
         &self,
         keys: Vec<Vec<u8>>,
@@ -97,7 +98,8 @@ pub(super) async fn publish(
         .collect()
 }
 
-/// Forwards the first CID at once, and then those that have come during each pause, so that they are announced together.
+/// Forwards the first CID at once, and then those that have come during each pause, so that they
+/// are announced together.
 pub(super) async fn forward_in_bursts(mut from: mpsc::Receiver<Cid>, to: mpsc::Sender<Cid>) {
     let mut burst = Vec::new();
     while from.recv_many(&mut burst, MAX_QUEUED).await > 0 {
@@ -166,7 +168,8 @@ pub(super) async fn announcer(
         if !alone {
             queue.wake(time::now());
         }
-        // Without DHT peers only the local record is written, which can wait until no add or pin is running.
+        // Without DHT peers only the local record is written, which can wait until no add or pin is
+        // running.
         while (quiet || !alone)
             && (alone || recent.len() < MAX_ACTIVE)
             && let Some(cids) = queue.pop_together(publisher.servers())
@@ -187,8 +190,8 @@ pub(super) async fn announcer(
                 queue.done_together(results, time::now(), random::fraction());
             }
             Some(()) = recent.next(), if !recent.is_empty() => {}
-            // Received at once, so that add and pin never wait for failing announcements; without DHT peers the CIDs
-            // after the first are received in a batch.
+            // Received at once, so that add and pin never wait for failing announcements; without
+            // DHT peers the CIDs after the first are received in a batch.
             Some(cid) = intake.recv(), if quiet || !alone => {
                 owed |= !enqueue(&mut queue, cid);
                 // A burst stays together.

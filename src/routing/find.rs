@@ -89,7 +89,8 @@ pub struct CandidateFilter<T> {
 pub enum Fitness {
     /// Returned at once.
     Usable,
-    /// In backoff after failures: returned at the end of the search, in case there is no other provider.
+    /// In backoff after failures: returned at the end of the search, in case there is no other
+    /// provider.
     Resting,
     /// Never returned.
     Banned,

@@ -1,4 +1,5 @@
-//! Where a cluster keeps content. The layer above supplies a [`Locator`], whose answers are used for some seconds.
+//! Where a cluster keeps content. The layer above supplies a [`Locator`], whose answers are used
+//! for some seconds.
 
 use std::{
     num::NonZeroUsize,
@@ -30,7 +31,8 @@ pub(crate) trait Locator: Send + Sync {
     fn locate(&self, cid: Cid) -> BoxFuture<'_, Option<Placement>>;
 }
 
-/// What the cluster knows about a CID; empty unless that is the root of a pin, a part or a task's result.
+/// What the cluster knows about a CID; empty unless that is the root of a pin, a part or a task's
+/// result.
 #[derive(Default)]
 pub(crate) struct Placement {
     /// The members that have its block.
@@ -83,7 +85,8 @@ impl Placements {
             .is_some_and(|locator| locator.is_member())
     }
 
-    /// For a reader, which waits for it. While the cluster does not answer, this is an older answer or `None`.
+    /// For a reader, which waits for it. While the cluster does not answer, this is an older answer
+    /// or `None`.
     pub(crate) async fn get(&self, cid: Cid) -> Option<Arc<Placement>> {
         let answer = self
             .answers
@@ -100,7 +103,8 @@ impl Placements {
                 && !std::mem::replace(&mut answer.is_asked, true)
         });
 
-        // Readers share the call. It has a task of its own, because a reader that is ahead is not polled.
+        // Readers share the call. It has a task of its own, because a reader that is ahead is not
+        // polled.
         if is_due {
             self.tasks
                 .spawn("locate", self.clone().refresh(cid, answer.clone()));

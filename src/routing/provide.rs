@@ -1,4 +1,5 @@
-//! Sans-IO: the provide queue: CIDs to announce to the DHT, bounded, without duplicates, with backoff after failures.
+//! Sans-IO: the provide queue: CIDs to announce to the DHT, bounded, without duplicates, with
+//! backoff after failures.
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},
@@ -16,8 +17,9 @@ pub const REANNOUNCE: Duration = Duration::from_secs(12 * 3600);
 /// Most concurrent announcements.
 pub const MAX_ACTIVE: usize = 8;
 
-/// The CIDs of one region of the DHT share its lookups, but a region takes more lookups than one CID. So CIDs are announced
-/// together from one for this many servers in the routing table, and always from [`ALWAYS_TOGETHER`].
+/// The CIDs of one region of the DHT share its lookups, but a region takes more lookups than one
+/// CID. So CIDs are announced together from one for this many servers in the routing table, and
+/// always from [`ALWAYS_TOGETHER`].
 const SERVERS_PER_CID: usize = 5;
 const ALWAYS_TOGETHER: usize = 32;
 
@@ -99,8 +101,8 @@ impl ProvideQueue {
         Some(cid)
     }
 
-    /// The next CIDs to announce together: one, or all that are ready when they are many for a routing table of so many
-    /// `servers`. Their results go to [`ProvideQueue::done_together`].
+    /// The next CIDs to announce together: one, or all that are ready when they are many for a
+    /// routing table of so many `servers`. Their results go to [`ProvideQueue::done_together`].
     pub fn pop_together(&mut self, servers: usize) -> Option<Vec<Cid>> {
         let first = self.pop()?;
         let mut all = vec![first];
@@ -118,7 +120,8 @@ impl ProvideQueue {
         }
     }
 
-    /// Reports the result for a popped CID; after a failure it is in backoff, which `jitter` in [0, 1) shortens.
+    /// Reports the result for a popped CID; after a failure it is in backoff, which `jitter` in
+    /// [0, 1) shortens.
     pub fn done(&mut self, cid: Cid, announced: bool, now: Instant, jitter: f64) {
         self.active = self.active.saturating_sub(1);
         let tries = match self.known.get_mut(&cid) {

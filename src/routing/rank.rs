@@ -1,4 +1,5 @@
-//! Sans-IO: the order in which peers get requests: usable ones first, then by score; equal ones keep their order.
+//! Sans-IO: the order in which peers get requests: usable ones first, then by score; equal ones
+//! keep their order.
 
 #[allow(deprecated)]
 pub use super::compat::Standing;

@@ -1,8 +1,9 @@
 //! Sans-IO: peer reputation: one score in [0, 1] per peer, from observations that decay.
 //!
-//! The success rate is a Beta distribution's mean whose evidence decays by half every day, so a new peer starts in the
-//! middle and old failures are forgotten. Speed counts for less than success, and only as far as there is evidence.
-//! Times are wall-clock milliseconds since 1970, because records outlive the process.
+//! The success rate is a Beta distribution's mean whose evidence decays by half every day, so a new
+//! peer starts in the middle and old failures are forgotten. Speed counts for less than success,
+//! and only as far as there is evidence. Times are wall-clock milliseconds since 1970, because
+//! records outlive the process.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -299,7 +300,8 @@ impl ReputationTable {
         Self::default()
     }
 
-    /// Records an observation of `peer` at `now_ms`; `jitter` in [0, 1) shortens the backoff after a failure.
+    /// Records an observation of `peer` at `now_ms`; `jitter` in [0, 1) shortens the backoff after
+    /// a failure.
     pub fn note(&mut self, peer: PeerId, observation: Observation, now_ms: u64, jitter: f64) {
         let record = self.peers.entry(peer).or_default();
         record.decay(now_ms);
@@ -406,7 +408,8 @@ impl ReputationTable {
         all
     }
 
-    /// Takes the records that changed since the last call, to be saved: key and value, or `None` for an evicted peer.
+    /// Takes the records that changed since the last call, to be saved: key and value, or `None`
+    /// for an evicted peer.
     pub fn take_dirty(&mut self) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let peers = &self.peers;
         self.dirty
@@ -444,7 +447,8 @@ impl ReputationTable {
     }
 }
 
-/// Part of a fuzz target: with any stored record the score stays in [0, 1], also after further observations.
+/// Part of a fuzz target: with any stored record the score stays in [0, 1], also after further
+/// observations.
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(data: &[u8]) {
     let mut input = crate::base::fuzz::Input(data);

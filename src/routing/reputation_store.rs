@@ -1,4 +1,5 @@
-//! Persistent reputation: the table behind a lock, loaded at the start and saved to the soft store in the background.
+//! Persistent reputation: the table behind a lock, loaded at the start and saved to the soft store
+//! in the background.
 
 use std::{ops::Bound, sync::Arc, time::Duration};
 

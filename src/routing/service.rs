@@ -31,7 +31,8 @@ use crate::{
 
 /// Capacity of a search's result channel.
 const CANDIDATES: usize = 64;
-/// Most providers of the DHT in one search. Many have left; the caller ends the search when it has reached enough.
+/// Most providers of the DHT in one search. Many have left; the caller ends the search when it has
+/// reached enough.
 const DHT_PROVIDERS: usize = 256;
 /// Most connected peers with earlier deliveries in one search.
 const CONNECTED: usize = 8;
@@ -65,8 +66,8 @@ pub struct Candidate {
     pub source: CandidateSource,
 }
 
-/// Lists the roots to announce in pages, in any stable order: `(after, limit)` returns about `limit` roots behind
-/// `after`; an empty page ends the list.
+/// Lists the roots to announce in pages, in any stable order: `(after, limit)` returns about
+/// `limit` roots behind `after`; an empty page ends the list.
 pub type RootPages = Arc<dyn Fn(Option<Cid>, usize) -> BoxFuture<'static, Vec<Cid>> + Send + Sync>;
 
 /// Finds providers, ranks peers, announces CIDs. Cheap to clone; all clones are the same service.
@@ -138,9 +139,9 @@ impl Routing {
         routing
     }
 
-    /// Searches providers of `cid`: hinted peers, connected peers that delivered before, then the DHT. Each peer is
-    /// returned once, banned ones never, those in backoff last. The channel closes when the search ends; dropping it
-    /// ends the search.
+    /// Searches providers of `cid`: hinted peers, connected peers that delivered before, then the
+    /// DHT. Each peer is returned once, banned ones never, those in backoff last. The channel
+    /// closes when the search ends; dropping it ends the search.
     pub fn find(&self, cid: &Cid) -> mpsc::Receiver<Candidate> {
         self.find_gated(cid, std::future::ready(true).boxed())
     }
@@ -241,8 +242,8 @@ impl Routing {
             .filter(|placements| placements.is_member())
     }
 
-    /// The members that the cluster names for `cid`. For a part, the providers of its pin follow: no member may have
-    /// copied it yet.
+    /// The members that the cluster names for `cid`. For a part, the providers of its pin follow:
+    /// no member may have copied it yet.
     pub(crate) async fn find_in_cluster(&self, cid: Cid) -> Option<BoxStream<'static, Candidate>> {
         let mut placement = self.placements()?.ask(cid).await?;
 
@@ -358,8 +359,9 @@ impl Routing {
         self.inner.reputation.scores()
     }
 
-    /// Queues the provider record of `cid` for the DHT. Failures are retried with backoff, and at once when a new peer
-    /// connects; if the queue is full, all roots are announced again when it has capacity.
+    /// Queues the provider record of `cid` for the DHT. Failures are retried with backoff, and at
+    /// once when a new peer connects; if the queue is full, all roots are announced again when it
+    /// has capacity.
     pub async fn provide(&self, cid: &Cid) {
         // It fails only while the node is stopping.
         let _ = self.inner.announce.send(*cid).await;

@@ -1,7 +1,7 @@
 //! Keeps a long download from filling the page cache.
 //!
-//! Taking fresh pages was a third of the time of a large fetch, and it evicts the blocks that other peers ask for. Pages
-//! that are dropped soon after they were written are used again at once.
+//! Taking fresh pages was a third of the time of a large fetch, and it evicts the blocks that other
+//! peers ask for. Pages that are dropped soon after they were written are used again at once.
 
 use std::{fs::File, num::NonZeroU64};
 
@@ -23,7 +23,8 @@ pub(crate) struct DropBehind {
 }
 
 impl DropBehind {
-    /// Notes `bytes` that end at offset `end` of the file. It starts writes to the disk, but does not wait for them.
+    /// Notes `bytes` that end at offset `end` of the file. It starts writes to the disk, but does
+    /// not wait for them.
     pub(crate) fn wrote(&mut self, file: &File, end: u64, bytes: u64) {
         if let Some((from, length)) = self.advance(end, bytes) {
             platform::drop_cached(file, from, Some(length));

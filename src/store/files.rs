@@ -65,13 +65,14 @@ pub(crate) fn read_small(path: &Path) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(out))
 }
 
-/// Drops a file's clean pages from the page cache: after a failed sync they may differ from the disk. Dirty pages stay,
-/// and the next sync reports their errors.
+/// Drops a file's clean pages from the page cache: after a failed sync they may differ from the
+/// disk. Dirty pages stay, and the next sync reports their errors.
 pub(crate) fn drop_page_cache(file: &File) {
     platform::drop_cached(file, 0, None);
 }
 
-/// Disk space that blocks leave free, in bytes: a full disk must not stop pins, logs and the next start.
+/// Disk space that blocks leave free, in bytes: a full disk must not stop pins, logs and the next
+/// start.
 const RESERVED_BYTES: u64 = 64 << 20;
 
 /// Reserved space on a disk of `total` bytes.
@@ -86,7 +87,8 @@ pub(crate) enum SpaceUse {
     Blocks,
     /// Compaction: it frees more than it writes, so it may use part of the reserved space.
     Compaction,
-    /// Directory blocks that a removal writes. They may use more of the reserve than compaction, so they fit after it.
+    /// Directory blocks that a removal writes. They may use more of the reserve than compaction, so
+    /// they fit after it.
     Removal,
 }
 
@@ -177,7 +179,8 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // Closing is not enough: a child process that is just starting has a copy of the descriptor.
+        // Closing is not enough: a child process that is just starting has a copy of the
+        // descriptor.
         let _ = flock(&self.file, FlockOperation::Unlock);
     }
 }

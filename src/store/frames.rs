@@ -1,6 +1,8 @@
-//! Sans-IO: frames of append-only logs: each is one write and one sync, and valid or torn as a whole.
+//! Sans-IO: frames of append-only logs: each is one write and one sync, and valid or torn as a
+//! whole.
 //!
-//! A frame is a magic, a checksum that includes the file's salt, a sequence number, the body's length, and the body.
+//! A frame is a magic, a checksum that includes the file's salt, a sequence number, the body's
+//! length, and the body.
 
 use super::encoding::{salted_crc, u32_at, u64_at};
 
@@ -17,7 +19,8 @@ pub(super) fn seal(bytes: &mut [u8], magic: [u8; 4], number: u64, salt: u64) {
     bytes[4..8].copy_from_slice(&crc.to_le_bytes());
 }
 
-/// The sequence number and body of the valid frame at the start of `bytes`; the body has at most `max` bytes.
+/// The sequence number and body of the valid frame at the start of `bytes`; the body has at most
+/// `max` bytes.
 pub(super) fn open(bytes: &[u8], magic: [u8; 4], salt: u64, max: usize) -> Option<(u64, &[u8])> {
     let head = bytes.get(..HEAD_BYTES)?;
     let len = u32_at(head, 16) as usize;
@@ -29,7 +32,8 @@ pub(super) fn open(bytes: &[u8], magic: [u8; 4], salt: u64, max: usize) -> Optio
         .then(|| (u64_at(head, 8), &whole[HEAD_BYTES..]))
 }
 
-/// Whether `bytes` contain a valid frame with a sequence number of at least `number`, at any offset.
+/// Whether `bytes` contain a valid frame with a sequence number of at least `number`, at any
+/// offset.
 pub(super) fn any_from(number: u64, bytes: &[u8], magic: [u8; 4], salt: u64, max: usize) -> bool {
     // No magic has a zero byte, but a frame may end with some.
     let written = without_padding(bytes);
@@ -47,7 +51,8 @@ pub(super) fn any_from(number: u64, bytes: &[u8], magic: [u8; 4], salt: u64, max
     false
 }
 
-/// `bytes` without the zeros at their end. Logs are filled with zeros in advance, so those are most of a file.
+/// `bytes` without the zeros at their end. Logs are filled with zeros in advance, so those are most
+/// of a file.
 pub(super) fn without_padding(mut bytes: &[u8]) -> &[u8] {
     static ZEROS: [u8; 4096] = [0; 4096];
     while let Some(rest) = bytes.strip_suffix(&ZEROS) {

@@ -67,7 +67,8 @@ impl Keys {
             .transpose()
     }
 
-    /// A key in libp2p's protobuf encoding, as it was stored: some types of keys cannot be encoded again.
+    /// A key in libp2p's protobuf encoding, as it was stored: some types of keys cannot be encoded
+    /// again.
     pub fn encoded(&self, name: &str) -> Result<Option<Vec<u8>>, StoreError> {
         read_small(&self.path(name)?).map_err(StoreError::io("reading a key"))
     }
@@ -83,8 +84,8 @@ impl Keys {
         })
     }
 
-    /// Stores a key in libp2p's protobuf encoding; durable on return. False if the same key exists already; a different
-    /// key with this name is an error.
+    /// Stores a key in libp2p's protobuf encoding; durable on return. False if the same key exists
+    /// already; a different key with this name is an error.
     pub fn put(&self, name: &str, encoded: &[u8]) -> Result<bool, StoreError> {
         let path = self.path(name)?;
         let wrong = |e: &dyn std::fmt::Display| StoreError::Invalid {

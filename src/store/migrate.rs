@@ -1,7 +1,7 @@
 //! Migrations of the repo folder to newer layout versions.
 //!
-//! A step can be interrupted anywhere and is then run again from its start. Its results are durable before the folder's
-//! version changes.
+//! A step can be interrupted anywhere and is then run again from its start. Its results are durable
+//! before the folder's version changes.
 
 use std::path::Path;
 
@@ -24,7 +24,8 @@ pub(super) struct Step {
 /// All steps, in order: `STEPS[n]` starts from version `n + 1`.
 const STEPS: &[Step] = &[Step {
     from: 1,
-    // Opening the repo creates the journal. The new version keeps out older programs, which would ignore it.
+    // Opening the repo creates the journal. The new version keeps out older programs, which would
+    // ignore it.
     about: "pins and roots get a journal, repo.journal",
     run: |_| Ok(()),
 }];
@@ -47,8 +48,8 @@ impl Repo {
             .map_err(StoreError::io("migrating the repo"))
     }
 
-    /// Migrates the repo in `dir` to the layout version `to` (`None` = the newest); blocks. An error if a daemon uses
-    /// the repo, or if its layout is newer than this program.
+    /// Migrates the repo in `dir` to the layout version `to` (`None` = the newest); blocks. An
+    /// error if a daemon uses the repo, or if its layout is newer than this program.
     pub fn migrate(dir: &Path, to: Option<u32>) -> Result<Migration, StoreError> {
         migrate(dir, STEPS, to)
     }

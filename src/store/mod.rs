@@ -1,9 +1,9 @@
 //! Storage: blocks, key-value engines, pins, keys, and the write-ahead log.
 //!
-//! [`Repo`] is the folder that holds everything; one process opens it at a time. [`Blocks`] stores blocks in
-//! append-only segment files, [`Kv`] is the interface of the key-value engines (redb for durable state, sled for data
-//! that can be relearnt), [`Pins`] are the garbage-collection roots, and [`Wal`] is the Raft log. `docs/internals/storage.md`
-//! says what is durable when.
+//! [`Repo`] is the folder that holds everything; one process opens it at a time. [`Blocks`] stores
+//! blocks in append-only segment files, [`Kv`] is the interface of the key-value engines (redb for
+//! durable state, sled for data that can be relearnt), [`Pins`] are the garbage-collection roots,
+//! and [`Wal`] is the Raft log. `docs/internals/storage.md` says what is durable when.
 
 pub mod blocks;
 mod cache;

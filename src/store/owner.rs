@@ -1,4 +1,5 @@
-//! Keeps root from writing into the repo of another user, whose daemon could not open the new files.
+//! Keeps root from writing into the repo of another user, whose daemon could not open the new
+//! files.
 
 use std::{os::unix::fs::MetadataExt, path::Path};
 
@@ -12,7 +13,8 @@ pub(crate) const SERVICE_HOME: &str = "/var/lib/ipfs-kit";
 /// The repo of that service.
 pub(crate) const SERVICE_REPO: &str = "/var/lib/ipfs-kit/.ipfs_kit";
 
-/// The user who made the repo. The folder does not tell: root in a container may use a folder of the host's user.
+/// The user who made the repo. The folder does not tell: root in a container may use a folder of
+/// the host's user.
 pub(crate) fn repo_owner(dir: &Path) -> Option<u32> {
     let owner = |path: &Path| path.metadata().ok().map(|found| found.uid());
     let is_of_service =

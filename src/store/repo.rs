@@ -64,8 +64,8 @@ pub struct InitReport {
     pub created: bool,
 }
 
-/// An open repo. Cheap to clone; the folder is unlocked when the last clone and everything obtained from it are
-/// dropped.
+/// An open repo. Cheap to clone; the folder is unlocked when the last clone and everything obtained
+/// from it are dropped.
 #[derive(Clone)]
 pub struct Repo {
     inner: Arc<Inner>,
@@ -88,7 +88,8 @@ struct Inner {
 
 /// Version of the folder layout.
 pub const LAYOUT: &str = "2";
-/// The same layout with stubs of archived blocks. Older programs would take those for torn writes, and cut them off.
+/// The same layout with stubs of archived blocks. Older programs would take those for torn writes,
+/// and cut them off.
 pub(super) const LAYOUT_WITH_STUBS: &str = "102";
 pub(super) const KEY_FILE: &str = "identity.key";
 pub(super) const ID_FILE: &str = "storage_id";
@@ -114,7 +115,8 @@ impl Repo {
         }
         let hold = || Some(Arc::clone(&lock));
         check_state(dir)?;
-        // Opened in parallel: after a crash both wait for a busy disk. The result is dropped if the other fails.
+        // Opened in parallel: after a crash both wait for a busy disk. The result is dropped if the
+        // other fails.
         let soft = || SledKv::open(&dir.join("soft"), options.soft_cache_bytes, hold());
         let (opened, soft) = thread::scope(|scope| {
             let soft = scope.spawn(soft);
@@ -176,7 +178,8 @@ impl Repo {
         })
     }
 
-    /// Creates a repo in `dir` with the identity `key`; leaves an existing one unchanged, whatever its identity.
+    /// Creates a repo in `dir` with the identity `key`; leaves an existing one unchanged, whatever
+    /// its identity.
     pub fn init_as(dir: &Path, key: &Keypair) -> Result<InitReport, StoreError> {
         let io = StoreError::io("making the repo");
         if read_small(&dir.join(VERSION_FILE)).map_err(&io)?.is_none()
@@ -214,7 +217,8 @@ impl Repo {
         self.inner.keypair.public().to_peer_id()
     }
 
-    /// A random number from the creation of the folder: it tells a repo from another one with a copied key.
+    /// A random number from the creation of the folder: it tells a repo from another one with a
+    /// copied key.
     pub fn storage_id(&self) -> [u8; 16] {
         self.inner.storage_id
     }
@@ -234,7 +238,8 @@ impl Repo {
         &self.inner.state
     }
 
-    /// The MFS root; `None` before MFS is first used. Everything below it is protected like a pinned DAG.
+    /// The MFS root; `None` before MFS is first used. Everything below it is protected like a
+    /// pinned DAG.
     pub fn files_root(&self) -> Result<Option<Cid>, StoreError> {
         let Some(bytes) = self.inner.state.get(ROOTS, FILES_KEY)? else {
             return Ok(None);
@@ -260,7 +265,8 @@ impl Repo {
         task.await.map_err(|_| StoreError::Closed)?
     }
 
-    /// Data that can be relearnt: address books, reputation, DHT records. May be empty after a crash.
+    /// Data that can be relearnt: address books, reputation, DHT records. May be empty after a
+    /// crash.
     pub fn soft(&self) -> &Arc<dyn Kv> {
         &self.inner.soft
     }
@@ -322,7 +328,8 @@ impl Repo {
             || kvs.get(name).is_some_and(|kv| kv.strong_count() > 0)
     }
 
-    /// Deletes the redb file `NAME.redb` and the folder `raft` with the log `NAME`; an error while one of them is open.
+    /// Deletes the redb file `NAME.redb` and the folder `raft` with the log `NAME`; an error while
+    /// one of them is open.
     pub(crate) fn remove_raft(&self, name: &str) -> Result<(), StoreError> {
         check_name(name)?;
         if self.is_raft_open(name) {
@@ -399,8 +406,8 @@ impl Repo {
     }
 }
 
-/// Creates missing files in `dir` and reads the existing ones. After a crash at any line the next call completes the
-/// work, because the version file is written last.
+/// Creates missing files in `dir` and reads the existing ones. After a crash at any line the next
+/// call completes the work, because the version file is written last.
 fn prepare(dir: &Path) -> Result<(Lock, Keypair, [u8; 16], bool), StoreError> {
     let io = StoreError::io("making the repo");
     if dir.join("datastore_spec").exists() {
@@ -443,8 +450,9 @@ fn prepare(dir: &Path) -> Result<(Lock, Keypair, [u8; 16], bool), StoreError> {
     Ok((lock, keypair, storage_id, created))
 }
 
-/// Fails if a used repo has lost its file of pins: with an empty one, garbage collection would remove all content. The
-/// first opening creates that file before the journal and the blocks, so no crash leaves these alone.
+/// Fails if a used repo has lost its file of pins: with an empty one, garbage collection would
+/// remove all content. The first opening creates that file before the journal and the blocks, so no
+/// crash leaves these alone.
 fn check_state(dir: &Path) -> Result<(), StoreError> {
     let io = StoreError::io("looking for the file of pins");
     let found = if_exists(fs::metadata(dir.join(STATE_FILE))).map_err(&io)?;

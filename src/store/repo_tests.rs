@@ -127,7 +127,8 @@ fn an_interrupted_init_is_completed_by_the_next_one() {
 
 proptest::proptest! {
     #![proptest_config(proptest::prelude::ProptestConfig::with_cases(8))]
-    /// The first opening creates more files, some in parallel: after a crash any of them may be missing or empty.
+    /// The first opening creates more files, some in parallel: after a crash any of them may be
+    /// missing or empty.
     #[test]
     fn an_interrupted_first_opening_is_completed_by_the_next_one(
         fates in proptest::collection::vec(0u8..3, 64),
@@ -151,7 +152,8 @@ proptest::proptest! {
             fs::remove_dir_all(dir.path().join("soft")).unwrap();
             made.retain(|path| path.exists());
         }
-        // `repo.redb` is durable before all others, and the journal before `repo.redb` refers to it.
+        // `repo.redb` is durable before all others, and the journal before `repo.redb` refers to
+        // it.
         let redb = made.iter().position(|path| path.ends_with("repo.redb")).unwrap();
         if fates[redb] != 2 {
             made.iter().for_each(|path| fs::remove_file(path).unwrap());

@@ -38,7 +38,8 @@ impl Fault {
 }
 
 impl Repo {
-    /// Checks all files except block data, and rebuilds some; blocks. An error means that the check itself failed.
+    /// Checks all files except block data, and rebuilds some; blocks. An error means that the check
+    /// itself failed.
     pub fn check_files(&self) -> Result<Vec<Fault>, StoreError> {
         let mut out = Vec::new();
         let dir = self.dir();
@@ -136,7 +137,8 @@ pub(super) fn names(dir: &Path, ending: &str) -> Result<Vec<String>, StoreError>
     Ok(out)
 }
 
-/// Converts an error about `file` to a fault; [`StoreError::Damaged`] may name a more precise file and offset.
+/// Converts an error about `file` to a fault; [`StoreError::Damaged`] may name a more precise file
+/// and offset.
 fn fault(repo: &Path, file: &str, error: &StoreError) -> Fault {
     match error {
         StoreError::Damaged {

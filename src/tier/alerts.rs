@@ -62,7 +62,8 @@ impl Tiers {
         alerts
     }
 
-    /// Tries the tiers whose last request has failed, so that their alerts close on an idle node too.
+    /// Tries the tiers whose last request has failed, so that their alerts close on an idle node
+    /// too.
     pub async fn probe_failing(&self) {
         for bucket in self.catalog.buckets() {
             if bucket.failure().is_none() {

@@ -1,8 +1,9 @@
-//! Copies of the blocks with links of partly archived DAGs, by which a recovery finds archived files by their paths.
-//! The blocks also stay where they are, so that a loss in the bucket never cuts the way to a file on the disk.
+//! Copies of the blocks with links of partly archived DAGs, by which a recovery finds archived
+//! files by their paths. The blocks also stay where they are, so that a loss in the bucket never
+//! cuts the way to a file on the disk.
 //!
-//! Objects are named by their blocks and cut by the blocks' hashes, so a change of a DAG replaces few of them. All
-//! callers hold the lock `work`.
+//! Objects are named by their blocks and cut by the blocks' hashes, so a change of a DAG replaces
+//! few of them. All callers hold the lock `work`.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +24,8 @@ const MAX_OBJECT_BYTES: u64 = 8 << 20;
 pub(super) type BranchObjects = BTreeMap<String, Option<(u64, Option<String>)>>;
 
 impl Tiers {
-    /// Uploads the objects for these blocks, unless they are there. Returns the names of those that are no longer needed.
+    /// Uploads the objects for these blocks, unless they are there. Returns the names of those that
+    /// are no longer needed.
     pub(super) async fn upload_branches(
         &self,
         bucket: &Bucket,
@@ -107,7 +109,8 @@ impl Tiers {
         self.catalog.set_branch_objects(bucket, &objects).await
     }
 
-    /// Returns the objects that are lost or damaged. They are uploaded again with the next list of pins.
+    /// Returns the objects that are lost or damaged. They are uploaded again with the next list of
+    /// pins.
     pub(super) async fn check_branches(
         &self,
         bucket: &Bucket,

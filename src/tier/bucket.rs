@@ -79,7 +79,8 @@ impl Bucket {
         }
     }
 
-    /// Logs once that deletions free no space, if that is so. Commands print a warning of their own.
+    /// Logs once that deletions free no space, if that is so. Commands print a warning of their
+    /// own.
     pub fn log_if_versioned(&self) {
         if let Some(warning) = self.current_spec().versioning_warning() {
             self.versioning_logged

@@ -40,7 +40,8 @@ pub(super) struct Pack {
     pub bytes: u64,
     /// The part of that which is the data of blocks.
     pub data_bytes: u64,
-    /// False before its upload is confirmed, and once its deletion has begun: then no stub points into it.
+    /// False before its upload is confirmed, and once its deletion has begun: then no stub points
+    /// into it.
     pub is_complete: bool,
     /// That of its CAR object, if it is known.
     #[serde(default)]
@@ -55,7 +56,8 @@ pub(super) struct Catalog {
     buckets: Mutex<Vec<Arc<Bucket>>>,
     packs: Mutex<BTreeMap<u64, Pack>>,
     damage: Mutex<BTreeMap<u64, Damage>>,
-    /// Held until a commit has ended, also that of a cancelled caller, so that none overtakes another.
+    /// Held until a commit has ended, also that of a cancelled caller, so that none overtakes
+    /// another.
     committing: Arc<tokio::sync::Mutex<()>>,
 }
 

@@ -1,5 +1,5 @@
-//! Compares a bucket with the catalog, and repairs what can be repaired without another copy. Start with
-//! [`Tiers::check`].
+//! Compares a bucket with the catalog, and repairs what can be repaired without another copy. Start
+//! with [`Tiers::check`].
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -20,7 +20,8 @@ use crate::{
     store::{StoreError, blocks::Stub},
 };
 
-/// The most damaged packs that a routine check asks for in vain. All packs of a bucket may be frozen.
+/// The most damaged packs that a routine check asks for in vain. All packs of a bucket may be
+/// frozen.
 const MAX_ROUTINE_FAILURES: usize = 100;
 /// Of a longer list of pins only the digest is compared, unless data is read.
 const MAX_COMPARED_BYTES: u64 = 1 << 20;
@@ -108,7 +109,8 @@ impl Tiers {
     }
 }
 
-/// The check of one tier. It takes the lock `work` only for its changes, so packs come and go meanwhile.
+/// The check of one tier. It takes the lock `work` only for its changes, so packs come and go
+/// meanwhile.
 struct Check<'a> {
     tiers: &'a Tiers,
     bucket: &'a Bucket,
@@ -152,7 +154,8 @@ impl Check<'_> {
         format!("{}/{name}", self.bucket.url())
     }
 
-    /// Takes the lock `work`. Fails if the tier has got another address or folder since the check began.
+    /// Takes the lock `work`. Fails if the tier has got another address or folder since the check
+    /// began.
     async fn lock_work(&self) -> Result<tokio::sync::MutexGuard<'_, ()>> {
         let guard = self.tiers.work.lock().await;
         let name = &self.bucket.spec.name;
@@ -169,7 +172,8 @@ impl Check<'_> {
         let broken = self.tiers.blocks().broken_packs();
         let mut found = Vec::new();
         for (id, pack) in packs {
-            // A marked pack without broken stubs is marked again: it may have got its stubs after its damage.
+            // A marked pack without broken stubs is marked again: it may have got its stubs after
+            // its damage.
             let damage = self
                 .tiers
                 .catalog
@@ -184,8 +188,8 @@ impl Check<'_> {
         self.tiers.record_damage(found).await
     }
 
-    /// A listing does not show that an object is frozen. Lifecycle rules go by age, so this asks from the oldest pack on
-    /// until one can be read.
+    /// A listing does not show that an object is frozen. Lifecycle rules go by age, so this asks
+    /// from the oldest pack on until one can be read.
     async fn find_frozen(&self, packs: &BTreeMap<u64, Pack>, listing: &Listing) -> Result<()> {
         let mut unmarked: Vec<u64> = packs
             .keys()
@@ -215,7 +219,8 @@ impl Check<'_> {
         self.tiers.record_damage(frozen).await.and(result)
     }
 
-    /// Packs of earlier releases, and those of a tier that has moved, get the ETags that they have now.
+    /// Packs of earlier releases, and those of a tier that has moved, get the ETags that they have
+    /// now.
     async fn learn_etags(&self, packs: &BTreeMap<u64, Pack>, listing: &Listing) -> Result<()> {
         let _work = self.lock_work().await?;
         let learn = |id: &u64| {
@@ -292,8 +297,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Asks for the packs that are damaged or have another ETag. Those that are back count again; returns the others
-    /// that can be read.
+    /// Asks for the packs that are damaged or have another ETag. Those that are back count again;
+    /// returns the others that can be read.
     async fn review_suspects(
         &mut self,
         packs: &BTreeMap<u64, Pack>,
@@ -379,7 +384,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Hashes the blocks that have stubs. If the pack is damaged, the intact ones move to a new pack.
+    /// Hashes the blocks that have stubs. If the pack is damaged, the intact ones move to a new
+    /// pack.
     async fn read_pack(
         &mut self,
         id: u64,
@@ -446,7 +452,8 @@ impl Check<'_> {
         }
     }
 
-    /// Records the ETag of a pack that was found intact, and writes its index again if that is lost.
+    /// Records the ETag of a pack that was found intact, and writes its index again if that is
+    /// lost.
     async fn refresh(&self, id: u64, found: ObjectInfo, car: Bytes) -> Result<Option<String>> {
         let Check { tiers, bucket, .. } = *self;
         let _work = self.lock_work().await?;

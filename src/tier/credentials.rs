@@ -1,4 +1,5 @@
-//! Chooses the source of a tier's access key. No error has any text of a key or a token. Start at [`provider`].
+//! Chooses the source of a tier's access key. No error has any text of a key or a token. Start at
+//! [`provider`].
 
 use std::{
     fs::File,
@@ -44,7 +45,8 @@ enum Credentials {
         path: PathBuf,
         profile: String,
     },
-    /// Fails each request with this reason: a wrong environment must not keep the repo from opening.
+    /// Fails each request with this reason: a wrong environment must not keep the repo from
+    /// opening.
     Unusable(String),
 }
 

@@ -15,8 +15,8 @@ use crate::{
 
 /// A put waits no longer for a bucket, and then stores its blocks on the disk.
 const PEEK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Each request extends the life of all answers by this time, or by [`PEEK_PACE`] times its own. So an operation that
-/// relies on many packs spends little of its time on asking again.
+/// Each request extends the life of all answers by this time, or by [`PEEK_PACE`] times its own. So
+/// an operation that relies on many packs spends little of its time on asking again.
 const ANSWER_LIFETIME: Duration = Duration::from_secs(1);
 const PEEK_PACE: u32 = 10;
 const MAX_ANSWER_LIFETIME: Duration = Duration::from_secs(600);
@@ -24,7 +24,8 @@ const MAX_ANSWER_LIFETIME: Duration = Duration::from_secs(600);
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Damage {
     pub reason: String,
-    /// Whether its bytes may be wrong. If not, the object is intact once it is back with its size and ETag.
+    /// Whether its bytes may be wrong. If not, the object is intact once it is back with its size
+    /// and ETag.
     pub needs_reading: bool,
 }
 
@@ -71,13 +72,15 @@ pub(super) struct Answers {
 }
 
 impl Tiers {
-    /// Marks packs as damaged. One that is marked already keeps its reason, unless the new damage is of its data.
+    /// Marks packs as damaged. One that is marked already keeps its reason, unless the new damage
+    /// is of its data.
     pub(super) async fn record_damage(&self, found: Vec<(u64, Damage)>) -> Result<()> {
         let _marking = self.marking.lock().await;
         self.record_locked(found).await
     }
 
-    /// Marks the pack from which a block could not be read. Concurrent readers of the pack do the work once.
+    /// Marks the pack from which a block could not be read. Concurrent readers of the pack do the
+    /// work once.
     pub(super) async fn record_failed_read(
         &self,
         cid: Cid,

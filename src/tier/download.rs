@@ -1,4 +1,5 @@
-//! Reads ranges of packs. A lone block costs its own bytes; neighbours share the download of a whole chunk.
+//! Reads ranges of packs. A lone block costs its own bytes; neighbours share the download of a
+//! whole chunk.
 
 use std::{
     collections::HashSet,
@@ -31,7 +32,8 @@ const LONE_READS: u8 = 2;
 const LINGER: Duration = Duration::from_secs(3);
 const MAX_REQUESTS: usize = 32;
 
-/// A request. It runs in a task, so that a stalled reader holds up no other, and ends with its last reader.
+/// A request. It runs in a task, so that a stalled reader holds up no other, and ends with its last
+/// reader.
 type Download = Shared<BoxFuture<'static, Result<Bytes, Arc<StoreError>>>>;
 
 struct Chunk {

@@ -1,4 +1,5 @@
-//! The meaning of a failed request. Of a response only the code and the region are shown: servers repeat the key's ID.
+//! The meaning of a failed request. Of a response only the code and the region are shown: servers
+//! repeat the key's ID.
 
 use std::error::Error;
 

@@ -1,4 +1,5 @@
-//! Sans-IO: the objects in a node's folder: packs, their indexes, the list of pins, and the generation.
+//! Sans-IO: the objects in a node's folder: packs, their indexes, the list of pins, and the
+//! generation.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};

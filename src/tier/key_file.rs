@@ -1,4 +1,5 @@
-//! Sans-IO: files with an access key: AWS's profiles, lines `NAME=VALUE`, and the CSV of Amazon's console.
+//! Sans-IO: files with an access key: AWS's profiles, lines `NAME=VALUE`, and the CSV of Amazon's
+//! console.
 
 use object_store::aws::AwsCredential;
 
@@ -55,7 +56,8 @@ pub(super) fn has_profiles(text: &str) -> bool {
     lines(text).any(|line| section(line).is_some())
 }
 
-/// The last value of `name` in a profile. Lines above the first section belong to the default profile.
+/// The last value of `name` in a profile. Lines above the first section belong to the default
+/// profile.
 pub(super) fn value(text: &str, profile: &str, name: &str) -> Option<String> {
     let mut current = DEFAULT_PROFILE;
     let mut found = None;

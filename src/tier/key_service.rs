@@ -1,4 +1,5 @@
-//! Temporary keys from instance metadata, STS or a container's agent. object_store fetches and renews them.
+//! Temporary keys from instance metadata, STS or a container's agent. object_store fetches and
+//! renews them.
 //!
 //! A service is asked only if a setting or the environment names it.
 

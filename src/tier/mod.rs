@@ -1,9 +1,11 @@
-//! S3 tiers: the [`Archive`] of the block store. Blocks are packed into CAR objects; the store keeps a stub of each.
+//! S3 tiers: the [`Archive`] of the block store. Blocks are packed into CAR objects; the store
+//! keeps a stub of each.
 //!
-//! `node` decides which blocks move. Invariants: a stub is written only after its pack is confirmed; a pack is deleted
-//! only when no stub points into it, durably; a node deletes only objects that it has recorded, in a folder of its own;
-//! every block that is read is hashed; the blocks of a damaged pack count as absent. Start reading at `packs.rs`, then
-//! `check.rs` and `ownership.rs`.
+//! `node` decides which blocks move. Invariants: a stub is written only after its pack is
+//! confirmed; a pack is deleted only when no stub points into it, durably; a node deletes only
+//! objects that it has recorded, in a folder of its own; every block that is read is hashed; the
+//! blocks of a damaged pack count as absent. Start reading at `packs.rs`, then `check.rs` and
+//! `ownership.rs`.
 
 mod alerts;
 mod branches;
@@ -74,7 +76,8 @@ pub(crate) struct Tiers {
     downloads: Downloads,
     /// Held while packs, stubs or tiers change.
     work: tokio::sync::Mutex<()>,
-    /// Held while packs are marked as damaged or intact. A holder of `work` or `answers` may take it.
+    /// Held while packs are marked as damaged or intact. A holder of `work` or `answers` may take
+    /// it.
     marking: tokio::sync::Mutex<()>,
     answers: tokio::sync::Mutex<Answers>,
     /// The damaged packs that a check has read, with their objects at the time.
@@ -149,8 +152,8 @@ impl Tiers {
         self.repo.blocks()
     }
 
-    /// Adds a tier that has passed a probe, or changes how an existing one is reached. A copy of a repo gets a folder of
-    /// its own, unless the bucket is newer.
+    /// Adds a tier that has passed a probe, or changes how an existing one is reached. A copy of a
+    /// repo gets a folder of its own, unless the bucket is newer.
     pub async fn add(self: &Arc<Self>, spec: TierSpec) -> Result<()> {
         let _work = self.work.lock().await;
         let known = self.catalog.bucket(Some(&spec.name)).ok();
@@ -201,7 +204,8 @@ impl Tiers {
         Ok(())
     }
 
-    /// Refuses a new address for a tier unless it has every pack that is in use and not known to be lost.
+    /// Refuses a new address for a tier unless it has every pack that is in use and not known to be
+    /// lost.
     async fn require_packs(&self, bucket: &Bucket) -> Result<()> {
         let in_use = self.blocks().packs_in_use().await?;
         let mut needed = self.catalog.complete_packs(bucket);
@@ -312,7 +316,8 @@ impl Tiers {
         self.requests.load(Ordering::Relaxed)
     }
 
-    /// A number that rises from 0 when blocks have moved to or from a tier, or packs were lost or have come back.
+    /// A number that rises from 0 when blocks have moved to or from a tier, or packs were lost or
+    /// have come back.
     pub fn moves(&self) -> u64 {
         self.moves.load(Ordering::Acquire)
     }

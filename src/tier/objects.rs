@@ -1,4 +1,5 @@
-//! The requests by which a node learns what its bucket really has, and writes without overwriting another's change.
+//! The requests by which a node learns what its bucket really has, and writes without overwriting
+//! another's change.
 
 use std::collections::BTreeMap;
 
@@ -63,7 +64,8 @@ pub(super) fn unless_damaged<T>(result: Result<T>) -> Result<Option<T>> {
 }
 
 impl Bucket {
-    /// Costs one request for 1,000 objects. A bucket that was deleted has none, and opens its alert.
+    /// Costs one request for 1,000 objects. A bucket that was deleted has none, and opens its
+    /// alert.
     pub async fn objects(&self, folder: &str) -> Result<Listing> {
         let listed = self
             .store
@@ -108,7 +110,8 @@ impl Bucket {
             .map_or(Expected::Absent, Expected::unchanged))
     }
 
-    /// The start of an object, empty if it cannot be read, and the condition that it stays as it is.
+    /// The start of an object, empty if it cannot be read, and the condition that it stays as it
+    /// is.
     pub async fn get_versioned(&self, name: &str, max_bytes: u64) -> Result<(Bytes, Expected)> {
         let reading = async {
             let start = GetOptions::new().with_range(Some(0..max_bytes));
@@ -129,7 +132,8 @@ impl Bucket {
         }
     }
 
-    /// Stores an object if it is as expected. A request that was repeated may return false although it has succeeded.
+    /// Stores an object if it is as expected. A request that was repeated may return false although
+    /// it has succeeded.
     pub async fn put_if(&self, name: &str, data: Bytes, expected: Expected) -> Result<bool> {
         let mode = match expected {
             Expected::Any => return self.put(name, data).await.map(|()| true),
@@ -151,7 +155,8 @@ impl Bucket {
         self.judge(Access::Write, written)
     }
 
-    /// Tests whether the server honours conditions. Some ignore them, and some refuse every write that has one.
+    /// Tests whether the server honours conditions. Some ignore them, and some refuse every write
+    /// that has one.
     pub async fn honours_conditions(&self) -> Result<bool> {
         let data = Bytes::from_static(b"?");
         let trial = async {

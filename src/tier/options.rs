@@ -70,7 +70,8 @@ pub(crate) struct TierSpec {
     pub profile: Option<String>,
     /// The storage class of new packs; in a request null keeps it, and `none` removes it
     pub storage_class: Option<String>,
-    /// Server-side encryption: `AES256`, `aws:kms` or `aws:kms:dsse`; in a request null keeps it, and `none` removes it
+    /// Server-side encryption: `AES256`, `aws:kms` or `aws:kms:dsse`; in a request null keeps it,
+    /// and `none` removes it
     pub sse: Option<String>,
     /// The KMS key for it; in a request null keeps it, and `none` removes it
     pub sse_kms_key: Option<String>,
@@ -79,7 +80,8 @@ pub(crate) struct TierSpec {
     pub virtual_hosts: bool,
     /// The URL of an HTTP proxy
     pub proxy: Option<String>,
-    /// Whether uploads have a checksum header, as Object Lock needs; detected, and ignored in a request
+    /// Whether uploads have a checksum header, as Object Lock needs; detected, and ignored in a
+    /// request
     #[serde(default)]
     pub checksums: bool,
     /// Whether the bucket keeps deleted objects as old versions; detected, and ignored in a request
@@ -102,7 +104,8 @@ impl TierSpec {
         })
     }
 
-    /// Whether `stored` lacks an option of this request, as it does when an older daemon has answered.
+    /// Whether `stored` lacks an option of this request, as it does when an older daemon has
+    /// answered.
     pub(crate) fn has_options_missing_in(&self, stored: &TierSpec) -> bool {
         let options = [
             (&self.profile, &stored.profile),
@@ -117,7 +120,8 @@ impl TierSpec {
                 .any(|(asked, got)| asked.as_deref().is_some_and(is_on) && got.is_none())
     }
 
-    /// Keeps the class and the encryption of `known` unless they are given: no request would fail without them.
+    /// Keeps the class and the encryption of `known` unless they are given: no request would fail
+    /// without them.
     pub(super) fn inherit_storage_options(&mut self, known: Option<&TierSpec>) {
         let class = self
             .storage_class
@@ -190,7 +194,8 @@ impl TierSpec {
         Ok(())
     }
 
-    /// Checks all fields, and returns the bucket and the prefix. Errors repeat no URL, which may have a password.
+    /// Checks all fields, and returns the bucket and the prefix. Errors repeat no URL, which may
+    /// have a password.
     pub(super) fn parse(&self) -> Result<(&str, Path)> {
         let invalid = |message: &str| StoreError::tier(Kind::Invalid, message);
         check_name(&self.name)?;

@@ -1,8 +1,9 @@
-//! Decides whether this repo may change its folder in a bucket. A copy or a restored snapshot of a repo knows the same
-//! objects, and would delete or overwrite what a newer one needs.
+//! Decides whether this repo may change its folder in a bucket. A copy or a restored snapshot of a
+//! repo knows the same objects, and would delete or overwrite what a newer one needs.
 //!
-//! The object `owner` has a generation, which the repo raises with each change. A repo that finds one that it has not
-//! written never changes that folder again. It can move to a new one. All callers hold the lock `work`.
+//! The object `owner` has a generation, which the repo raises with each change. A repo that finds
+//! one that it has not written never changes that folder again. It can move to a new one. All
+//! callers hold the lock `work`.
 
 use std::{
     os::unix::fs::MetadataExt,
@@ -51,7 +52,8 @@ pub(super) struct StoredOwner {
     version: Expected,
 }
 
-/// Inode and time of creation: a rename keeps them, a copy does not. Device numbers can change with each boot.
+/// Inode and time of creation: a rename keeps them, a copy does not. Device numbers can change with
+/// each boot.
 pub(super) fn identify(folder: &Path) -> Vec<u8> {
     let created = |found: &std::fs::Metadata| found.created().ok()?.duration_since(UNIX_EPOCH).ok();
     cbor::to_vec(
@@ -136,7 +138,8 @@ impl Tiers {
         Ok(false)
     }
 
-    /// Raises the generation, which shuts out every other repo that knows this folder. Fails if one was faster.
+    /// Raises the generation, which shuts out every other repo that knows this folder. Fails if one
+    /// was faster.
     pub(super) async fn advance(&self, bucket: &Bucket) -> Result<()> {
         self.advance_with(bucket, &|_| ()).await
     }
@@ -227,8 +230,8 @@ impl Tiers {
             .await
     }
 
-    /// Has the server copy this repo's packs to a new folder, which the repo owns. The old folder stays as it is. After
-    /// an interruption, the next call continues.
+    /// Has the server copy this repo's packs to a new folder, which the repo owns. The old folder
+    /// stays as it is. After an interruption, the next call continues.
     pub(super) async fn move_to_new_folder(&self, old: &Bucket) -> Result<Arc<Bucket>> {
         let mut own = self.catalog.ownership(old)?;
         let begun = own

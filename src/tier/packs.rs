@@ -1,8 +1,10 @@
-//! The life of a pack. A crash between any two steps leaves at most objects that a later reclaiming deletes.
+//! The life of a pack. A crash between any two steps leaves at most objects that a later reclaiming
+//! deletes.
 //!
-//! Upload: an incomplete row, the CAR object, its confirmation, its index, the complete row, the stubs, a new
-//! generation. That comes last, as a snapshot of the repo from before it would take the pack for unused.
-//! Deletion: a census without stubs, the incomplete row, a new generation, the index, the CAR object, no row.
+//! Upload: an incomplete row, the CAR object, its confirmation, its index, the complete row, the
+//! stubs, a new generation. That comes last, as a snapshot of the repo from before it would take
+//! the pack for unused. Deletion: a census without stubs, the incomplete row, a new generation, the
+//! index, the CAR object, no row.
 
 use std::collections::HashSet;
 
@@ -31,8 +33,8 @@ pub(super) enum Car<'a> {
 }
 
 impl Tiers {
-    /// Moves one pack of blocks from the disk to a tier, and takes them off the front of `cids`. The disk regains
-    /// their space by compaction.
+    /// Moves one pack of blocks from the disk to a tier, and takes them off the front of `cids`.
+    /// The disk regains their space by compaction.
     pub async fn archive_pack(
         &self,
         tier: Option<&str>,
@@ -57,7 +59,8 @@ impl Tiers {
         Ok(())
     }
 
-    /// Packs the first blocks of `cids`: the `archived` ones, or the others. Damaged ones stay where they are.
+    /// Packs the first blocks of `cids`: the `archived` ones, or the others. Damaged ones stay
+    /// where they are.
     pub(super) async fn pack(
         &self,
         bucket: &Bucket,
@@ -98,7 +101,8 @@ impl Tiers {
         Ok(pack.stubs)
     }
 
-    /// Creates the pack that `stubs` list in their order. Only when it has returned may they be written.
+    /// Creates the pack that `stubs` list in their order. Only when it has returned may they be
+    /// written.
     pub(super) async fn upload(
         &self,
         bucket: &Bucket,
@@ -145,7 +149,8 @@ impl Tiers {
             .await
     }
 
-    /// Moves the archived ones of these blocks to the disk, and adds their packs to `left`. Lost ones are skipped.
+    /// Moves the archived ones of these blocks to the disk, and adds their packs to `left`. Lost
+    /// ones are skipped.
     pub async fn restore(
         &self,
         cids: Vec<Cid>,
@@ -181,7 +186,8 @@ impl Tiers {
         self.blocks().sync().await
     }
 
-    /// Deletes the packs without stubs, and rewrites those that are more than half garbage; `only` limits both.
+    /// Deletes the packs without stubs, and rewrites those that are more than half garbage; `only`
+    /// limits both.
     pub async fn reclaim_packs(&self, only: Option<&HashSet<u64>>) -> Result<()> {
         let _work = self.work.lock().await;
         let mut result = Ok(());

@@ -114,7 +114,8 @@ impl Clients {
     }
 }
 
-/// Turns the arguments of `tier add` into the description that is stored. `known` is the tier that they change.
+/// Turns the arguments of `tier add` into the description that is stored. `known` is the tier that
+/// they change.
 ///
 /// Writes, reads and deletes the object `probe` in `folder`.
 pub(super) async fn negotiate(
@@ -189,7 +190,8 @@ pub(super) async fn negotiate(
     Ok(spec)
 }
 
-/// The environment's region and profile apply only here, so that a later environment cannot break a stored tier.
+/// The environment's region and profile apply only here, so that a later environment cannot break a
+/// stored tier.
 fn with_defaults(mut spec: TierSpec, known: Option<&TierSpec>) -> TierSpec {
     spec.inherit_storage_options(known);
 

@@ -39,8 +39,9 @@ pub(crate) struct Adopted {
 }
 
 impl Tiers {
-    /// Writes the list of pins, and copies of the blocks in `branches`, to the tiers that are its keys. `complete_at` is
-    /// the value of [`Tiers::moves`] before the pins were read; `None` if content was being added, whose root they may lack.
+    /// Writes the list of pins, and copies of the blocks in `branches`, to the tiers that are its
+    /// keys. `complete_at` is the value of [`Tiers::moves`] before the pins were read; `None` if
+    /// content was being added, whose root they may lack.
     pub async fn save_pins(
         &self,
         pins: Vec<Pin>,
@@ -74,7 +75,8 @@ impl Tiers {
         result
     }
 
-    /// Whether a tier lacks its list of pins or copies of blocks with links, or has packs that are newer.
+    /// Whether a tier lacks its list of pins or copies of blocks with links, or has packs that are
+    /// newer.
     pub fn needs_list(&self) -> bool {
         self.buckets_with_lists().iter().any(|bucket| {
             matches!(self.catalog.saved_pins(bucket), Ok(None))
@@ -107,7 +109,8 @@ impl Tiers {
     async fn save_list(&self, bucket: &Bucket, list: &Bytes, is_complete: bool) -> Result<()> {
         let digest = Some(format::digest(list).to_vec());
         if self.catalog.saved_pins(bucket)? != digest {
-            // Before the generation is raised, so that the write fails if a newer repo has written a list since.
+            // Before the generation is raised, so that the write fails if a newer repo has written
+            // a list since.
             let expected = match self.catalog.ownership(bucket)?.conditional_writes {
                 Some(true) => bucket.version_of(PINS).await?,
                 _ => Expected::Any,
@@ -137,9 +140,10 @@ impl Tiers {
         Ok(())
     }
 
-    /// Takes over the blocks in the folder that begins with `from`, or in the only other one, and passes each of its
-    /// CIDs to `on_block`. The packs are copied, as their node may still run and delete them. The caller holds
-    /// [`Blocks::adding`](crate::store::Blocks::adding) until it has pinned.
+    /// Takes over the blocks in the folder that begins with `from`, or in the only other one, and
+    /// passes each of its CIDs to `on_block`. The packs are copied, as their node may still run and
+    /// delete them. The caller holds [`Blocks::adding`](crate::store::Blocks::adding) until it has
+    /// pinned.
     pub async fn adopt(
         &self,
         tier: &str,
@@ -174,7 +178,8 @@ impl Tiers {
         Ok(adoption.adopted)
     }
 
-    /// Returns the folder to recover from. A repo that no longer owns its folder recovers from that, into a new one.
+    /// Returns the folder to recover from. A repo that no longer owns its folder recovers from
+    /// that, into a new one.
     async fn prepare_recovery(&self, tier: &str, from: Option<&str>) -> Result<String> {
         let _work = self.work.lock().await;
         let bucket = self.catalog.bucket(Some(tier))?;
@@ -228,7 +233,8 @@ impl Adoption<'_> {
         Ok(())
     }
 
-    /// Stores the copies of blocks with links on the disk. The pins that need a damaged one are incomplete.
+    /// Stores the copies of blocks with links on the disk. The pins that need a damaged one are
+    /// incomplete.
     async fn take_branches(&mut self) -> Result<()> {
         let blocks = self.tiers.blocks();
         let names: Vec<String> = self
@@ -333,7 +339,8 @@ impl Adoption<'_> {
         self.put_stubs(&lacking).await
     }
 
-    /// Downloads a pack, and archives its intact blocks anew: the `wanted` ones, or without an index all.
+    /// Downloads a pack, and archives its intact blocks anew: the `wanted` ones, or without an
+    /// index all.
     async fn take_by_reading(
         &mut self,
         pack: u64,

@@ -78,7 +78,8 @@ impl HttpService for Transport {
 
         if head.status.is_success() {
             self.observe(&mut head);
-            // The library resumes a download, but gives up when the body of a listing or a copy breaks.
+            // The library resumes a download, but gives up when the body of a listing or a copy
+            // breaks.
             let body = if is_download {
                 body
             } else {
@@ -116,7 +117,8 @@ impl Transport {
     }
 
     fn observe(&self, head: &mut Parts) {
-        // A version ID alone proves nothing: Garage sends one. With versioning suspended, the marker's is "null".
+        // A version ID alone proves nothing: Garage sends one. With versioning suspended, the
+        // marker's is "null".
         if header(head, "x-amz-delete-marker") == Some("true")
             && header(head, "x-amz-version-id") != Some("null")
         {

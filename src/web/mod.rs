@@ -1,7 +1,9 @@
-//! HTTP transport without routes: the server loop of the API and the gateway, and the one HTTP(S) client.
+//! HTTP transport without routes: the server loop of the API and the gateway, and the one HTTP(S)
+//! client.
 //!
-//! Invariants: a client that makes the server wait cannot lock others out, and no connection is opened to an address
-//! that the client's filter refuses. Start reading at [`Server`] or [`Client`].
+//! Invariants: a client that makes the server wait cannot lock others out, and no connection is
+//! opened to an address that the client's filter refuses. Start reading at [`Server`] or
+//! [`Client`].
 
 mod client;
 mod error;

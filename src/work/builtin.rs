@@ -22,7 +22,8 @@ pub enum InputTask {
     Fetch,
     /// Pins the input on the worker until it is unpinned there. The parameter `name` names the pin.
     Pin,
-    /// Hashes every block that the worker stores of the input; the result lists missing and damaged ones.
+    /// Hashes every block that the worker stores of the input; the result lists missing and damaged
+    /// ones.
     Verify,
     /// Hashes every file of the input; the result is a list that `sha256sum --check` reads.
     Hash,

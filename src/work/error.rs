@@ -44,7 +44,8 @@ pub enum WorkError {
         /// How it ended.
         message: String,
     },
-    /// This task did not run here, which says nothing about other tasks of its kind. Another attempt may succeed.
+    /// This task did not run here, which says nothing about other tasks of its kind. Another
+    /// attempt may succeed.
     #[error("{message}")]
     Unsuited {
         /// Why.

@@ -38,7 +38,8 @@ pub struct TaskContext {
     pub content: Content,
     /// The task.
     pub task: TaskId,
-    /// The fencing token of the attempt: it grows with every assignment. External systems can refuse smaller ones.
+    /// The fencing token of the attempt: it grows with every assignment. External systems can
+    /// refuse smaller ones.
     pub fence: Fence,
     /// The kind, as submitted.
     pub kind: String,
@@ -46,7 +47,8 @@ pub struct TaskContext {
     pub input: Option<Cid>,
     /// The submitter's parameters.
     pub params: BTreeMap<String, String>,
-    /// Cancelled when the attempt must stop. The future is dropped soon after, so only other threads need to check it.
+    /// Cancelled when the attempt must stop. The future is dropped soon after, so only other
+    /// threads need to check it.
     pub cancel: CancellationToken,
     /// Whether the input is a folder that a job has made for this task.
     pub(super) in_job: bool,
@@ -60,7 +62,8 @@ pub struct TaskContext {
 }
 
 impl TaskContext {
-    /// Leaves it to the runner to sync and hold the result, which it does after it has freed the attempt's slot.
+    /// Leaves it to the runner to sync and hold the result, which it does after it has freed the
+    /// attempt's slot.
     pub(super) fn without_syncs(self) -> Self {
         TaskContext {
             content: self.content.without_syncs(),
@@ -69,8 +72,8 @@ impl TaskContext {
         }
     }
 
-    /// Awaits work that needs no blocks, and before which none were added. Otherwise no block that this node stores
-    /// meanwhile could be collected until the attempt ends.
+    /// Awaits work that needs no blocks, and before which none were added. Otherwise no block that
+    /// this node stores meanwhile could be collected until the attempt ends.
     pub(super) async fn without_blocks<T>(&self, work: impl Future<Output = T>) -> T {
         let set = |guard| {
             if let Some(adding) = self.adding.upgrade() {
@@ -129,7 +132,8 @@ impl TaskContext {
             .add_stream(pieces, options)
             .await
             .map_err(|error| match error {
-                // Built-in kinds make their output while they read the input, whose errors decide about another attempt.
+                // Built-in kinds make their output while they read the input, whose errors decide
+                // about another attempt.
                 ContentError::Input(source) => {
                     source.downcast().unwrap_or_else(ContentError::Input)
                 }
@@ -142,17 +146,20 @@ impl TaskContext {
     }
 }
 
-/// Runs tasks of one kind. A task may run more than once, even on several workers at a time; one outcome counts.
+/// Runs tasks of one kind. A task may run more than once, even on several workers at a time; one
+/// outcome counts.
 pub trait TaskHandler: Send + Sync + 'static {
     /// Runs one attempt. Dropping the future cancels it.
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>>;
 
-    /// Whether an attempt reads all of its input. Then a small input is fetched while the attempt waits for a slot.
+    /// Whether an attempt reads all of its input. Then a small input is fetched while the attempt
+    /// waits for a slot.
     fn reads_whole_input(&self) -> bool {
         false
     }
 
-    /// A text that changes whenever the handler's results may. Without one, jobs do not reuse its results.
+    /// A text that changes whenever the handler's results may. Without one, jobs do not reuse its
+    /// results.
     fn version(&self) -> Option<String> {
         None
     }
@@ -262,8 +269,8 @@ impl Registry {
     }
 }
 
-// The runner catches panics of handlers and reports them, so that a registry can be used after one. Without this, what holds
-// a registry would be no unwind-safe type either.
+// The runner catches panics of handlers and reports them, so that a registry can be used after one.
+// Without this, what holds a registry would be no unwind-safe type either.
 impl std::panic::UnwindSafe for Registry {}
 impl std::panic::RefUnwindSafe for Registry {}
 

@@ -1,8 +1,9 @@
 //! Runs cluster tasks on a worker: handlers by kind, and the retention of their outputs.
 //!
-//! The node passes a [`TaskRunner`] to the cluster as its data plane; library users register their own
-//! [`TaskHandler`]s. Invariants: an output is durable and held (a garbage-collection root) before its success is
-//! reported; a refused attempt loses only its own hold; memory does not grow with the input.
+//! The node passes a [`TaskRunner`] to the cluster as its data plane; library users register their
+//! own [`TaskHandler`]s. Invariants: an output is durable and held (a garbage-collection root)
+//! before its success is reported; a refused attempt loses only its own hold; memory does not grow
+//! with the input.
 
 mod builtin;
 mod bundle;

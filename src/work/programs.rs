@@ -28,7 +28,8 @@ pub(crate) struct HandlerNote {
 #[derive(Default)]
 struct Loaded {
     handlers: BTreeMap<String, ProcessHandler>,
-    /// The handler of sent programs, if no author is allowed. It is not announced, and runs only for the repo's owner.
+    /// The handler of sent programs, if no author is allowed. It is not announced, and runs only
+    /// for the repo's owner.
     withheld: Option<ProcessHandler>,
     /// The value of `tasks.program_authors`.
     authors: Vec<String>,
@@ -47,13 +48,15 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
-    /// The handlers of `settings`, which `search` has found. It blocks while it hashes their programs.
+    /// The handlers of `settings`, which `search` has found. It blocks while it hashes their
+    /// programs.
     pub fn new(
         settings: &Settings,
         search: Search,
         repo: PathBuf,
     ) -> Result<Arc<Self>, ConfigError> {
-        // A file that appears in the working or home folder may come from a download, or from a task.
+        // A file that appears in the working or home folder may come from a download, or from a
+        // task.
         let search = Search {
             named: settings.file.clone(),
             here: repo.clone(),
@@ -129,7 +132,8 @@ impl Programs {
         self.search.candidates().iter().map(stamp).collect()
     }
 
-    /// Reads the settings again if their file has changed; returns whether new ones are in force. It blocks.
+    /// Reads the settings again if their file has changed; returns whether new ones are in force.
+    /// It blocks.
     fn reload_now(&self) -> bool {
         let mut stamps = self.stamps.lock();
         let current = self.current_stamps();
@@ -176,7 +180,8 @@ impl Programs {
         self.loaded().handlers.keys().cloned().collect()
     }
 
-    /// The entries among the kinds of the member `own` that announce authors, slots and what bundles need.
+    /// The entries among the kinds of the member `own` that announce authors, slots and what
+    /// bundles need.
     pub(super) fn features(&self, own: PeerId) -> Vec<String> {
         let loaded = self.loaded();
         let authors = loaded

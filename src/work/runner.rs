@@ -1,8 +1,10 @@
-//! The cluster's [`DataPlane`]: runs task attempts on this node's content, and retains their outputs.
+//! The cluster's [`DataPlane`]: runs task attempts on this node's content, and retains their
+//! outputs.
 //!
-//! A hold is a garbage-collection root with an owner. An attempt's output is held by [`OwnerKind::Attempt`]. When the
-//! Raft log has accepted the completion, the hold moves to [`OwnerKind::TaskResult`] until the cluster deletes the task;
-//! when it was refused, only the holds of that attempt are released.
+//! A hold is a garbage-collection root with an owner. An attempt's output is held by
+//! [`OwnerKind::Attempt`]. When the Raft log has accepted the completion, the hold moves to
+//! [`OwnerKind::TaskResult`] until the cluster deletes the task; when it was refused, only the
+//! holds of that attempt are released.
 
 mod catalog;
 mod copies;
@@ -83,7 +85,8 @@ fn cluster_owner(task: &TaskId, fence: &Fence) -> Owner {
 }
 
 impl TaskRunner {
-    /// A runner for the kinds of `registry`, with at most `capacity` concurrent attempts (enforced by the leader).
+    /// A runner for the kinds of `registry`, with at most `capacity` concurrent attempts (enforced
+    /// by the leader).
     pub fn new(content: Content, registry: Registry, capacity: u32) -> Self {
         let registry = Arc::new(registry);
         let copies = Arc::new(Throttle::unlimited());
@@ -170,7 +173,8 @@ impl TaskRunner {
         alongside(attempt, prefetch).await
     }
 
-    /// The log of an ended task of [`TaskRunner::run_here`] from `offset` on; `None` if there is none of this attempt.
+    /// The log of an ended task of [`TaskRunner::run_here`] from `offset` on; `None` if there is
+    /// none of this attempt.
     pub(crate) async fn output_here(
         &self,
         task: TaskId,
@@ -266,7 +270,8 @@ impl TaskRunner {
         let content = self.content_for(&spec);
         let read: Vec<Cid> = spec.input.into_iter().chain(invocation.program).collect();
         let _read = content.hold_all(&read).await?;
-        // The handler's threads must also stop when this future is dropped, as at the end of a membership.
+        // The handler's threads must also stop when this future is dropped, as at the end of a
+        // membership.
         let cancel = cancel.child_token();
         let dropped = cancel.clone().drop_guard();
         let context = TaskContext {
@@ -339,7 +344,8 @@ impl TaskRunner {
         })
     }
 
-    /// The author may have content without announcing it, as a part of a folder. That of a detached job may be gone.
+    /// The author may have content without announcing it, as a part of a folder. That of a detached
+    /// job may be gone.
     fn hint_author(&self, cid: &Cid, spec: &TaskSpec) {
         if spec.params.get(IN_JOB).is_none_or(String::is_empty) {
             self.content.hint(cid, spec.author);

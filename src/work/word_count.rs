@@ -1,9 +1,10 @@
-//! The task kind `word-count`: counts lines, words and bytes of all files of the input, as `wc` does.
+//! The task kind `word-count`: counts lines, words and bytes of all files of the input, as `wc`
+//! does.
 //!
-//! As GNU `wc` in the C locale: a line is a newline byte, a word is a longest run of bytes that are none of space, tab,
-//! newline, vertical tab, form feed and carriage return. No word spans two files; a file that occurs twice in the tree
-//! counts twice; symbolic links are not files. The result is one JSON file,
-//! `{"files":…,"bytes":…,"lines":…,"words":…}` and a newline.
+//! As GNU `wc` in the C locale: a line is a newline byte, a word is a longest run of bytes that are
+//! none of space, tab, newline, vertical tab, form feed and carriage return. No word spans two
+//! files; a file that occurs twice in the tree counts twice; symbolic links are not files. The
+//! result is one JSON file, `{"files":…,"bytes":…,"lines":…,"words":…}` and a newline.
 
 use futures::TryStreamExt;
 use serde::{Deserialize, Serialize};

@@ -1,5 +1,6 @@
-//! Checks the code against `docs/architecture.md`: imports follow the layers, each large dependency has one importing
-//! module, sans-IO files do no I/O, files have a module comment and a length limit.
+//! Checks the code against `docs/architecture.md`: imports follow the layers, each large dependency
+//! has one importing module, sans-IO files do no I/O, files have a module comment and a length
+//! limit.
 
 use std::{
     collections::BTreeMap,
@@ -246,7 +247,8 @@ fn only_the_platform_module_reads_proc() {
     check(wrong);
 }
 
-/// A `parse()` whose type is inferred escapes this check; `limits` finds those that a route reaches.
+/// A `parse()` whose type is inferred escapes this check; `limits` finds those that a route
+/// reaches.
 #[test]
 fn ids_are_decoded_within_a_limit() {
     let id = r"([[:word:]]+::)*(Cid|PeerId|Multiaddr)";
@@ -478,8 +480,8 @@ fn first_segment(path: &str) -> String {
         .collect()
 }
 
-/// Whether a line of code uses `name` as a path: a whole word that is followed by `::`, `;`, ` as ` or, for a path with
-/// two segments, by anything that is not part of a word.
+/// Whether a line of code uses `name` as a path: a whole word that is followed by `::`, `;`, ` as `
+/// or, for a path with two segments, by anything that is not part of a word.
 fn names(line: &str, name: &str) -> bool {
     let word = |c: char| c.is_alphanumeric() || c == '_';
     let trimmed = line.trim_start();

@@ -1,4 +1,5 @@
-//! Tests of the command line and the HTTP APIs with real daemons: output formats, errors and rejected input.
+//! Tests of the command line and the HTTP APIs with real daemons: output formats, errors and
+//! rejected input.
 
 use std::{
     ffi::OsStr,

@@ -1,5 +1,5 @@
-//! Checks `src/cluster` against the table in `docs/internals/cluster.md`: a folder imports only from lower layers, so no
-//! cycle crosses folders.
+//! Checks `src/cluster` against the table in `docs/internals/cluster.md`: a folder imports only
+//! from lower layers, so no cycle crosses folders.
 
 use std::{collections::BTreeMap, fs, path::Path};
 

@@ -1,5 +1,7 @@
-//! Starts real daemons from the built binary on free loopback ports, and runs its commands against them.
-// Other processes send no events to wait on, so this file polls with the clock, up to `WAIT_TIMEOUT`.
+//! Starts real daemons from the built binary on free loopback ports, and runs its commands against
+//! them.
+// Other processes send no events to wait on, so this file polls with the clock, up to
+// `WAIT_TIMEOUT`.
 #![allow(clippy::disallowed_methods)]
 
 use std::{
@@ -253,7 +255,8 @@ impl Daemon {
         })
     }
 
-    /// Attaches strace, which delays every sync, or those of `file`, and lists them in `log`, until the daemon dies.
+    /// Attaches strace, which delays every sync, or those of `file`, and lists them in `log`, until
+    /// the daemon dies.
     pub fn delay_syncs(
         &self,
         delay: Duration,
@@ -362,7 +365,8 @@ pub fn within<T>(limit: Duration, what: &str, mut ask: impl FnMut() -> Option<T>
 
 /// Writes to standard error directly: `cargo test` captures the output of passing tests.
 pub fn loudly(text: &str) {
-    // `.ci/run` repeats such lines in its summary. One write keeps the output of other tests out of it.
+    // `.ci/run` repeats such lines in its summary. One write keeps the output of other tests out of
+    // it.
     let line = format!(
         "\nLOUD  {}: {text}\n",
         std::thread::current().name().unwrap_or("a test")
@@ -516,7 +520,8 @@ pub fn http(
     (status, head, String::from_utf8_lossy(&body).into_owned())
 }
 
-/// Sends a raw HTTP request; returns status, lower-case headers and the decoded body without trailers.
+/// Sends a raw HTTP request; returns status, lower-case headers and the decoded body without
+/// trailers.
 pub fn http_bytes(
     daemon: &Daemon,
     request: &str,

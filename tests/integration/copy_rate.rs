@@ -23,7 +23,8 @@ fn write(file: &Path, chunks: usize) {
     fs::write(file, (0..chunks).flat_map(chunk).collect::<Vec<_>>()).unwrap();
 }
 
-/// Pins each entry of `folder`, and watches the worker until it has `chunks` chunks. A slow machine only fetches less.
+/// Pins each entry of `folder`, and watches the worker until it has `chunks` chunks. A slow machine
+/// only fetches less.
 fn assert_copied_within_rate(folder: &Path, chunks: usize) {
     let cluster = Cluster::start(1, 1);
     let master = &cluster.masters[0];

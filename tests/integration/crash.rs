@@ -1,5 +1,5 @@
-//! Crash tests with SIGKILL and damaged repos: nothing acknowledged is lost, damaged caches are rebuilt, and a master
-//! with a damaged log never votes.
+//! Crash tests with SIGKILL and damaged repos: nothing acknowledged is lost, damaged caches are
+//! rebuilt, and a master with a damaged log never votes.
 
 #[path = "../rigs/content.rs"]
 mod content;
@@ -80,8 +80,8 @@ impl Drop for StopOnDrop<'_> {
     }
 }
 
-/// Adds files, unpins and pins some, until the daemon dies; records every change before the request and after the
-/// acknowledgement.
+/// Adds files, unpins and pins some, until the daemon dies; records every change before the request
+/// and after the acknowledgement.
 fn write(api: &str, folder: &Path, numbers: std::ops::Range<u64>, acknowledged: &Acknowledged) {
     let run = |args: &[&str]| -> Output {
         binary()
@@ -268,7 +268,8 @@ fn killed_while_writing(collected: bool) {
     });
 }
 
-/// Submits tasks to the masters in turn until `stop` is set; adds the acknowledged ones to `accepted`.
+/// Submits tasks to the masters in turn until `stop` is set; adds the acknowledged ones to
+/// `accepted`.
 fn submit(apis: &[String], client: u64, accepted: &Mutex<BTreeSet<String>>, stop: &AtomicBool) {
     for turn in client.. {
         if stop.load(Ordering::Relaxed) {
@@ -391,8 +392,8 @@ fn killing_masters_loses_no_accepted_task_and_no_term() {
     }
 }
 
-/// With a slow disk, the leader's followers store entries that it has only in memory. After a kill and an immediate
-/// restart, it must not reuse their log indexes.
+/// With a slow disk, the leader's followers store entries that it has only in memory. After a kill
+/// and an immediate restart, it must not reuse their log indexes.
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_leader_killed_during_a_log_sync_reuses_no_log_index() {
@@ -450,7 +451,8 @@ fn a_leader_killed_during_a_log_sync_reuses_no_log_index() {
     });
     let swarm = first.swarm[0].clone();
     first.signal(Signal::KILL);
-    // A traced process is reaped only after its tracer has seen its death, and this tracer sleeps for a minute.
+    // A traced process is reaped only after its tracer has seen its death, and this tracer sleeps
+    // for a minute.
     tracer.kill().unwrap();
     tracer.wait().unwrap();
     let repo = first.kill();
@@ -633,7 +635,8 @@ fn writer() {
     panic!("it is to continue until it is killed: {ended:?}");
 }
 
-/// Starts a daemon, by `wrapper` if it has words, without reading its output; returns it and its API address.
+/// Starts a daemon, by `wrapper` if it has words, without reading its output; returns it and its
+/// API address.
 fn started(wrapper: &[&str], repo: &Path, out: fn() -> Stdio) -> (std::process::Child, String) {
     let plain = binary();
     let mut words = wrapper.iter().map(OsStr::new).chain([plain.get_program()]);
@@ -716,8 +719,8 @@ fn a_daemon_survives_closed_output_pipes() {
     assert!(child.wait().unwrap().success());
 }
 
-/// Kills a process with concurrent adds, pin updates, changes of the files tree and compaction: everything acknowledged
-/// survives, and the tree is in its state before or after the last change.
+/// Kills a process with concurrent adds, pin updates, changes of the files tree and compaction:
+/// everything acknowledged survives, and the tree is in its state before or after the last change.
 #[test]
 fn adds_pins_files_and_compaction_survive_kills() {
     let mut random = Random::new();

@@ -1,4 +1,5 @@
-//! The daemon's side of the dashboard: its files, `ui`, and the routes made for it. `ui/check.sh` tests the pages.
+//! The daemon's side of the dashboard: its files, `ui`, and the routes made for it. `ui/check.sh`
+//! tests the pages.
 
 use std::{collections::BTreeSet, io::Read};
 

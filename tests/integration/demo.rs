@@ -1,4 +1,5 @@
-//! `demo`, with real processes on loopback. `ui/tests/demo.test.mjs` looks at the cluster that it ends on.
+//! `demo`, with real processes on loopback. `ui/tests/demo.test.mjs` looks at the cluster that it
+//! ends on.
 
 use std::{
     path::Path,

@@ -97,7 +97,8 @@ fn work(cli: &Cli, folder: &Path) {
     );
     assert_eq!(entries["entries"][1]["type"], "directory");
     cli.ok(&["files", "mv", &format!("/a/{added}"), "/a/named"], "");
-    // `add --to-files`, to a path or into a directory: without a pin only the tree protects the content.
+    // `add --to-files`, to a path or into a directory: without a pin only the tree protects the
+    // content.
     cli.ok(&["files", "mkdir", "/to"], "");
     let file = file.to_str().unwrap();
     cli.ok(

@@ -1,4 +1,5 @@
-//! Many connections cost a daemon little: idle ones, and thousands on which a peer stalls or talks nonsense.
+//! Many connections cost a daemon little: idle ones, and thousands on which a peer stalls or talks
+//! nonsense.
 
 use std::{
     fs,
@@ -128,7 +129,8 @@ fn quic_handshakes_that_are_never_finished_keep_no_peer_out() {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let mut answer = [0; 2048];
     socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
-    // More than `swarm.pending_connections`. As if their senders were forged, they ignore the answer.
+    // More than `swarm.pending_connections`. As if their senders were forged, they ignore the
+    // answer.
     for _ in 0..400 {
         let (_, mut connection) = endpoint
             .connect(now, config.clone(), target, "127.0.0.1")
@@ -137,7 +139,8 @@ fn quic_handshakes_that_are_never_finished_keep_no_peer_out() {
         // The first packet begins a handshake, even if the TLS hello continues in a second.
         let first = connection.poll_transmit(now, 1, &mut packet).unwrap();
         socket.send_to(&packet[..first.size], target).unwrap();
-        // A long header has flags, a version, and then the connection ids of receiver and sender behind their lengths.
+        // A long header has flags, a version, and then the connection ids of receiver and sender
+        // behind their lengths.
         let own_id = &packet[6 + packet[5] as usize..][..9];
         while answer[5..14] != *own_id {
             socket.recv(&mut answer).expect("the daemon answers");
@@ -213,7 +216,8 @@ fn ten_thousand_connections_neither_fill_the_memory_nor_stop_a_fetch() {
         "{BYTES} bytes took {alone:?}, and {flooded:?} during {tried} connections; the server's memory grew by {grown} MiB"
     );
     assert!(grown < 64, "the server's memory grew by {grown} MiB");
-    // Four threads that do nothing but connect leave an honest peer less of two cores; the guard is generous.
+    // Four threads that do nothing but connect leave an honest peer less of two cores; the guard is
+    // generous.
     assert!(
         flooded < alone * 8 + Duration::from_secs(5),
         "{alone:?} alone, {flooded:?} in the flood"

@@ -1,4 +1,5 @@
-//! Tests of IPLD formats on the command line and over HTTP: dag, block, cid, refs, resolve, CAR archives.
+//! Tests of IPLD formats on the command line and over HTTP: dag, block, cid, refs, resolve, CAR
+//! archives.
 
 use std::{
     io::Write,
@@ -9,7 +10,8 @@ use std::{
 use crate::common::{Daemon, Start, binary};
 use serde_json::{Value, json};
 
-/// `{"object":{"with":{"4":"nested","objects":{"!":"!"}}}}` of the published fixtures, as DAG-CBOR and DAG-JSON.
+/// `{"object":{"with":{"4":"nested","objects":{"!":"!"}}}}` of the published fixtures, as DAG-CBOR
+/// and DAG-JSON.
 const NESTED: &str = "{\"object\": {\"with\": {\"objects\": {\"!\": \"!\"}, \"4\": \"nested\"}}}";
 const NESTED_CBOR: &str = "bafyreib7zq4mhl7fwtmftjn7d7mmlwf6gi32vimlsjkn25w2e5xlhz2deu";
 const NESTED_JSON: &str = "baguqeeraf5gk7lfzh2l2hgbsqiv5z4oj5kxhnv6keki7zvcsont3ejnou4bq";
@@ -361,7 +363,8 @@ fn cid_commands_need_no_repo() {
     assert!(ok(nowhere, &["cid", "hashes", "-n"], "").contains("   18  sha2-256\n"));
 }
 
-/// A block with a valid hash that its codec cannot decode: it can be stored, but its DAG never counts as complete.
+/// A block with a valid hash that its codec cannot decode: it can be stored, but its DAG never
+/// counts as complete.
 #[test]
 fn malformed_blocks_do_not_count_as_complete() {
     let folder = tempfile::tempdir().unwrap();

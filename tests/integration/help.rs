@@ -1,4 +1,5 @@
-//! `--help` and completions: the examples of every command succeed, and completions know every command.
+//! `--help` and completions: the examples of every command succeed, and completions know every
+//! command.
 
 use std::{
     fs,
@@ -11,7 +12,8 @@ use std::{
 use crate::common::{Cluster, Daemon, Start, binary, eventually, loudly};
 use regex::{Captures, Regex};
 
-/// Run by other tests: the demo starts six daemons, and the examples here share a cluster that must stay as it is.
+/// Run by other tests: the demo starts six daemons, and the examples here share a cluster that must
+/// stay as it is.
 const ELSEWHERE: &[&str] = &[
     "demo",
     "job ",
@@ -135,8 +137,8 @@ struct World {
     second_cid: String,
     file_cid: String,
     value_cid: String,
-    /// Of a cluster: its DHT, its master's address, the APIs of its master and of its leecher, a text, and a task that
-    /// has counted its words.
+    /// Of a cluster: its DHT, its master's address, the APIs of its master and of its leecher, a
+    /// text, and a task that has counted its words.
     namespace: String,
     member: String,
     master_api: String,

@@ -1,5 +1,6 @@
-//! Keeps what the releases accepted and printed: commands and flags, routes and their parameters, JSON keys and settings,
-//! tried on today's program. `fixtures/released/COMMIT-interface.json` lists what a release added, and never changes.
+//! Keeps what the releases accepted and printed: commands and flags, routes and their parameters,
+//! JSON keys and settings, tried on today's program. `fixtures/released/COMMIT-interface.json`
+//! lists what a release added, and never changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,8 @@ type Lists = BTreeMap<String, Vec<String>>;
 
 #[derive(Deserialize)]
 struct Released {
-    /// Flags that every command takes. Spellings of one flag, with values it takes, have `|` between them.
+    /// Flags that every command takes. Spellings of one flag, with values it takes, have `|`
+    /// between them.
     #[serde(rename = "every command")]
     every_command: Vec<String>,
     /// Words and flags by command.

@@ -199,7 +199,8 @@ fn a_worker_with_a_new_key_is_no_member_and_joins_again() {
     );
 }
 
-/// Writes the settings of the repo `name`, with a log file beside them; returns their path and a reader of the log.
+/// Writes the settings of the repo `name`, with a log file beside them; returns their path and a
+/// reader of the log.
 fn logged_settings(
     folder: &Path,
     name: &str,

@@ -129,7 +129,8 @@ fn tasks_fail_over_and_killed_members_return() {
         .json(&["task", "submit", "word-count", &cid, "--wait"]);
     assert_eq!(task["state"], "completed", "{task}");
 
-    // Restarted on its repo, the killed master is the same member, and the others learn its new port.
+    // Restarted on its repo, the killed master is the same member, and the others learn its new
+    // port.
     let back = cluster.restart(&repo);
     assert_eq!(back.peer, dead_peer);
     let port = back.address();
@@ -151,7 +152,8 @@ fn tasks_fail_over_and_killed_members_return() {
     });
     cluster.masters.push(back);
 
-    // The same for a worker killed right after its result was reported; garbage collection keeps the result.
+    // The same for a worker killed right after its result was reported; garbage collection keeps
+    // the result.
     let fresh = tempfile::tempdir().unwrap();
     folder_of_text(fresh.path(), 2);
     let worker = cluster.workers.remove(0);

@@ -1,4 +1,5 @@
-//! Keeps `docs/reference/json.md` true: every command is run with `--format json`, and what it prints is compared with its table.
+//! Keeps `docs/reference/json.md` true: every command is run with `--format json`, and what it
+//! prints is compared with its table.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -69,7 +70,8 @@ fn page() -> (BTreeMap<String, Keys>, BTreeSet<String>) {
     (tables, quoted(bytes).into_iter().collect())
 }
 
-/// Every key of a value, with the type found; `known` says which objects repeat the keys beside them, and where any type is.
+/// Every key of a value, with the type found; `known` says which objects repeat the keys beside
+/// them, and where any type is.
 fn flatten(value: &Value, path: &str, known: &Keys, out: &mut Keys) {
     let is = |kind: &str| known.get(path).is_some_and(|types| types.contains(kind));
     let found = match value {

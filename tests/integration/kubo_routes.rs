@@ -1,4 +1,5 @@
-//! What scripts and clients that were written for Kubo rely on: its `config` lines, its error texts, its list of routes.
+//! What scripts and clients that were written for Kubo rely on: its `config` lines, its error
+//! texts, its list of routes.
 
 use serde_json::Value;
 

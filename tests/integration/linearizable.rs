@@ -1,5 +1,5 @@
-//! Masters that are killed and paused still act as one: the history of a setting, written and read by several clients at a time, is
-//! that of a single copy.
+//! Masters that are killed and paused still act as one: the history of a setting, written and read
+//! by several clients at a time, is that of a single copy.
 
 use std::{
     collections::BTreeMap,
@@ -84,7 +84,8 @@ async fn client(
     }
 }
 
-/// Revisions give the only order that the writes can have had; it must agree with the clock and with what was read.
+/// Revisions give the only order that the writes can have had; it must agree with the clock and
+/// with what was read.
 fn check(mut history: Vec<Operation>) {
     let mut values = BTreeMap::new();
     let mut written = BTreeMap::new();

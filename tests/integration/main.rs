@@ -1,6 +1,8 @@
-//! The integration tests, one module per topic. They are one binary because each binary links the whole crate again.
+//! The integration tests, one module per topic. They are one binary because each binary links the
+//! whole crate again.
 //!
-//! Tests run beside each other in one process: environment, current folder and limits are set for child processes only.
+//! Tests run beside each other in one process: environment, current folder and limits are set for
+//! child processes only.
 
 mod access;
 mod architecture;

@@ -1,5 +1,5 @@
-//! Tests of repo export, import and migration with the real binary: from Kubo's repo and from a running API, with
-//! interruptions, and with repos of earlier layouts.
+//! Tests of repo export, import and migration with the real binary: from Kubo's repo and from a
+//! running API, with interruptions, and with repos of earlier layouts.
 
 use std::{
     collections::BTreeMap,
@@ -49,7 +49,8 @@ fn fails(repo: &Path, args: &[&str]) -> String {
     String::from_utf8(out.stderr).unwrap()
 }
 
-/// The content that a transfer must preserve: pins with kinds and names, the root of the files tree, all blocks.
+/// The content that a transfer must preserve: pins with kinds and names, the root of the files
+/// tree, all blocks.
 #[derive(Debug, PartialEq)]
 struct RepoContent {
     pins: Vec<String>,
@@ -360,7 +361,8 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     out
 }
 
-/// The output of `ipfs pin ls` and `ipfs files stat` for the Kubo repo in the fixture, created by Kubo 0.44.
+/// The output of `ipfs pin ls` and `ipfs files stat` for the Kubo repo in the fixture, created by
+/// Kubo 0.44.
 const KUBO_PINS: [&str; 5] = [
     "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn recursive",
     "QmXyi4ndDeBTnN4kRmKFqM3y2A96Ca7EBAr8ge2d5V8EcQ direct näme",
@@ -503,7 +505,8 @@ fn a_locked_or_damaged_kubo_repo_is_reported() {
     );
 }
 
-/// Replaces a block by a filestore reference to `len` bytes at `offset` of a file or URL, as `ipfs add --nocopy` does.
+/// Replaces a block by a filestore reference to `len` bytes at `offset` of a file or URL, as
+/// `ipfs add --nocopy` does.
 fn refer(kubo: &Path, key: &str, to: &str, offset: u8, len: u8) {
     let mut record = vec![0x0a, to.len() as u8];
     record.extend_from_slice(to.as_bytes());
@@ -617,7 +620,8 @@ const FIRST_PINS: [&str; 3] = [
     "bafybeiaz6ztzjnzcgcjx4ous4y3ud5lz5xxquarla7gzx2a6hmrdfx6kv4 recursive",
 ];
 
-/// The first opening migrates the repo to the current layout. A kill at any time during it loses no content.
+/// The first opening migrates the repo to the current layout. A kill at any time during it loses no
+/// content.
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn an_interrupted_migration_loses_nothing() {
@@ -671,8 +675,8 @@ fn an_interrupted_migration_loses_nothing() {
     assert!(kills > 0, "every kill came too late");
 }
 
-/// A layout 2 repo of a killed daemon: pins and files tree are only in the journal, and no checkpoint covers the
-/// blocks.
+/// A layout 2 repo of a killed daemon: pins and files tree are only in the journal, and no
+/// checkpoint covers the blocks.
 #[test]
 fn a_layout_2_repo_opens_after_a_crash() {
     let dir = tempfile::tempdir().unwrap();

@@ -250,7 +250,8 @@ fn members_of_a_cluster_use_the_name_of_a_leecher() {
     cluster.masters[0].ok(&["task", "submit", "word-count", &path, "--wait"]);
 }
 
-/// A DNS server on loopback with TXT records for `_dnslink.site.example.org`, in parts of 20 bytes; returns its address.
+/// A DNS server on loopback with TXT records for `_dnslink.site.example.org`, in parts of 20 bytes;
+/// returns its address.
 fn dns_server(texts: [&'static str; 3]) -> String {
     const QUESTION: &[u8] = b"\x08_dnslink\x04site\x07example\x03org\x00\x00\x10\x00\x01";
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();

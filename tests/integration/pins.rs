@@ -1,4 +1,5 @@
-//! Tests of pins on the command line and `/api/v0` of real daemons: names, updates, verification, interruptions.
+//! Tests of pins on the command line and `/api/v0` of real daemons: names, updates, verification,
+//! interruptions.
 
 use std::{io::Write, path::Path};
 
@@ -6,7 +7,8 @@ use crate::common::{Daemon, Start, binary};
 use ipfs_kit::Client;
 use serde_json::{Value, json};
 
-/// Adds a directory of three files without a pin; returns the CIDs of the directory and of its first file.
+/// Adds a directory of three files without a pin; returns the CIDs of the directory and of its
+/// first file.
 fn folder(daemon: &Daemon, at: &Path, salt: &str) -> (String, String) {
     std::fs::create_dir_all(at).unwrap();
     for name in ["a", "b", "c"] {

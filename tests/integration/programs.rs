@@ -1,4 +1,5 @@
-//! Tasks run by programs of a worker's operator: inputs, results, limits, and that no process outlives an attempt.
+//! Tasks run by programs of a worker's operator: inputs, results, limits, and that no process
+//! outlives an attempt.
 
 use std::{
     collections::BTreeSet,
@@ -717,7 +718,8 @@ fn token(leader: &Daemon, role: &str) -> String {
         .to_owned()
 }
 
-/// With this timing the election takes about as long as a worker on a local network continues without a leader.
+/// With this timing the election takes about as long as a worker on a local network continues
+/// without a leader.
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_long_attempt_outlives_a_vanished_leader() {

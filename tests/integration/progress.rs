@@ -137,7 +137,8 @@ fn progress_is_shown_on_a_terminal_and_not_in_a_pipe() {
     ];
     for (args, word) in &commands {
         let seen = sandbox.seen(args);
-        // A quick command ends before its line is drawn a second time; the last line in a pipe has all its bytes.
+        // A quick command ends before its line is drawn a second time; the last line in a pipe has
+        // all its bytes.
         assert!(
             seen.contains(word) && seen.contains("B/s"),
             "{args:?}: {seen:?}"
@@ -256,7 +257,8 @@ fn daemon(sandbox: &Sandbox, repo: &str) -> Daemon {
     )
 }
 
-/// The final text on the terminal: the output after the last control sequence, which cleared the progress lines.
+/// The final text on the terminal: the output after the last control sequence, which cleared the
+/// progress lines.
 fn left(seen: &str) -> &str {
     let Some((_, last)) = seen.rsplit_once("\x1b[") else {
         return seen;

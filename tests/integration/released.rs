@@ -1,8 +1,9 @@
-//! Compatibility tests: repos of released builds open completely, and their masters work together with current ones.
+//! Compatibility tests: repos of released builds open completely, and their masters work together
+//! with current ones.
 //!
-//! `tests/fixtures/released/COMMIT.tar.xz` has the repos of a peer, three masters and a worker, written by that
-//! release; `COMMIT.json` has its output for them. Masters of two builds in one cluster need the old binary, which
-//! `tests/rigs/released.sh` builds.
+//! `tests/fixtures/released/COMMIT.tar.xz` has the repos of a peer, three masters and a worker,
+//! written by that release; `COMMIT.json` has its output for them. Masters of two builds in one
+//! cluster need the old binary, which `tests/rigs/released.sh` builds.
 
 mod upgrade;
 
@@ -142,7 +143,8 @@ fn says(answer: &Value, expected: &Value) -> bool {
     }
 }
 
-/// Repeats a command until its JSON contains everything expected: members report copies and exchange records later.
+/// Repeats a command until its JSON contains everything expected: members report copies and
+/// exchange records later.
 fn eventually_says(what: &str, expected: &Value, run: impl Fn() -> Output) -> Value {
     let mut previous = None;
     eventually(&format!("{what} says {expected}"), || {
@@ -217,8 +219,8 @@ fn state_of(repo: &Path) -> (u32, [u8; 32]) {
     found
 }
 
-/// The variable that sets a daemon's clock back to a minute after `repo` was written. Later its certificate has
-/// expired and its tasks are pruned.
+/// The variable that sets a daemon's clock back to a minute after `repo` was written. Later its
+/// certificate has expired and its tasks are pruned.
 fn clock_of(repo: &Path) -> (&'static str, String) {
     let age = repo
         .metadata()
@@ -608,7 +610,8 @@ fn a_cluster_with_the_first_release_names_the_master_that_is_too_old_for_a_comma
     // Both stay: a stopped worker would make the cluster unhealthy.
     for member in &["worker", "leecher"].map(|role| mixed.start(role, false, Some((&master, role))))
     {
-        // The default limit of one call is 10 s: the status must not wait for alerts that this master does not have.
+        // The default limit of one call is 10 s: the status must not wait for alerts that this
+        // master does not have.
         assert_eq!(
             member.json(&["cluster", "status", "--timeout", "8s"])["healthy"],
             true

@@ -1,4 +1,5 @@
-//! Tests of `repo` on the command line and `/api/v0`: statistics, garbage collection, storage limit, verification.
+//! Tests of `repo` on the command line and `/api/v0`: statistics, garbage collection, storage
+//! limit, verification.
 
 use std::{path::Path, process::Output};
 
@@ -127,8 +128,8 @@ fn repo_gc_removes_unpinned_blocks() {
     daemon.ok(&["files", "rm", "/seen"]);
     daemon.ok(&["unpin", &pinned]);
     let text = String::from_utf8(daemon.ok(&["repo", "gc", "--quiet"])).unwrap();
-    // The file's two chunks and root, what was in the files tree, a root of that, and the empty root: it is known
-    // without being stored.
+    // The file's two chunks and root, what was in the files tree, a root of that, and the empty
+    // root: it is known without being stored.
     assert_eq!(
         text.lines()
             .filter(|line| line.starts_with("bafkrei"))
@@ -211,7 +212,8 @@ fn the_storage_limit_holds_and_gc_frees_space() {
     let stat: Value =
         serde_json::from_slice(&limited(&["repo", "stat", "--format", "json"]).stdout).unwrap();
     assert_eq!(stat["storage_max"], json!(4_000_000));
-    // Writes over the limit fail with advice; reading, removing, pins and the files tree still work.
+    // Writes over the limit fail with advice; reading, removing, pins and the files tree still
+    // work.
     let refused = limited(&["add", &file("second", 1_500_000)]);
     let text = String::from_utf8(refused.stderr).unwrap();
     assert!(!refused.status.success(), "{text}");
@@ -315,7 +317,8 @@ fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
     assert_eq!(sound, json!({"damaged": []}));
     let cid = pinned.to_bytes();
     let segment = "blocks/00000001.seg";
-    // The file, the position of the flipped bit, the text that reports it, and whether it is repaired.
+    // The file, the position of the flipped bit, the text that reports it, and whether it is
+    // repaired.
     type Flip<'a> = (&'a str, usize, u8, &'a [u8], &'a str, bool);
     let flips: &[Flip] = &[
         (segment, 13, 0, b"", segment, true),

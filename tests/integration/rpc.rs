@@ -11,7 +11,8 @@ use serde_json::Value;
 
 /// A valid CID without providers.
 const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
-/// Failing requests with their expected responses; tests/interop/kubo.sh runs the same against Kubo.
+/// Failing requests with their expected responses; tests/interop/kubo.sh runs the same against
+/// Kubo.
 const ERRORS: &str = include_str!("../interop/errors.txt");
 
 fn start(folder: &Path) -> Daemon {
@@ -306,8 +307,8 @@ fn arguments_come_from_the_query_and_the_body() {
     );
 }
 
-/// Kubo's command line sends the last, empty chunk apart from the form. Closing a connection with unread bytes resets
-/// it, and the client loses the end of the response.
+/// Kubo's command line sends the last, empty chunk apart from the form. Closing a connection with
+/// unread bytes resets it, and the client loses the end of the response.
 #[test]
 fn a_request_is_read_to_its_end_after_its_form() {
     let folder = tempfile::tempdir().unwrap();

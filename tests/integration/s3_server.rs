@@ -1,4 +1,5 @@
-//! The part of S3 that tiers use, in memory and without signatures. `tests/rigs/tier.py` runs a real server.
+//! The part of S3 that tiers use, in memory and without signatures. `tests/rigs/tier.py` runs a
+//! real server.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

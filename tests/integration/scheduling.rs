@@ -1,4 +1,5 @@
-//! The scheduler of real masters with many simulated workers: what a task costs, where it runs, and a change of leader.
+//! The scheduler of real masters with many simulated workers: what a task costs, where it runs, and
+//! a change of leader.
 
 #[path = "../../benches/tools/fleet/mod.rs"]
 mod fleet;
@@ -137,7 +138,8 @@ fn metric(node: &Daemon, series: &str) -> Option<usize> {
         .find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
 }
 
-/// The leader's messages and row reads for a task. The lower quartile leaves out the tasks beside which timers ran.
+/// The leader's messages and row reads for a task. The lower quartile leaves out the tasks beside
+/// which timers ran.
 fn cost(master: &Daemon, workers: &Workers, new_input: impl Fn() -> Cid) -> [usize; 2] {
     let rows_read = || {
         // The scheduler answers this after it has handled all earlier events.
@@ -208,7 +210,8 @@ fn among_many_workers_a_few_queries_find_the_holders() {
     }
     assert_eq!(workers.fleet.counts().local, pins.len());
 
-    // The worker that an idle cluster chooses is busy while another gets a result and fetches an input.
+    // The worker that an idle cluster chooses is busy while another gets a result and fetches an
+    // input.
     let long = submit(&master, "simulated", None, json!({ "ms": "3600000" }));
     let fetched = new_cid();
     let stored = [
@@ -245,7 +248,8 @@ fn a_task_whose_holder_has_answered_waits_for_no_silent_worker() {
     eventually("the holder's answer", || {
         (workers.fleet.counts().held > 0).then_some(())
     });
-    // The outcome of the first follows the answer, and the second follows what the leader has made of that.
+    // The outcome of the first follows the answer, and the second follows what the leader has made
+    // of that.
     for _ in 0..2 {
         run(&master, None, json!({}));
     }

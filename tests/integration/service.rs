@@ -1,4 +1,5 @@
-//! Commands beside a daemon that has other settings, variables or another user. `tests/deploy/guest.sh` has systemd.
+//! Commands beside a daemon that has other settings, variables or another user.
+//! `tests/deploy/guest.sh` has systemd.
 
 use std::{
     fs::{self, Permissions},

@@ -1,4 +1,5 @@
-//! The daemon as a server: its flags, workers, statistics, log and stop, and the diagnostic commands.
+//! The daemon as a server: its flags, workers, statistics, log and stop, and the diagnostic
+//! commands.
 
 use std::{
     fs,

@@ -1,4 +1,5 @@
-//! Tests of commands with several arguments (add, cat, ls, get, stat, pin), archives, and Kubo's flags.
+//! Tests of commands with several arguments (add, cat, ls, get, stat, pin), archives, and Kubo's
+//! flags.
 
 use std::{
     fs,
@@ -261,7 +262,8 @@ fn get_writes_several_paths_under_their_names() {
         (&json!(b), &json!(6), &json!(1))
     );
 
-    // Without -o they are written to the working directory, named by the last segment of their paths.
+    // Without -o they are written to the working directory, named by the last segment of their
+    // paths.
     sandbox.ok(&["get", &one]);
     assert_eq!(read("one.jpg"), "one");
     sandbox.ok(&["get", &a, &b]);

@@ -1,4 +1,5 @@
-//! What a cluster decides for its members: values of their own settings, and which machine runs a task.
+//! What a cluster decides for its members: values of their own settings, and which machine runs a
+//! task.
 
 use rustix::process::Signal;
 use serde_json::Value;

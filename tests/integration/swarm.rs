@@ -137,7 +137,8 @@ fn a_daemon_warns_once_that_its_connection_limit_keeps_peers_out() {
     );
 }
 
-/// systemd and login shells allow 1,024 files at first, which the default number of connections alone would use up.
+/// systemd and login shells allow 1,024 files at first, which the default number of connections
+/// alone would use up.
 #[test]
 fn a_daemon_has_more_connections_than_its_soft_limit_of_open_files() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! The disk cache, and archived blocks in the repo. `tests/rigs/tier.py` has the faults of a real S3 server.
+//! The disk cache, and archived blocks in the repo. `tests/rigs/tier.py` has the faults of a real
+//! S3 server.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

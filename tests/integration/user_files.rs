@@ -1,4 +1,5 @@
-//! Records, queries and job lists as people and other tools write them: they are read rightly, or with a message.
+//! Records, queries and job lists as people and other tools write them: they are read rightly, or
+//! with a message.
 
 use std::fs;
 

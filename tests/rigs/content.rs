@@ -1,6 +1,7 @@
-//! The content workload of the crash tests: concurrent adds, pins that are added, updated and removed, changes of the
-//! files tree, and compaction. All content is computed from numbers, so a check knows every expected byte. Shared by
-//! `crash_writer.rs` (power failures) and `tests/integration/crash.rs` (SIGKILL).
+//! The content workload of the crash tests: concurrent adds, pins that are added, updated and
+//! removed, changes of the files tree, and compaction. All content is computed from numbers, so a
+//! check knows every expected byte. Shared by `crash_writer.rs` (power failures) and
+//! `tests/integration/crash.rs` (SIGKILL).
 #![allow(clippy::disallowed_methods)]
 
 use std::{

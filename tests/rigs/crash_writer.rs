@@ -1,10 +1,10 @@
-//! Writes to a repo and prints each acknowledgement; after a crash it checks that nothing acknowledged is lost. Driven
-//! by `powercut.sh`.
+//! Writes to a repo and prints each acknowledgement; after a crash it checks that nothing
+//! acknowledged is lost. Driven by `powercut.sh`.
 //!
-//! `crash_writer write REPO` writes blocks, pins, log entries, votes and states until it is killed or its disk fails;
-//! `crash_writer content REPO` adds, pins and changes the files tree beside log entries and votes. `crash_writer check
-//! REPO < ACKNOWLEDGEMENTS` opens the repo and compares. Standard output, with the acknowledgements, must not be on the
-//! disk under test.
+//! `crash_writer write REPO` writes blocks, pins, log entries, votes and states until it is killed
+//! or its disk fails; `crash_writer content REPO` adds, pins and changes the files tree beside log
+//! entries and votes. `crash_writer check REPO < ACKNOWLEDGEMENTS` opens the repo and compares.
+//! Standard output, with the acknowledgements, must not be on the disk under test.
 
 mod content;
 
@@ -139,7 +139,8 @@ async fn blocks(repo: Repo, first: u64) -> Result<(), Fail> {
     Ok(())
 }
 
-/// Commits lazily to a separate key-value engine and syncs at intervals, as the Raft state machine does.
+/// Commits lazily to a separate key-value engine and syncs at intervals, as the Raft state machine
+/// does.
 async fn states(repo: Repo, run: u64) -> Result<(), Fail> {
     let kv = repo.open_kv(KV)?;
     let mut next = last_number(&kv, "applied")? + 1;
@@ -169,7 +170,8 @@ async fn states(repo: Repo, run: u64) -> Result<(), Fail> {
     }
 }
 
-/// Appends to the write-ahead log concurrently, stores votes, truncates the tail and purges the head.
+/// Appends to the write-ahead log concurrently, stores votes, truncates the tail and purges the
+/// head.
 async fn entries(
     wal: ipfs_kit::store::Wal,
     recovered: ipfs_kit::store::Recovered,

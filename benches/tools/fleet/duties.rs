@@ -1,4 +1,5 @@
-//! What a real worker costs the leader beside its session: topics, the roster, pins, settings and calls.
+//! What a real worker costs the leader beside its session: topics, the roster, pins, settings and
+//! calls.
 
 use futures::{AsyncWriteExt, future::join_all};
 use ipfs_kit::{

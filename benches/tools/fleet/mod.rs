@@ -1,8 +1,9 @@
 //! Simulated workers for real masters, shared by `tools workers` and the tests of the scheduler.
 //!
-//! Each has libp2p connections of its own and speaks the real protocols, but has no repo: it remembers the CIDs of its pins,
-//! inputs and results. It runs the kinds `noop` and `simulated`. A task takes as many milliseconds as its parameter `ms`
-//! says, and its result is the CID in the parameter `result`.
+//! Each has libp2p connections of its own and speaks the real protocols, but has no repo: it
+//! remembers the CIDs of its pins, inputs and results. It runs the kinds `noop` and `simulated`. A
+//! task takes as many milliseconds as its parameter `ms` says, and its result is the CID in the
+//! parameter `result`.
 
 mod duties;
 mod session;

@@ -1,4 +1,5 @@
-//! The calls that differ between Linux and macOS. Both modules have the same items, which `linux` documents.
+//! The calls that differ between Linux and macOS. Both modules have the same items, which `linux`
+//! documents.
 //!
 //! Outside this module only `work::process` reads `/proc`, after [`check_supervision`] has passed.
 //! `docs/guides/install.md` lists what macOS lacks.

@@ -81,7 +81,8 @@ Examples:
 Examples:
   ipfs-kit cluster leave"))]
     Leave {
-        /// Leave although this is the only master, which ends the cluster, or has the only copy of a pin
+        /// Leave although this is the only master, which ends the cluster, or has the only copy of
+        /// a pin
         #[arg(long)]
         force: bool,
     },

@@ -31,7 +31,8 @@ impl Names {
             .filter_map(|word| self.0.get_key_value(word))
     }
 
-    /// Ends each line with the name of the first member in it, so that its other fields keep their positions.
+    /// Ends each line with the name of the first member in it, so that its other fields keep their
+    /// positions.
     pub fn annotate(&self, text: &str) -> String {
         let line = |line| {
             self.found(line)
@@ -41,7 +42,8 @@ impl Names {
         text.lines().map(line).collect::<Vec<_>>().join("\n")
     }
 
-    /// Replaces the peer IDs in sentences by names that are unique, and so work in the commands that they advise.
+    /// Replaces the peer IDs in sentences by names that are unique, and so work in the commands
+    /// that they advise.
     pub fn substitute(&self, text: &str) -> String {
         let unique = self
             .found(text)

@@ -159,7 +159,8 @@ pub struct StoreOptions {
     /// Title in that record
     #[arg(long, conflicts_with = "only_hash")]
     pub title: Option<String>,
-    /// Also copy it into the files tree (MFS): to PATH, or into the directory PATH if it ends with a slash
+    /// Also copy it into the files tree (MFS): to PATH, or into the directory PATH if it ends with
+    /// a slash
     #[arg(long, value_name = "PATH", conflicts_with_all = ["only_hash", "wrap_with_directory"])]
     pub to_files: Option<String>,
     /// Record the modes of files and folders

@@ -36,7 +36,8 @@ pub enum BlockCommand {
     Rm(RmArgs),
 }
 
-/// Writes a block's bytes to standard output, whatever --format says; fetches the block if it is missing.
+/// Writes a block's bytes to standard output, whatever --format says; fetches the block if it is
+/// missing.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit block get CID > block")]

@@ -63,7 +63,8 @@ pub struct PutArgs {
     /// Files with one value each; - is standard input
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<PathBuf>,
-    /// Codec to store the values in: dag-cbor, dag-json, dag-pb, cbor, json or raw [default: dag-cbor]
+    /// Codec to store the values in: dag-cbor, dag-json, dag-pb, cbor, json or raw [default:
+    /// dag-cbor]
     #[arg(long, value_name = "CODEC")]
     pub store_codec: Option<String>,
     /// Codec of the input [default: dag-json]
@@ -104,7 +105,8 @@ pub struct ResolveArgs {
     pub path: Option<String>,
 }
 
-/// Counts the blocks and bytes of each DAG, and of all together without repeated blocks. Fetches missing blocks.
+/// Counts the blocks and bytes of each DAG, and of all together without repeated blocks. Fetches
+/// missing blocks.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<StatOutput>("Examples:
   ipfs-kit dag stat CID
@@ -117,7 +119,8 @@ pub struct StatArgs {
     pub progress: ProgressArg,
 }
 
-/// Writes a DAG to standard output as an archive (CARv1), whatever --format says; fetches missing blocks.
+/// Writes a DAG to standard output as an archive (CARv1), whatever --format says; fetches missing
+/// blocks.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit dag export CID > photos.car
@@ -134,7 +137,8 @@ pub struct ExportArgs {
     pub progress: ProgressArg,
 }
 
-/// Imports archives and pins their roots. Every block is hashed, and all are durable when the command returns.
+/// Imports archives and pins their roots. Every block is hashed, and all are durable when the
+/// command returns.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<ImportOutput>("Examples:
   ipfs-kit dag import photos.car more.car

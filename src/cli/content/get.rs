@@ -50,7 +50,8 @@ pub struct GetArgs {
     /// CIDs, or paths below them [default: the lines of standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
-    /// Output path; for several CIDs, the folder for all of them [default: the last part of CID/PATH]
+    /// Output path; for several CIDs, the folder for all of them [default: the last part of
+    /// CID/PATH]
     #[arg(short, long, value_name = "PATH")]
     pub output: Option<PathBuf>,
     /// Folder to write into; created if it is missing

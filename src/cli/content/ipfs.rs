@@ -1,4 +1,5 @@
-//! `ipfs add|get|pin`: the same commands with commas between several arguments, as `ipfs_kit_py` has them.
+//! `ipfs add|get|pin`: the same commands with commas between several arguments, as `ipfs_kit_py`
+//! has them.
 
 use std::{ffi::OsString, path::Path};
 
@@ -28,7 +29,8 @@ pub struct IpfsArgs {
     pub rest: Vec<OsString>,
 }
 
-/// Rewrites the command line `all`, which ends in `rest` after the word `ipfs`, without that word and the commas.
+/// Rewrites the command line `all`, which ends in `rest` after the word `ipfs`, without that word
+/// and the commas.
 pub fn split_commas(mut all: Vec<OsString>, rest: &[OsString]) -> Vec<OsString> {
     all.truncate(all.len().saturating_sub(rest.len()));
     // There may be options between that word and the command.

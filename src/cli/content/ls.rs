@@ -90,7 +90,8 @@ pub async fn run(args: LsArgs, context: &Context) -> Result<(), Failure> {
         quiet: context.common.quiet,
     };
     let look = args.size || args.resolve_type;
-    // In tasks of their own: a request that is not polled while another reply is printed could time out.
+    // In tasks of their own: a request that is not polled while another reply is printed could time
+    // out.
     let tasks = Tasks::new();
     let request = |path: String| {
         let client = client.clone();
@@ -155,7 +156,8 @@ impl Out<'_> {
         }
     }
 
-    /// Prints the entries. An error of standard output ends the command, an error of the folder only this list.
+    /// Prints the entries. An error of standard output ends the command, an error of the folder
+    /// only this list.
     async fn entries(
         &mut self,
         path: &str,

@@ -18,7 +18,8 @@ use crate::{
     names::ContentPath,
 };
 
-/// Adds, lists, updates and checks pins, whose content garbage collection keeps. 'pin CID' is 'pin add CID'.
+/// Adds, lists, updates and checks pins, whose content garbage collection keeps. 'pin CID' is 'pin
+/// add CID'.
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = json_help::<PinOutput>("Examples:
@@ -90,7 +91,8 @@ Examples:
   ipfs-kit pin verify --verbose      whole pins too
   ipfs-kit pin verify --quiet        the CIDs of broken pins alone"))]
     Verify {
-        /// CIDs, or paths below them [default: recursive pins, versions, pin requests, cluster copies, results]
+        /// CIDs, or paths below them [default: recursive pins, versions, pin requests, cluster
+        /// copies, results]
         #[arg(value_name = "CID[/PATH]")]
         paths: Vec<String>,
     },

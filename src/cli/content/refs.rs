@@ -10,7 +10,8 @@ use crate::{
     http::{client::RefsOptions, model::dag::RefLine},
 };
 
-/// Lists the links of blocks, in depth-first order; fetches missing blocks. 'refs local' lists all blocks in the repo.
+/// Lists the links of blocks, in depth-first order; fetches missing blocks. 'refs local' lists all
+/// blocks in the repo.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<RefsOutput>(
     "Placeholders in a template: <src>, <dst> and <linkname> (in Kubo, the option is --format).

@@ -7,7 +7,8 @@ use serde::Serialize;
 use super::pin::paths_or_stdin;
 use crate::cli::{Context, Failure, Need, json_help, reach};
 
-/// Removes pins: all of them, or none when one does not exist. The content stays until garbage is collected.
+/// Removes pins: all of them, or none when one does not exist. The content stays until garbage is
+/// collected.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<UnpinOutput>("Examples:
   ipfs-kit unpin CID

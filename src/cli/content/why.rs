@@ -12,7 +12,8 @@ use crate::{
     http::rest::why::{ClusterHold, HeldRoot, OwnerReply, WhyReply},
 };
 
-/// Lists what keeps a CID on this node and in its cluster: each owner, until when, and where the copies are.
+/// Lists what keeps a CID on this node and in its cluster: each owner, until when, and where the
+/// copies are.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<WhyReply>("It also finds a CID inside a held folder, version or result. If the lists may be incomplete, it says why and exits with 1.
 

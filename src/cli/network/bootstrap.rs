@@ -11,8 +11,8 @@ use crate::{
 
 /// Shows and changes the list of bootstrap peers.
 ///
-/// While the node knows few DHT servers it connects to them. With the profile 'public' the list begins with peers of the public
-/// IPFS network.
+/// While the node knows few DHT servers it connects to them. With the profile 'public' the list
+/// begins with peers of the public IPFS network.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit bootstrap list

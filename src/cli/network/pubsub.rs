@@ -26,7 +26,8 @@ use crate::{
     },
 };
 
-/// Exchanges messages with the connected peers that subscribe to a topic. They are signed, but neither secret nor stored.
+/// Exchanges messages with the connected peers that subscribe to a topic. They are signed, but
+/// neither secret nor stored.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit pubsub sub news --timeout 1s

@@ -16,7 +16,8 @@ use crate::{
     },
 };
 
-/// Creates, lists and revokes API tokens: this node's own, also without a daemon, and those of its cluster.
+/// Creates, lists and revokes API tokens: this node's own, also without a daemon, and those of its
+/// cluster.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Tokens are required when the API listens beyond loopback, or the setting api.auth is 'required'.

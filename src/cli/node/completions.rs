@@ -37,7 +37,8 @@ pub fn run(args: &CompletionsArgs) -> Result<(), Failure> {
     let mut out = Vec::new();
     clap_complete::generate(shell, &mut command, "ipfs-kit", &mut out);
     if args.shell == Shell::Bash {
-        // clap_complete 4.6 uses two different function names when the program's name contains a dash.
+        // clap_complete 4.6 uses two different function names when the program's name contains a
+        // dash.
         let text = String::from_utf8_lossy(&out).replace("ipfs__subcmd__kit", "ipfs__kit");
         out = text.into_bytes();
     }

@@ -29,10 +29,11 @@ use crate::{
 
 /// Shows, changes and checks settings.
 ///
-/// A flag overrides the environment variable, which overrides the settings file, which overrides the default. The file
-/// is the first of ./ipfs_config.yaml, ./ipfs_config.json, config.yaml and config.json in the repo, in ~/.ipfs_kit and
-/// in /etc/ipfs_kit; --config FILE names another. Once a daemon has run on the repo, these commands use its file,
-/// variables and flags. Restart a running daemon to apply changes.
+/// A flag overrides the environment variable, which overrides the settings file, which overrides
+/// the default. The file is the first of ./ipfs_config.yaml, ./ipfs_config.json, config.yaml and
+/// config.json in the repo, in ~/.ipfs_kit and in /etc/ipfs_kit; --config FILE names another. Once
+/// a daemon has run on the repo, these commands use its file, variables and flags. Restart a
+/// running daemon to apply changes.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit config show                              every setting, its value and where that comes from

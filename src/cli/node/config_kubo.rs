@@ -12,7 +12,8 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub struct KuboArgs {
-    /// A key of Kubo's configuration, such as Addresses.API, to show or change in place of a command
+    /// A key of Kubo's configuration, such as Addresses.API, to show or change in place of a
+    /// command
     #[arg(required = true, value_parser = kubo_key)]
     key: Option<String>,
     /// Its new value

@@ -7,7 +7,8 @@ use crate::{
     http::rest::doctor::DoctorReply,
 };
 
-/// Says in words how well the daemon is connected and reached, and what to change, also on the router.
+/// Says in words how well the daemon is connected and reached, and what to change, also on the
+/// router.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<DoctorReply>("Examples:
   ipfs-kit doctor"))]

@@ -79,7 +79,8 @@ async fn connect(context: &Context) -> Result<Client, Failure> {
     Ok(client.with_timeout(context.timeout_or(Some(DEFAULT_TIMEOUT))))
 }
 
-/// Looks for the repo's daemon at each call: it may start after the assistant, or restart on another port.
+/// Looks for the repo's daemon at each call: it may start after the assistant, or restart on
+/// another port.
 fn service_of_repo(context: &Context, permissions: Arc<Permissions>) -> Result<Service, Failure> {
     let context = Arc::new(context.with_settings(context.settings()?.clone()));
     let find_daemon = move || {

@@ -15,7 +15,8 @@ pub struct ThrowAway {
 }
 
 impl ThrowAway {
-    /// Asks for SIGTERM when the parent process dies. `parent` must be its ID, and `repo` the daemon's repo.
+    /// Asks for SIGTERM when the parent process dies. `parent` must be its ID, and `repo` the
+    /// daemon's repo.
     pub fn follow(parent: u32, repo: &Path) -> Result<Self, Failure> {
         platform::terminate_with_parent()
             .map_err(|e| Failure::new(format!("cannot watch the parent process: {e}")))?;
@@ -31,7 +32,8 @@ impl ThrowAway {
         }
     }
 
-    /// After the daemon has stopped: when the parent is dead, removes the repo and the demo's folder around it.
+    /// After the daemon has stopped: when the parent is dead, removes the repo and the demo's
+    /// folder around it.
     pub fn clean_up(&self, repo: &Path) {
         if getppid() == Some(self.parent) {
             return;

@@ -19,7 +19,8 @@ use crate::{
     },
 };
 
-/// Prints the address of the daemon's dashboard. In a terminal it also opens it, with $BROWSER or the desktop's browser.
+/// Prints the address of the daemon's dashboard. In a terminal it also opens it, with $BROWSER or
+/// the desktop's browser.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<UiOutput>("Examples:
   ipfs-kit ui"))]

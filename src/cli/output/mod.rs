@@ -109,7 +109,8 @@ impl Context {
         self.settings()?.config(self.repo()?)
     }
 
-    /// The time limit: the flag's, else the settings'; `None` for 0. [`Context::settings`] reports wrong settings.
+    /// The time limit: the flag's, else the settings'; `None` for 0. [`Context::settings`] reports
+    /// wrong settings.
     pub fn timeout(&self) -> Option<Duration> {
         let configured = || {
             self.settings()
@@ -149,7 +150,8 @@ impl Context {
         Ok(())
     }
 
-    /// Prints a command's output in the format of `--format`. `text` is its text form, a method of the output type.
+    /// Prints a command's output in the format of `--format`. `text` is its text form, a method of
+    /// the output type.
     pub fn show<T: Serialize + JsonSchema>(
         &self,
         output: &T,
@@ -197,8 +199,8 @@ pub trait Item: Serialize + JsonSchema {
     const LIST: &'static str;
 }
 
-/// The output of a command that lists items, printed as they are found: one object with the list under
-/// [`Item::LIST`], or a line for each item.
+/// The output of a command that lists items, printed as they are found: one object with the list
+/// under [`Item::LIST`], or a line for each item.
 pub struct Listing<T> {
     format: Format,
     out: Vec<u8>,

@@ -54,7 +54,8 @@ impl PartFile {
             .map_err(|e| e.error)
     }
 
-    /// Syncs the file, renames it and syncs its folder. Without `replace`, an existing destination is an error.
+    /// Syncs the file, renames it and syncs its folder. Without `replace`, an existing destination
+    /// is an error.
     pub fn commit(self, replace: bool) -> io::Result<()> {
         self.file().sync_all()?;
         let PartFile { file, destination } = self;

@@ -1,4 +1,5 @@
-//! Progress on standard error: a line rewritten in place for people, JSON events for programs, nothing in a pipe.
+//! Progress on standard error: a line rewritten in place for people, JSON events for programs,
+//! nothing in a pipe.
 
 use std::{
     sync::LazyLock,
@@ -35,7 +36,8 @@ pub enum ProgressMode {
 /// The option `--progress`.
 #[derive(Args, Debug, Clone, Copy, Default)]
 pub struct ProgressArg {
-    /// Show progress on standard error; json: one object a line, twice a second [default: if it is a terminal]
+    /// Show progress on standard error; json: one object a line, twice a second [default: if it is
+    /// a terminal]
     #[arg(
         short,
         long,
@@ -73,7 +75,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The progress of `total` items; `what` is a verb such as `added`. By default it is shown on a terminal.
+    /// The progress of `total` items; `what` is a verb such as `added`. By default it is shown on a
+    /// terminal.
     pub fn new(context: &Context, flag: ProgressArg, what: &'static str, total: usize) -> Self {
         let display = match flag.progress {
             Some(ProgressMode::No) => None,

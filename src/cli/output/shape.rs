@@ -3,7 +3,8 @@
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-/// Rows that are buffered to compute the widths of columns; wider cells in later rows are not aligned.
+/// Rows that are buffered to compute the widths of columns; wider cells in later rows are not
+/// aligned.
 const ROWS: usize = 1000;
 
 /// Greatest width of a column, in characters.
@@ -29,7 +30,8 @@ pub fn yaml_item<T: Serialize>(value: &T) -> String {
     out
 }
 
-/// A value as text in columns: the objects of a list below a line of their keys, other values beside their keys.
+/// A value as text in columns: the objects of a list below a line of their keys, other values
+/// beside their keys.
 pub fn table<T: Serialize>(value: &T) -> String {
     table_of(serde_json::to_value(value).expect("plain data becomes JSON"))
 }

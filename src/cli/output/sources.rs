@@ -1,4 +1,5 @@
-//! Which repo and which settings a command uses: those that it names, else those of the daemon or the service.
+//! Which repo and which settings a command uses: those that it names, else those of the daemon or
+//! the service.
 
 use std::{
     fs::File,
@@ -26,7 +27,8 @@ pub(super) enum Sources {
 }
 
 impl Context {
-    /// The context of a command that sets up a node, and so must not depend on an earlier daemon or the service.
+    /// The context of a command that sets up a node, and so must not depend on an earlier daemon or
+    /// the service.
     pub fn standalone(&self) -> Context {
         Context {
             sources: Sources::Own,
@@ -34,7 +36,8 @@ impl Context {
         }
     }
 
-    /// The context with the settings that the repo's daemon reads, unless `--config` names another file.
+    /// The context with the settings that the repo's daemon reads, unless `--config` names another
+    /// file.
     pub fn of_daemon(&self) -> Result<Context, ConfigError> {
         let mut context = Context::new(self.common.clone());
         let own = self.own_search();

@@ -1,6 +1,7 @@
 //! Shows on a terminal which block a command waits for from the network.
 //!
-//! [`crate::cli::reach::node`] starts a [`Watch`], which polls the node. The lines disappear as soon as data arrives.
+//! [`crate::cli::reach::node`] starts a [`Watch`], which polls the node. The lines disappear as
+//! soon as data arrives.
 
 use std::time::{Duration, Instant};
 
@@ -83,7 +84,8 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Starts polling if standard error is a terminal, and names the client's requests to see only their waits.
+    /// Starts polling if standard error is a terminal, and names the client's requests to see only
+    /// their waits.
     pub fn begin(context: &Context, client: Client) -> (Client, Option<Watch>) {
         if !context.shows_progress() {
             return (client, None);

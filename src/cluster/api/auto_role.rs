@@ -1,6 +1,7 @@
 //! The role `auto`: measures this node, and moves it between worker and leecher.
 //!
-//! A worker drains itself first, and steps down only when the leader has taken every copy and task from it.
+//! A worker drains itself first, and steps down only when the leader has taken every copy and task
+//! from it.
 
 use std::{path::Path, sync::Arc, time::Duration};
 
@@ -36,7 +37,8 @@ pub(crate) struct AutoRole {
 }
 
 impl AutoRole {
-    /// The node's own blocks and tasks do not count against it: being a worker must not be the reason to step down.
+    /// The node's own blocks and tasks do not count against it: being a worker must not be the
+    /// reason to step down.
     fn share(&self, repo: &Path, stored: u64, storage_max: Option<u64>, tasks: u32) -> f64 {
         let has = resources::measure(
             repo.ancestors()

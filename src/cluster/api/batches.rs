@@ -1,4 +1,5 @@
-//! Submits many tasks at once. They share their messages and signatures, also with those of concurrent callers.
+//! Submits many tasks at once. They share their messages and signatures, also with those of
+//! concurrent callers.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -54,7 +55,8 @@ enum Queued {
 }
 
 impl Cluster {
-    /// Submits tasks, each of which is accepted or refused on its own; returns their ids and results in order.
+    /// Submits tasks, each of which is accepted or refused on its own; returns their ids and
+    /// results in order.
     pub(crate) async fn submit_batch(
         &self,
         tasks: Vec<NewTask>,

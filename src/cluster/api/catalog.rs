@@ -153,7 +153,8 @@ impl Cluster {
     }
 
     pub(crate) async fn change_catalog(&self, change: Change) -> Result<(), ClusterError> {
-        // The log keeps a limited number of ids, and this change names the state that it applies to.
+        // The log keeps a limited number of ids, and this change names the state that it applies
+        // to.
         let id = if matches!(change, Change::Settle { .. }) {
             NO_ID
         } else {
@@ -218,7 +219,8 @@ impl Cluster {
         }
     }
 
-    /// How far the copies of a pending entry are; on masters. The holders of a request also learn its origins.
+    /// How far the copies of a pending entry are; on masters. The holders of a request also learn
+    /// its origins.
     pub(crate) async fn progress(&self, entry: &Entry) -> Result<Progress, ClusterError> {
         let Some(status) = self.pin_status(entry.cid).await? else {
             return Ok(Progress::default());

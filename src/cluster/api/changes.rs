@@ -1,4 +1,5 @@
-//! What the layers above need to report the cluster's events: the changes that a master applies, and who may hear them.
+//! What the layers above need to report the cluster's events: the changes that a master applies,
+//! and who may hear them.
 
 use futures::{Stream, StreamExt, future};
 use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError::Lagged};
@@ -95,7 +96,8 @@ impl Cluster {
         )
     }
 
-    /// On a master, the final states of the tasks that end from now on. It reads no records, and a slow reader misses some.
+    /// On a master, the final states of the tasks that end from now on. It reads no records, and a
+    /// slow reader misses some.
     pub(crate) fn task_ends(&self) -> Option<impl Stream<Item = TaskState> + Send + use<>> {
         Some(
             BroadcastStream::new(self.raft()?.events()).filter_map(|event| {

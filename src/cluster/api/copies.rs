@@ -13,8 +13,9 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const SUBSTITUTE_WAIT: Duration = Duration::from_secs(3);
 
 impl Cluster {
-    /// Waits until a held root has its target of copies, or as many as the live members can keep, and at least one.
-    /// It outlasts a change of leader, and has no timeout. The caller tells its user if copies are lacking.
+    /// Waits until a held root has its target of copies, or as many as the live members can keep,
+    /// and at least one. It outlasts a change of leader, and has no timeout. The caller tells its
+    /// user if copies are lacking.
     pub(crate) async fn wait_for_copies(&self, root: Cid) -> Result<PinStatus, ClusterError> {
         let began = time::now();
         let mut last_activity = began;

@@ -1,4 +1,5 @@
-//! Makes this node a member by its static settings: joins the cluster, or founds it with the other candidates.
+//! Makes this node a member by its static settings: joins the cluster, or founds it with the other
+//! candidates.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -185,7 +186,8 @@ impl Enrolment {
         Ok(())
     }
 
-    /// Joins again if this node was removed while it was off. Ends when a leader has accepted it: a later removal holds.
+    /// Joins again if this node was removed while it was off. Ends when a leader has accepted it: a
+    /// later removal holds.
     pub async fn confirm(self) {
         while !self.cluster.inner.has_left.load(Ordering::Relaxed) {
             if let Err(error) = self.complete().await {

@@ -49,7 +49,8 @@ impl Cluster {
         }
     }
 
-    /// The cluster's feature level: the formats that all its masters can read, see [`crate::cluster::state::FEATURE_LEVEL`].
+    /// The cluster's feature level: the formats that all its masters can read, see
+    /// [`crate::cluster::state::FEATURE_LEVEL`].
     ///
     /// # Errors
     /// As [`Cluster::status`].
@@ -63,7 +64,8 @@ impl Cluster {
         )
     }
 
-    /// The open alerts, the oldest first, as the leader knows them; waits for an election in progress.
+    /// The open alerts, the oldest first, as the leader knows them; waits for an election in
+    /// progress.
     ///
     /// # Errors
     /// As [`Cluster::status`].
@@ -88,7 +90,8 @@ impl Cluster {
         }
     }
 
-    /// Warnings for the operator, one sentence each: wrong clocks, gaps in its privacy, and another cluster at the join addresses.
+    /// Warnings for the operator, one sentence each: wrong clocks, gaps in its privacy, and another
+    /// cluster at the join addresses.
     ///
     /// # Errors
     /// [`ClusterError::NotMember`].
@@ -107,7 +110,8 @@ impl Cluster {
         self.link().ok()?.stranding()
     }
 
-    /// The problems that a status shows. Without a leader they name the masters that have lost their repos.
+    /// The problems that a status shows. Without a leader they name the masters that have lost
+    /// their repos.
     pub(crate) async fn problems_of(&self, status: &ClusterStatus) -> Vec<Alert> {
         let request = RpcRequest::Members(MembersRequest::Wiped);
         if let (None, Ok(link)) = (status.leader, self.link())
@@ -137,7 +141,8 @@ impl Cluster {
         )
     }
 
-    /// On a master, sets the metric of the alert `no-leader`. It has to ask: a follower knows its last leader only.
+    /// On a master, sets the metric of the alert `no-leader`. It has to ask: a follower knows its
+    /// last leader only.
     pub(crate) async fn measure_leader(&self) {
         let Some(link) = self.link().ok().filter(|link| link.master.is_some()) else {
             return;
@@ -148,8 +153,8 @@ impl Cluster {
         );
     }
 
-    /// The alerts as they open and close, checked once a second; without a leader `no-leader` opens and the others stay.
-    /// The stream ends with this node's membership.
+    /// The alerts as they open and close, checked once a second; without a leader `no-leader` opens
+    /// and the others stay. The stream ends with this node's membership.
     ///
     /// # Errors
     /// [`ClusterError::NotMember`].

@@ -118,8 +118,8 @@ impl Cluster {
         }
     }
 
-    /// Reserves the pin requests of a name for this member's own token, or frees them. Returns the other member that
-    /// has the name; none if the leader runs an earlier release.
+    /// Reserves the pin requests of a name for this member's own token, or frees them. Returns the
+    /// other member that has the name; none if the leader runs an earlier release.
     pub(crate) async fn claim_account(
         &self,
         name: &str,

@@ -38,7 +38,8 @@ const PAGE: usize = 1_000;
 /// Holds that one log entry changes.
 const HOLDS_PER_ENTRY: usize = 16;
 
-/// The log during one term of this node as the leader. The term is the fence: later, nothing is written.
+/// The log during one term of this node as the leader. The term is the fence: later, nothing is
+/// written.
 pub(crate) struct JobLeader {
     services: Arc<Services>,
     tasks: Arc<TaskServer>,
@@ -80,7 +81,8 @@ impl Cluster {
         services.jobs.answer(from, request).await
     }
 
-    /// As [`Cluster::pin_status`], but `None` for a root that only jobs hold, as a whole or as a part.
+    /// As [`Cluster::pin_status`], but `None` for a root that only jobs hold, as a whole or as a
+    /// part.
     pub(crate) async fn pin_status_without_jobs(
         &self,
         root: Cid,
@@ -222,7 +224,8 @@ impl JobLeader {
             .collect()
     }
 
-    /// Unlike [`Cluster::release_pins`], this never reaches a later leader, which may need the holds.
+    /// Unlike [`Cluster::release_pins`], this never reaches a later leader, which may need the
+    /// holds.
     pub async fn release(&self, holds: Vec<Entry>) -> Result<(), ClusterError> {
         for holds in holds.chunks(HOLDS_PER_ENTRY) {
             let ids = holds.iter().map(|hold| hold.id.clone()).collect();
@@ -335,7 +338,8 @@ impl JobLeader {
 
     /// The tasks that have not ended, those of earlier leaders too, by the IDs of their jobs.
     pub async fn unfinished_tasks(&self) -> Result<BTreeMap<String, Vec<TaskId>>, ClusterError> {
-        // Submissions that were given up may still be on their way into the log; this entry follows them.
+        // Submissions that were given up may still be on their way into the log; this entry follows
+        // them.
         self.write(Vec::new()).await?;
         let mut found = BTreeMap::<String, Vec<TaskId>>::new();
         for state in [TaskState::Pending, TaskState::Assigned] {

@@ -14,7 +14,8 @@ use crate::cluster::model::{ClusterId, refused, storage};
 use crate::cluster::{Cluster, ClusterError};
 use crate::store::{Repo, pins::OwnerKind};
 
-/// A master that came back without its log, under the node ID that the others still have, could vote twice.
+/// A master that came back without its log, under the node ID that the others still have, could
+/// vote twice.
 const MASTER_NEEDS_LEADER: &str = "a master leaves only through its daemon and a leader; if the other masters are lost \
                                    for good, stop it and run 'ipfs-kit cluster recover --confirm' first";
 
@@ -26,11 +27,12 @@ pub(crate) struct Departure {
 }
 
 impl Cluster {
-    /// Ends this node's own membership; its copies become its own pins. With `force`, a worker needs no leader.
+    /// Ends this node's own membership; its copies become its own pins. With `force`, a worker
+    /// needs no leader.
     ///
     /// # Errors
-    /// [`ClusterError::Refused`] without `force` for the only master, with which the cluster ends, and for a member with
-    /// the only copy of a pin; [`ClusterError::NoLeader`].
+    /// [`ClusterError::Refused`] without `force` for the only master, with which the cluster ends,
+    /// and for a member with the only copy of a pin; [`ClusterError::NoLeader`].
     pub async fn leave(&self, force: bool) -> Result<ClusterId, ClusterError> {
         Ok(self.depart(force).await?.cluster)
     }
@@ -100,8 +102,9 @@ impl Cluster {
         })
     }
 
-    /// Before a membership in `next` begins, whose leader would have the copies of any other cluster dropped. They are
-    /// left when a certificate has expired, or the files of a membership were deleted by hand.
+    /// Before a membership in `next` begins, whose leader would have the copies of any other
+    /// cluster dropped. They are left when a certificate has expired, or the files of a membership
+    /// were deleted by hand.
     pub(in crate::cluster) async fn pin_foreign_copies(
         &self,
         next: Option<ClusterId>,

@@ -25,16 +25,18 @@ const RETURN_TIMEOUT: Duration = Duration::from_millis(600);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for another master to take the leadership from one that stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
-/// Lifetime of the token for a switch of roles. A node that is off for longer has to join with a new one.
+/// Lifetime of the token for a switch of roles. A node that is off for longer has to join with a
+/// new one.
 const SWITCH_TOKEN: Duration = Duration::from_secs(3600);
 
 impl Cluster {
-    /// Ends the membership of the member with this peer id or node id. Its tasks run elsewhere, and its number is never
-    /// used again. On masters only. For leechers see [`Cluster::remove_leecher`].
+    /// Ends the membership of the member with this peer id or node id. Its tasks run elsewhere, and
+    /// its number is never used again. On masters only. For leechers see
+    /// [`Cluster::remove_leecher`].
     ///
     /// # Errors
-    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for unknown members, for the only master and, without
-    /// `force`, for a member that is not lost and has the only copy of a pin.
+    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for unknown members, for the only
+    /// master and, without `force`, for a member that is not lost and has the only copy of a pin.
     pub async fn remove(&self, member: &str, force: bool) -> Result<Member, ClusterError> {
         let link = self.link()?;
         let side = link.master("remove members")?;
@@ -65,8 +67,8 @@ impl Cluster {
         })
     }
 
-    /// Stops (`true`) or resumes assigning tasks to a member. A drained master also gives up its vote as soon as another
-    /// master can take it. On masters only.
+    /// Stops (`true`) or resumes assigning tasks to a member. A drained master also gives up its
+    /// vote as soon as another master can take it. On masters only.
     ///
     /// # Errors
     /// As [`Cluster::remove`].
@@ -88,11 +90,12 @@ impl Cluster {
         Ok(Member { state, ..member })
     }
 
-    /// Passes the leadership to the master with this peer id or node id, or to the voter that answers first; returns the
-    /// new leader. On masters only.
+    /// Passes the leadership to the master with this peer id or node id, or to the voter that
+    /// answers first; returns the new leader. On masters only.
     ///
     /// # Errors
-    /// [`ClusterError::Refused`] when that master does not vote or answer, or no other does; [`ClusterError::Timeout`].
+    /// [`ClusterError::Refused`] when that master does not vote or answer, or no other does;
+    /// [`ClusterError::Timeout`].
     pub async fn transfer_leader(&self, to: Option<&str>) -> Result<PeerId, ClusterError> {
         let link = self.link()?;
         let side = link.master("transfer the leadership")?;
@@ -129,8 +132,8 @@ impl Cluster {
         leader.ok_or(ClusterError::Stopped)
     }
 
-    /// Returns this node's tasks to the leader and passes the leadership on, before the node stops; otherwise the others
-    /// would wait for its leases and heartbeats. It takes no task afterwards.
+    /// Returns this node's tasks to the leader and passes the leadership on, before the node stops;
+    /// otherwise the others would wait for its leases and heartbeats. It takes no task afterwards.
     pub async fn hand_over(&self) {
         let Ok(services) = self.services() else {
             return;
@@ -166,12 +169,12 @@ impl Cluster {
         }
     }
 
-    /// Gives a member another role while it runs: it is removed and admitted again under a new number, with its content.
-    /// On masters only; a leecher has to be reachable from this one.
+    /// Gives a member another role while it runs: it is removed and admitted again under a new
+    /// number, with its content. On masters only; a leecher has to be reachable from this one.
     ///
     /// # Errors
-    /// [`ClusterError::Refused`] for unknown members, for the only master, and for a future leecher with the only copy
-    /// of a pin; errors of the member's node.
+    /// [`ClusterError::Refused`] for unknown members, for the only master, and for a future leecher
+    /// with the only copy of a pin; errors of the member's node.
     pub async fn set_role(&self, member: &str, role: Role) -> Result<Member, ClusterError> {
         let link = self.link()?;
         let side = link.master("change roles")?;
@@ -236,7 +239,8 @@ impl Cluster {
         ask_to_switch(&link, peer, role, token, unlisted).await
     }
 
-    /// Completes a switch of roles or a readmission after the old membership has ended: joins with the token until that expires.
+    /// Completes a switch of roles or a readmission after the old membership has ended: joins with
+    /// the token until that expires.
     pub(crate) async fn join_again(&self, masters: Vec<MasterInfo>, next: NextRole) {
         let repo = &self.inner.parts.repo;
         let own = self.inner.parts.net.local_peer();
@@ -264,11 +268,12 @@ impl Cluster {
         }
     }
 
-    /// Ends the membership of a leecher: masters refuse its calls and its new tasks until it joins again. On masters only.
+    /// Ends the membership of a leecher: masters refuse its calls and its new tasks until it joins
+    /// again. On masters only.
     ///
     /// # Errors
-    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for a master or worker and, without `force`, for a peer
-    /// that does not answer as a member, as one whose ID is mistyped.
+    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for a master or worker and, without
+    /// `force`, for a peer that does not answer as a member, as one whose ID is mistyped.
     pub async fn remove_leecher(&self, peer: PeerId, force: bool) -> Result<(), ClusterError> {
         let link = self.link()?;
         link.master("remove members")?;

@@ -1,4 +1,5 @@
-//! The methods of [`Cluster`](super::Cluster), a file for each subject. They find the running features and call them.
+//! The methods of [`Cluster`](super::Cluster), a file for each subject. They find the running
+//! features and call them.
 
 mod access;
 pub mod auto_role;

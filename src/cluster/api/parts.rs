@@ -34,8 +34,8 @@ impl Cluster {
         }
     }
 
-    /// Adds a hold whose root is kept in these parts, or in those that it has already. The caller has given the parts
-    /// to the cluster.
+    /// Adds a hold whose root is kept in these parts, or in those that it has already. The caller
+    /// has given the parts to the cluster.
     pub(crate) async fn hold_spread(
         &self,
         entry: Entry,

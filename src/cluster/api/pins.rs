@@ -16,8 +16,8 @@ use crate::cluster::{Cluster, ClusterError};
 const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Cluster {
-    /// Pins DAGs in the cluster: members copy them until each has its target of copies. Returns when the pins are in the
-    /// log. Leechers may not pin.
+    /// Pins DAGs in the cluster: members copy them until each has its target of copies. Returns
+    /// when the pins are in the log. Leechers may not pin.
     ///
     /// # Errors
     /// [`ClusterError::Refused`] for leechers and for a full cluster; [`ClusterError::NoLeader`].
@@ -25,11 +25,12 @@ impl Cluster {
         self.pin_add_to(Pool::default(), cids).await
     }
 
-    /// As [`Cluster::pin_add`], with the numbers of copies of `pool`. A CID that is pinned with other numbers keeps its
-    /// copies until the new ones are complete.
+    /// As [`Cluster::pin_add`], with the numbers of copies of `pool`. A CID that is pinned with
+    /// other numbers keeps its copies until the new ones are complete.
     ///
     /// # Errors
-    /// As [`Cluster::pin_add`], and [`ClusterError::Refused`] when [`crate::cluster::state::group::MAX_POOLS`] other pools are in use.
+    /// As [`Cluster::pin_add`], and [`ClusterError::Refused`] when
+    /// [`crate::cluster::state::group::MAX_POOLS`] other pools are in use.
     pub async fn pin_add_to(&self, pool: Pool, cids: Vec<Cid>) -> Result<(), ClusterError> {
         self.giving(
             &cids,
@@ -50,7 +51,8 @@ impl Cluster {
     async fn change_pins(&self, cids: Vec<Cid>, add: bool, pool: Pool) -> Result<(), ClusterError> {
         let link = self.link()?;
         for part in cids.chunks(MAX_PIN_CHANGES) {
-            // An id costs two rows, and a master calls no other master that could keep an addition for later.
+            // An id costs two rows, and a master calls no other master that could keep an addition
+            // for later.
             let id = if add && link.master.is_some() {
                 server::NO_ID
             } else {
@@ -72,7 +74,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// A page of the cluster's pins, in the order of their ids; `after` is the end of the page before.
+    /// A page of the cluster's pins, in the order of their ids; `after` is the end of the page
+    /// before.
     ///
     /// # Errors
     /// [`ClusterError::NoLeader`] when no master can be reached.
@@ -93,10 +96,12 @@ impl Cluster {
         )
     }
 
-    /// As [`Cluster::pins`], for the pins in `state`: their CIDs, and the end of the page if more may follow.
+    /// As [`Cluster::pins`], for the pins in `state`: their CIDs, and the end of the page if more
+    /// may follow.
     ///
     /// # Errors
-    /// [`ClusterError::NoLeader`]; [`ClusterError::Outdated`] when the leader runs an earlier release.
+    /// [`ClusterError::NoLeader`]; [`ClusterError::Outdated`] when the leader runs an earlier
+    /// release.
     pub async fn pins_in(
         &self,
         state: PinState,
@@ -119,7 +124,8 @@ impl Cluster {
         }
     }
 
-    /// A warning if pins fall below their target without the member of this peer id or node id; `None` is this node.
+    /// A warning if pins fall below their target without the member of this peer id or node id;
+    /// `None` is this node.
     pub(crate) async fn removal_warning(&self, member: Option<&str>) -> Option<String> {
         let link = self.link().ok()?;
         let node = match member {
@@ -155,7 +161,8 @@ impl Cluster {
         ))
     }
 
-    /// Where the copies of a pin are, and why one is missing; `None` when the cluster has no such pin.
+    /// Where the copies of a pin are, and why one is missing; `None` when the cluster has no such
+    /// pin.
     ///
     /// # Errors
     /// [`ClusterError::NoLeader`].

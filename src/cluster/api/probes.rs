@@ -6,13 +6,15 @@ use crate::cluster::link::{RpcRequest, server::status_limit};
 use crate::cluster::{Cluster, ClusterError};
 
 impl Cluster {
-    /// Succeeds if a leader confirms its majority now, and on a master once that has applied the committed log.
+    /// Succeeds if a leader confirms its majority now, and on a master once that has applied the
+    /// committed log.
     pub(crate) async fn check_leader(&self) -> Result<(), ClusterError> {
         let link = self.link()?;
         if link.master.is_some() {
             return Box::pin(link.catch_up(status_limit(&link))).await;
         }
-        // The leader answers it after a read barrier. Unlike the status, it does not grow with the members.
+        // The leader answers it after a read barrier. Unlike the status, it does not grow with the
+        // members.
         Box::pin(link.call_leader(RpcRequest::Settings, status_limit(&link)))
             .await
             .map(drop)

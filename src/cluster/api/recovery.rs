@@ -18,11 +18,13 @@ use crate::store::Repo;
 const RETRY_INTERVAL: Duration = Duration::from_secs(3);
 
 impl Cluster {
-    /// Makes the master whose repo this is the only one of its cluster, after the majority of the masters was lost for good.
-    /// Changes that only the lost masters had are gone. No node may have the repo open.
+    /// Makes the master whose repo this is the only one of its cluster, after the majority of the
+    /// masters was lost for good. Changes that only the lost masters had are gone. No node may have
+    /// the repo open.
     ///
     /// # Errors
-    /// [`ClusterError::NotMember`]; [`ClusterError::Refused`] for the repo of another role; errors of the disk.
+    /// [`ClusterError::NotMember`]; [`ClusterError::Refused`] for the repo of another role; errors
+    /// of the disk.
     pub async fn recover(repo: &Repo) -> Result<Recovery, ClusterError> {
         recover_timed(repo, None).await
     }
@@ -35,8 +37,9 @@ impl Cluster {
         recover_timed(repo, Some(timing)).await
     }
 
-    /// Writes the cluster's state and key into a new file, from which [`Cluster::restore`] makes a master. On masters only.
-    /// The file has every change that was acknowledged before, and admits its holder as a master.
+    /// Writes the cluster's state and key into a new file, from which [`Cluster::restore`] makes a
+    /// master. On masters only. The file has every change that was acknowledged before, and admits
+    /// its holder as a master.
     ///
     /// # Errors
     /// [`ClusterError::NeedsMaster`]; [`ClusterError::NoLeader`]; errors of the disk.
@@ -44,16 +47,18 @@ impl Cluster {
         backup(&*self.link()?, to).await
     }
 
-    /// Makes the node whose repo this is the only master of the cluster in a backup. No node may have the repo open.
+    /// Makes the node whose repo this is the only master of the cluster in a backup. No node may
+    /// have the repo open.
     ///
     /// # Errors
-    /// [`ClusterError::AlreadyMember`]; [`ClusterError::Refused`] for a damaged backup; errors of the disk.
+    /// [`ClusterError::AlreadyMember`]; [`ClusterError::Refused`] for a damaged backup; errors of
+    /// the disk.
     pub async fn restore(repo: &Repo, backup: &Path) -> Result<Recovery, ClusterError> {
         restore(repo, backup).await
     }
 
-    /// Tells this member of the masters that the member at one of these addresses knows: after a recovery all earlier ones may
-    /// be gone. Does nothing on masters.
+    /// Tells this member of the masters that the member at one of these addresses knows: after a
+    /// recovery all earlier ones may be gone. Does nothing on masters.
     ///
     /// # Errors
     /// The last error when no address leads to a member of this cluster.
@@ -80,7 +85,8 @@ impl Cluster {
         self.watch_role().wait_for(Option::is_none).await.is_ok()
     }
 
-    /// As [`Cluster::join`], but a refusal is no error for a node that joins that cluster again by itself, or just has.
+    /// As [`Cluster::join`], but a refusal is no error for a node that joins that cluster again by
+    /// itself, or just has.
     pub(crate) async fn join_unless_returning(
         &self,
         addrs: Vec<Multiaddr>,
@@ -103,7 +109,8 @@ impl Cluster {
         if is_returning { Ok(()) } else { Err(refusal) }
     }
 
-    /// Tries these addresses whenever this member has no leader: a restored master is known at no other.
+    /// Tries these addresses whenever this member has no leader: a restored master is known at no
+    /// other.
     pub(crate) async fn retry_addresses(self, addrs: Vec<Multiaddr>) {
         if addrs.is_empty() {
             return;

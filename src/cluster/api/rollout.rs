@@ -21,7 +21,8 @@ impl Cluster {
         self.link().is_ok_and(|link| link.is_new())
     }
 
-    /// Asks what this new member still waits for, given the last answer. It remembers for good that it has settled.
+    /// Asks what this new member still waits for, given the last answer. It remembers for good that
+    /// it has settled.
     pub(crate) async fn settle(&self, last: Option<Settling>) -> Result<Settling, ClusterError> {
         let link = self.link()?;
         let after = match last {

@@ -47,12 +47,13 @@ impl Cluster {
         Ok(self.all_settings().await?.settings)
     }
 
-    /// Changes a setting of the cluster, or one of its members' for all that do not set it themselves; `default` leaves it to
-    /// them again. Returns once the change is in the log. On masters only.
+    /// Changes a setting of the cluster, or one of its members' for all that do not set it
+    /// themselves; `default` leaves it to them again. Returns once the change is in the log. On
+    /// masters only.
     ///
     /// # Errors
-    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for an unknown setting, a value that is not allowed, and a
-    /// guarded setting while there are several masters.
+    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for an unknown setting, a value
+    /// that is not allowed, and a guarded setting while there are several masters.
     pub async fn set_setting(
         &self,
         name: &str,
@@ -73,10 +74,12 @@ impl Cluster {
         .await
     }
 
-    /// Returns all settings to their values at an earlier revision; returns the new revision. On masters only.
+    /// Returns all settings to their values at an earlier revision; returns the new revision. On
+    /// masters only.
     ///
     /// # Errors
-    /// As [`Cluster::set_setting`], and [`ClusterError::Refused`] when that revision is not known any more.
+    /// As [`Cluster::set_setting`], and [`ClusterError::Refused`] when that revision is not known
+    /// any more.
     pub async fn roll_back_settings(&self, revision: u64) -> Result<u64, ClusterError> {
         let link = self.link()?;
         link.master("change the cluster's settings")?;
@@ -99,11 +102,12 @@ impl Cluster {
         .await
     }
 
-    /// Proposes a value for a setting, with this master's vote. It holds as soon as a majority of the masters agrees, which may be
-    /// at once.
+    /// Proposes a value for a setting, with this master's vote. It holds as soon as a majority of
+    /// the masters agrees, which may be at once.
     ///
     /// # Errors
-    /// As [`Cluster::set_setting`], and [`ClusterError::Refused`] when there are too many proposals.
+    /// As [`Cluster::set_setting`], and [`ClusterError::Refused`] when there are too many
+    /// proposals.
     pub async fn propose_setting(
         &self,
         name: &str,

@@ -1,4 +1,5 @@
-//! The disk space of members: refuses pins that fit nowhere, holds uploads until they are copied, and collects garbage.
+//! The disk space of members: refuses pins that fit nowhere, holds uploads until they are copied,
+//! and collects garbage.
 
 use std::{sync::atomic::Ordering, time::Duration};
 
@@ -25,7 +26,8 @@ pub(crate) use crate::cluster::link::space_messages::{Collected, Verdict, Verdic
 
 /// A call with more roots is not measured. Its holders refuse what does not fit.
 const MAX_MEASURED_ROOTS: usize = 4;
-/// The wait for a root block. After it has passed in vain, no root is measured for [`MEASURE_PAUSE_MS`].
+/// The wait for a root block. After it has passed in vain, no root is measured for
+/// [`MEASURE_PAUSE_MS`].
 const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
 const MEASURE_PAUSE_MS: u64 = 60_000;
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,8 +38,8 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 const CONCURRENT_CALLS: usize = 32;
 
 impl Cluster {
-    /// Awaits the `proposal` that pins `roots`, unless one fits nowhere. What this member stores of them is held from
-    /// before it until the pins have their copies.
+    /// Awaits the `proposal` that pins `roots`, unless one fits nowhere. What this member stores of
+    /// them is held from before it until the pins have their copies.
     pub(super) async fn giving(
         &self,
         roots: &[Cid],
@@ -49,7 +51,8 @@ impl Cluster {
             return proposal.await;
         }
 
-        // Before measuring, which fetches the roots. Held as an upload, a copy that does not fit would fill the disk.
+        // Before measuring, which fetches the roots. Held as an upload, a copy that does not fit
+        // would fill the disk.
         let mut stored = Vec::new();
         for root in roots {
             let is_stored =
@@ -79,7 +82,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Refuses a root that is known to be larger than every member, and too large to be spread over them.
+    /// Refuses a root that is known to be larger than every member, and too large to be spread over
+    /// them.
     async fn check_sizes(&self, roots: &[Cid], pool: Pool) -> Result<(), ClusterError> {
         let link = self.link()?;
         let Some(own) = link.repo.blocks().capacity() else {
@@ -149,7 +153,8 @@ impl Cluster {
         Some(refused(Kind::Conflict, message))
     }
 
-    /// Whether the cluster can do without this node's blocks of `roots`. Outside a cluster all are unpinned.
+    /// Whether the cluster can do without this node's blocks of `roots`. Outside a cluster all are
+    /// unpinned.
     pub(crate) async fn verdicts(&self, roots: Vec<Cid>) -> Result<Verdicts, ClusterError> {
         if self.adopt_absence().await? {
             return Ok(Verdicts {
@@ -160,7 +165,8 @@ impl Cluster {
         space::verdicts(&*self.link()?, roots).await
     }
 
-    /// Ends the holds of the uploads whose pins are copied or removed. Returns whether others are being copied.
+    /// Ends the holds of the uploads whose pins are copied or removed. Returns whether others are
+    /// being copied.
     pub(crate) async fn settle_uploads(&self) -> Result<bool, ClusterError> {
         let pins = self.inner.parts.repo.pins();
         if pins.is_list_empty(RootList::Uploads).map_err(storage)? {
@@ -206,8 +212,9 @@ impl Cluster {
     }
 }
 
-/// The roots that a change gives to the cluster. Jobs and pin requests give none: their authors, who may be leechers and
-/// tenants, must not make reclaimable what users have stored on this member.
+/// The roots that a change gives to the cluster. Jobs and pin requests give none: their authors,
+/// who may be leechers and tenants, must not make reclaimable what users have stored on this
+/// member.
 pub(super) fn given_roots(change: &Change) -> Vec<Cid> {
     let is_given = |entry: &&Entry| {
         !matches!(

@@ -1,4 +1,5 @@
-//! Runs and lists tasks, cancels and repeats them, follows their changes and output, and explains where they run.
+//! Runs and lists tasks, cancels and repeats them, follows their changes and output, and explains
+//! where they run.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -34,8 +35,8 @@ pub(super) fn wait_ms(wait: Duration) -> u32 {
 pub(super) const MIN_TASK_LIFETIME: Duration = Duration::from_secs(3600);
 
 impl Cluster {
-    /// Submits a task; returns once the receipt of its acceptance is verified. The task's deadline is `timeout` from
-    /// now, but at least an hour and at most 24 hours.
+    /// Submits a task; returns once the receipt of its acceptance is verified. The task's deadline
+    /// is `timeout` from now, but at least an hour and at most 24 hours.
     ///
     /// # Errors
     /// [`ClusterError::Spec`] for a malformed spec, [`ClusterError::Timeout`] without a receipt,
@@ -52,7 +53,8 @@ impl Cluster {
             .await
     }
 
-    /// As [`Cluster::submit`]; each step of the priority brings the task ten turns forward in the queue.
+    /// As [`Cluster::submit`]; each step of the priority brings the task ten turns forward in the
+    /// queue.
     ///
     /// # Errors
     /// As [`Cluster::submit`].
@@ -99,7 +101,8 @@ impl Cluster {
     /// Waits for a task's outcome; returns the verified outcome receipt.
     ///
     /// # Errors
-    /// [`ClusterError::Timeout`], and [`ClusterError::Refused`] of kind not found when no master knows the task.
+    /// [`ClusterError::Timeout`], and [`ClusterError::Refused`] of kind not found when no master
+    /// knows the task.
     pub async fn wait_outcome(
         &self,
         task: TaskId,
@@ -123,8 +126,8 @@ impl Cluster {
         submit::record(&self.link()?, task, REQUEST_TIMEOUT).await
     }
 
-    /// Why a task is pending and which command helps, as a sentence; `None` when nothing blocks it or no leader
-    /// answers.
+    /// Why a task is pending and which command helps, as a sentence; `None` when nothing blocks it
+    /// or no leader answers.
     ///
     /// # Errors
     /// [`ClusterError::NotMember`].
@@ -132,9 +135,10 @@ impl Cluster {
         Ok(submit::waits(&self.link()?, task).await)
     }
 
-    /// Submits a task to a master and returns its record as soon as it has ended, or as it is after `wait` (20 s at most).
-    /// The fastest way to run a short task: one call, and no receipts to sign. `timeout` is that of [`Cluster::submit`].
-    /// The task is [transient](crate::cluster::TaskSpec::transient_since).
+    /// Submits a task to a master and returns its record as soon as it has ended, or as it is after
+    /// `wait` (20 s at most). The fastest way to run a short task: one call, and no receipts to
+    /// sign. `timeout` is that of [`Cluster::submit`]. The task is
+    /// [transient](crate::cluster::TaskSpec::transient_since).
     ///
     /// # Errors
     /// As [`Cluster::submit`].
@@ -172,7 +176,8 @@ impl Cluster {
             .await
     }
 
-    /// The handlers that would run an author's tasks of a kind now: one for each version, that with most slots first.
+    /// The handlers that would run an author's tasks of a kind now: one for each version, that with
+    /// most slots first.
     pub(crate) async fn handlers(
         &self,
         kind: &str,
@@ -217,8 +222,8 @@ impl Cluster {
         submit::offer(&self.services()?.submitter, signed, REQUEST_TIMEOUT).await
     }
 
-    /// A page of the tasks in one state, in the order of their acceptance; `after` has the `accepted_index` and the id of
-    /// the last one of the page before. The last page is empty.
+    /// A page of the tasks in one state, in the order of their acceptance; `after` has the
+    /// `accepted_index` and the id of the last one of the page before. The last page is empty.
     ///
     /// # Errors
     /// [`ClusterError::NoLeader`] when no master can be reached.
@@ -239,7 +244,8 @@ impl Cluster {
     /// Ends a task that has not ended. Only the node that submitted it and masters may.
     ///
     /// # Errors
-    /// [`ClusterError::Refused`] for other members, and for a task that has ended; [`ClusterError::NoTask`].
+    /// [`ClusterError::Refused`] for other members, and for a task that has ended;
+    /// [`ClusterError::NoTask`].
     pub async fn cancel_task(&self, task: TaskId) -> Result<TaskRecord, ClusterError> {
         let link = self.link()?;
         match link
@@ -251,11 +257,12 @@ impl Cluster {
         }
     }
 
-    /// Submits the work of an ended task again, as a new task of this node. It has as long as the old one had, or
-    /// `timeout` if that is longer.
+    /// Submits the work of an ended task again, as a new task of this node. It has as long as the
+    /// old one had, or `timeout` if that is longer.
     ///
     /// # Errors
-    /// [`ClusterError::Refused`] for a task that has not ended; those of [`Cluster::task`] and [`Cluster::submit`].
+    /// [`ClusterError::Refused`] for a task that has not ended; those of [`Cluster::task`] and
+    /// [`Cluster::submit`].
     pub async fn retry_task(
         &self,
         task: TaskId,
@@ -284,7 +291,8 @@ impl Cluster {
         submit::send(&self.services()?.submitter, signed, timeout).await
     }
 
-    /// A task's record, as soon as it has changed after the log index `after`, or as it is after `wait`, 20 s at most.
+    /// A task's record, as soon as it has changed after the log index `after`, or as it is after
+    /// `wait`, 20 s at most.
     ///
     /// # Errors
     /// As [`Cluster::task`].
@@ -327,8 +335,8 @@ impl Cluster {
         }
     }
 
-    /// The log of a task's last attempt from `offset` on. Waits up to `wait` for more, 20 s at most. When
-    /// `attempt` is no longer the last one, the output of the last one begins.
+    /// The log of a task's last attempt from `offset` on. Waits up to `wait` for more, 20 s at
+    /// most. When `attempt` is no longer the last one, the output of the last one begins.
     ///
     /// # Errors
     /// As [`Cluster::task`], and those of the connection to the member that ran it.

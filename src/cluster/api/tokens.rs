@@ -50,7 +50,8 @@ impl Cluster {
     /// Revokes a join token; nodes that joined with it stay. `token` is the token or its id.
     ///
     /// # Errors
-    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for an id that no unexpired token has.
+    /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for an id that no unexpired token
+    /// has.
     pub async fn token_revoke(&self, token: &str) -> Result<TokenRecord, ClusterError> {
         tokens::revoke(&*self.link()?, token).await
     }

@@ -1,7 +1,8 @@
-//! The API tokens that all members accept, by the hashes of their secrets. `http::access` gives them their meaning.
+//! The API tokens that all members accept, by the hashes of their secrets. `http::access` gives
+//! them their meaning.
 //!
-//! Every change also replaces the row of [`Version`]. That serialises the changes, and one small read tells a member
-//! whether its copy is current.
+//! Every change also replaces the row of [`Version`]. That serialises the changes, and one small
+//! read tells a member whether its copy is current.
 
 use std::{collections::BTreeMap, num::NonZeroU32, sync::Arc};
 
@@ -54,7 +55,8 @@ impl Table for Version {
     type Row = u64;
 }
 
-/// When each hash came from a file. It is stored once, so that a restart does not undo its revocation.
+/// When each hash came from a file. It is stored once, so that a restart does not undo its
+/// revocation.
 struct Imported;
 
 impl Table for Imported {

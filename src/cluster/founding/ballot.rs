@@ -1,8 +1,9 @@
 //! Sans-IO: how candidates agree on the one that founds the cluster.
 //!
-//! A candidate reads the others' votes, decides, and saves its own vote before any other can read it. It founds when a
-//! quorum votes for its ballot. Any two quorums share a candidate, and a vote stays until its founder has withdrawn
-//! the ballot for good. So at most one ballot founds, however late the answers are.
+//! A candidate reads the others' votes, decides, and saves its own vote before any other can read
+//! it. It founds when a quorum votes for its ballot. Any two quorums share a candidate, and a vote
+//! stays until its founder has withdrawn the ballot for good. So at most one ballot founds, however
+//! late the answers are.
 
 use serde::{Deserialize, Serialize};
 
@@ -66,7 +67,8 @@ impl View {
         self.size() >= 2 * self.expect
     }
 
-    /// The majority of the join list keeps candidates that it does not name from forming a second quorum.
+    /// The majority of the join list keeps candidates that it does not name from forming a second
+    /// quorum.
     fn is_quorum(&self, agrees: impl Fn(&Candidate) -> bool) -> bool {
         let listed = self.all().filter(|one| one.listed).count() + self.silent;
         let has_majority =

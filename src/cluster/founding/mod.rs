@@ -1,8 +1,10 @@
-//! Founds or finds a cluster from static settings: a secret, the masters' addresses, and their expected number.
+//! Founds or finds a cluster from static settings: a secret, the masters' addresses, and their
+//! expected number.
 //!
-//! A node asks every address ([`survey`]) and proves its secret ([`wire`]). A master of an existing cluster answers
-//! with a join token. Otherwise the candidates agree on a founder ([`ballot`]). Invariants: a vote is on disk before
-//! another node reads it, and a repo that has heard of a cluster never votes again.
+//! A node asks every address ([`survey`]) and proves its secret ([`wire`]). A master of an existing
+//! cluster answers with a join token. Otherwise the candidates agree on a founder ([`ballot`]).
+//! Invariants: a vote is on disk before another node reads it, and a repo that has heard of a
+//! cluster never votes again.
 
 pub mod ballot;
 pub mod survey;
@@ -155,7 +157,8 @@ impl Founding {
         Ok(founding)
     }
 
-    /// The secrets that admit callers. An error is logged once, because any peer can cause this call.
+    /// The secrets that admit callers. An error is logged once, because any peer can cause this
+    /// call.
     fn admitting_secrets(&self) -> Vec<Secret> {
         let secrets = self.options.secrets();
         let error = secrets.as_ref().err().map(ToString::to_string);

@@ -52,7 +52,8 @@ impl Founding {
         None
     }
 
-    /// Tells the master of another cluster at this member's join addresses, if there is one, of this membership.
+    /// Tells the master of another cluster at this member's join addresses, if there is one, of
+    /// this membership.
     pub async fn report_stranding(&self, link: &Link) {
         let Some((master, _)) = *link.foreign_master.lock() else {
             return;

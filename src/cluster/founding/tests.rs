@@ -1,5 +1,5 @@
-//! A seeded simulation of founding. Each read of another node and each write to disk is a step of its own, between
-//! which nodes are killed, wiped and cut off.
+//! A seeded simulation of founding. Each read of another node and each write to disk is a step of
+//! its own, between which nodes are killed, wiped and cut off.
 
 use rand::{RngExt, SeedableRng, rngs::SmallRng, seq::SliceRandom};
 

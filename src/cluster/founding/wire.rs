@@ -1,4 +1,5 @@
-//! `/ipfs-kit/founding/1.0.0`: one question and one answer a stream, each with a proof of the cluster's secret.
+//! `/ipfs-kit/founding/1.0.0`: one question and one answer a stream, each with a proof of the
+//! cluster's secret.
 
 use std::{sync::Arc, time::Duration};
 
@@ -209,7 +210,8 @@ impl Founding {
     }
 }
 
-/// Passes on what a caller with a valid proof has said about itself. A leecher's secret opens no alert.
+/// Passes on what a caller with a valid proof has said about itself. A leecher's secret opens no
+/// alert.
 async fn note_outsider(link: &Link, peer: PeerId, question: &Question) {
     let Some(outsider) = question.outsider else {
         return;

@@ -1,4 +1,5 @@
-//! Eviction: removes workers that were lost long ago when the cluster nearly has its maximum of members.
+//! Eviction: removes workers that were lost long ago when the cluster nearly has its maximum of
+//! members.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -93,7 +94,8 @@ impl Monitor {
             .collect()
     }
 
-    /// Removes as many of `nodes` as needed, if they are still lost, run nothing and have no only copy.
+    /// Removes as many of `nodes` as needed, if they are still lost, run nothing and have no only
+    /// copy.
     async fn evict(&self, nodes: Vec<NodeId>, most: u64) {
         let mut nodes = self
             .tasks

@@ -20,8 +20,8 @@ pub struct EvictionPlan {
 }
 
 impl EvictionPlan {
-    /// Finds the lost workers among `members` at `now_ms`, the log's time. Nodes in `masters`, the Raft membership,
-    /// stay.
+    /// Finds the lost workers among `members` at `now_ms`, the log's time. Nodes in `masters`, the
+    /// Raft membership, stay.
     pub fn new(members: &[Member], masters: &BTreeSet<NodeId>, now_ms: u64) -> Self {
         let lost = members.iter().filter(|m| m.state == MemberState::Lost);
         let long = |m: &&Member| {
@@ -121,7 +121,8 @@ mod tests {
             [7, 8, 4, 3].map(NodeId),
             "9 is in the Raft membership"
         );
-        // A copy at a present member is enough; the only copies stay, even if two lost workers hold them.
+        // A copy at a present member is enough; the only copies stay, even if two lost workers hold
+        // them.
         plan.pinned(&pin(&[8, 6]));
         plan.pinned(&pin(&[7]));
         plan.pinned(&pin(&[4, 5]));

@@ -94,12 +94,14 @@ impl Monitor {
         Ok(expired)
     }
 
-    /// Leaves out the holders of pins. The placement keeps a lost holder until others have the target of copies.
+    /// Leaves out the holders of pins. The placement keeps a lost holder until others have the
+    /// target of copies.
     fn without_holders(
         &self,
         mut nodes: BTreeSet<NodeId>,
     ) -> Result<BTreeSet<NodeId>, ClusterError> {
-        // Any lost worker may have a pin that no other member has: as its upload, or from an earlier placement.
+        // Any lost worker may have a pin that no other member has: as its upload, or from an
+        // earlier placement.
         if nodes.is_empty() || self.pins.progress.census.borrow().unavailable > 0 {
             return Ok(BTreeSet::new());
         }

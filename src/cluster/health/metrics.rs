@@ -16,7 +16,8 @@ use crate::base::alongside;
 use crate::cluster::state::{Event, MAX_LIVE_TASKS, StateError};
 
 impl Monitor {
-    /// Adds the present values to `registry`. Only the leader has those of the whole cluster, so that sums count them once.
+    /// Adds the present values to `registry`. Only the leader has those of the whole cluster, so
+    /// that sums count them once.
     pub fn sample(&self, registry: &mut Registry) -> Result<(), StateError> {
         let raft = self.raft.status();
         let state = self.raft.state();

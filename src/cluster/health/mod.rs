@@ -1,4 +1,5 @@
-//! The cluster's [`status`] and [`alerts`], read from the features, and the [`eviction`] of members that none of them needs.
+//! The cluster's [`status`] and [`alerts`], read from the features, and the [`eviction`] of members
+//! that none of them needs.
 
 pub mod alert_events;
 mod alerts;

@@ -1,5 +1,6 @@
-//! Nodes that have proved the cluster's secret but are no members: those of an earlier cluster, and masters with empty
-//! repos that wait to join. They call every few seconds, so nothing of this is in the log.
+//! Nodes that have proved the cluster's secret but are no members: those of an earlier cluster, and
+//! masters with empty repos that wait to join. They call every few seconds, so nothing of this is
+//! in the log.
 
 use std::{collections::BTreeMap, sync::Arc};
 

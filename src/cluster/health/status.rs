@@ -1,5 +1,5 @@
-//! The cluster's status. Only a leader changes the members' states in the log, so without one this master asks them:
-//! that is when an operator decides on a recovery.
+//! The cluster's status. Only a leader changes the members' states in the log, so without one this
+//! master asks them: that is when an operator decides on a recovery.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use crate::cluster::model::{MemberState, storage, view::MemberStatus};
 pub async fn status(monitor: &Monitor) -> Response {
     let link = &monitor.link;
     let limit = status_limit(&monitor.link);
-    // It begins while a silent leader is still waited for, or both waits would outlast the caller's patience.
+    // It begins while a silent leader is still waited for, or both waits would outlast the caller's
+    // patience.
     let early = tokio::time::sleep(limit / 4)
         .then(|()| answering_masters(link, limit))
         .boxed()
@@ -67,7 +68,8 @@ async fn logged(monitor: &Monitor) -> Response {
     let limit = status_limit(&monitor.link);
     let raft = monitor.raft.watch().borrow().clone();
     if let (false, Some(leader)) = (raft.is_leader, raft.leader_info.as_ref()) {
-        // Only the leader knows which members are suspect; without its response, use the applied state.
+        // Only the leader knows which members are suspect; without its response, use the applied
+        // state.
         if leader.peer != link.peer
             && let Ok(answer @ RpcResponse::Status(_)) =
                 link.call(leader.peer, RpcRequest::Status, limit).await
@@ -82,7 +84,8 @@ async fn logged(monitor: &Monitor) -> Response {
                 .await
                 .is_ok_and(|r| r.is_ok())
     };
-    // Three voters promise that one may fail, which holds only after the change that adds them has ended.
+    // Three voters promise that one may fail, which holds only after the change that adds them has
+    // ended.
     let (leads, _) = tokio::join!(barrier, tokio::time::timeout(limit, monitor.raft.settled()));
     let known = link.masters();
     let members = monitor

@@ -1,4 +1,5 @@
-//! Alerts for problems that only a member sees, such as a failing S3 tier. It repeats them to the leader, outside the log.
+//! Alerts for problems that only a member sees, such as a failing S3 tier. It repeats them to the
+//! leader, outside the log.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

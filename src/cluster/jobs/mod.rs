@@ -1,4 +1,5 @@
-//! The cluster's part of detached jobs: their table, and the way of calls to `crate::jobs`, which runs them on the leader.
+//! The cluster's part of detached jobs: their table, and the way of calls to `crate::jobs`, which
+//! runs them on the leader.
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};

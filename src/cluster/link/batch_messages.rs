@@ -1,4 +1,5 @@
-//! Calls about many tasks at once. Their specs are not signed, since the stream authenticates their author.
+//! Calls about many tasks at once. Their specs are not signed, since the stream authenticates their
+//! author.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,7 +12,8 @@ use crate::cluster::model::{
 pub enum BatchRequest {
     /// Submits tasks; the response has the receipts of the accepted ones.
     Submit(Vec<TaskSpec>),
-    /// Submits tasks; the response comes as soon as one of them is refused or has ended, or after `wait_ms`.
+    /// Submits tasks; the response comes as soon as one of them is refused or has ended, or after
+    /// `wait_ms`.
     Run { specs: Vec<TaskSpec>, wait_ms: u32 },
     /// Waits in the same way for accepted tasks.
     Wait { tasks: Vec<TaskId>, wait_ms: u32 },

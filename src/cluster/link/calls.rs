@@ -24,21 +24,23 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The least time that is worth another call to the leader.
 pub(crate) const LAST_ATTEMPT: Duration = Duration::from_secs(1);
 
-/// One pass over the masters. Their order is decided anew before each call, because a call to a dead master takes long.
+/// One pass over the masters. Their order is decided anew before each call, because a call to a
+/// dead master takes long.
 #[derive(Default)]
 struct Round {
     called: Vec<PeerId>,
     /// Masters whose call failed without a timeout, as the first call after their restart does.
     failed: Vec<PeerId>,
-    /// Masters whose call timed out. Others may keep naming one as the leader, which must not restart the round before a
-    /// master that answers has had its turn.
+    /// Masters whose call timed out. Others may keep naming one as the leader, which must not
+    /// restart the round before a master that answers has had its turn.
     silent: Vec<PeerId>,
     /// The leader in the latest redirect.
     named: Option<PeerId>,
 }
 
 impl Round {
-    /// The first candidate that has not been called. A named leader that has failed gets a second call.
+    /// The first candidate that has not been called. A named leader that has failed gets a second
+    /// call.
     fn next(&mut self, candidates: Vec<PeerId>) -> Option<PeerId> {
         let again = self
             .named
@@ -53,13 +55,13 @@ impl Round {
     }
 }
 
-/// A call over the network. Unboxed, its kilobytes would be copied with the future of every caller, also on the leader, which
-/// makes no call.
+/// A call over the network. Unboxed, its kilobytes would be copied with the future of every caller,
+/// also on the leader, which makes no call.
 type PendingCall<'a> = BoxFuture<'a, Response>;
 
 impl Link {
-    /// The other masters in the order to call them: `first`, the connected leader, connected masters with the former
-    /// leader last, the rest.
+    /// The other masters in the order to call them: `first`, the connected leader, connected
+    /// masters with the former leader last, the rest.
     pub fn candidates(&self, first: Option<PeerId>) -> Vec<PeerId> {
         let mut peers: Vec<PeerId> = self.masters().iter().map(|m| m.peer).collect();
         let leader = self.leader();
@@ -77,7 +79,8 @@ impl Link {
         peers
     }
 
-    /// Calls a peer that need not be a master, and is therefore not believed if it says that this node was removed.
+    /// Calls a peer that need not be a master, and is therefore not believed if it says that this
+    /// node was removed.
     pub fn call_member(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> PendingCall<'_> {
         Box::pin(async move {
             rpc::call(
@@ -93,7 +96,8 @@ impl Link {
         })
     }
 
-    /// Calls one master. A repeatable call ends with a redirect when another master is elected meanwhile.
+    /// Calls one master. A repeatable call ends with a redirect when another master is elected
+    /// meanwhile.
     pub fn call(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> PendingCall<'_> {
         Box::pin(self.call_ignoring(&[], peer, ask, limit))
     }
@@ -139,7 +143,8 @@ impl Link {
         }
     }
 
-    /// Calls the first candidate once, if it has pipelined calls; `None` after any failure, and when another master is elected.
+    /// Calls the first candidate once, if it has pipelined calls; `None` after any failure, and
+    /// when another master is elected.
     pub async fn try_pipelined(&self, ask: RpcRequest, limit: Duration) -> Option<RpcResponse> {
         self.try_pipelined_at(*self.candidates(None).first()?, ask, limit)
             .await
@@ -164,8 +169,8 @@ impl Link {
         }
     }
 
-    /// Waits until this master's state has every change that was acknowledged before. That of a master that has just joined
-    /// or started may have none.
+    /// Waits until this master's state has every change that was acknowledged before. That of a
+    /// master that has just joined or started may have none.
     pub async fn catch_up(&self, limit: Duration) -> Result<(), ClusterError> {
         let side = self.master("read the log")?;
         let asking = async {
@@ -181,7 +186,8 @@ impl Link {
                     // The barrier has waited for the state.
                     return Ok(0);
                 }
-                // A new master may not have heard of the leader; any other passes the call on, unless it is paused.
+                // A new master may not have heard of the leader; any other passes the call on,
+                // unless it is paused.
                 let asked = self.leader().map(|leader| (leader, limit)).or_else(|| {
                     let mut others = self.candidates(None);
                     others.retain(|peer| self.net.peers().is_connected(peer));
@@ -218,8 +224,9 @@ impl Link {
             .map_err(|_| ClusterError::Stopped)
     }
 
-    /// Calls masters in turn until one answers; on a master, answers locally. A submission that a master has no capacity
-    /// for fails at once: the leader has decided so, or this member has too many calls.
+    /// Calls masters in turn until one answers; on a master, answers locally. A submission that a
+    /// master has no capacity for fails at once: the leader has decided so, or this member has too
+    /// many calls.
     pub async fn call_any_master(&self, ask: RpcRequest, limit: Duration) -> Response {
         if self.master.is_some() {
             let own = self.certificate();
@@ -250,7 +257,8 @@ impl Link {
                         .call_ignoring(&round.silent, peer, ask.clone(), patience)
                         .await
                     {
-                        // The announcement is newer than a redirect, and masters that have failed may answer now.
+                        // The announcement is newer than a redirect, and masters that have failed
+                        // may answer now.
                         Ok(RpcResponse::Elsewhere { .. }) if elections.any() => continue 'rounds,
                         Ok(RpcResponse::Elsewhere { leader, masters }) => {
                             self.learn_masters(peer, masters);
@@ -308,7 +316,8 @@ impl Link {
             } if leader != self.peer => {
                 match self.call(leader, request, limit).await {
                     Ok(RpcResponse::Elsewhere { .. }) => "the leader has changed",
-                    // Callers must not take this for an earlier release, and skip what that cannot do.
+                    // Callers must not take this for an earlier release, and skip what that cannot
+                    // do.
                     Err(ClusterError::Net(error))
                         if matches!(*error, NetError::Unsupported { .. }) =>
                     {
@@ -325,7 +334,8 @@ impl Link {
         })
     }
 
-    /// As [`Link::call_leader`], but waits for the successor of a leader that has failed. For idempotent requests.
+    /// As [`Link::call_leader`], but waits for the successor of a leader that has failed. For
+    /// idempotent requests.
     pub async fn wait_for_leader(&self, request: RpcRequest, limit: Duration) -> Response {
         let deadline = time::timer_now() + limit;
         let mut left = limit;
@@ -343,7 +353,8 @@ impl Link {
         }
     }
 
-    /// Proposes commands to the current leader, and again after errors, until `limit`. All of them must be idempotent.
+    /// Proposes commands to the current leader, and again after errors, until `limit`. All of them
+    /// must be idempotent.
     pub async fn propose(
         &self,
         commands: Vec<Command>,
@@ -362,7 +373,8 @@ impl Link {
         self.propose_as(random::bytes(), command, limit).await
     }
 
-    /// [`Link::propose_one`] under an id, which the log applies once, whichever masters propose it; zeros are no id.
+    /// [`Link::propose_one`] under an id, which the log applies once, whichever masters propose it;
+    /// zeros are no id.
     pub async fn propose_as(
         &self,
         id: [u8; 16],
@@ -402,7 +414,8 @@ impl Link {
                     Err(ProposeError::NotLeader {
                         leader: Some((node, info)),
                     }) if info.peer != self.peer => {
-                        // A dead leader never answers: give the call up as soon as another leader is known.
+                        // A dead leader never answers: give the call up as soon as another leader
+                        // is known.
                         let mut changes = status.clone();
                         let replaced =
                             changes.wait_for(|now| now.leader.is_some_and(|other| other != node));

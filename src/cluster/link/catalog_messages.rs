@@ -23,7 +23,8 @@ pub enum CatalogRequest {
     },
     /// To any master: the caller's zone and capacity.
     Site(Site),
-    /// From a master to a holder: how many bytes of a DAG it stores. It also connects to the origins.
+    /// From a master to a holder: how many bytes of a DAG it stores. It also connects to the
+    /// origins.
     Measure {
         cid: Cid,
         origins: Vec<Multiaddr>,

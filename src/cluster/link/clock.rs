@@ -1,6 +1,8 @@
-//! The cluster's clock: every member compares its own clock with the masters' and uses the time of their majority.
+//! The cluster's clock: every member compares its own clock with the masters' and uses the time of
+//! their majority.
 //!
-//! Masters serve their time to every peer, without a certificate: a joining node has none yet and may have a wrong clock.
+//! Masters serve their time to every peer, without a certificate: a joining node has none yet and
+//! may have a wrong clock.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -24,11 +26,12 @@ const BOUND: usize = 64;
 const MAX_BYTES: usize = 128;
 /// Time limit for one exchange.
 const LIMIT: Duration = Duration::from_secs(2);
-/// The interval of [`compare`] until most clocks are known, for [`EAGER_ROUNDS`] at most, and afterwards.
+/// The interval of [`compare`] until most clocks are known, for [`EAGER_ROUNDS`] at most, and
+/// afterwards.
 const INTERVALS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 const EAGER_ROUNDS: u64 = 50;
-/// Milliseconds between requests to one master: by masters, by other members, by those while a clock is wrong, and
-/// after a failure.
+/// Milliseconds between requests to one master: by masters, by other members, by those while a
+/// clock is wrong, and after a failure.
 const REPEAT_MS: (u64, u64, u64, u64) = (10_000, 600_000, 60_000, 5_000);
 
 /// One sentence for each wrong clock of this node and of the masters.
@@ -64,8 +67,8 @@ pub fn warnings(link: &Link) -> Vec<String> {
     out
 }
 
-/// Requests a master's time. `None` if the peer is no master or its version does not serve the time; a master that is
-/// still starting is an error.
+/// Requests a master's time. `None` if the peer is no master or its version does not serve the
+/// time; a master that is still starting is an error.
 pub(crate) async fn request_time(
     net: &Net,
     peer: PeerId,
@@ -90,7 +93,8 @@ pub(crate) async fn request_time(
     tokio::time::timeout(LIMIT, asked).await.map_err(late)?
 }
 
-/// Accepts requests for the time, before any other service of this master starts: other members wait for the response.
+/// Accepts requests for the time, before any other service of this master starts: other members
+/// wait for the response.
 pub fn accept(net: &Net) -> mpsc::Receiver<Inbound> {
     net.streams().accept(&[PROTOCOL], Class::Control, BOUND)
 }
@@ -174,7 +178,8 @@ pub async fn compare(link: Arc<Link>) {
             due.insert(peer, boot_ms() + again);
         }
         let wrong = warnings(&link);
-        // Logged when the number of wrong clocks changes, not with every second by which they differ.
+        // Logged when the number of wrong clocks changes, not with every second by which they
+        // differ.
         if reported.len() != wrong.len() {
             wrong.iter().for_each(|warning| tracing::warn!("{warning}"));
             if wrong.is_empty() {

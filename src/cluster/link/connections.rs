@@ -1,5 +1,5 @@
-//! Connections of a member to the masters: dials them, refreshes their addresses and the member's certificate. Masters
-//! send heartbeats with their current addresses to the leader.
+//! Connections of a member to the masters: dials them, refreshes their addresses and the member's
+//! certificate. Masters send heartbeats with their current addresses to the leader.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -24,7 +24,8 @@ const HEARTBEAT: Duration = Duration::from_secs(1);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// A heartbeat that takes longer comes after its sender counts as lost.
 const LATE_HEARTBEAT: Duration = Duration::from_secs(10);
-/// How often other members refresh the masters' addresses and their certificate while all masters are connected.
+/// How often other members refresh the masters' addresses and their certificate while all masters
+/// are connected.
 const REFRESH_MS: u64 = 600_000;
 /// The same while a master is unreachable: it may have a new address, or never return.
 const REFRESH_BACKOFF: Backoff = Backoff {
@@ -179,7 +180,8 @@ pub async fn refresh(link: Arc<Link>) {
     }
 }
 
-/// Greets the known masters until one accepts it. A refusal may end the membership, see [`Link::note_removal`].
+/// Greets the known masters until one accepts it. A refusal may end the membership, see
+/// [`Link::note_removal`].
 pub async fn call_all_masters(link: &Link) {
     let calls = link
         .candidates(None)
@@ -214,8 +216,9 @@ impl Unreachable {
         *next_ms = now_ms + REDIAL.wait(*failures, jitter).as_millis() as u64;
     }
 
-    /// Sends a heartbeat to a master, unless it is backing off after a failure. One that takes too long continues beside
-    /// the next ones: behind bulk data on a slow link, every call takes seconds.
+    /// Sends a heartbeat to a master, unless it is backing off after a failure. One that takes too
+    /// long continues beside the next ones: behind bulk data on a slow link, every call takes
+    /// seconds.
     async fn send_heartbeat(&mut self, link: &Arc<Link>, peer: PeerId) -> Option<Response> {
         // A new connection ends the backoff.
         if !link.net.peers().is_connected(&peer) && !self.may_try(&peer, boot_ms()) {
@@ -320,7 +323,8 @@ pub async fn save_addresses(link: Arc<Link>) {
         // A removed master may stay in the Raft membership for a while.
         let removed = |node: &NodeId| side.raft.state().is_removed(*node).unwrap_or(false);
 
-        // A membership from before this master's own is older than the list that it got with its admission.
+        // A membership from before this master's own is older than the list that it got with its
+        // admission.
         has_joined |= group.iter().any(|(node, _)| Some(*node) == link.node);
         if has_joined {
             link.update_masters(
@@ -375,7 +379,8 @@ mod tests {
             "{while_gone} times in an hour"
         );
         assert!(asked(3, &[gone]) <= 7);
-        // Another unreachable master resets the backoff; without any, the interval is the normal one.
+        // Another unreachable master resets the backoff; without any, the interval is the normal
+        // one.
         assert!(asked(4, &[gone, other]) > 8);
         assert!(asked(5, &[]) <= 7);
     }

@@ -1,6 +1,6 @@
-//! Tells members of a new leader, so that they stop waiting for the former one. A vanished machine ends no stream, and over
-//! QUIC neither does a killed process; a dial to either lasts until its timeout. A member that may have missed the
-//! announcement asks for it.
+//! Tells members of a new leader, so that they stop waiting for the former one. A vanished machine
+//! ends no stream, and over QUIC neither does a killed process; a dial to either lasts until its
+//! timeout. A member that may have missed the announcement asks for it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -44,8 +44,8 @@ impl Elections {
     }
 }
 
-/// Reports to [`inquire`] that a call to `master`, which may hold it for `wait_ms`, is overdue, at longer and longer
-/// intervals. Never returns.
+/// Reports to [`inquire`] that a call to `master`, which may hold it for `wait_ms`, is overdue, at
+/// longer and longer intervals. Never returns.
 pub(crate) async fn report_overdue<T>(link: &Link, master: PeerId, wait_ms: Option<u32>) -> T {
     let mut pause = OVERDUE;
     tokio::time::sleep(pause + Duration::from_millis(wait_ms.unwrap_or(0).into())).await;
@@ -56,8 +56,8 @@ pub(crate) async fn report_overdue<T>(link: &Link, master: PeerId, wait_ms: Opti
     }
 }
 
-/// Asks the other masters for the leader when the answer of one is overdue, on workers and leechers. An announcement
-/// reaches only members with a working connection to a surviving master.
+/// Asks the other masters for the leader when the answer of one is overdue, on workers and
+/// leechers. An announcement reaches only members with a working connection to a surviving master.
 pub async fn inquire(link: Arc<Link>) {
     let mut overdue = link.overdue.subscribe();
     while overdue.changed().await.is_ok() {
@@ -68,9 +68,11 @@ pub async fn inquire(link: Arc<Link>) {
         let pause = tokio::time::sleep(OVERDUE);
         let inquiry = async {
             let (from, leader) = other_leader(&link, silent).await?;
-            // A master that is alive answers its calls itself, and may know better than one that is cut off.
+            // A master that is alive answers its calls itself, and may know better than one that is
+            // cut off.
             let of_silent = link.call_member(silent, hello(&link), OVERDUE);
-            // A master without a majority keeps naming the dead leader, which would restart every call for ever.
+            // A master without a majority keeps naming the dead leader, which would restart every
+            // call for ever.
             let leader_answers = async {
                 leader == from
                     || link
@@ -118,8 +120,8 @@ async fn other_leader(link: &Link, silent: PeerId) -> Option<(PeerId, PeerId)> {
     None
 }
 
-/// Tells the connected workers and leechers of each new leader. Followers do so too: a leader that has just started may not
-/// be connected to all of them yet.
+/// Tells the connected workers and leechers of each new leader. Followers do so too: a leader that
+/// has just started may not be connected to all of them yet.
 pub async fn announce(link: Arc<Link>) {
     let Elections(mut leaders) = link.elections();
     let mut change = leaders.changed().await;

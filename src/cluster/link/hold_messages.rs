@@ -23,7 +23,8 @@ pub enum HoldsRequest {
     Why(Cid),
     /// To the leader: a page of the held roots, with their sizes.
     Usage { after: Option<PinId> },
-    /// To any master: which of the user's pins of these CIDs have more copies than an add without a name asks for.
+    /// To any master: which of the user's pins of these CIDs have more copies than an add without a
+    /// name asks for.
     Lowered(Vec<Cid>, Pool),
     /// From a master to a member: which of its copies and results contain a CID.
     RootsAbove(Cid),
@@ -43,7 +44,8 @@ pub enum HoldsRequest {
     Shown(Cid, Vec<Cid>),
     /// To the leader: the blocks by which gateways have led to this one.
     ShownAbove(Cid),
-    /// To the leader: reserves the pin requests of this name for the caller's own token, or frees them.
+    /// To the leader: reserves the pin requests of this name for the caller's own token, or frees
+    /// them.
     Account { name: String, is_claimed: bool },
     /// To the leader: a question about spread pins.
     Parts(PartsRequest),

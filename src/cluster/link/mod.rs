@@ -1,5 +1,6 @@
-//! This member's identity, its view of the masters, and the transport of calls. It knows the messages but not their
-//! handlers, which it reaches through [`Handler`]. Start with [`Link`], [`rpc`] and [`calls`].
+//! This member's identity, its view of the masters, and the transport of calls. It knows the
+//! messages but not their handlers, which it reaches through [`Handler`]. Start with [`Link`],
+//! [`rpc`] and [`calls`].
 
 pub mod batch_messages;
 pub mod calls;
@@ -66,7 +67,8 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The result of a call.
 pub type Response = Result<RpcResponse, ClusterError>;
 
-/// Answers the calls to this member, its own too. `level` is the highest feature level of the caller's build.
+/// Answers the calls to this member, its own too. `level` is the highest feature level of the
+/// caller's build.
 pub trait Handler: Send + Sync {
     /// Answers a member whose certificate was verified.
     fn answer<'a>(
@@ -123,7 +125,8 @@ pub struct Link {
     pub removed: CancellationToken,
     /// Cancelled when this node is to give up its role for the one in its membership file.
     pub switching: CancellationToken,
-    /// While this member has no leader: a master of another cluster that answers at its join addresses.
+    /// While this member has no leader: a master of another cluster that answers at its join
+    /// addresses.
     pub(crate) foreign_master: Mutex<Option<(PeerId, ClusterId)>>,
     pub(crate) leechers: SeenLeechers,
     pub(crate) pipelines: Pipelines,
@@ -246,8 +249,8 @@ impl Link {
         }
     }
 
-    /// Ends the membership when a master's error says that this member was removed. A released master may also pass on
-    /// the error about its own removal.
+    /// Ends the membership when a master's error says that this member was removed. A released
+    /// master may also pass on the error about its own removal.
     pub fn note_removal(&self, refusal: &ClusterError) {
         if refusal.is_removal_of(self.peer, self.node) {
             self.removed.cancel();
@@ -305,7 +308,8 @@ impl Link {
         member_file::remove(self.repo.dir())
     }
 
-    /// Runs `write` unless the membership has ended, so that [`Link::forget`] leaves no file behind.
+    /// Runs `write` unless the membership has ended, so that [`Link::forget`] leaves no file
+    /// behind.
     pub fn while_member(&self, write: impl FnOnce()) {
         let _file = self.file.lock();
         if !self.removed.is_cancelled() {
@@ -362,7 +366,8 @@ impl Link {
         self.outer.lock().with(self.net.peers().announce_addrs())
     }
 
-    /// On masters: adds the address at which a master or worker sees this node to [`Link::own_addrs`].
+    /// On masters: adds the address at which a master or worker sees this node to
+    /// [`Link::own_addrs`].
     pub fn learn_own_addr(&self, member: &PeerId) {
         if let Some(seen) = self.net.peers().observed_by(member) {
             self.outer
@@ -381,8 +386,9 @@ impl Link {
         self.masters_changed.subscribe()
     }
 
-    /// Takes the list of masters that a member sent. One that lacks its sender only adds to the other known masters: the
-    /// sender is no master, or is replaying an old part of the log, whose masters may all be gone.
+    /// Takes the list of masters that a member sent. One that lacks its sender only adds to the
+    /// other known masters: the sender is no master, or is replaying an old part of the log, whose
+    /// masters may all be gone.
     pub fn learn_masters(&self, sender: PeerId, mut masters: Vec<MasterInfo>) {
         if !masters.iter().any(|master| master.peer == sender) {
             let mut known = self.masters();

@@ -1,7 +1,7 @@
 //! Sans-IO: the addresses that a master publishes in the log.
 //!
-//! Most machines of a cloud, and containers, have only a private address; others reach them at that of a NAT. The master
-//! learns it from the members that see it there.
+//! Most machines of a cloud, and containers, have only a private address; others reach them at that
+//! of a NAT. The master learns it from the members that see it there.
 
 use std::net::IpAddr;
 
@@ -17,7 +17,8 @@ const MAX_OUTER: usize = 3;
 pub(crate) struct OuterAddresses(Vec<IpAddr>);
 
 impl OuterAddresses {
-    /// Takes the IP address at which a member sees this node. A known one changes nothing, since every change is logged.
+    /// Takes the IP address at which a member sees this node. A known one changes nothing, since
+    /// every change is logged.
     pub(crate) fn add(&mut self, seen: IpAddr, own: &[Multiaddr]) {
         if self.0.contains(&seen) || translated(own, seen).is_empty() {
             return;

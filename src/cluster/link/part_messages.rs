@@ -37,7 +37,8 @@ pub struct PartLimits {
     pub part_bytes: u64,
     /// The largest DAG whose copies fit on the members, if they keep nothing else.
     pub room: u64,
-    /// Whether more members without a tier take copies than a pin has. If not, parts would relieve none of them.
+    /// Whether more members without a tier take copies than a pin has. If not, parts would relieve
+    /// none of them.
     pub can_share: bool,
 }
 

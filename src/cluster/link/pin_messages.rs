@@ -26,7 +26,8 @@ pub struct GroupVersion {
     pub version: u64,
 }
 
-/// The end of the reason for a failed copy that was complete once. Released leaders refuse a report with a new field.
+/// The end of the reason for a failed copy that was complete once. Released leaders refuse a report
+/// with a new field.
 pub(crate) const KEEPS_REST: &str = "; the member keeps the rest of its copy";
 
 /// A member's report of its copies.
@@ -41,14 +42,16 @@ pub struct ReplicaReport {
     pub failed: Vec<(PinId, String)>,
     /// How many pins are missing or failed, beyond those listed too.
     pub open: u64,
-    /// If only `failed` is cut off: the groups of the pins that it leaves out, in their order, each with a version after
-    /// which none of those has changed. Also the groups whose copies are being checked after a loss.
+    /// If only `failed` is cut off: the groups of the pins that it leaves out, in their order, each
+    /// with a version after which none of those has changed. Also the groups whose copies are being
+    /// checked after a loss.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unlisted: Vec<GroupVersion>,
     /// Whether a copy has failed for lack of space.
     #[serde(default, skip_serializing_if = "is_default")]
     pub full: bool,
-    /// Groups of which it has copies from before its start or a restore, and that are not assigned to it.
+    /// Groups of which it has copies from before its start or a restore, and that are not assigned
+    /// to it.
     pub orphans: BTreeSet<Group>,
     /// The free resources of the member's machine.
     pub resources: Resources,
@@ -68,8 +71,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl ReplicaReport {
-    /// The highest log index that a pin of this group may have which is missing or failed, but not listed; `None` if all
-    /// are listed.
+    /// The highest log index that a pin of this group may have which is missing or failed, but not
+    /// listed; `None` if all are listed.
     pub(crate) fn unlisted_until(&self, group: Group) -> Option<u64> {
         if self.unlisted.is_empty() && (self.missing.len() + self.failed.len()) as u64 != self.open
         {
@@ -104,7 +107,8 @@ pub struct HeldGroups {
 pub struct PinsPage {
     /// Ids and roots.
     pub pins: Vec<(PinId, Cid)>,
-    /// For some pins of a group, the member to ask first: the worker of a result, or the member that has added the pin.
+    /// For some pins of a group, the member to ask first: the worker of a result, or the member
+    /// that has added the pin.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub sources: Vec<(PinId, PeerId)>,
     /// How many pins were looked at, unchanged ones too.
@@ -126,12 +130,14 @@ pub struct PinStatus {
     pub min: u32,
     /// The target of copies.
     pub target: u32,
-    /// The members that hold it or are to hold it. For a pin that is kept in parts, those of its weakest part.
+    /// The members that hold it or are to hold it. For a pin that is kept in parts, those of its
+    /// weakest part.
     pub replicas: Vec<ReplicaStatus>,
 }
 
 impl PinStatus {
-    /// Whether the root that this one replaces can go: it has its target of copies, as far as holders can be reached.
+    /// Whether the root that this one replaces can go: it has its target of copies, as far as
+    /// holders can be reached.
     pub(crate) fn can_replace(&self) -> bool {
         let reachable = self
             .replicas
@@ -143,7 +149,8 @@ impl PinStatus {
 
     /// A cluster may have fewer members than the target.
     pub(crate) fn has_all_copies(&self) -> bool {
-        // Copies with a reason are left from other numbers, and the holders for the new ones may not be chosen yet.
+        // Copies with a reason are left from other numbers, and the holders for the new ones may
+        // not be chosen yet.
         let is_placed = self.replicas.iter().any(|copy| copy.reason.is_none());
         let possible = if is_placed {
             self.replicas.len()
@@ -244,13 +251,15 @@ impl PinState {
 pub enum CopiesRequest {
     /// To any member: which of these blocks it stores.
     Stored(Vec<Cid>),
-    /// To a holder: the states of its copies, each with the version of the group that it must have read.
+    /// To a holder: the states of its copies, each with the version of the group that it must have
+    /// read.
     States(Vec<(PinId, u64)>),
     /// To the leader: which of these pins exist, and are not complete on their holders.
     Needed(Vec<PinId>),
     /// To the leader, which answers `Done`: the caller's S3 tier fails.
     TierProblem(String),
-    /// To the leader: a page of the pins in a state; with `leaving`, as they would be without that member.
+    /// To the leader: a page of the pins in a state; with `leaving`, as they would be without that
+    /// member.
     List {
         state: PinState,
         leaving: Option<NodeId>,

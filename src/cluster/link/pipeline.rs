@@ -1,7 +1,9 @@
-//! Pipelined RPC (`/ipfs-kit/cluster/1.2.0`): the calls that every task needs share one stream to a master.
+//! Pipelined RPC (`/ipfs-kit/cluster/1.2.0`): the calls that every task needs share one stream to a
+//! master.
 //!
-//! The caller shows its certificate once. Requests carry a number, and responses return in any order. Masters without
-//! this protocol get a stream for each call, see [`rpc`](crate::cluster::link::rpc).
+//! The caller shows its certificate once. Requests carry a number, and responses return in any
+//! order. Masters without this protocol get a stream for each call, see
+//! [`rpc`](crate::cluster::link::rpc).
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -29,12 +31,13 @@ pub const MAX_FRAME_BYTES: usize = MAX_SPEC_BYTES + 1024;
 const QUEUE: usize = 256;
 /// Open streams of one leecher and of all leechers; more are reset.
 const MAX_STREAMS: (usize, usize) = (8, 4_096);
-/// Concurrent calls of one leecher and of all leechers, a batch counting for each task; more are refused as busy.
+/// Concurrent calls of one leecher and of all leechers, a batch counting for each task; more are
+/// refused as busy.
 const MAX_CALLS: (usize, usize) = (2_048, 8_192);
 /// Time limit for the first frame.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
-/// The caller closes a stream after this time without a request, which is longer than any call; the master after twice
-/// that.
+/// The caller closes a stream after this time without a request, which is longer than any call; the
+/// master after twice that.
 const IDLE: Duration = Duration::from_secs(30);
 
 /// The first frame.

@@ -13,7 +13,8 @@ pub const WAIT_MS: u32 = 15_000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RolloutRequest {
-    /// From a new member: whether the cluster is whole again. The pins up to `after` were seen with their copies before.
+    /// From a new member: whether the cluster is whole again. The pins up to `after` were seen with
+    /// their copies before.
     Settle { after: Option<PinId> },
     /// What speaks against stopping these members together, or against destroying their disks.
     Stop { members: Vec<PeerId>, destroy: bool },

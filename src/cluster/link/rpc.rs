@@ -1,6 +1,8 @@
-//! RPC messages of members (`/ipfs-kit/cluster/1.0.0` to `1.4.0`): one request and one response a stream, two to join.
+//! RPC messages of members (`/ipfs-kit/cluster/1.0.0` to `1.4.0`): one request and one response a
+//! stream, two to join.
 //!
-//! Every call but a join carries the caller's certificate, which must name the authenticated peer of the stream.
+//! Every call but a join carries the caller's certificate, which must name the authenticated peer
+//! of the stream.
 
 use serde::{Deserialize, Serialize};
 
@@ -38,9 +40,11 @@ pub use super::single_call::{call, read_answer};
 
 /// The protocol's first version.
 pub const PROTOCOL: &str = "/ipfs-kit/cluster/1.0.0";
-/// The second version, whose calls carry the feature level of the caller's build: [`CallWithLevel`].
+/// The second version, whose calls carry the feature level of the caller's build:
+/// [`CallWithLevel`].
 pub const PROTOCOL_1_1: &str = "/ipfs-kit/cluster/1.1.0";
-/// The version after that of [pipelined calls](super::pipeline). It adds [`RpcRequest::Copies`] and [`RpcRequest::Rows`].
+/// The version after that of [pipelined calls](super::pipeline). It adds [`RpcRequest::Copies`] and
+/// [`RpcRequest::Rows`].
 pub(crate) const PROTOCOL_1_3: &str = "/ipfs-kit/cluster/1.3.0";
 /// The version that adds the calls about holds, disk space and the registry.
 pub(crate) const PROTOCOL_1_4: &str = "/ipfs-kit/cluster/1.4.0";
@@ -78,9 +82,11 @@ pub(crate) struct CallWithLevel<C> {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RpcRequest {
-    /// Joins; after [`RpcResponse::Challenge`] the caller sends a [`TokenProof`](crate::cluster::model::token::TokenProof).
+    /// Joins; after [`RpcResponse::Challenge`] the caller sends a
+    /// [`TokenProof`](crate::cluster::model::token::TokenProof).
     Join(JoinRequest),
-    /// Heartbeat of a master to the leader, every second; other members refresh their certificate and list of masters.
+    /// Heartbeat of a master to the leader, every second; other members refresh their certificate
+    /// and list of masters.
     Hello {
         /// The caller's addresses.
         addrs: Vec<Multiaddr>,
@@ -145,7 +151,8 @@ pub enum RpcRequest {
         /// The end of the page before.
         after: Option<PinId>,
     },
-    /// To the leader: the caller's copies. The response has the groups that it has to hold, and waits until they change.
+    /// To the leader: the caller's copies. The response has the groups that it has to hold, and
+    /// waits until they change.
     Replicas {
         /// What the caller has read and what is missing.
         report: Box<ReplicaReport>,
@@ -166,9 +173,11 @@ pub enum RpcRequest {
     Holds(Box<HoldsRequest>),
     /// To the leader: refused if this member has the only copy of a pin.
     CopiesElsewhere(NodeId),
-    /// To the leader: the strings that held settings, tokens and removed leechers before there were tables.
+    /// To the leader: the strings that held settings, tokens and removed leechers before there were
+    /// tables.
     Settings,
-    /// To the leader: the values for settings of members, once their revision is another than the caller's.
+    /// To the leader: the values for settings of members, once their revision is another than the
+    /// caller's.
     MemberValues {
         /// The revision that the caller knows.
         known: Option<u64>,
@@ -183,7 +192,8 @@ pub enum RpcRequest {
     Tasks {
         /// The state.
         state: TaskState,
-        /// The last task of the page before, behind the log index that accepted it: its record may be deleted by now.
+        /// The last task of the page before, behind the log index that accepted it: its record may
+        /// be deleted by now.
         after: Option<(u64, TaskId)>,
     },
     /// Cancels a task, for its author or a master.
@@ -206,7 +216,8 @@ pub enum RpcRequest {
         /// In milliseconds, at most 20,000.
         wait_ms: u32,
     },
-    /// The log of a task's last attempt. A master passes it on to the member that runs or ran the task.
+    /// The log of a task's last attempt. A master passes it on to the member that runs or ran the
+    /// task.
     Output {
         /// The task.
         task: TaskId,
@@ -217,15 +228,16 @@ pub enum RpcRequest {
         /// How long to wait for more, in milliseconds, at most 20,000.
         wait_ms: u32,
     },
-    /// Submits a task of the caller; the response is its record, at its end or after `wait_ms`. Neither is signed, since
-    /// the stream authenticates both sides.
+    /// Submits a task of the caller; the response is its record, at its end or after `wait_ms`.
+    /// Neither is signed, since the stream authenticates both sides.
     Run {
         /// The task.
         spec: Box<TaskSpec>,
         /// In milliseconds, at most 20,000.
         wait_ms: u32,
     },
-    /// To the leader: the caller stops and has closed its session; its attempts are to run elsewhere.
+    /// To the leader: the caller stops and has closed its session; its attempts are to run
+    /// elsewhere.
     Stopping,
     /// To a master: the caller cannot dial this member.
     Introduce {
@@ -261,8 +273,9 @@ pub enum RpcRequest {
 }
 
 impl RpcRequest {
-    /// The protocols that can carry the request, the newest first. Requests that 1.0.0 knows and that need no feature
-    /// level use it alone, which saves a round trip; newer requests need 1.1.0.
+    /// The protocols that can carry the request, the newest first. Requests that 1.0.0 knows and
+    /// that need no feature level use it alone, which saves a round trip; newer requests need
+    /// 1.1.0.
     pub(super) fn protocols(&self) -> &'static [&'static str] {
         match self {
             RpcRequest::Join(_) | RpcRequest::Hello { .. } => &[PROTOCOL_1_1, PROTOCOL],
@@ -332,8 +345,9 @@ impl RpcRequest {
         }
     }
 
-    /// Whether the request may be sent to another master while the first may still carry it out: it only reads or reports,
-    /// submits a task, which is the same task each time, or changes pins under an id.
+    /// Whether the request may be sent to another master while the first may still carry it out: it
+    /// only reads or reports, submits a task, which is the same task each time, or changes pins
+    /// under an id.
     pub(crate) fn is_repeatable(&self) -> bool {
         self.wait_ms().is_some()
             || matches!(
@@ -404,7 +418,8 @@ pub struct Admission {
     pub certificate: Certificate,
     /// The known masters.
     pub masters: Vec<MasterInfo>,
-    /// The cluster's private key, for masters only; the stream is encrypted and the node has proved its token.
+    /// The cluster's private key, for masters only; the stream is encrypted and the node has proved
+    /// its token.
     pub cluster_key: Option<serde_bytes::ByteBuf>,
     /// Raft's timers, chosen when the cluster was founded.
     #[serde(default)]
@@ -536,7 +551,8 @@ pub enum RpcResponse {
     Members(std::collections::BTreeMap<PeerId, crate::cluster::state::facts::Facts>),
     /// Lets a member return that the leader has removed by itself.
     Readmission(Box<super::member_messages::Readmission>),
-    /// As [`RpcResponse::Admitted`], to a private cluster: the new member closes before it gets any content.
+    /// As [`RpcResponse::Admitted`], to a private cluster: the new member closes before it gets any
+    /// content.
     AdmittedPrivately(Box<Admission>),
 }
 

@@ -34,7 +34,8 @@ struct CallLimits {
     waits: Arc<PeerLimits>,
 }
 
-/// Serves calls until the node stops. Calls are accepted before the first poll, so a member answers once it has joined.
+/// Serves calls until the node stops. Calls are accepted before the first poll, so a member answers
+/// once it has joined.
 pub fn run(link: Arc<Link>) -> impl Future<Output = ()> {
     let inbound = link.net.streams().accept(PROTOCOLS, Class::Control, BOUND);
     serve_all(link, inbound)
@@ -130,7 +131,8 @@ async fn serve(
     })??)
 }
 
-/// Answers a member within [`CallLimits`]. While the call waits, it keeps the permit of an unauthenticated stream.
+/// Answers a member within [`CallLimits`]. While the call waits, it keeps the permit of an
+/// unauthenticated stream.
 async fn answer_limited(
     limits: &CallLimits,
     permit: Permit,
@@ -173,7 +175,8 @@ pub(crate) async fn read<T: serde::de::DeserializeOwned>(
     })
 }
 
-/// Time limit for a response of the leader, which takes up to four round trips, and for its read barrier.
+/// Time limit for a response of the leader, which takes up to four round trips, and for its read
+/// barrier.
 pub(crate) fn status_limit(link: &Link) -> Duration {
     Duration::from_millis(link.timing.unwrap_or_default().election_min_ms.max(1_000))
 }

@@ -46,8 +46,8 @@ pub(crate) async fn send_call(
     Ok(stream)
 }
 
-/// Calls a member and returns its response; [`RpcResponse::Error`] becomes an error. A response that has begun
-/// within `limit` gets the time that its size needs on a slow link.
+/// Calls a member and returns its response; [`RpcResponse::Error`] becomes an error. A response
+/// that has begun within `limit` gets the time that its size needs on a slow link.
 pub async fn call(
     net: &Net,
     peer: PeerId,

@@ -1,4 +1,5 @@
-//! Reads and changes the rows of a [`Table`] through the leader, with every change that was acknowledged before.
+//! Reads and changes the rows of a [`Table`] through the leader, with every change that was
+//! acknowledged before.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -29,7 +30,8 @@ pub fn answer(state: &State, prefix: &str, from: &str) -> Result<RpcResponse, St
 }
 
 impl Link {
-    /// At least the rows whose paths start with `prefix`. If they come from strings: also the revision of the last.
+    /// At least the rows whose paths start with `prefix`. If they come from strings: also the
+    /// revision of the last.
     async fn fetch(
         &self,
         prefix: &str,
@@ -98,8 +100,8 @@ impl Link {
             .remove(key))
     }
 
-    /// Changes a row with `edit`, which may add writes of other rows to the same transaction. It runs again when another
-    /// change of the row came first. On masters only.
+    /// Changes a row with `edit`, which may add writes of other rows to the same transaction. It
+    /// runs again when another change of the row came first. On masters only.
     pub async fn update<T: Table, R>(
         &self,
         key: &str,

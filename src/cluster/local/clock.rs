@@ -87,8 +87,8 @@ impl Clock {
         }
     }
 
-    /// Waits, once and for [`SETTLE_TIMEOUT`] at most, until the clocks of a majority of the masters are known: the time
-    /// in a log entry or a spec cannot be corrected later.
+    /// Waits, once and for [`SETTLE_TIMEOUT`] at most, until the clocks of a majority of the
+    /// masters are known: the time in a log entry or a spec cannot be corrected later.
     pub async fn settled(&self) {
         let mut settled = self.inner.settled.subscribe();
         if !*settled.borrow()

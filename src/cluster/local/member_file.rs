@@ -1,4 +1,5 @@
-//! The files of a membership in the repo: `cluster/member.cbor` and, on masters, the cluster's key in `cluster/key`.
+//! The files of a membership in the repo: `cluster/member.cbor` and, on masters, the cluster's key
+//! in `cluster/key`.
 //!
 //! Both are replaced atomically and readable by the owner only.
 
@@ -163,7 +164,8 @@ pub fn save(repo: &Path, file: &MemberFile) -> Result<(), ClusterError> {
     write(&member_path(repo), &cbor::to_vec(file))
 }
 
-/// Removes the membership, the cluster's key and its settings from `repo`; missing ones are no error.
+/// Removes the membership, the cluster's key and its settings from `repo`; missing ones are no
+/// error.
 pub fn remove(repo: &Path) -> Result<(), ClusterError> {
     for path in [member_path(repo), key_path(repo), MemberValues::path(repo)] {
         match fs::remove_file(&path).and_then(|()| fs::File::open(folder(repo))?.sync_all()) {

@@ -33,7 +33,8 @@ impl MemberValues {
     /// Reads the values that the member with this repo knows; none without a file.
     ///
     /// # Errors
-    /// [`ClusterError::Membership`] for a damaged file, [`ClusterError::Storage`] for one that cannot be read.
+    /// [`ClusterError::Membership`] for a damaged file, [`ClusterError::Storage`] for one that
+    /// cannot be read.
     pub fn load(repo: &Path) -> Result<Self, ClusterError> {
         let path = Self::path(repo);
         let Some(bytes) = member_file::read(&path, MAX_BYTES)? else {

@@ -1,4 +1,5 @@
-//! What a node has of its own: its clock, files, limits, metrics and data side. Raft and all layers above use them.
+//! What a node has of its own: its clock, files, limits, metrics and data side. Raft and all layers
+//! above use them.
 
 mod cgroup;
 pub mod clock;

@@ -43,7 +43,8 @@ pub struct Assignment {
     pub cancel: CancellationToken,
 }
 
-/// How an attempt ended. The output of a success is already synced and pinned by the owner `task:<id>:<fence>`.
+/// How an attempt ended. The output of a success is already synced and pinned by the owner
+/// `task:<id>:<fence>`.
 pub type TaskOutcome = Outcome;
 
 /// The first character of a kind that a worker has suspended. No kind of a task begins with it.
@@ -62,23 +63,25 @@ pub struct CopyError {
 pub trait DataPlane: Send + Sync + 'static {
     /// Whether the whole DAG under `cid` is stored locally.
     fn holds(&self, cid: Cid) -> BoxFuture<'static, bool>;
-    /// The kinds of tasks this node can run; a kind that it has suspended begins with [`SUSPENDED`].
+    /// The kinds of tasks this node can run; a kind that it has suspended begins with
+    /// [`SUSPENDED`].
     fn kinds(&self) -> Vec<String>;
     /// How many tasks it runs at once.
     fn capacity(&self) -> u32;
-    /// Called when a worker starts. Only the attempts in `waiting` still have an outcome to report; the outputs of all
-    /// others are unpinned.
+    /// Called when a worker starts. Only the attempts in `waiting` still have an outcome to report;
+    /// the outputs of all others are unpinned.
     fn resume(&self, waiting: Vec<(TaskId, Fence)>) -> BoxFuture<'static, ()>;
     /// Runs one attempt. After `assignment.cancel` it soon returns a retryable failure.
     fn start(&self, assignment: Assignment) -> BoxFuture<'static, TaskOutcome>;
-    /// The attempt's outcome is in the log: its output becomes a cluster pin. May be called again after a restart.
-    fn confirmed(&self, task: TaskId, fence: Fence, result: Option<Cid>) -> BoxFuture<'static, ()>;
-    /// The attempt's outcome was refused, or the task's record is gone: its output is unpinned. May be called again
+    /// The attempt's outcome is in the log: its output becomes a cluster pin. May be called again
     /// after a restart.
+    fn confirmed(&self, task: TaskId, fence: Fence, result: Option<Cid>) -> BoxFuture<'static, ()>;
+    /// The attempt's outcome was refused, or the task's record is gone: its output is unpinned. May
+    /// be called again after a restart.
     fn refused(&self, task: TaskId, fence: Fence) -> BoxFuture<'static, ()>;
 
-    /// As [`DataPlane::start`]; the next attempt may start when `slot` is dropped, for example before a sync.
-    /// `is_retry` says that the task has had an attempt before.
+    /// As [`DataPlane::start`]; the next attempt may start when `slot` is dropped, for example
+    /// before a sync. `is_retry` says that the task has had an attempt before.
     fn start_in(
         &self,
         assignment: Assignment,
@@ -93,7 +96,8 @@ pub trait DataPlane: Send + Sync + 'static {
         })
     }
 
-    /// What this node announces to the leader: its kinds, and the features that describe their handlers.
+    /// What this node announces to the leader: its kinds, and the features that describe their
+    /// handlers.
     #[doc(hidden)]
     fn offers(&self) -> Vec<String> {
         self.kinds()
@@ -115,7 +119,8 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { None })
     }
 
-    /// Fetches the input of an attempt that waits for a slot. The future is dropped when the attempt ends.
+    /// Fetches the input of an attempt that waits for a slot. The future is dropped when the
+    /// attempt ends.
     fn prefetch(&self, spec: &TaskSpec) -> BoxFuture<'static, ()> {
         let _ = spec;
         Box::pin(async {})
@@ -133,8 +138,8 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { TaskOutput::default() })
     }
 
-    /// Fetches the whole DAG under `cid` and protects it on behalf of `owner`; returns once it is durable, or the reason
-    /// why it could not be fetched. Dropping the future ends the fetch.
+    /// Fetches the whole DAG under `cid` and protects it on behalf of `owner`; returns once it is
+    /// durable, or the reason why it could not be fetched. Dropping the future ends the fetch.
     fn keep(&self, owner: String, cid: Cid) -> BoxFuture<'static, Result<(), CopyError>> {
         let _ = (owner, cid);
         Box::pin(async {
@@ -228,8 +233,8 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async {})
     }
 
-    /// This node holds content for the cluster no more. Its copies and results may be the only ones: they stay, until its
-    /// operator removes them.
+    /// This node holds content for the cluster no more. Its copies and results may be the only
+    /// ones: they stay, until its operator removes them.
     fn membership_ended(&self) -> BoxFuture<'static, ()> {
         Box::pin(async {})
     }
@@ -240,7 +245,8 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { Vec::new() })
     }
 
-    /// Those of [`DataPlane::kept`] whose DAGs lack blocks, with their CIDs. Blocks without links need not be read.
+    /// Those of [`DataPlane::kept`] whose DAGs lack blocks, with their CIDs. Blocks without links
+    /// need not be read.
     fn incomplete(&self, prefix: String) -> BoxFuture<'static, Vec<(String, Cid)>> {
         let _ = prefix;
         Box::pin(async { Vec::new() })
@@ -252,14 +258,16 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { Some(0) })
     }
 
-    /// The roots of this member's copies and results that contain `cid` below them; `None` if they cannot be read.
+    /// The roots of this member's copies and results that contain `cid` below them; `None` if they
+    /// cannot be read.
     #[doc(hidden)]
     fn roots_above(&self, cid: Cid) -> BoxFuture<'static, Option<Vec<Cid>>> {
         let _ = cid;
         Box::pin(async { Some(Vec::new()) })
     }
 
-    /// The buckets that have blocks of a DAG in place of this member's disk; `None` if they cannot be read.
+    /// The buckets that have blocks of a DAG in place of this member's disk; `None` if they cannot
+    /// be read.
     #[doc(hidden)]
     fn buckets_of(&self, _cid: Cid) -> BoxFuture<'static, Option<Vec<String>>> {
         Box::pin(async { Some(Vec::new()) })
@@ -271,7 +279,8 @@ pub trait DataPlane: Send + Sync + 'static {
     }
 }
 
-/// A [`DataPlane`] that stores and runs nothing, for masters and leechers without a data side, and for tests.
+/// A [`DataPlane`] that stores and runs nothing, for masters and leechers without a data side, and
+/// for tests.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoData;
 

@@ -1,7 +1,9 @@
-//! Sans-IO: concurrency limits for each peer, so that one peer cannot use up the capacity of a server.
+//! Sans-IO: concurrency limits for each peer, so that one peer cannot use up the capacity of a
+//! server.
 //!
-//! Any peer can open hundreds of idle streams. So each unauthenticated peer has a limit, all of them together have
-//! another, and members in the applied state depend on neither: each has its own.
+//! Any peer can open hundreds of idle streams. So each unauthenticated peer has a limit, all of
+//! them together have another, and members in the applied state depend on neither: each has its
+//! own.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -39,7 +41,8 @@ impl PeerLimits {
         Self::new(64, 256)
     }
 
-    /// `total` permits for all unauthenticated peers, `per_peer` for one of them; each member has `total` of its own.
+    /// `total` permits for all unauthenticated peers, `per_peer` for one of them; each member has
+    /// `total` of its own.
     pub fn new(per_peer: usize, total: usize) -> Arc<Self> {
         Arc::new(PeerLimits {
             per_peer,

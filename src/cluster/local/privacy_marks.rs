@@ -1,4 +1,5 @@
-//! The empty files that keep a node closed across restarts. That of a private node outlasts its membership, as its blocks do.
+//! The empty files that keep a node closed across restarts. That of a private node outlasts its
+//! membership, as its blocks do.
 
 use std::{
     fs, io,

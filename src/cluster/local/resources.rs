@@ -1,4 +1,5 @@
-//! Measures the disk space, memory and load of this member's machine, within the limits of its control groups.
+//! Measures the disk space, memory and load of this member's machine, within the limits of its
+//! control groups.
 
 use std::{
     fs,
@@ -42,7 +43,8 @@ pub(crate) fn measure(repo: &Path, tasks: u32) -> Resources {
     }
 }
 
-/// The memory limit of this process's control groups, and what is left of it; `None` without a limit.
+/// The memory limit of this process's control groups, and what is left of it; `None` without a
+/// limit.
 pub(crate) fn cgroup_memory() -> Option<platform::Memory> {
     // Without a limit, cgroup v1 reports nearly 2^63.
     const UNLIMITED: u64 = 1 << 62;

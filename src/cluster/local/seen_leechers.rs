@@ -1,4 +1,5 @@
-//! The leechers that have lately shown this master their certificates. The log does not list leechers.
+//! The leechers that have lately shown this master their certificates. The log does not list
+//! leechers.
 
 use std::collections::HashMap;
 
@@ -65,7 +66,8 @@ impl SeenLeechers {
         self.added.subscribe()
     }
 
-    /// Forgets those that have gone or expired at `now_ms`; returns the others with the ends of their certificates.
+    /// Forgets those that have gone or expired at `now_ms`; returns the others with the ends of
+    /// their certificates.
     pub fn current(
         &self,
         now_ms: u64,

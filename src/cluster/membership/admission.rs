@@ -1,4 +1,5 @@
-//! The masters' side of a membership: admits nodes, renews their certificates and refuses removed ones.
+//! The masters' side of a membership: admits nodes, renews their certificates and refuses removed
+//! ones.
 
 use std::{sync::Arc, time::Duration};
 
@@ -60,7 +61,8 @@ pub(crate) async fn join(
             "the join token was revoked; ask for a new one",
         ));
     }
-    // Its build could not read the log. If it is admitted just before the level rises, it stops at that entry.
+    // Its build could not read the log. If it is admitted just before the level rises, it stops at
+    // that entry.
     let needed = side.raft.state().level().map_err(storage)?;
     if request.role == Role::Master && level < needed {
         return Err(ClusterError::Level {
@@ -143,7 +145,8 @@ async fn admit(
                         reason: "an admission without a node id".into(),
                     });
                 }
-                // An entry admits one node only, so a busy reply means to try again, unless the cluster is full.
+                // An entry admits one node only, so a busy reply means to try again, unless the
+                // cluster is full.
                 Err(ClusterError::Refused {
                     kind: Kind::Busy, ..
                 }) if !link.is_full() => {
@@ -163,7 +166,8 @@ async fn admit(
     }
 }
 
-/// Fails, in a private cluster, for a daemon that would pass CIDs on. Calls of the first protocol name no level.
+/// Fails, in a private cluster, for a daemon that would pass CIDs on. Calls of the first protocol
+/// name no level.
 pub(crate) fn refuse_outdated(link: &Link, level: u32) -> Result<(), ClusterError> {
     if (1..PRIVACY_LEVEL).contains(&level) && link.net.filter().is_private() {
         return Err(refused(Kind::Denied, OUTDATED));
@@ -171,7 +175,8 @@ pub(crate) fn refuse_outdated(link: &Link, level: u32) -> Result<(), ClusterErro
     Ok(())
 }
 
-/// Fails, on a master, for the verified certificate of a removed member. Any other is noted for the roster.
+/// Fails, on a master, for the verified certificate of a removed member. Any other is noted for the
+/// roster.
 pub(crate) async fn refuse_removed(
     link: &Arc<Link>,
     from: &Certificate,
@@ -206,8 +211,8 @@ pub(crate) async fn refuse_removed(
     Ok(())
 }
 
-/// Whether `node` was admitted after another restoration of the same backup. Only a confirmed leader can tell that from
-/// an admission that it has not applied yet.
+/// Whether `node` was admitted after another restoration of the same backup. Only a confirmed
+/// leader can tell that from an admission that it has not applied yet.
 async fn is_of_another_log(side: &Master, node: NodeId) -> Result<bool, ClusterError> {
     let is_unknown = || side.raft.state().is_unknown(node).map_err(storage);
     let leads = side.raft.watch().borrow().is_leader;

@@ -1,7 +1,8 @@
 //! Sans-IO: whether a node with the role `auto` should be a worker.
 //!
-//! A sample is the share that the node has of what a worker needs, by its scarcest resource. Three things prevent
-//! flapping: a whole window of samples must agree, a leecher needs a margin, and each step down doubles its wait.
+//! A sample is the share that the node has of what a worker needs, by its scarcest resource. Three
+//! things prevent flapping: a whole window of samples must agree, a leecher needs a margin, and
+//! each step down doubles its wait.
 
 use std::collections::VecDeque;
 

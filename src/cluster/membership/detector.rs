@@ -1,4 +1,5 @@
-//! Sans-IO: failure detector: members are suspect, then lost, after silence. Suspicion never becomes a log entry.
+//! Sans-IO: failure detector: members are suspect, then lost, after silence. Suspicion never
+//! becomes a log entry.
 
 use std::collections::BTreeMap;
 
@@ -55,8 +56,9 @@ pub struct FailureDetector {
 }
 
 impl FailureDetector {
-    /// Starts watching a member, as if it was heard now unless the log has it as lost. Of a watched member it notes what
-    /// the log says, where a proposal that has timed out may have arrived after all.
+    /// Starts watching a member, as if it was heard now unless the log has it as lost. Of a watched
+    /// member it notes what the log says, where a proposal that has timed out may have arrived
+    /// after all.
     pub fn watch(&mut self, node: NodeId, logged_lost: bool, now_ms: u64) {
         // A member that is lost in the log must be heard before it is alive again.
         let last_ms = if logged_lost {
@@ -86,7 +88,8 @@ impl FailureDetector {
         }
     }
 
-    /// Notes that the leader runs. While it was paused it could hear no member, so that time is no silence.
+    /// Notes that the leader runs. While it was paused it could hear no member, so that time is no
+    /// silence.
     pub(crate) fn tick(&mut self, now_ms: u64) {
         let Some(before_ms) = self.ticked_ms.replace(now_ms) else {
             return;

@@ -1,8 +1,9 @@
 //! Finds masters whose addresses are not known, by the DHT.
 //!
-//! Masters announce themselves under a key that is made from the cluster's id. Nodes that join without an address look there, and so
-//! do members that can reach none of the masters they know. mDNS connects the nodes of one network before, so that their own DHT
-//! is enough. What is found there proves nothing: certificates do.
+//! Masters announce themselves under a key that is made from the cluster's id. Nodes that join
+//! without an address look there, and so do members that can reach none of the masters they know.
+//! mDNS connects the nodes of one network before, so that their own DHT is enough. What is found
+//! there proves nothing: certificates do.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Records the members' names, finds members by them, and removes the entry that a wiped member has left behind.
+//! Records the members' names, finds members by them, and removes the entry that a wiped member has
+//! left behind.
 
 use std::{
     collections::{BTreeMap, HashSet},
@@ -171,7 +172,8 @@ async fn record(
     .await
 }
 
-/// Removes the member whose chosen name a new one has, unless it answers. If it was only cut off, it joins again.
+/// Removes the member whose chosen name a new one has, unless it answers. If it was only cut off,
+/// it joins again.
 async fn remove_predecessor(
     link: &Arc<Link>,
     state: &State,
@@ -220,7 +222,8 @@ pub(crate) async fn list(link: &Link) -> Result<BTreeMap<PeerId, Facts>, Cluster
     )
 }
 
-/// The member with this name or peer ID. A leecher's name counts only if no master or worker has it.
+/// The member with this name or peer ID. A leecher's name counts only if no master or worker has
+/// it.
 pub(crate) async fn resolve(link: &Link, name: &str) -> Result<PeerId, ClusterError> {
     if let Ok(peer) = id_text::decode(name) {
         return Ok(peer);

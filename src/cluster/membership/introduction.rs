@@ -1,7 +1,8 @@
-//! Connects two members of which neither can simply dial the other: both are connected to the masters.
+//! Connects two members of which neither can simply dial the other: both are connected to the
+//! masters.
 //!
-//! A master tells each the other's addresses, and both dial. That suffices if one has a public address, and between most
-//! NATs. Otherwise the master passes the connection on, see [`relay`].
+//! A master tells each the other's addresses, and both dial. That suffices if one has a public
+//! address, and between most NATs. Otherwise the master passes the connection on, see [`relay`].
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,11 +21,13 @@ const MAX_ASKED: usize = 32;
 pub(crate) const MAX_MET: (usize, usize) = (2, 128);
 /// Time limit of a master's call to a member; the call to the master has twice as long.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
-/// How long both dial before they use the relay. QUIC repeats a packet that a router has dropped after a second.
+/// How long both dial before they use the relay. QUIC repeats a packet that a router has dropped
+/// after a second.
 const DIRECT: Duration = Duration::from_millis(2_500);
 /// The workers that one round of [`widen`] connects to.
 const WIDEN_BY: usize = 16;
-/// The pause after a round: at least, and for each member, since all of them may read the list of all.
+/// The pause after a round: at least, and for each member, since all of them may read the list of
+/// all.
 const WIDEN_PAUSE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(200));
 
 /// Asks the masters for an introduction to every provider that this member cannot dial.
@@ -39,8 +42,9 @@ pub async fn run(link: Arc<Link>) {
         .await;
 }
 
-/// Connects to further workers while content is not found. Only roots are announced, so a file in a folder has no provider
-/// record; in one network its holder is found because all workers are connected.
+/// Connects to further workers while content is not found. Only roots are announced, so a file in a
+/// folder has no provider record; in one network its holder is found because all workers are
+/// connected.
 pub async fn widen(link: Arc<Link>) {
     let peers = link.net.peers();
     loop {
@@ -102,7 +106,8 @@ async fn ask(link: &Link, peer: PeerId) {
     }
 }
 
-/// Connects to the other member after an introduction; `asked` is true for the one that has asked for it.
+/// Connects to the other member after an introduction; `asked` is true for the one that has asked
+/// for it.
 async fn connect(
     link: &Link,
     master: PeerId,
@@ -147,7 +152,8 @@ pub(crate) async fn introduce(
         else {
             return None;
         };
-        // The caller dials these addresses in any profile, so an unauthenticated peer must not choose them.
+        // The caller dials these addresses in any profile, so an unauthenticated peer must not
+        // choose them.
         certificate
             .verify_shown_by(peer, &link.cluster, link.clock.now_ms())
             .ok()?;
@@ -158,7 +164,8 @@ pub(crate) async fn introduce(
             addrs: peers.addresses_for(&from.peer, &peer, &addrs)?,
         })
     };
-    // The peer's own error is not passed on: the caller would believe a master that says that it was removed.
+    // The peer's own error is not passed on: the caller would believe a master that says that it
+    // was removed.
     let message = format!("{peer} does not answer here as a member");
     met.await.ok_or(ClusterError::Refused {
         kind: Kind::NotFound,

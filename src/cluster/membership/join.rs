@@ -1,4 +1,5 @@
-//! The client side of joining a cluster: verifies the cluster's certificate before it proves the token's secret.
+//! The client side of joining a cluster: verifies the cluster's certificate before it proves the
+//! token's secret.
 
 use std::time::Duration;
 
@@ -40,9 +41,9 @@ pub struct Joined {
     pub is_private: bool,
 }
 
-/// Joins through the first of `addrs` that admits the node; all are dialled at once. Members that are no masters
-/// redirect to the masters. If a member fails during the join, it is repeated until [`JOIN_LIMIT`], also with the masters
-/// that the DHT knows.
+/// Joins through the first of `addrs` that admits the node; all are dialled at once. Members that
+/// are no masters redirect to the masters. If a member fails during the join, it is repeated until
+/// [`JOIN_LIMIT`], also with the masters that the DHT knows.
 pub async fn join(
     net: &Net,
     clock: &Clock,
@@ -177,8 +178,8 @@ impl Joining<'_> {
     }
 }
 
-/// Checks the token by this node's clock and by the cluster's: where they disagree, the error names the clock. A peer
-/// that serves no time passes, because it may redirect to the masters.
+/// Checks the token by this node's clock and by the cluster's: where they disagree, the error names
+/// the clock. A peer that serves no time passes, because it may redirect to the masters.
 async fn check_clock(
     net: &Net,
     clock: &Clock,
@@ -206,8 +207,8 @@ async fn check_clock(
     }
 }
 
-/// Checks the certificate of a saved membership. If it has expired by this node's clock, the masters' time decides: a
-/// wrong clock after a start must not end the membership.
+/// Checks the certificate of a saved membership. If it has expired by this node's clock, the
+/// masters' time decides: a wrong clock after a start must not end the membership.
 pub async fn check_certificate(
     net: &Net,
     clock: &Clock,

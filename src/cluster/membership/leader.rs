@@ -80,7 +80,8 @@ impl Members {
             .is_some_and(|last| last.outdated)
     }
 
-    /// A member's recent takeovers in a row. A restart explains one; two processes with one identity never stop.
+    /// A member's recent takeovers in a row. A restart explains one; two processes with one
+    /// identity never stop.
     pub fn takeovers(&self, node: NodeId) -> Option<u32> {
         let is_recent =
             |last: &&LastSession| boot_ms().saturating_sub(last.opened_ms) < TAKEOVER_MS;
@@ -280,7 +281,8 @@ mod tests {
         master.stop().await;
     }
 
-    /// The proposal of an earlier leader may commit late, and so may one of this leader that has timed out.
+    /// The proposal of an earlier leader may commit late, and so may one of this leader that has
+    /// timed out.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_running_member_does_not_stay_lost_in_the_log() {
         let master = Node::start().await;

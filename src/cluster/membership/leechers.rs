@@ -1,5 +1,6 @@
-//! Finds and removes leechers. The log does not list them, so a certificate alone makes one a member; the log lists the
-//! removed ones instead, until their certificates have expired or they join again.
+//! Finds and removes leechers. The log does not list them, so a certificate alone makes one a
+//! member; the log lists the removed ones instead, until their certificates have expired or they
+//! join again.
 
 use std::{sync::Arc, time::Duration};
 
@@ -41,7 +42,8 @@ pub(crate) async fn is_removed(
     if shown.issued_ms.saturating_add(CLOCK_SKEW_MS) < at_ms {
         return Ok(true);
     }
-    // It may have joined again at a master that is ahead of this one, and would give up its membership if it were refused.
+    // It may have joined again at a master that is ahead of this one, and would give up its
+    // membership if it were refused.
     Ok(
         Box::pin(link.row::<RemovedLeechers>(&shown.peer.to_string(), CONFIRM_TIMEOUT))
             .await?

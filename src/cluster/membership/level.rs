@@ -9,8 +9,8 @@ use crate::cluster::state::{Command, FEATURE_LEVEL, StateError};
 
 /// The interval between checks.
 const CHECK: Duration = Duration::from_millis(500);
-/// A master's report of its level is valid this long, in milliseconds: it is sent every second, and the master may
-/// restart with an older build.
+/// A master's report of its level is valid this long, in milliseconds: it is sent every second, and
+/// the master may restart with an older build.
 const REPORT_VALID_MS: u64 = 5_000;
 
 /// Whether a master's last heartbeat shows that its build supports `level`.
@@ -21,8 +21,8 @@ fn supports<T>(heard: Option<&(T, u32, u64)>, level: u32, now_ms: u64) -> bool {
 }
 
 impl Members {
-    /// Proposes the next level when all masters support it, voters and learners alike. A silent master holds it back
-    /// until it reports again or is removed.
+    /// Proposes the next level when all masters support it, voters and learners alike. A silent
+    /// master holds it back until it reports again or is removed.
     pub(super) async fn raise_level(&self) {
         loop {
             match self.next_level(boot_ms()) {

@@ -1,9 +1,10 @@
-//! Changes of the membership by an operator: members are drained, removed or leave, switch roles, and pass the leadership
-//! on.
+//! Changes of the membership by an operator: members are drained, removed or leave, switch roles,
+//! and pass the leadership on.
 //!
-//! Before its removal a master hands over the leadership, and its vote if it is the only voter: the cluster continues
-//! without an election. A switch of roles is a removal and an admission under a new number: the member's file notes it
-//! before, so that a node that is killed in between completes it after its restart.
+//! Before its removal a master hands over the leadership, and its vote if it is the only voter: the
+//! cluster continues without an election. A switch of roles is a removal and an admission under a
+//! new number: the member's file notes it before, so that a node that is killed in between
+//! completes it after its restart.
 
 use std::{sync::Arc, time::Duration};
 
@@ -63,8 +64,8 @@ pub(crate) fn no_switch(peer: PeerId, role: Role) -> ClusterError {
     }
 }
 
-/// Has another member switch its role. Returns it when it answers and the log lists it in that role, or returns `unlisted`,
-/// if given, when it answers and the log lists it no more.
+/// Has another member switch its role. Returns it when it answers and the log lists it in that
+/// role, or returns `unlisted`, if given, when it answers and the log lists it no more.
 pub(crate) async fn ask_to_switch(
     link: &Arc<Link>,
     peer: PeerId,
@@ -122,7 +123,8 @@ pub(crate) async fn ask_to_switch(
 }
 
 impl Link {
-    /// Begins a switch of roles. It is noted in the membership file first, so that it continues after a restart.
+    /// Begins a switch of roles. It is noted in the membership file first, so that it continues
+    /// after a restart.
     pub(crate) async fn switch_role(self: &Arc<Self>, next: NextRole) -> Result<(), ClusterError> {
         if let (Some(side), Some(node)) = (&self.master, self.node) {
             hand_over(self, side, node).await?;
@@ -164,7 +166,8 @@ pub(crate) async fn leave(link: &Arc<Link>) -> Result<(), ClusterError> {
         (Role::Master, Some(node)) => remove(link, node).await,
     };
     match left {
-        // A master that has missed the reply to its removal is refused as removed, and keeps asking for the leader.
+        // A master that has missed the reply to its removal is refused as removed, and keeps asking
+        // for the leader.
         Err(error) if error.is_member_removed() || link.removed.is_cancelled() => Ok(()),
         // It was admitted after a recovery that the restored backup does not know.
         Err(ClusterError::Refused {
@@ -175,7 +178,8 @@ pub(crate) async fn leave(link: &Arc<Link>) -> Result<(), ClusterError> {
     }
 }
 
-/// Removes a member. A master gives up the leadership and its vote first, if another one can take them.
+/// Removes a member. A master gives up the leadership and its vote first, if another one can take
+/// them.
 pub(crate) async fn remove(link: &Arc<Link>, node: NodeId) -> Result<(), ClusterError> {
     let side = link.master("remove members")?;
     if side
@@ -223,8 +227,8 @@ pub(crate) fn check_other_master(side: &Master, node: NodeId) -> Result<(), Clus
     }
 }
 
-/// Whether the log has no other master; one that was just admitted need not be in the Raft membership yet, nor know the
-/// others.
+/// Whether the log has no other master; one that was just admitted need not be in the Raft
+/// membership yet, nor know the others.
 pub(crate) fn is_only_master(side: &Master, node: Option<NodeId>) -> Result<bool, ClusterError> {
     let members = side.raft.state().members().map_err(storage)?;
     let votes = side
@@ -239,8 +243,8 @@ pub(crate) fn is_only_master(side: &Master, node: Option<NodeId>) -> Result<bool
             .any(|member| member.role == Role::Master && Some(member.node) != node))
 }
 
-/// Waits until a removed master, whose Raft still runs, votes no more: of two voters, the other could not commit anything
-/// without it.
+/// Waits until a removed master, whose Raft still runs, votes no more: of two voters, the other
+/// could not commit anything without it.
 pub(crate) async fn give_up_vote(side: &Master, node: NodeId) {
     let mut status = side.raft.watch();
     let others_need_it = |status: &RaftStatus| {
@@ -258,7 +262,8 @@ pub(crate) async fn give_up_vote(side: &Master, node: NodeId) {
     }
 }
 
-/// Waits until the others can do without a removed voter. The leader drops it from the learners once that is committed.
+/// Waits until the others can do without a removed voter. The leader drops it from the learners
+/// once that is committed.
 pub(crate) async fn await_lost_vote(side: &Master, node: NodeId) -> Result<(), ClusterError> {
     let mut status = side.raft.watch();
     let is_gone = |status: &RaftStatus| {
@@ -352,8 +357,8 @@ pub(crate) async fn transfer_leader(
         .map_err(|e| refused(e.kind(), e.to_string()))
 }
 
-/// The other live voters; drained ones only if there are no others. A removed master may still vote, but the others refuse
-/// its messages.
+/// The other live voters; drained ones only if there are no others. A removed master may still
+/// vote, but the others refuse its messages.
 fn successors(side: &Master, leader: NodeId) -> Vec<NodeId> {
     let others = side
         .raft

@@ -1,5 +1,5 @@
-//! Finds the masters through addresses that the operator or the DHT has named. Any peer may listen there, so it is believed
-//! only after it has shown a master's certificate.
+//! Finds the masters through addresses that the operator or the DHT has named. Any peer may listen
+//! there, so it is believed only after it has shown a master's certificate.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -67,7 +67,8 @@ pub(crate) async fn look_for_leader(link: &Link, addrs: &[Multiaddr], dialled: &
     }
 }
 
-/// A master of another cluster among these peers. It proves nothing about this one, so it only leads to warnings.
+/// A master of another cluster among these peers. It proves nothing about this one, so it only
+/// leads to warnings.
 pub(crate) async fn foreign_master(link: &Link, dialled: &Dialled) -> Option<(PeerId, ClusterId)> {
     let masters = link.masters();
     let unknown: Vec<PeerId> = dialled
@@ -155,7 +156,8 @@ async fn ask_named(
     }
 }
 
-/// The first step of a join: the only call that masters of every version answer with their certificate.
+/// The first step of a join: the only call that masters of every version answer with their
+/// certificate.
 async fn challenge(link: &Link, peer: PeerId) -> Response {
     let peer_key = link.repo.keypair().public().encode_protobuf();
     let request = JoinRequest {
@@ -190,7 +192,8 @@ async fn greet(
     if let Err(refusal) = &response
         && refusal.is_removal_of(link.peer, link.node)
     {
-        // The masters that this node knows may all be gone, and it has yet to ask whether it may return.
+        // The masters that this node knows may all be gone, and it has yet to ask whether it may
+        // return.
         let mut masters = link.masters();
         masters.retain(|master| master.peer != peer);
         masters.insert(

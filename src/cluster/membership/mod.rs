@@ -1,5 +1,6 @@
-//! Who belongs to the cluster: [`join`] and [`admission`] with [`tokens`], changes by an operator ([`manage`]), [`recovery`],
-//! and how members find and reach each other. [`leader`] detects failures and keeps the voters and the feature level.
+//! Who belongs to the cluster: [`join`] and [`admission`] with [`tokens`], changes by an operator
+//! ([`manage`]), [`recovery`], and how members find and reach each other. [`leader`] detects
+//! failures and keeps the voters and the feature level.
 
 pub mod admission;
 pub mod auto_role;

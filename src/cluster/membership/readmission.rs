@@ -1,5 +1,6 @@
-//! Removals that the leader decides by itself, and the return of those members. The leader cannot know that a silent
-//! member is gone, so it records why it removes one. That member's certificate then gets it a join token.
+//! Removals that the leader decides by itself, and the return of those members. The leader cannot
+//! know that a silent member is gone, so it records why it removes one. That member's certificate
+//! then gets it a join token.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Updates the Raft membership: masters' addresses, new learners, and the voters ([`target_voters`]).
+//! Updates the Raft membership: masters' addresses, new learners, and the voters
+//! ([`target_voters`]).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +18,8 @@ use crate::cluster::raft::{ProposeError, RaftGroup, RaftPeer};
 /// Timeout of a membership change.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why `member` should lose its vote. A master that answers the leader is not lost, even if the log still says so.
+/// Why `member` should lose its vote. A master that answers the leader is not lost, even if the log
+/// still says so.
 fn vote_loss(member: &Member, live: bool, now_ms: u64) -> Option<VoteLoss> {
     if member.state == MemberState::Removed || member.role != Role::Master {
         return Some(VoteLoss::Removed);
@@ -48,8 +50,8 @@ impl Members {
             return Ok(());
         }
         if group.joint {
-            // Its leader died or timed out. Until the joint configuration ends, the former voters can block the new
-            // ones.
+            // Its leader died or timed out. Until the joint configuration ends, the former voters
+            // can block the new ones.
             tracing::info!("an unfinished change of the voters is completed");
             return self.raft.complete_change(&group).await;
         }
@@ -101,7 +103,8 @@ impl Members {
         member.is_some_and(|m| m.role == Role::Master && m.state != MemberState::Removed)
     }
 
-    /// Changes the voters to [`target_voters`], and drops masters from the Raft membership that left the cluster.
+    /// Changes the voters to [`target_voters`], and drops masters from the Raft membership that
+    /// left the cluster.
     async fn follow_target(
         &self,
         group: &RaftGroup,
@@ -152,7 +155,8 @@ impl Members {
             .iter()
             .find(|m| Some(m.node) == self.link.node && !target.contains(&m.node))
         {
-            // The other masters refuse a removed master, so it cannot finish this change: a new leader makes it.
+            // The other masters refuse a removed master, so it cannot finish this change: a new
+            // leader makes it.
             if let Some(successor) = masters
                 .iter()
                 .find(|m| m.votes && m.live && m.gone.is_none())

@@ -1,4 +1,5 @@
-//! Recovery from the loss of masters: a cluster continues with one master, from that master's repo or from a backup.
+//! Recovery from the loss of masters: a cluster continues with one master, from that master's repo
+//! or from a backup.
 
 use std::{
     fs::{self, File},

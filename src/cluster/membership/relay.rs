@@ -1,7 +1,7 @@
 //! The masters' relay (`/ipfs-kit/relay/1.0.0`), for members without a direct way to each other.
 //!
-//! Each of two members opens a stream that names the other. The master then copies bytes between the streams, which carry an
-//! encrypted libp2p connection.
+//! Each of two members opens a stream that names the other. The master then copies bytes between
+//! the streams, which carry an encrypted libp2p connection.
 
 use std::{
     collections::HashMap,
@@ -34,7 +34,8 @@ const QUEUE: usize = 64;
 const MAX_STREAMS: (usize, usize) = (64, 1_024);
 /// Time limit for the [`Opening`], and again for the other member's stream.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(8);
-/// A connection ends when it carries fewer bytes in this time. Pings and gossip would keep it open for ever.
+/// A connection ends when it carries fewer bytes in this time. Pings and gossip would keep it open
+/// for ever.
 const IDLE: (usize, Duration) = (256 * 1024, Duration::from_secs(120));
 const BUFFER_BYTES: usize = 64 * 1024;
 

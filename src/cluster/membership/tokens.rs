@@ -1,7 +1,7 @@
 //! Records of the cluster's join tokens, by which they are listed and revoked.
 //!
-//! Masters derive a token's secret from the cluster's key, so a token works without a record. The replicated state
-//! keeps a record until the token expires.
+//! Masters derive a token's secret from the cluster's key, so a token works without a record. The
+//! replicated state keeps a record until the token expires.
 
 use std::{sync::Arc, time::Duration};
 
@@ -18,7 +18,8 @@ pub use crate::cluster::state::admission::TokenRecord;
 /// Time limit for writing and reading the record of a token, which works without one too.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Whether a token was revoked, on a master that is to admit a node in `role`. It asks the leader, as its own state may be old.
+/// Whether a token was revoked, on a master that is to admit a node in `role`. It asks the leader,
+/// as its own state may be old.
 pub(super) async fn is_revoked(
     link: &Link,
     state: &State,

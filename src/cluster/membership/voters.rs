@@ -1,7 +1,8 @@
 //! Sans-IO: which masters are Raft voters.
 //!
-//! There are 1, 3 or 5 voters. A learner is promoted only when it has caught up with the log. A voter is demoted only
-//! when it is removed from the cluster, or lost for good and replaced. No change leaves a majority unreachable.
+//! There are 1, 3 or 5 voters. A learner is promoted only when it has caught up with the log. A
+//! voter is demoted only when it is removed from the cluster, or lost for good and replaced. No
+//! change leaves a majority unreachable.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,8 @@ const MAX_ROUND_CHECKS: u32 = 10;
 /// Why a master should lose its vote.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoteLoss {
-    /// Lost for longer than [`LOST_FOR_GOOD_MS`], or drained; it keeps its vote until another master can replace it.
+    /// Lost for longer than [`LOST_FOR_GOOD_MS`], or drained; it keeps its vote until another
+    /// master can replace it.
     Replaceable,
     /// Removed from the cluster.
     Removed,
@@ -38,8 +40,8 @@ pub struct RaftMaster {
     pub gone: Option<VoteLoss>,
 }
 
-/// The next set of voters: one step from the current one, which is a replacement, a removal, or growth to an odd
-/// number.
+/// The next set of voters: one step from the current one, which is a replacement, a removal, or
+/// growth to an odd number.
 pub fn target_voters(masters: &[RaftMaster]) -> BTreeSet<NodeId> {
     let majority_lives = |voters: &BTreeSet<NodeId>| {
         let live = masters
@@ -89,9 +91,10 @@ pub fn target_voters(masters: &[RaftMaster]) -> BTreeSet<NodeId> {
 
 /// Which learners have caught up with the log.
 ///
-/// Under load a learner is always some entries behind. So progress is measured in rounds, as in section 4.2.1 of the
-/// Raft thesis: a learner has caught up when it stored, within [`MAX_ROUND_CHECKS`] checks, all entries that were
-/// committed at the start of the round. If it stores faster than the log grows, each round is shorter than the last.
+/// Under load a learner is always some entries behind. So progress is measured in rounds, as in
+/// section 4.2.1 of the Raft thesis: a learner has caught up when it stored, within
+/// [`MAX_ROUND_CHECKS`] checks, all entries that were committed at the start of the round. If it
+/// stores faster than the log grows, each round is shorter than the last.
 #[derive(Clone, Debug, Default)]
 pub struct CaughtUp {
     rounds: BTreeMap<NodeId, Round>,
@@ -336,7 +339,8 @@ mod tests {
             prop_assert_eq!(target_voters(&masters), voting(&masters));
         }
 
-        /// A learner with an empty log catches up under constant load, and then holds what [`CaughtUp`] claims.
+        /// A learner with an empty log catches up under constant load, and then holds what
+        /// [`CaughtUp`] claims.
         #[test]
         fn a_learner_under_constant_load_catches_up(
             grows in 1u64..1_000, hundreds in 1u64..30, behind in 0u64..50_000, delay in 1u64..500,

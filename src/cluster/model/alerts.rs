@@ -117,7 +117,8 @@ pub(in crate::cluster) fn duplicated(peer: PeerId) -> Alert {
     alert("member-duplicated", Some(peer), message)
 }
 
-/// The problems of a cluster without a leader, in which empty repos wait to join in the places of the `wiped` masters.
+/// The problems of a cluster without a leader, in which empty repos wait to join in the places of
+/// the `wiped` masters.
 pub(in crate::cluster) fn problems_with_wiped(
     members: &[MemberStatus],
     wiped: &BTreeMap<PeerId, String>,
@@ -153,7 +154,8 @@ pub(in crate::cluster) fn problems_with_wiped(
     out
 }
 
-/// The problem of members that neither their names nor the paths of their repos tell apart, if there are several.
+/// The problem of members that neither their names nor the paths of their repos tell apart, if
+/// there are several.
 pub(in crate::cluster) fn duplicate_name(name: &str, peers: &[PeerId]) -> Option<Alert> {
     let [first, second, ..] = peers else {
         return None;
@@ -205,12 +207,14 @@ pub(in crate::cluster) fn suspended(peer: PeerId, kinds: &[&str]) -> Alert {
     alert("kind-suspended", Some(peer), message)
 }
 
-/// Since when members have no connection to masters that the leader hears from, by master and member.
+/// Since when members have no connection to masters that the leader hears from, by master and
+/// member.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct UnreachedMasters(BTreeMap<(PeerId, PeerId), u64>);
 
 impl UnreachedMasters {
-    /// Takes the pairs of master and member that are unreached now; returns one problem for each master that stays unreached.
+    /// Takes the pairs of master and member that are unreached now; returns one problem for each
+    /// master that stays unreached.
     pub(in crate::cluster) fn update(
         &mut self,
         pairs: Vec<(PeerId, PeerId)>,
@@ -272,8 +276,8 @@ pub(in crate::cluster) fn under_replicated(
     Some(alert("pins-under-replicated", None, message))
 }
 
-/// Whether an alert of the leader adds to the [`problems`] that make the cluster unhealthy. A full worker does not: others
-/// make its copies, or another alert opens.
+/// Whether an alert of the leader adds to the [`problems`] that make the cluster unhealthy. A full
+/// worker does not: others make its copies, or another alert opens.
 pub(crate) fn affects_health(alert: &Alert, members: &[MemberStatus]) -> bool {
     let of_worker = || {
         members

@@ -1,7 +1,9 @@
-//! Sans-IO: batches: many specs or receipts under one signature, which covers the root of their Merkle tree.
+//! Sans-IO: batches: many specs or receipts under one signature, which covers the root of their
+//! Merkle tree.
 //!
-//! An item that is taken out of its batch has a proof in place of a signature: its path to the root, and the batch's
-//! signature. A leaf hashes the tag of its type and a node hashes [`NODE`], so neither can pass for anything else.
+//! An item that is taken out of its batch has a proof in place of a signature: its path to the
+//! root, and the batch's signature. A leaf hashes the tag of its type and a node hashes [`NODE`],
+//! so neither can pass for anything else.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -133,8 +135,8 @@ impl<T: Item> Batch<T> {
 }
 
 impl Batch<TaskSpec> {
-    /// Checks that the author of all specs has signed the batch, and gives each its proof. Their limits and deadlines
-    /// are left to the caller, which refuses them one by one.
+    /// Checks that the author of all specs has signed the batch, and gives each its proof. Their
+    /// limits and deadlines are left to the caller, which refuses them one by one.
     pub fn into_specs(
         self,
         cluster: &ClusterId,

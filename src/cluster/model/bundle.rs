@@ -1,6 +1,7 @@
 //! Sans-IO: bundles, the form in which a program travels with its files, arguments and libraries.
 //!
-//! A bundle is a folder with a [`MANIFEST`], the program's [`FILES`], and an environment for each kind of [`Python`].
+//! A bundle is a folder with a [`MANIFEST`], the program's [`FILES`], and an environment for each
+//! kind of [`Python`].
 
 use std::{collections::BTreeMap, fmt};
 

@@ -12,13 +12,15 @@ use super::{CertError, ClusterId};
 
 const TAG: &[u8] = b"ipfs-kit certificate v1\0";
 
-/// Lifetime of a worker's or leecher's certificate, in milliseconds (30 days); masters' do not expire.
+/// Lifetime of a worker's or leecher's certificate, in milliseconds (30 days); masters' do not
+/// expire.
 pub const CERTIFICATE_MS: u64 = 30 * 24 * 3600 * 1000;
 
 /// Room for the most members that a cluster can have, and for leechers.
 const MAX_VERIFIED: NonZeroUsize = NonZeroUsize::new(16_384).expect("it is not zero");
 
-/// Certificates with a valid signature, by their peers: every call, spec and receipt of a member shows the same one.
+/// Certificates with a valid signature, by their peers: every call, spec and receipt of a member
+/// shows the same one.
 static VERIFIED: LazyLock<Mutex<LruCache<PeerId, Certificate>>> =
     LazyLock::new(|| Mutex::new(LruCache::sparse(MAX_VERIFIED)));
 
@@ -75,7 +77,8 @@ impl ClusterKey {
         ClusterId::of_key(&self.public())
     }
 
-    /// Signs a certificate for `subject`. A master's never expires; any other ends 30 days after `now_ms`.
+    /// Signs a certificate for `subject`. A master's never expires; any other ends 30 days after
+    /// `now_ms`.
     pub fn certify(&self, subject: Subject, now_ms: u64) -> Certificate {
         let expires_ms =
             (subject.role != Role::Master).then(|| now_ms.saturating_add(CERTIFICATE_MS));

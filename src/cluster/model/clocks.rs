@@ -1,8 +1,9 @@
 //! Sans-IO: the cluster's time, agreed by masters whose clocks may differ.
 //!
-//! The cluster's clock is the time that a majority of the masters' clocks has reached, so one clock that is ahead has
-//! no effect. The log's time follows it and never goes back: if it is ahead, it runs at half speed until the clock has
-//! caught up, because deadlines and retries of tasks depend on it.
+//! The cluster's clock is the time that a majority of the masters' clocks has reached, so one clock
+//! that is ahead has no effect. The log's time follows it and never goes back: if it is ahead, it
+//! runs at half speed until the clock has caught up, because deadlines and retries of tasks depend
+//! on it.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::{PeerId, time};
 
-/// Largest difference from the cluster's clock at which a node still uses its own clock, in milliseconds.
+/// Largest difference from the cluster's clock at which a node still uses its own clock, in
+/// milliseconds.
 pub const MAX_SKEW_MS: u64 = 30_000;
 
 /// This machine's clocks at one moment.
@@ -40,7 +42,8 @@ enum MasterClock {
     Unheard,
     /// Its version reports no clocks.
     Unsupported,
-    /// Its clocks at the boot of this machine, so that setting the local wall clock does not change them.
+    /// Its clocks at the boot of this machine, so that setting the local wall clock does not change
+    /// them.
     Heard { clock: i64, log: i64 },
 }
 
@@ -163,7 +166,8 @@ impl Clocks {
         .max(self.clock_ms(now))
     }
 
-    /// The log's time, which the next entry carries; `applied_ms` is the time of the last applied entry.
+    /// The log's time, which the next entry carries; `applied_ms` is the time of the last applied
+    /// entry.
     pub fn log_ms(&mut self, now: LocalTime, applied_ms: u64) -> u64 {
         let (from_ms, from_boot_ms) = self.log;
         let mut slow = from_ms.saturating_add(now.boot_ms.saturating_sub(from_boot_ms) / 2);
@@ -317,7 +321,8 @@ mod tests {
             clocks.log_ms(now(HOUR as u64, 0), ahead),
             ahead + HOUR as u64 / 2
         );
-        // Two hours later the clock has caught up, and after days without entries the log's time is the clock's.
+        // Two hours later the clock has caught up, and after days without entries the log's time is
+        // the clock's.
         let later = now(3 * HOUR as u64, 0);
         assert_eq!(clocks.log_ms(later, ahead), later.unix_ms);
         let days = now(100 * HOUR as u64, 0);

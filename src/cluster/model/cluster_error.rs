@@ -130,7 +130,8 @@ pub enum ClusterError {
         /// The reason.
         reason: String,
     },
-    /// The disk is not the one that this member was admitted with, or has lost acknowledged log entries.
+    /// The disk is not the one that this member was admitted with, or has lost acknowledged log
+    /// entries.
     #[error("this repo cannot continue as member {node}: {reason}; join again with a new repo")]
     Identity {
         /// The member's node number.
@@ -217,7 +218,8 @@ impl HasKind for ClusterError {
     }
 }
 
-/// The end of the message by which a master refuses a removed member. Released versions have no other sign of it.
+/// The end of the message by which a master refuses a removed member. Released versions have no
+/// other sign of it.
 const REMOVED: &str = " was removed from the cluster";
 
 impl ClusterError {

@@ -1,7 +1,9 @@
-//! Sans-IO: what members say about their handlers, and how a task asks for a version, a mode or a sent program.
+//! Sans-IO: what members say about their handlers, and how a task asks for a version, a mode or a
+//! sent program.
 //!
-//! Each request is a [need](super::needs) that begins with `ipfs-kit.`, so no leader assigns the task to a worker that
-//! would ignore it. The worker checks it again, and hides it from the handler.
+//! Each request is a [need](super::needs) that begins with `ipfs-kit.`, so no leader assigns the
+//! task to a worker that would ignore it. The worker checks it again, and hides it from the
+//! handler.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,10 +26,11 @@ pub const SENT_KIND: &str = "ipfs-kit.program";
 pub const PROGRAM: &str = "ipfs-kit.program";
 /// The parameter with the size of the input, in bytes.
 pub const BYTES: &str = "ipfs-kit.bytes";
-/// The need and the parameter of a task whose program runs once for each file. The value has the entries to skip, with `/`
-/// between them.
+/// The need and the parameter of a task whose program runs once for each file. The value has the
+/// entries to skip, with `/` between them.
 pub const EACH: &str = "ipfs-kit.each";
-/// The parameter with the entries that all tasks of a stage have, written in the same way. A worker may cache them.
+/// The parameter with the entries that all tasks of a stage have, written in the same way. A worker
+/// may cache them.
 pub(crate) const SHARED: &str = "ipfs-kit.shared";
 /// Part of the error of a task whose version is not installed.
 pub const OTHER_VERSION: &str = "the handler has changed since the task was submitted";

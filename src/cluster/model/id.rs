@@ -65,8 +65,8 @@ id!(
     "a cluster id"
 );
 id!(
-    /// A task's id: the SHA2-256 of its spec in CBOR, author and nonce included, so submitting a spec twice is
-    /// harmless.
+    /// A task's id: the SHA2-256 of its spec in CBOR, author and nonce included, so submitting a
+    /// spec twice is harmless.
     TaskId,
     "a task id"
 );

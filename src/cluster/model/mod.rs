@@ -1,8 +1,9 @@
-//! Sans-IO: the cluster's data types: ids, certificates, join tokens, task specs, receipts, members, pins.
+//! Sans-IO: the cluster's data types: ids, certificates, join tokens, task specs, receipts,
+//! members, pins.
 //!
-//! Invariants: a certificate, spec or receipt is trusted only after its `verify` succeeded against the cluster id.
-//! Signatures cover a tag of the type and the CBOR of the parsed value, so that none is valid for another type. Start
-//! with [`cert`].
+//! Invariants: a certificate, spec or receipt is trusted only after its `verify` succeeded against
+//! the cluster id. Signatures cover a tag of the type and the CBOR of the parsed value, so that
+//! none is valid for another type. Start with [`cert`].
 
 pub mod alerts;
 pub(crate) mod batch;

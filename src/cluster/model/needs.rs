@@ -1,6 +1,8 @@
-//! Sans-IO: placement constraints of tasks (labels, cores, memory), and the features that members advertise.
+//! Sans-IO: placement constraints of tasks (labels, cores, memory), and the features that members
+//! advertise.
 //!
-//! Both use fields that 0.1.0 has: needs are a task parameter, features are entries in a member's list of task kinds.
+//! Both use fields that 0.1.0 has: needs are a task parameter, features are entries in a member's
+//! list of task kinds.
 
 use std::{collections::BTreeMap, fmt, str::FromStr};
 
@@ -9,7 +11,8 @@ use super::{
     handlers::{self, ANY_AUTHOR, AUTHOR},
 };
 
-/// The parameter with a task's needs: words such as `gpu` or `memory=8589934592`, with spaces between them.
+/// The parameter with a task's needs: words such as `gpu` or `memory=8589934592`, with spaces
+/// between them.
 pub const NEEDS: &str = "ipfs-kit.needs";
 /// The first character of a feature among a member's kinds. No kind of a task begins with it.
 pub const FEATURE: char = '#';
@@ -132,7 +135,8 @@ impl Needs {
                     .any(|other| is_python(other) && other.is_met_by(kinds)))
     }
 
-    /// The requirements that a member with these kinds and features misses, for users; empty when it has everything.
+    /// The requirements that a member with these kinds and features misses, for users; empty when
+    /// it has everything.
     pub fn missing(&self, kinds: &[String]) -> String {
         let missing = self
             .0

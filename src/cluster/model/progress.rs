@@ -12,7 +12,8 @@ type Attempt = (u32, Option<(u16, u64)>, Option<NodeId>, Option<PeerId>, u64);
 /// The fields `result`, `result_bytes` and `error`.
 type Ending = (Option<Cid>, u64, Option<String>);
 
-/// A [`TaskRecord`] without id and spec. It is encoded as arrays, since the names would be most of its bytes.
+/// A [`TaskRecord`] without id and spec. It is encoded as arrays, since the names would be most of
+/// its bytes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Progress(TaskState, Moment, Moment, Attempt, Ending);
 

@@ -97,7 +97,8 @@ pub struct Receipt {
     pub body: ReceiptBody,
     /// The master's certificate.
     pub certificate: Certificate,
-    /// The master's signature over the body, or the proof that it is part of a batch that the master has signed.
+    /// The master's signature over the body, or the proof that it is part of a batch that the
+    /// master has signed.
     #[serde(with = "serde_bytes")]
     pub signature: Vec<u8>,
 }

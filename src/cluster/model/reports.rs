@@ -1,4 +1,5 @@
-//! Sans-IO: the types of `task logs` and `task explain`: a task's output, and the reasons for its placement.
+//! Sans-IO: the types of `task logs` and `task explain`: a task's output, and the reasons for its
+//! placement.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +13,8 @@ pub struct TaskOutput {
     pub fence: Option<Fence>,
     /// The member that runs or ran it.
     pub worker: Option<PeerId>,
-    /// How many bytes were printed before `data`: more than asked for when the worker has dropped the start.
+    /// How many bytes were printed before `data`: more than asked for when the worker has dropped
+    /// the start.
     pub offset: u64,
     /// The bytes.
     #[serde(with = "serde_bytes")]

@@ -1,4 +1,5 @@
-//! Sans-IO: disk space, memory and load as members report them, and the trend of their free disk space.
+//! Sans-IO: disk space, memory and load as members report them, and the trend of their free disk
+//! space.
 
 use std::collections::VecDeque;
 

@@ -1,7 +1,8 @@
 //! Sans-IO: cluster secrets, which admit nodes to a cluster that need not exist yet.
 //!
-//! A master's secret is random. A worker's derives from it, and a leecher's from a worker's, by a one-way function.
-//! Derived secrets hold the public half of a key that only masters have, so that their holders cannot pose as masters.
+//! A master's secret is random. A worker's derives from it, and a leecher's from a worker's, by a
+//! one-way function. Derived secrets hold the public half of a key that only masters have, so that
+//! their holders cannot pose as masters.
 
 use std::{fmt, str::FromStr};
 
@@ -120,7 +121,8 @@ impl Secret {
 
     /// Reads a secret from each line that is neither empty nor a comment. Errors quote nothing.
     pub fn parse_all(file: &[u8]) -> Result<Vec<Secret>, String> {
-        // Secrets are ASCII. Without its mark and its zeros, so is the UTF-16 that PowerShell writes.
+        // Secrets are ASCII. Without its mark and its zeros, so is the UTF-16 that PowerShell
+        // writes.
         let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
         let text = String::from_utf8_lossy(
             marks

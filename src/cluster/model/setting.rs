@@ -5,11 +5,13 @@
 pub enum Allowed {
     /// A whole number from the first to the second.
     Range(u64, u64),
-    /// The texts that this function reads as numbers: it gets the setting's name and a text, and its error says what is allowed.
+    /// The texts that this function reads as numbers: it gets the setting's name and a text, and
+    /// its error says what is allowed.
     Read(fn(&str, &str) -> Result<u64, String>),
 }
 
-/// A setting of the cluster, or one of its members' that it can set for all; the values are whole numbers.
+/// A setting of the cluster, or one of its members' that it can set for all; the values are whole
+/// numbers.
 #[derive(Clone, Debug)]
 pub struct ClusterKey {
     /// Its name.

@@ -29,16 +29,19 @@ pub const MAX_PARAMS: usize = 32;
 /// All parameters' names and values together, in bytes.
 pub const MAX_PARAM_BYTES: usize = 8 * 1024;
 
-/// The parameter that names a CID whose holders should run the task, if that is not the input itself.
+/// The parameter that names a CID whose holders should run the task, if that is not the input
+/// itself.
 pub const NEAR: &str = "ipfs-kit.near";
 
-/// The parameter of a task that is one of many, for which throughput counts and not latency. Its value is empty.
+/// The parameter of a task that is one of many, for which throughput counts and not latency. Its
+/// value is empty.
 pub const BULK: &str = "ipfs-kit.bulk";
 
-/// The parameter of a job's task. Its author asks a master for the outcome and the worker for the result, so neither is
-/// published. Its value is empty.
+/// The parameter of a job's task. Its author asks a master for the outcome and the worker for the
+/// result, so neither is published. Its value is empty.
 pub(crate) const IN_JOB: &str = "ipfs-kit.job";
-/// The parameter that the leader adds to an assignment that is not the task's first. Its value is empty.
+/// The parameter that the leader adds to an assignment that is not the task's first. Its value is
+/// empty.
 pub(in crate::cluster) const RETRY: &str = "ipfs-kit.retry";
 
 /// A task to run. Its hash is the task's id, so a spec that arrives twice is one task.
@@ -49,7 +52,8 @@ pub struct TaskSpec {
     pub cluster: ClusterId,
     /// The peer that submits and signs it.
     pub author: PeerId,
-    /// Random, so that two equal tasks have different ids. See [`TaskSpec::transient_since`] for its first half.
+    /// Random, so that two equal tasks have different ids. See [`TaskSpec::transient_since`] for
+    /// its first half.
     #[serde(with = "serde_bytes")]
     pub nonce: [u8; 16],
     /// The kind of work: lower-case letters, digits, `-`, `_` and `.`, at most 64 bytes.
@@ -58,7 +62,8 @@ pub struct TaskSpec {
     pub input: Option<Cid>,
     /// Parameters of the kind; at most 32, 8 KiB in all.
     pub params: BTreeMap<String, String>,
-    /// The deadline for acceptance and completion, in milliseconds since 1970; at most 24 hours ahead.
+    /// The deadline for acceptance and completion, in milliseconds since 1970; at most 24 hours
+    /// ahead.
     pub not_after_ms: u64,
     /// Tasks with a higher priority are assigned first.
     pub priority: u8,
@@ -78,9 +83,10 @@ impl TaskSpec {
             .or(self.input)
     }
 
-    /// When a transient task was created, in milliseconds since 1970; `None` for other tasks. The author of a transient
-    /// task waits for its outcome, so a busy cluster may delete its record early. Its nonce begins with this time, as a
-    /// big-endian u64 at most 24 hours before the deadline.
+    /// When a transient task was created, in milliseconds since 1970; `None` for other tasks. The
+    /// author of a transient task waits for its outcome, so a busy cluster may delete its record
+    /// early. Its nonce begins with this time, as a big-endian u64 at most 24 hours before the
+    /// deadline.
     pub fn transient_since(&self) -> Option<u64> {
         let created_ms = u64::from_be_bytes(*self.nonce.first_chunk()?);
         (self.not_after_ms.checked_sub(created_ms)? <= MAX_LIFE_MS).then_some(created_ms)
@@ -110,7 +116,8 @@ impl TaskSpec {
             })
     }
 
-    /// The checks of the state machine. Masters of all versions must agree on them, so they never change.
+    /// The checks of the state machine. Masters of all versions must agree on them, so they never
+    /// change.
     pub(in crate::cluster) fn check_sizes(&self) -> Result<(), SpecError> {
         let malformed = |why: String| Err(SpecError::Malformed { why });
         let kind_char =
@@ -186,14 +193,15 @@ pub struct SignedSpec {
     pub spec: TaskSpec,
     /// The author's certificate.
     pub certificate: Certificate,
-    /// The author's signature over the spec, or the proof that it is part of a batch that the author has signed.
+    /// The author's signature over the spec, or the proof that it is part of a batch that the
+    /// author has signed.
     #[serde(with = "serde_bytes")]
     pub signature: Vec<u8>,
 }
 
 impl SignedSpec {
-    /// Checks limits, cluster, deadline, the author's certificate and signature, cheap checks first; returns the task's
-    /// id.
+    /// Checks limits, cluster, deadline, the author's certificate and signature, cheap checks
+    /// first; returns the task's id.
     pub fn verify(&self, cluster: &ClusterId, now_ms: u64) -> Result<TaskId, SpecError> {
         let spec = &self.spec;
         spec.check(cluster, now_ms)?;

@@ -68,8 +68,8 @@ impl fmt::Display for TaskState {
     }
 }
 
-/// An attempt's fencing token: the cluster's epoch and the log index of its assignment. Later attempts have greater
-/// fences, and only the current one may complete a task.
+/// An attempt's fencing token: the cluster's epoch and the log index of its assignment. Later
+/// attempts have greater fences, and only the current one may complete a task.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]

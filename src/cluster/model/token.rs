@@ -1,4 +1,5 @@
-//! Sans-IO: join tokens, derived by any master from the cluster's key, so that masters need not store them.
+//! Sans-IO: join tokens, derived by any master from the cluster's key, so that masters need not
+//! store them.
 
 use std::{fmt, str::FromStr};
 
@@ -66,7 +67,8 @@ fn secret(key: &ClusterKey, id: &[u8; 16], role: Role, expires_ms: u64) -> [u8; 
     .into()
 }
 
-/// Proves possession of a token without revealing its secret; bound to the joining peer and to the member's nonce.
+/// Proves possession of a token without revealing its secret; bound to the joining peer and to the
+/// member's nonce.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenProof {
     /// The token's id.

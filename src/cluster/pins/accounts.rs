@@ -1,5 +1,5 @@
-//! Pin requests belong to the name of a token, and each member creates tokens of its own. So the leader records which
-//! member's token has a name, and refuses it to the others.
+//! Pin requests belong to the name of a token, and each member creates tokens of its own. So the
+//! leader records which member's token has a name, and refuses it to the others.
 
 use super::{PinTracker, server::check_role};
 use crate::base::{Kind, PeerId};
@@ -17,7 +17,8 @@ impl Table for Accounts {
     type Row = PeerId;
 }
 
-/// Gives a name to the caller, or frees it. If another member has it, returns that one and changes nothing.
+/// Gives a name to the caller, or frees it. If another member has it, returns that one and changes
+/// nothing.
 pub(super) async fn set(
     tracker: &PinTracker,
     from: &Certificate,

@@ -1,4 +1,5 @@
-//! Finds the copies of a member that have lost blocks, so that they are reported as missing and copied again.
+//! Finds the copies of a member that have lost blocks, so that they are reported as missing and
+//! copied again.
 
 use std::{sync::Arc, time::Duration};
 
@@ -11,7 +12,8 @@ use crate::cluster::state::PinId;
 
 /// The wait after damage was found, because more tends to follow.
 const SETTLE: Duration = Duration::from_secs(1);
-/// Damaged copies are checked again after this pause, or after so many times as long as their last check took.
+/// Damaged copies are checked again after this pause, or after so many times as long as their last
+/// check took.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
 const PAUSE_FACTOR: u32 = 20;
 
@@ -40,8 +42,8 @@ pub(super) fn after_damage(data: &Arc<dyn DataPlane>, owners: &'static str) -> A
     })
 }
 
-/// Waits until some of the damaged copies are whole without a fetch: a bucket is back, or a user has added the content.
-/// Returns none when no copy is damaged any more.
+/// Waits until some of the damaged copies are whole without a fetch: a bucket is back, or a user
+/// has added the content. Returns none when no copy is damaged any more.
 pub(super) async fn restored(member: &Replicator, owner: fn(&PinId) -> String) -> Vec<PinId> {
     let mut pause = RECHECK_INTERVAL;
     loop {

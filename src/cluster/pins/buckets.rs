@@ -1,5 +1,5 @@
-//! The S3 buckets on which copies depend. Members with tiers repeat their buckets to the leader, outside the log; only
-//! then are holders asked about single copies.
+//! The S3 buckets on which copies depend. Members with tiers repeat their buckets to the leader,
+//! outside the log; only then are holders asked about single copies.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

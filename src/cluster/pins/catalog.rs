@@ -20,7 +20,8 @@ use crate::cluster::state::{
     rows::Table,
 };
 
-/// How long a change waits for the feature level, which a new cluster reaches moments after its founding.
+/// How long a change waits for the feature level, which a new cluster reaches moments after its
+/// founding.
 const LEVEL_WAIT: Duration = Duration::from_millis(2_500);
 
 pub async fn answer(
@@ -121,8 +122,9 @@ impl PinTracker {
         Ok(CatalogResponse::Done)
     }
 
-    /// Removing an updated pin gives the old one back, which is meant for a new root that could not be copied. The
-    /// leader notices copies with a delay, so this ends the updates whose roots have theirs.
+    /// Removing an updated pin gives the old one back, which is meant for a new root that could not
+    /// be copied. The leader notices copies with a delay, so this ends the updates whose roots have
+    /// theirs.
     async fn settle_before_removal(&self, change: &Change) -> Result<(), ClusterError> {
         let (ids, name) = match change {
             Change::Remove(ids) => (ids.clone(), None),
@@ -181,8 +183,8 @@ impl PinTracker {
         Ok(())
     }
 
-    /// Moves the roots whose strongest hold has changed with the cluster's settings. `checked` has the settings for
-    /// which this leader has done so.
+    /// Moves the roots whose strongest hold has changed with the cluster's settings. `checked` has
+    /// the settings for which this leader has done so.
     pub(super) async fn follow_settings(
         &self,
         checked: &mut Option<Copies>,

@@ -1,4 +1,5 @@
-//! Counts and lists the pins that lack copies, on the leader. Only groups with too few complete holders are read.
+//! Counts and lists the pins that lack copies, on the leader. Only groups with too few complete
+//! holders are read.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,4 +1,5 @@
-//! The leader's count of the pins in each subgroup. It follows the log with a delay, at a bounded cost.
+//! The leader's count of the pins in each subgroup. It follows the log with a delay, at a bounded
+//! cost.
 
 use std::collections::BTreeMap;
 

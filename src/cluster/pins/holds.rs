@@ -1,4 +1,5 @@
-//! Answers `why` and `cluster usage`. The leader has the holds, and asks the members about the DAGs below them.
+//! Answers `why` and `cluster usage`. The leader has the holds, and asks the members about the DAGs
+//! below them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,7 +30,8 @@ use crate::cluster::state::{
     group::{Group, Pool},
 };
 
-/// The time that a holder gets to walk the DAGs of one page. For the rest it takes the sizes that their roots declare.
+/// The time that a holder gets to walk the DAGs of one page. For the rest it takes the sizes that
+/// their roots declare.
 const WALK_TIMEOUT: Duration = Duration::from_secs(8);
 /// The time in which the members have to answer.
 pub(super) const MEMBERS_TIMEOUT: Duration = Duration::from_secs(12);

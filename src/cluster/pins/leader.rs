@@ -29,7 +29,8 @@ use crate::cluster::state::{
 const PAUSE_FACTOR: u32 = 10;
 const MIN_PAUSE: Duration = Duration::from_millis(500);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
-/// How often former members are forgotten and the placement is planned without news, in milliseconds.
+/// How often former members are forgotten and the placement is planned without news, in
+/// milliseconds.
 const REVIEW_MS: u64 = 10_000;
 /// The most sites of former members that one review deletes.
 const MAX_PRUNED: usize = 500;
@@ -280,7 +281,8 @@ impl PinTracker {
         let (copies, members) = self.fitness_of_members(now)?;
         let has_splits = self.progress.groups.borrow().has_splits();
 
-        // An earlier release copies whole groups. The first split waits for its upgrade; later it holds as little as a master.
+        // An earlier release copies whole groups. The first split waits for its upgrade; later it
+        // holds as little as a master.
         let is_earlier = |node| self.progress.level(node).map(|level| level < SPLIT_LEVEL);
         let may_be_earlier = |(node, fitness): (&NodeId, &Fitness)| {
             matches!(fitness, Fitness::Fit | Fitness::Away) && is_earlier(*node) != Some(false)
@@ -326,7 +328,8 @@ impl PinTracker {
             return Ok(Vec::new());
         }
 
-        // No holder has these, so none can lose them; they must not keep the rest of their groups from moving.
+        // No holder has these, so none can lose them; they must not keep the rest of their groups
+        // from moving.
         let ignored = self.progress.unavailable(&conditions.members, now);
         let reports = Reports {
             ignored,

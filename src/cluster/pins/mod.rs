@@ -1,14 +1,16 @@
-//! Replication of the cluster's pins: the log says what is pinned and which members hold each group of pins
-//! ([`placement`]); the progress of copies stays outside the log.
+//! Replication of the cluster's pins: the log says what is pinned and which members hold each group
+//! of pins ([`placement`]); the progress of copies stays outside the log.
 //!
-//! [`replicator`] runs on every member that can hold copies: it asks the leader for its groups, reads their pins, fetches
-//! the content in the order of its [`queue`] and reports what is missing. [`progress`] collects the reports, from which the
-//! [`leader`] decides the next holders of the [`groups`], and [`status`] and [`census`] tell which pins lack copies.
-//! The [`planner`] splits groups and evens the loads; members read their [`shares`] of split groups.
-//! [`superseded`] moves pins between pools, and [`server`] answers the calls of members. [`catalog`] and [`listing`] serve
-//! names, labels and owners; [`sites`] has the zones and capacities, and [`holds`] answers `why` and `cluster usage`.
-//! [`space`] tells what members may reclaim, [`buckets`] which copies share an S3 bucket, and [`rollout`] whether members
-//! can be stopped or replaced. [`parts`] spreads large pins over members.
+//! [`replicator`] runs on every member that can hold copies: it asks the leader for its groups,
+//! reads their pins, fetches the content in the order of its [`queue`] and reports what is missing.
+//! [`progress`] collects the reports, from which the [`leader`] decides the next holders of the
+//! [`groups`], and [`status`] and [`census`] tell which pins lack copies. The [`planner`] splits
+//! groups and evens the loads; members read their [`shares`] of split groups. [`superseded`] moves
+//! pins between pools, and [`server`] answers the calls of members. [`catalog`] and [`listing`]
+//! serve names, labels and owners; [`sites`] has the zones and capacities, and [`holds`] answers
+//! `why` and `cluster usage`. [`space`] tells what members may reclaim, [`buckets`] which copies
+//! share an S3 bucket, and [`rollout`] whether members can be stopped or replaced. [`parts`]
+//! spreads large pins over members.
 
 mod accounts;
 mod audit;

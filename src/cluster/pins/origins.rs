@@ -1,6 +1,8 @@
-//! Sans-IO: which member has added a recent pin. It probably has the content, so copies ask it before they search.
+//! Sans-IO: which member has added a recent pin. It probably has the content, so copies ask it
+//! before they search.
 //!
-//! This is the leader's guess and not in the log: a wrong one costs a round trip, and a new leader starts without any.
+//! This is the leader's guess and not in the log: a wrong one costs a round trip, and a new leader
+//! starts without any.
 
 use std::collections::VecDeque;
 
@@ -12,7 +14,8 @@ const MAX_CHANGES: usize = 1_024;
 /// Pins older than this have copies, which share the load of later ones; in milliseconds.
 const RECENT_MS: u64 = 600_000;
 
-/// The members that have added pins, each with the last applied log index before its first pin; oldest first.
+/// The members that have added pins, each with the last applied log index before its first pin;
+/// oldest first.
 #[derive(Debug, Default)]
 pub struct Origins(VecDeque<(u64, PeerId)>);
 
@@ -28,7 +31,8 @@ impl Origins {
         self.0.push_back((applied, peer));
     }
 
-    /// The member that was the last to add pins before this one was applied. `now_ms` counts from 1970.
+    /// The member that was the last to add pins before this one was applied. `now_ms` counts from
+    /// 1970.
     pub fn of(&self, pin: &PinRecord, now_ms: u64) -> Option<PeerId> {
         let last = self
             .0

@@ -1,8 +1,9 @@
 //! Sans-IO: which members hold the copies of the cluster's pins.
 //!
-//! A pin belongs to one of the [`GROUPS`] groups of its pool by the first byte of its id, and the log maps groups to members: the loss of a
-//! member changes a few hundred rows, not one for each pin. Each group ranks the members: by their loads, or below
-//! feature level 6 by rendezvous hashing.
+//! A pin belongs to one of the [`GROUPS`] groups of its pool by the first byte of its id, and the
+//! log maps groups to members: the loss of a member changes a few hundred rows, not one for each
+//! pin. Each group ranks the members: by their loads, or below feature level 6 by rendezvous
+//! hashing.
 
 use std::collections::BTreeMap;
 
@@ -25,12 +26,13 @@ pub enum Fitness {
     Failing,
     /// It is silent for long: its copies are made elsewhere, and it stays a holder until they are.
     Lost,
-    /// It is drained or cannot copy pins: its copies are made elsewhere, as far as there are members for them.
+    /// It is drained or cannot copy pins: its copies are made elsewhere, as far as there are
+    /// members for them.
     Leaving,
 }
 
-/// The next holders of a group, in ascending order: one step from the current ones. `complete` tells whether a holder has
-/// every pin of the group.
+/// The next holders of a group, in ascending order: one step from the current ones. `complete`
+/// tells whether a holder has every pin of the group.
 pub fn next_holders(
     group: u8,
     holders: &[NodeId],
@@ -48,8 +50,8 @@ pub fn next_holders(
     )
 }
 
-/// As [`next_holders`], in as many zones as possible. Masters hold only the copies for which there are too few workers, or
-/// which add a zone.
+/// As [`next_holders`], in as many zones as possible. Masters hold only the copies for which there
+/// are too few workers, or which add a zone.
 pub(super) fn next_holders_with(
     topology: &Topology,
     group: u8,
@@ -108,7 +110,8 @@ pub(super) fn next_holders_by<K: Ord>(
     if !spare.is_empty() {
         next.extend(spare);
     } else if let Some(dropped) = with(Fitness::Leaving).or(with(Fitness::Lost)).or(lowest) {
-        // Only when enough others have everything. Silent and failing members may recover, so they count as able.
+        // Only when enough others have everything. Silent and failing members may recover, so they
+        // count as able.
         let able = members
             .values()
             .filter(|is| !matches!(is, Fitness::Lost | Fitness::Leaving))
@@ -137,7 +140,8 @@ pub(super) fn next_holders_by<K: Ord>(
             .iter()
             .all(|node| is(node, Fitness::Fit) && complete(*node))
     {
-        // A member that ranks higher takes a copy; the one that ranks lowest gives it up afterwards.
+        // A member that ranks higher takes a copy; the one that ranks lowest gives it up
+        // afterwards.
         next.extend(
             topology
                 .best(order, &[], &fit, target)

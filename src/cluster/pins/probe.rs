@@ -1,4 +1,5 @@
-//! Asks other members in bulk which roots they store, so that those pins pass the ones that no peer has.
+//! Asks other members in bulk which roots they store, so that those pins pass the ones that no peer
+//! has.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -37,7 +37,8 @@ use crate::cluster::state::{
 
 /// A report is valid this long, in milliseconds since boot: members repeat it every ten seconds.
 const VALID_MS: u64 = 30_000;
-/// How long a removal may take after its check, in milliseconds: a master first hands over its vote.
+/// How long a removal may take after its check, in milliseconds: a master first hands over its
+/// vote.
 const DEPARTURE_MS: u64 = 60_000;
 /// How long after it was full a member gets no groups for the sake of even loads, in milliseconds.
 const SCARCE_MS: u64 = 3_600_000;
@@ -83,7 +84,8 @@ impl Progress {
         self.origins.lock()
     }
 
-    /// The members that were allowed to leave lately, with the time since boot. The log may not have their removal yet.
+    /// The members that were allowed to leave lately, with the time since boot. The log may not
+    /// have their removal yet.
     pub(super) fn departures(&self, now_ms: u64) -> MutexGuard<'_, HashMap<NodeId, u64>> {
         let mut departures = self.departures.lock();
         departures.retain(|_, at| now_ms.saturating_sub(*at) < DEPARTURE_MS);
@@ -103,7 +105,8 @@ impl Progress {
         self.sites.lock()
     }
 
-    /// Waits until a member's groups are as `wanted`. Changes of other members' groups cost it nothing.
+    /// Waits until a member's groups are as `wanted`. Changes of other members' groups cost it
+    /// nothing.
     pub(super) async fn wait_for(&self, node: NodeId, wanted: impl Fn(HeldGroups) -> bool) {
         let mut changes = self
             .reporters
@@ -208,8 +211,9 @@ impl Progress {
         members.iter().filter_map(of).collect()
     }
 
-    /// The pins that every holder of their group has failed to copy. A lost holder cannot report: it is left out while
-    /// another holder is leaving, which is dropped before it and has no copy to lose.
+    /// The pins that every holder of their group has failed to copy. A lost holder cannot report:
+    /// it is left out while another holder is leaving, which is dropped before it and has no copy
+    /// to lose.
     pub fn unavailable(&self, members: &BTreeMap<NodeId, Fitness>, now_ms: u64) -> BTreeSet<PinId> {
         let groups = self.groups.borrow();
         let reports = self.reports.lock();
@@ -218,7 +222,8 @@ impl Progress {
             .iter()
             .filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS)
         {
-            // The rest of a damaged copy may be all that there is, and its lost blocks may come back.
+            // The rest of a damaged copy may be all that there is, and its lost blocks may come
+            // back.
             let without_copy = report
                 .failed
                 .iter()

@@ -1,7 +1,8 @@
 //! Sans-IO: the order in which a member makes its missing copies.
 //!
-//! A pin that no peer has occupies a slot until its fetch times out, so there are two lanes. Each pin first gets a short
-//! time slice. After that it continues in the long lane if its [`Rank`] allows, and otherwise waits for that lane.
+//! A pin that no peer has occupies a slot until its fetch times out, so there are two lanes. Each
+//! pin first gets a short time slice. After that it continues in the long lane if its [`Rank`]
+//! allows, and otherwise waits for that lane.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -213,7 +214,8 @@ impl CopyQueue {
             .map(|(_, pin)| *pin)
     }
 
-    /// Up to `limit` pins to ask other members for; none unless pins wait behind a copy that finds nothing.
+    /// Up to `limit` pins to ask other members for; none unless pins wait behind a copy that finds
+    /// nothing.
     pub fn take_unprobed(&mut self, limit: usize) -> Vec<PinId> {
         let limit = if self.is_stalled() && self.new.len() + self.deferred.len() > 0 {
             limit

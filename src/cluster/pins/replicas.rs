@@ -1,4 +1,5 @@
-//! Sans-IO: a member's copies: the groups that it has read, the pins that are missing, and its report of both.
+//! Sans-IO: a member's copies: the groups that it has read, the pins that are missing, and its
+//! report of both.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,7 +21,8 @@ const RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Root {
     pub cid: Cid,
-    /// The member to ask first. The DHT knows neither the results of jobs nor the files inside a folder.
+    /// The member to ask first. The DHT knows neither the results of jobs nor the files inside a
+    /// folder.
     pub source: Option<PeerId>,
 }
 
@@ -70,7 +72,8 @@ pub struct Replicas {
     pub log: u64,
     /// See [`ReplicaReport::orphans`]. After a switch of roles they may be the only copies.
     pub orphans: BTreeSet<Group>,
-    /// From a loss until the audit has found its copies: the version of each group up to which no copy counts.
+    /// From a loss until the audit has found its copies: the version of each group up to which no
+    /// copy counts.
     doubted: Option<BTreeMap<Group, u64>>,
 }
 
@@ -195,7 +198,8 @@ impl Replicas {
         }
     }
 
-    /// The state of each copy, with the reason of a failure; a group must have been read at the given version.
+    /// The state of each copy, with the reason of a failure; a group must have been read at the
+    /// given version.
     pub fn states(&self, pins: &[(PinId, u64)]) -> Vec<(String, Option<String>)> {
         let state = |(pin, version): &(PinId, u64)| match self.missing.get(pin) {
             Some(Missing {
@@ -304,7 +308,8 @@ impl Replicas {
         })
     }
 
-    /// Takes the result of a copy, `None` if it was aborted; returns whether the copy is to be dropped.
+    /// Takes the result of a copy, `None` if it was aborted; returns whether the copy is to be
+    /// dropped.
     pub fn done(
         &mut self,
         pin: &PinId,

@@ -28,8 +28,9 @@ use crate::cluster::state::{PinId, group::Group};
 const PARALLEL_DROPS: usize = 256;
 /// With fewer missing pins each copy is reported at once.
 pub(super) const FEW: usize = 8;
-/// With more, a member copies for this many times as long as reading its groups took, up to [`MAX_REST`], before it reads
-/// again. Otherwise a stream of new pins keeps it reading, and the leader scanning.
+/// With more, a member copies for this many times as long as reading its groups took, up to
+/// [`MAX_REST`], before it reads again. Otherwise a stream of new pins keeps it reading, and the
+/// leader scanning.
 const REST_FACTOR: u32 = 20;
 const MAX_REST: Duration = Duration::from_secs(2);
 /// How long a call waits at the leader for a change of the groups.
@@ -38,8 +39,9 @@ const WAIT: Duration = Duration::from_secs(10);
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time limit for a page of pins, about 150 kB and twice that with sources, also on a slow link.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most groups that are read at once. It begins with one and doubles while the reading takes less than [`QUICK`]:
-/// far from the leader the round trips of 256 groups take a minute, but on a slow link a page needs all the bandwidth.
+/// The most groups that are read at once. It begins with one and doubles while the reading takes
+/// less than [`QUICK`]: far from the leader the round trips of 256 groups take a minute, but on a
+/// slow link a page needs all the bandwidth.
 const MAX_READS: usize = 32;
 const QUICK: Duration = Duration::from_secs(2);
 /// The interval at which time slices are checked.
@@ -322,7 +324,8 @@ fn ask(member: &Arc<Replicator>) -> BoxFuture<'static, Result<HeldGroups, Cluste
     })
 }
 
-/// Takes in the groups that this member has to hold. Far from the leader that takes seconds, so the copies continue.
+/// Takes in the groups that this member has to hold. Far from the leader that takes seconds, so the
+/// copies continue.
 async fn follow(
     member: &Arc<Replicator>,
     copies: &mut Copies,
@@ -338,7 +341,8 @@ async fn follow(
     }
     let wanted: BTreeSet<Group> = held.groups.iter().map(|held| held.group).collect();
     if ![0, held.log].contains(&std::mem::replace(&mut replicas().log, held.log)) {
-        // The placement of a backup may name members that have long passed their copies on to this one.
+        // The placement of a backup may name members that have long passed their copies on to this
+        // one.
         let groups = std::mem::take(&mut replicas().groups);
         groups
             .into_keys()
@@ -388,7 +392,8 @@ async fn follow(
                         .await
                         .map(|changes| (group, version, changes))
                 });
-        // A read takes a pin from the stored copies or the missing ones: none may leave the latter meanwhile.
+        // A read takes a pin from the stored copies or the missing ones: none may leave the latter
+        // meanwhile.
         let read = copies.during(join_all(reads)).await;
         at_once = if began.elapsed() < QUICK {
             MAX_READS.min(2 * at_once)
@@ -441,8 +446,8 @@ struct GroupChanges {
     has_orphans: bool,
 }
 
-/// Compares a group's pins at `version` or later with this member's copies. Only pins that changed since the last time are
-/// read, unless some were removed.
+/// Compares a group's pins at `version` or later with this member's copies. Only pins that changed
+/// since the last time are read, unless some were removed.
 async fn read_group(
     member: &Arc<Replicator>,
     of: Group,
@@ -481,7 +486,8 @@ async fn read_group(
     })
 }
 
-/// The pins of a group that changed after `since`, and the number of all, from a master that has applied `version`.
+/// The pins of a group that changed after `since`, and the number of all, from a master that has
+/// applied `version`.
 async fn read_pins(
     member: &Arc<Replicator>,
     group: Group,

@@ -41,7 +41,8 @@ fn version_read(report: &ReplicaReport, subgroup: Subgroup) -> Option<u64> {
     Some(report.groups[at].version)
 }
 
-/// The log index up to which a holder has every pin of a subgroup, but for failed ones that are `ignored`.
+/// The log index up to which a holder has every pin of a subgroup, but for failed ones that are
+/// `ignored`.
 pub fn complete_version(
     report: &ReplicaReport,
     subgroup: Subgroup,

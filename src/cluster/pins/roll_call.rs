@@ -1,5 +1,5 @@
-//! Which members answer the leader now. Their reports and their state in the log outlast a crash by seconds, in which a
-//! replacement can start.
+//! Which members answer the leader now. Their reports and their state in the log outlast a crash by
+//! seconds, in which a replacement can start.
 
 use std::{collections::BTreeSet, time::Duration};
 

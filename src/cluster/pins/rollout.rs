@@ -1,4 +1,5 @@
-//! On the leader: whether a new member has made up for the one that it replaces, and whether members can be stopped.
+//! On the leader: whether a new member has made up for the one that it replaces, and whether
+//! members can be stopped.
 
 use super::{
     PinTracker,
@@ -34,7 +35,8 @@ pub async fn answer(tracker: &PinTracker, from: &Certificate, request: RolloutRe
     Ok(RpcResponse::Rollout(response))
 }
 
-/// Each call continues where the last one had to wait, because in a busy cluster some new pin always lacks copies.
+/// Each call continues where the last one had to wait, because in a busy cluster some new pin
+/// always lacks copies.
 async fn settling(
     tracker: &PinTracker,
     from: &Certificate,
@@ -136,7 +138,8 @@ async fn copied_pins(
         .collect())
 }
 
-/// Refuses if a pin without any copy is being copied from this member, which is not one of its holders.
+/// Refuses if a pin without any copy is being copied from this member, which is not one of its
+/// holders.
 pub async fn check_not_only_source(tracker: &PinTracker, node: NodeId) -> Result<(), ClusterError> {
     let Some(member) = tracker.raft.state().member(node).map_err(storage)? else {
         return Ok(());
@@ -296,7 +299,8 @@ impl Stop<'_> {
                 self.destroy || pin.complete() > 0 || !has_failed(pin, &self.staying)
             });
 
-            // A member also has content without being its holder: an upload, or a copy from before a restore.
+            // A member also has content without being its holder: an upload, or a copy from before
+            // a restore.
             let roots = short
                 .iter()
                 .filter(|pin| self.staying.copies(pin) == 0)
@@ -316,7 +320,8 @@ impl Stop<'_> {
         }
     }
 
-    /// The disk of a stopped member may have any copy that was placed there, whatever it has last reported.
+    /// The disk of a stopped member may have any copy that was placed there, whatever it has last
+    /// reported.
     fn takes_away(&self, copy: &ReplicaStatus) -> bool {
         match self.stopping.has(copy.node) {
             true if self.destroy => copy.state != "failed",

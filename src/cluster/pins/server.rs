@@ -33,8 +33,9 @@ const MAX_WAIT_MS: u32 = 20_000;
 /// A change with this id is applied each time.
 pub const NO_ID: [u8; 16] = [0; 16];
 
-/// Adds pins to a pool, or removes them from all pools. A call whose `id` is in the log changes nothing: it may arrive
-/// long after its repetition at another master was acknowledged, and would undo the changes since.
+/// Adds pins to a pool, or removes them from all pools. A call whose `id` is in the log changes
+/// nothing: it may arrive long after its repetition at another master was acknowledged, and would
+/// undo the changes since.
 pub async fn change_pins(
     tracker: &PinTracker,
     from: &Certificate,
@@ -125,7 +126,8 @@ pub(super) fn check_role(from: &Certificate) -> Result<(), ClusterError> {
     Ok(())
 }
 
-/// The log keeps a limited number of ids. Settings need some, and a late removal does more harm than a late addition.
+/// The log keeps a limited number of ids. Settings need some, and a late removal does more harm
+/// than a late addition.
 pub(super) fn id_within_limit(
     tracker: &PinTracker,
     id: [u8; 16],
@@ -240,8 +242,8 @@ pub fn all_pins(
     Ok(page)
 }
 
-/// A page of the pins of ascending subgroups, with the results of tasks if they are copied. Each subgroup comes with the
-/// log index after which a pin must have changed to be listed.
+/// A page of the pins of ascending subgroups, with the results of tasks if they are copied. Each
+/// subgroup comes with the log index after which a pin must have changed to be listed.
 pub fn pins_in(
     tracker: &PinTracker,
     ranges: &[(Subgroup, u64)],
@@ -324,8 +326,9 @@ fn complete_holders(
     Ok(out)
 }
 
-/// The member to ask first for a pin's content: one of the [`complete_holders`], which share the pins by their ids; or else
-/// the worker of a result, or the member that has added the pin, if it is up.
+/// The member to ask first for a pin's content: one of the [`complete_holders`], which share the
+/// pins by their ids; or else the worker of a result, or the member that has added the pin, if it
+/// is up.
 fn source(
     tracker: &PinTracker,
     holders: &[(PeerId, u64)],
@@ -352,7 +355,8 @@ fn source(
     Ok(peer.filter(|peer| is_up(tracker, peer)))
 }
 
-/// Takes a member's report and answers with its groups, as soon as they differ from those it has read.
+/// Takes a member's report and answers with its groups, as soon as they differ from those it has
+/// read.
 pub async fn replicas(
     tracker: &PinTracker,
     from: &Certificate,
@@ -428,14 +432,16 @@ pub async fn replicas(
     }))
 }
 
-/// Whether a holder's report counts. That of a removed or lost one is still recent, and the placement follows later.
+/// Whether a holder's report counts. That of a removed or lost one is still recent, and the
+/// placement follows later.
 pub(super) fn is_present(tracker: &PinTracker, node: NodeId) -> bool {
     let member = tracker.raft.state().member(node).ok().flatten();
     member.is_some_and(|member| matches!(member.state, MemberState::Alive | MemberState::Draining))
 }
 
-/// A member drops the copies of groups that an answer takes from it, and of groups without pins. A master that has just
-/// started or been elected may not have read the newest placement, so the replicated state has to confirm both.
+/// A member drops the copies of groups that an answer takes from it, and of groups without pins. A
+/// master that has just started or been elected may not have read the newest placement, so the
+/// replicated state has to confirm both.
 async fn confirm_release(
     tracker: &PinTracker,
     node: NodeId,
@@ -474,7 +480,8 @@ async fn confirm_release(
     Ok(())
 }
 
-/// Refuses if the member may have the only copy of a pin, on the leader. A lost member cannot pass its copies on.
+/// Refuses if the member may have the only copy of a pin, on the leader. A lost member cannot pass
+/// its copies on.
 pub fn check_copies_elsewhere(tracker: &PinTracker, node: NodeId) -> Response {
     let member = tracker.raft.state().member(node).map_err(storage)?;
     let Some(member) =

@@ -1,7 +1,9 @@
-//! A member's share of a split group. Members know only whole groups: masters list the pins that the caller holds.
+//! A member's share of a split group. Members know only whole groups: masters list the pins that
+//! the caller holds.
 //!
-//! A member drops the copies that are not listed. Those from before its start or a restore may be the only ones, so it
-//! first asks which are [`needed`]. An earlier release does not ask, and is therefore given all pins of its groups.
+//! A member drops the copies that are not listed. Those from before its start or a restore may be
+//! the only ones, so it first asks which are [`needed`]. An earlier release does not ask, and is
+//! therefore given all pins of its groups.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,6 @@
-//! The leader's memory of the links that the cluster's gateways have shown, by which one serves a block that another
-//! has named. They are hints: any member may report them, and a gateway checks each against the blocks.
+//! The leader's memory of the links that the cluster's gateways have shown, by which one serves a
+//! block that another has named. They are hints: any member may report them, and a gateway checks
+//! each against the blocks.
 
 use std::{num::NonZeroUsize, sync::Arc};
 

@@ -1,4 +1,5 @@
-//! Sans-IO: the zones and capacities of members, and the order in which a group prefers members because of them.
+//! Sans-IO: the zones and capacities of members, and the order in which a group prefers members
+//! because of them.
 
 use std::{
     cmp::Reverse,
@@ -34,7 +35,8 @@ impl Sites {
 }
 
 impl Site {
-    /// The default storage limit follows the free disk space; copies should not move with every change of it.
+    /// The default storage limit follows the free disk space; copies should not move with every
+    /// change of it.
     pub fn is_close_to(&self, other: &Site) -> bool {
         self.zone == other.zone && self.capacity.abs_diff(other.capacity) <= self.capacity / 4
     }
@@ -117,8 +119,9 @@ impl Topology {
             .len()
     }
 
-    /// The `count` candidates that a group prefers beside the holders `given`, the best first: one of each further zone,
-    /// then workers before masters, of the zones with the fewest copies first, then the lowest in `order`.
+    /// The `count` candidates that a group prefers beside the holders `given`, the best first: one
+    /// of each further zone, then workers before masters, of the zones with the fewest copies
+    /// first, then the lowest in `order`.
     pub fn best<K: Ord>(
         &self,
         order: &impl Fn(NodeId) -> K,
@@ -171,7 +174,8 @@ impl Topology {
     }
 }
 
-/// The member's rank in the group. All masters have to compute the same one, so it is fixed: SplitMix64's mixing function.
+/// The member's rank in the group. All masters have to compute the same one, so it is fixed:
+/// SplitMix64's mixing function.
 pub fn rank(group: u64, node: NodeId) -> u64 {
     let mut x = node.0 ^ (group + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);

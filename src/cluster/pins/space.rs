@@ -1,4 +1,5 @@
-//! Which blocks the cluster can do without: the leader's verdicts, and a member's questions. Start with [`verdicts`].
+//! Which blocks the cluster can do without: the leader's verdicts, and a member's questions. Start
+//! with [`verdicts`].
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -152,7 +153,8 @@ impl PinTracker {
     }
 }
 
-/// Records the log that this member follows, before it acts on the absence of a pin. The first releases name none.
+/// Records the log that this member follows, before it acts on the absence of a pin. The first
+/// releases name none.
 pub(super) async fn adopt_log(link: &Link, log: u64) -> Result<(), ClusterError> {
     if log == 0 {
         return Ok(());
@@ -191,7 +193,8 @@ pub async fn verdicts(link: &Link, roots: Vec<Cid>) -> Result<Verdicts, ClusterE
     }
 }
 
-/// Ends the holds of the uploads whose pins are copied or removed. Returns whether others are being copied.
+/// Ends the holds of the uploads whose pins are copied or removed. Returns whether others are being
+/// copied.
 pub async fn settle_uploads(link: &Link) -> Result<bool, ClusterError> {
     let pins = link.repo.pins();
     if pins.is_list_empty(RootList::Uploads).map_err(storage)? {

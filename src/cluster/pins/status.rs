@@ -1,4 +1,5 @@
-//! Where the copies of pins are, on the leader: by the holders' reports, and by asking a holder whose report leaves it open.
+//! Where the copies of pins are, on the leader: by the holders' reports, and by asking a holder
+//! whose report leaves it open.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -143,7 +144,8 @@ impl<'a> RootCopies<'a> {
         }))
     }
 
-    /// Whether every holder of a root has said that it has no copy, and no other member may have one from before.
+    /// Whether every holder of a root has said that it has no copy, and no other member may have
+    /// one from before.
     pub fn all_lack(&self, root: Cid) -> Result<bool, ClusterError> {
         for (id, _) in self
             .tracker
@@ -184,7 +186,8 @@ impl<'a> RootCopies<'a> {
     }
 }
 
-/// The state of the pin logged at `index`, by the report of a member that is its holder `since` another index.
+/// The state of the pin logged at `index`, by the report of a member that is its holder `since`
+/// another index.
 pub(super) fn state_of(
     report: &ReplicaReport,
     id: &PinId,
@@ -211,7 +214,8 @@ pub(super) fn state_of(
     )
 }
 
-/// The status of up to [`PAGE`] pins as users see it: a spread one has the copies of its weakest part.
+/// The status of up to [`PAGE`] pins as users see it: a spread one has the copies of its weakest
+/// part.
 pub(super) async fn statuses(
     tracker: &PinTracker,
     rows: Vec<Row>,
@@ -273,7 +277,8 @@ pub(super) fn only_pins(tracker: &PinTracker, rows: Vec<Row>) -> Result<Vec<Row>
     Ok(pins)
 }
 
-/// The own copies of up to [`PAGE`] records, but for those that a newer one of the same CID replaces.
+/// The own copies of up to [`PAGE`] records, but for those that a newer one of the same CID
+/// replaces.
 pub(super) async fn of_records(
     tracker: &PinTracker,
     rows: Vec<Row>,
@@ -327,7 +332,8 @@ pub(super) async fn of_records(
     let mut answers = calls.buffer_unordered(CONCURRENT_CALLS);
     while let Some((positions, states)) = answers.next().await {
         for ((row, at, reports_soon), (state, reason)) in positions.into_iter().zip(states) {
-            // Removals go by the reports, so the status does not run ahead of one that is on its way.
+            // Removals go by the reports, so the status does not run ahead of one that is on its
+            // way.
             if !reports_soon || state != "pinned" {
                 let copy = &mut out[row].1.replicas[at];
                 (copy.state, copy.reason) = (state, reason);
@@ -337,7 +343,8 @@ pub(super) async fn of_records(
     Ok(out)
 }
 
-/// While a pin's numbers change, the copies for its former numbers count too. They may be the only ones.
+/// While a pin's numbers change, the copies for its former numbers count too. They may be the only
+/// ones.
 fn add_former_copies(status: &mut PinStatus, former: PinStatus) {
     for copy in former
         .replicas
@@ -390,7 +397,8 @@ pub async fn pin_status(tracker: &PinTracker, cid: Cid) -> Response {
     ))
 }
 
-/// The groups with fewer complete holders than their target. With `leaving`: those of its groups that would be without it.
+/// The groups with fewer complete holders than their target. With `leaving`: those of its groups
+/// that would be without it.
 pub(super) fn short_groups(
     tracker: &PinTracker,
     leaving: Option<NodeId>,

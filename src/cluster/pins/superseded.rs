@@ -1,7 +1,8 @@
 //! Ends the move of a pin to another pool.
 //!
-//! Pinning a CID with other numbers of copies adds a second record. The newest one counts; the leader removes the older
-//! ones once the new one has its copies, so that no copy goes before its replacement is complete.
+//! Pinning a CID with other numbers of copies adds a second record. The newest one counts; the
+//! leader removes the older ones once the new one has its copies, so that no copy goes before its
+//! replacement is complete.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,12 +17,14 @@ use crate::cluster::state::{
 
 /// The shortest pause between two searches.
 const PAUSE: Duration = Duration::from_millis(500);
-/// A search reads the ids of all pins, so the pause is at least this many times as long as the last search.
+/// A search reads the ids of all pins, so the pause is at least this many times as long as the last
+/// search.
 const PAUSE_FACTOR: u32 = 20;
 /// The most CIDs that one search returns.
 const MAX_MOVED: usize = 50_000;
 
-/// The old pins of a CID, each with the newest; empty while that one lacks copies, and `None` if the CID does not move.
+/// The old pins of a CID, each with the newest; empty while that one lacks copies, and `None` if
+/// the CID does not move.
 pub(in crate::cluster) fn end_of_move(
     tracker: &PinTracker,
     cid: &Cid,
@@ -35,8 +38,8 @@ pub(in crate::cluster) fn end_of_move(
     let holders = old
         .iter()
         .map(|(id, _)| groups.borrow().holders_of(id).len());
-    // A cluster may have fewer members than the target. Former workers may have copies without being holders, and drop
-    // them with the old pin, so the minimum holds in any case.
+    // A cluster may have fewer members than the target. Former workers may have copies without
+    // being holders, and drop them with the old pin, so the minimum holds in any case.
     let possible = holders.fold(status.replicas.len(), usize::max);
     if status.complete()
         < possible

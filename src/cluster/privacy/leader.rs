@@ -16,7 +16,8 @@ use crate::cluster::state::{
     Event, StateError, admission::RemovedLeechers, rows::Table, settings::Settings,
 };
 
-/// The pause after a change, for each member and at most: in a large cluster, many changes share one update.
+/// The pause after a change, for each member and at most: in a large cluster, many changes share
+/// one update.
 const PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

@@ -1,8 +1,9 @@
-//! Tells every member who the other members are, and what only they may get; `net` and `exchange` enforce it.
+//! Tells every member who the other members are, and what only they may get; `net` and `exchange`
+//! enforce it.
 //!
-//! The [`leader`] makes the [`roster`], masters pass it on ([`server`]), and every other member follows one of them
-//! ([`follower`]). Invariants: a roster comes from a leader that a majority has just confirmed, and is never saved; until the
-//! first arrives, a member admits only its masters.
+//! The [`leader`] makes the [`roster`], masters pass it on ([`server`]), and every other member
+//! follows one of them ([`follower`]). Invariants: a roster comes from a leader that a majority has
+//! just confirmed, and is never saved; until the first arrives, a member admits only its masters.
 
 pub mod follower;
 pub mod leader;
@@ -27,8 +28,8 @@ const PROTOCOL: &str = "/ipfs-kit/roster/1.0.0";
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// A stream ends after this time without a frame.
 const SILENCE: Duration = Duration::from_secs(6);
-/// For each member, an unchanged roster is repeated this much later to workers and leechers, and they wait as much longer.
-/// A master thus sends at most 200 such frames a second.
+/// For each member, an unchanged roster is repeated this much later to workers and leechers, and
+/// they wait as much longer. A master thus sends at most 200 such frames a second.
 const DELAY_PER_MEMBER: Duration = Duration::from_millis(5);
 /// How often leechers that have gone are dropped, and masters repeat the others to the leader.
 const REVIEW: Duration = Duration::from_secs(60);
@@ -101,7 +102,8 @@ impl RosterFeed {
                         .collect(),
                 );
 
-                // A leecher that has become a worker must not stay listed when that worker is removed.
+                // A leecher that has become a worker must not stay listed when that worker is
+                // removed.
                 let has_new_role = |peer: &PeerId| {
                     before
                         .as_ref()
@@ -132,7 +134,8 @@ impl RosterFeed {
         self.is_answered.send_replace(true);
     }
 
-    /// Waits briefly until the masters admit this new member, so that its first request is not ignored.
+    /// Waits briefly until the masters admit this new member, so that its first request is not
+    /// ignored.
     pub async fn until_listed(&self) {
         let mut answers = self.is_answered.subscribe();
         let _ = tokio::time::timeout(HEARTBEAT, answers.wait_for(|is_answered| *is_answered)).await;

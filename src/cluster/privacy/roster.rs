@@ -38,7 +38,8 @@ pub struct Update {
     removed: Vec<PeerId>,
 }
 
-/// The update from one roster to the next. It is computed once, for all members that have the first.
+/// The update from one roster to the next. It is computed once, for all members that have the
+/// first.
 #[derive(Clone)]
 pub struct Step {
     pub from_digest: [u8; 32],

@@ -1,4 +1,5 @@
-//! A master's side of `/ipfs-kit/roster/1.0.0`. It refuses by resetting the stream, and is silent without a leader.
+//! A master's side of `/ipfs-kit/roster/1.0.0`. It refuses by resetting the stream, and is silent
+//! without a leader.
 
 use std::sync::Arc;
 

@@ -23,7 +23,8 @@ struct Identity {
     storage_id: [u8; 16],
 }
 
-/// Checks that the log in `dir` belongs to `node` and the repo `storage_id`; writes the file for an empty log.
+/// Checks that the log in `dir` belongs to `node` and the repo `storage_id`; writes the file for an
+/// empty log.
 pub(crate) fn bind(
     dir: &Path,
     node: NodeId,

@@ -1,4 +1,5 @@
-//! The transport between masters: [`Link`] opens and accepts byte streams, [`NetLink`] does it over libp2p.
+//! The transport between masters: [`Link`] opens and accepts byte streams, [`NetLink`] does it over
+//! libp2p.
 
 use std::time::Duration;
 
@@ -59,14 +60,15 @@ pub trait Link: Send + Sync + 'static {
     /// Accepts streams from other masters; they are refused while the queue is full.
     fn accept(&self, kind: StreamKind) -> mpsc::Receiver<InboundStream>;
 
-    /// Whether the master's process has ended; false when that is not certain. By default, whether no stream can be opened.
+    /// Whether the master's process has ended; false when that is not certain. By default, whether
+    /// no stream can be opened.
     fn is_dead(&self, master: MasterInfo) -> BoxFuture<'static, bool> {
         let opening = self.open(master, StreamKind::Raft);
         Box::pin(async move { opening.await.is_err() })
     }
 
-    /// Opens a stream for a snapshot with the newest protocol that both masters support; true when that is
-    /// [`RESUMABLE_SNAPSHOT_PROTOCOL`]. The default supports the older one only.
+    /// Opens a stream for a snapshot with the newest protocol that both masters support; true when
+    /// that is [`RESUMABLE_SNAPSHOT_PROTOCOL`]. The default supports the older one only.
     fn open_snapshot(
         &self,
         to: MasterInfo,

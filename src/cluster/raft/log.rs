@@ -185,7 +185,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(out)
     }
 
-    /// Reads entries to apply, after they are durable: the state must not be ahead of the log after a power cut.
+    /// Reads entries to apply, after they are durable: the state must not be ahead of the log after
+    /// a power cut.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,

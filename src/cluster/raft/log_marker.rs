@@ -1,5 +1,5 @@
-//! A marker file outside the log's folder which shows that this master has a log: after the loss of that folder, an
-//! empty log could vote twice in one term.
+//! A marker file outside the log's folder which shows that this master has a log: after the loss of
+//! that folder, an empty log could vote twice in one term.
 
 use std::{
     fs::{self, File},
@@ -28,8 +28,8 @@ pub(super) fn exists(path: &Path, cluster: &ClusterId, node: NodeId) -> io::Resu
     Ok(found == content(cluster, node).as_bytes())
 }
 
-/// Writes the marker durably. The log must have a durable entry before: otherwise a crash in between would leave a
-/// master that cannot start.
+/// Writes the marker durably. The log must have a durable entry before: otherwise a crash in
+/// between would leave a master that cannot start.
 pub(super) fn write(path: &Path, cluster: &ClusterId, node: NodeId) -> io::Result<()> {
     if exists(path, cluster, node)? {
         return Ok(());

@@ -1,9 +1,10 @@
 //! Raft among masters, the only module that imports openraft.
 //!
-//! The cluster's services use [`Raft`]: it replicates proposals, returns their replies once applied, and publishes
-//! events and status. Invariants: a vote or an acknowledgement is sent only after its fdatasync; state, applied index
-//! and membership are one commit; the log is purged only up to a durable snapshot; masters authenticate each other by
-//! certificate, never by their own view of the membership. Start reading at [`options`], then `proposer.rs`. `log.rs`,
+//! The cluster's services use [`Raft`]: it replicates proposals, returns their replies once
+//! applied, and publishes events and status. Invariants: a vote or an acknowledgement is sent only
+//! after its fdatasync; state, applied index and membership are one commit; the log is purged only
+//! up to a durable snapshot; masters authenticate each other by certificate, never by their own
+//! view of the membership. Start reading at [`options`], then `proposer.rs`. `log.rs`,
 //! `state_machine.rs` and `network.rs` implement openraft's traits.
 
 mod compat;
@@ -110,11 +111,13 @@ struct Inner {
 }
 
 impl Raft {
-    /// Opens log and state, checks that they are this node's, and runs Raft until `tasks` are stopped.
+    /// Opens log and state, checks that they are this node's, and runs Raft until `tasks` are
+    /// stopped.
     ///
     /// # Errors
-    /// [`ClusterError::Identity`] when the disk is not the one `options.node` was admitted with or is behind what it
-    /// acknowledged, [`ClusterError::Storage`] when log or state are damaged, [`ClusterError::Raft`].
+    /// [`ClusterError::Identity`] when the disk is not the one `options.node` was admitted with or
+    /// is behind what it acknowledged, [`ClusterError::Storage`] when log or state are damaged,
+    /// [`ClusterError::Raft`].
     pub async fn start(options: RaftOptions, tasks: &Tasks) -> Result<Raft, ClusterError> {
         Raft::start_by(Clock::default(), options, tasks).await
     }
@@ -139,8 +142,9 @@ impl Raft {
         }
     }
 
-    /// Replicates requests in order and returns their replies once they are applied here. On the leader only. Requests
-    /// of one call are in the same entry, perhaps with those of concurrent callers.
+    /// Replicates requests in order and returns their replies once they are applied here. On the
+    /// leader only. Requests of one call are in the same entry, perhaps with those of concurrent
+    /// callers.
     pub async fn propose(&self, requests: Vec<Request>) -> Result<Vec<Reply>, ProposeError> {
         if let Err(forward) = self.inner.raft.as_leader() {
             return Err(proposer::not_leader(&forward));
@@ -153,7 +157,8 @@ impl Raft {
         self.inner.proposer.linger.send_replace(linger);
     }
 
-    /// Linearizable read: returns when all entries committed before the call are applied here. On the leader only.
+    /// Linearizable read: returns when all entries committed before the call are applied here. On
+    /// the leader only.
     pub async fn read_barrier(&self) -> Result<(), ProposeError> {
         match timeout(
             READ_TIMEOUT,
@@ -175,7 +180,8 @@ impl Raft {
         self.inner.status.clone()
     }
 
-    /// Watches [`RaftStatus::is_leader`] alone: the whole status changes several times with each entry.
+    /// Watches [`RaftStatus::is_leader`] alone: the whole status changes several times with each
+    /// entry.
     pub(in crate::cluster) fn watch_leads(&self) -> watch::Receiver<bool> {
         self.inner.leads.clone()
     }
@@ -201,8 +207,8 @@ impl Raft {
         self.inner.timing
     }
 
-    /// Subscribes to the events of applied entries, each with its log index. A receiver that lags must read the state
-    /// again, as after [`Event::Reloaded`].
+    /// Subscribes to the events of applied entries, each with its log index. A receiver that lags
+    /// must read the state again, as after [`Event::Reloaded`].
     pub fn events(&self) -> broadcast::Receiver<(u64, Event)> {
         self.inner.events.subscribe()
     }
@@ -233,8 +239,8 @@ impl Raft {
         )
     }
 
-    /// Replaces the voters by joint consensus, if the membership is still that of `group`. Removed voters become
-    /// learners.
+    /// Replaces the voters by joint consensus, if the membership is still that of `group`. Removed
+    /// voters become learners.
     pub(crate) async fn set_voters(
         &self,
         group: &RaftGroup,
@@ -344,8 +350,8 @@ impl Raft {
         }
     }
 
-    /// Waits until no change of the voters is in progress, or this node does not lead. Until its end the new voters need
-    /// the former ones.
+    /// Waits until no change of the voters is in progress, or this node does not lead. Until its
+    /// end the new voters need the former ones.
     pub(crate) async fn settled(&self) -> Result<(), ProposeError> {
         let wait = self.inner.raft.wait(Some(CHANGE_TIMEOUT));
         let settled = wait.metrics(
@@ -424,7 +430,8 @@ impl Raft {
         }
     }
 
-    /// Whether this master leads and a majority has answered it within the leader's lease. Otherwise proposals fail at once.
+    /// Whether this master leads and a majority has answered it within the leader's lease.
+    /// Otherwise proposals fail at once.
     pub(in crate::cluster) fn has_majority(&self) -> bool {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -438,7 +445,8 @@ impl Raft {
                 .is_some_and(|acked| acked.into_inner().elapsed() < lease)
     }
 
-    /// Paces a leader's duty: waits for `interval`, and longer while proposals would fail for lack of a majority.
+    /// Paces a leader's duty: waits for `interval`, and longer while proposals would fail for lack
+    /// of a majority.
     pub(super) async fn next_turn(&self, interval: std::time::Duration) {
         tokio::time::sleep(interval).await;
         while !self.has_majority() {

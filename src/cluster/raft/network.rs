@@ -52,8 +52,8 @@ use super::{
 
 pub(crate) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
-/// The pause after a failed dial for appends. openraft repeats them at once: its backoff delays only the requests of an
-/// open stream.
+/// The pause after a failed dial for appends. openraft repeats them at once: its backoff delays
+/// only the requests of an open stream.
 const REDIAL_PAUSE: Duration = Duration::from_millis(50);
 
 /// Creates a [`NetworkClient`] for each other master.
@@ -66,7 +66,8 @@ pub(crate) struct NetworkFactory {
     pub appended: watch::Receiver<u64>,
     /// The index up to which the log is to be purged.
     pub purging: Arc<AtomicU64>,
-    /// Time limit for the response to an append, after which the stream is closed. Entries add their transfer time.
+    /// Time limit for the response to an append, after which the stream is closed. Entries add
+    /// their transfer time.
     pub response_limit: Duration,
 }
 
@@ -117,7 +118,8 @@ struct Conn {
     largest: usize,
 }
 
-/// One half of a stream. A read or write in progress is kept, because it must not be cancelled within a frame.
+/// One half of a stream. A read or write in progress is kept, because it must not be cancelled
+/// within a frame.
 enum HalfStream<T, R> {
     Idle(T),
     Busy(BoxFuture<'static, (R, T)>),
@@ -231,7 +233,8 @@ impl NetworkClient {
                 }
             }
         };
-        // Opening the stream takes a round trip too, so the call needs all the time that openraft gives it.
+        // Opening the stream takes a round trip too, so the call needs all the time that openraft
+        // gives it.
         timeout(option.hard_ttl(), work)
             .await
             .unwrap_or_else(|_| Err(unreachable("no answer in time")))
@@ -354,8 +357,8 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
     }
 }
 
-/// Pipelined appends: writes requests before earlier responses arrive; responses come in order. Returns the connection
-/// when it ends or is dropped; the next user skips the late responses.
+/// Pipelined appends: writes requests before earlier responses arrive; responses come in order.
+/// Returns the connection when it ends or is dropped; the next user skips the late responses.
 struct AppendStream<'s, S> {
     back: &'s mut Option<Conn>,
     input: Option<S>,
@@ -365,7 +368,8 @@ struct AppendStream<'s, S> {
     late: usize,
     /// The last log id of each request without a response.
     waiting: VecDeque<Option<LogIdOf>>,
-    /// The index after which the other master needs entries, from the first request with entries on.
+    /// The index after which the other master needs entries, from the first request with entries
+    /// on.
     matched: Option<u64>,
     /// As [`NetworkFactory::purging`].
     purging: Arc<AtomicU64>,
@@ -381,7 +385,8 @@ impl<S> AppendStream<'_, S> {
         self.late + self.waiting.len() >= PIPELINE
     }
 
-    /// Time limit for writing a request, and for the next response. Either may wait for the largest outstanding request.
+    /// Time limit for writing a request, and for the next response. Either may wait for the largest
+    /// outstanding request.
     fn limit(&self) -> Duration {
         self.response_limit + frame::transfer_time(self.largest)
     }
@@ -512,8 +517,8 @@ where
             this.closed = true;
             return Poll::Ready(Some(Err(broken(why))));
         }
-        // openraft purges nothing while a stream needs any of those entries, however long that lasts. After an error it
-        // sends a snapshot.
+        // openraft purges nothing while a stream needs any of those entries, however long that
+        // lasts. After an error it sends a snapshot.
         if this
             .matched
             .is_some_and(|matched| matched < this.purging.load(Ordering::Relaxed))
@@ -527,8 +532,9 @@ where
         if let Poll::Ready(answer) = this.poll_read(cx) {
             let sent = this.waiting.pop_front().flatten();
             let result = match answer {
-                // openraft would take this response for the next request's too, which has no further entries, and date
-                // its leadership from when that was sent. Only the last response for a log id proves that.
+                // openraft would take this response for the next request's too, which has no
+                // further entries, and date its leadership from when that was sent. Only the last
+                // response for a log id proves that.
                 Ok(RaftResponse::Append(Ok(_)))
                     if this.waiting.front().is_some_and(|next| *next <= sent) =>
                 {

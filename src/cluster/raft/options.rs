@@ -8,9 +8,10 @@ use crate::cluster::model::{Certificate, ClusterId, MasterInfo};
 
 pub use crate::cluster::model::timing::Timing;
 
-/// When snapshots are built and how many log entries are kept behind them. There are limits in bytes too: a snapshot
-/// after 64 MiB of entries; 128 MiB of the log are kept, or 512 MiB while a follower lags. A state of many megabytes is
-/// only synced at these intervals, and gets snapshots at longer ones.
+/// When snapshots are built and how many log entries are kept behind them. There are limits in
+/// bytes too: a snapshot after 64 MiB of entries; 128 MiB of the log are kept, or 512 MiB while a
+/// follower lags. A state of many megabytes is only synced at these intervals, and gets snapshots
+/// at longer ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotPolicy {
     /// A snapshot is made this many entries after the last one.
@@ -45,12 +46,13 @@ pub struct RaftOptions {
     pub authorise: Arc<dyn Authorise>,
 }
 
-/// Gives this node's certificate and verifies those of other masters. Raft itself refuses removed nodes; its view of
-/// the membership, which may be stale, is not used.
+/// Gives this node's certificate and verifies those of other masters. Raft itself refuses removed
+/// nodes; its view of the membership, which may be stale, is not used.
 pub trait Authorise: Send + Sync + 'static {
     /// This node's certificate, shown in the first frame of every stream.
     fn certificate(&self) -> Certificate;
-    /// Checks that `peer`, which the connection has authenticated, may use Raft as `node`; the error is the reason.
+    /// Checks that `peer`, which the connection has authenticated, may use Raft as `node`; the
+    /// error is the reason.
     fn may_speak_raft(
         &self,
         peer: PeerId,

@@ -1,7 +1,8 @@
 //! Piggybacks the commit index on the next entries while these follow each other closely.
 //!
-//! openraft sends a request without entries for each commit that no other request carries, which doubles the messages for a
-//! client that writes in a loop. It builds a request when it is asked for one, so asking later saves that request.
+//! openraft sends a request without entries for each commit that no other request carries, which
+//! doubles the messages for a client that writes in a loop. It builds a request when it is asked
+//! for one, so asking later saves that request.
 
 use std::time::Duration;
 
@@ -15,9 +16,11 @@ use tokio::{
 use super::types::TypeConfig;
 use crate::base::time;
 
-/// The longest time from an entry to the next that counts as close, and so the longest delay of a commit index.
+/// The longest time from an entry to the next that counts as close, and so the longest delay of a
+/// commit index.
 const CLOSE: Duration = Duration::from_millis(4);
-/// Close entries in a row before the first delay. A client that waits for a follower's state ends the row.
+/// Close entries in a row before the first delay. A client that waits for a follower's state ends
+/// the row.
 const ROW: u32 = 32;
 
 type Request = AppendEntriesRequest<TypeConfig>;

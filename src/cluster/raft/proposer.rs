@@ -1,4 +1,5 @@
-//! The proposer: batches the requests of concurrent callers into log entries and replicates several entries at once.
+//! The proposer: batches the requests of concurrent callers into log entries and replicates several
+//! entries at once.
 
 use std::time::Duration;
 
@@ -48,8 +49,8 @@ type OpenRaft = openraft::Raft<TypeConfig, StateMachine>;
 const QUEUE: usize = 4_096;
 /// Entries that are replicated at once.
 const IN_FLIGHT: usize = 16;
-/// How long after an entry the next one waits for its commit. An entry costs every master more than dozens of requests in
-/// it, but distant masters need several entries in flight.
+/// How long after an entry the next one waits for its commit. An entry costs every master more than
+/// dozens of requests in it, but distant masters need several entries in flight.
 const BEHIND: Duration = Duration::from_millis(5);
 /// The most bytes of requests in one entry; the rest of the limit is for its encoding.
 const CLOSE_BYTES: usize = MAX_ENTRY_BYTES / 2;

@@ -1,8 +1,9 @@
-//! Gives a cluster that has lost the majority of its masters, or all of them, a new log with one master.
+//! Gives a cluster that has lost the majority of its masters, or all of them, a new log with one
+//! master.
 //!
-//! The new state is built from a master's log and state, or from the snapshot of a backup. Every entry of the log
-//! counts as committed, since it is unknown which ones a majority had. The new log begins with a snapshot, so that
-//! masters that join get the same state.
+//! The new state is built from a master's log and state, or from the snapshot of a backup. Every
+//! entry of the log counts as committed, since it is unknown which ones a majority had. The new log
+//! begins with a snapshot, so that masters that join get the same state.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,8 +27,9 @@ use crate::store::{Durability, Repo};
 
 pub(crate) use crate::cluster::state::NewEpoch;
 
-/// Replaces the log in `repo` by one whose only master is `me`. A master keeps its number `node`; `None` gives a new one to a
-/// repo that has a snapshot alone. Can be repeated after an interruption.
+/// Replaces the log in `repo` by one whose only master is `me`. A master keeps its number `node`;
+/// `None` gives a new one to a repo that has a snapshot alone. Can be repeated after an
+/// interruption.
 pub(crate) async fn renew(
     repo: &Repo,
     me: MemberInfo,

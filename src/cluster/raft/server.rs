@@ -1,4 +1,5 @@
-//! The Raft server: authenticates the streams of other masters and passes their requests to openraft.
+//! The Raft server: authenticates the streams of other masters and passes their requests to
+//! openraft.
 
 use std::{sync::Arc, time::Duration};
 
@@ -88,7 +89,8 @@ impl RaftServer {
         protocol: Protocol,
         served: Arc<Semaphore>,
     ) {
-        // Idle streams of unauthenticated peers must not use up the capacity for masters, least of all for snapshots.
+        // Idle streams of unauthenticated peers must not use up the capacity for masters, least of
+        // all for snapshots.
         let this = self.clone();
         let unauthenticated = PeerLimits::unauthenticated();
         self.tasks.spawn("raft accept", async move {

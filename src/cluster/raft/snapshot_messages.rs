@@ -1,7 +1,8 @@
 //! Sans-IO: the messages that transfer a snapshot from the leader to another master.
 //!
-//! Version 1.0 sends [`SnapshotHead`] and all chunks, and gets one response. In version 1.1 the receiver answers a
-//! [`SnapshotOffer`] with the size of its partial file, so a transfer resumes after a broken connection.
+//! Version 1.0 sends [`SnapshotHead`] and all chunks, and gets one response. In version 1.1 the
+//! receiver answers a [`SnapshotOffer`] with the size of its partial file, so a transfer resumes
+//! after a broken connection.
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};

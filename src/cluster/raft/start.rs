@@ -1,4 +1,5 @@
-//! Starts Raft: opens log and state, checks that they belong to this node and are complete, and starts openraft.
+//! Starts Raft: opens log and state, checks that they belong to this node and are complete, and
+//! starts openraft.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -74,10 +75,11 @@ fn config(timing: Timing, snapshots: SnapshotPolicy) -> Result<Config, ClusterEr
         election_timeout_min: timing.election_min_ms,
         election_timeout_max: timing.election_max_ms,
         enable_pre_vote: Some(true),
-        // A leader killed during an fdatasync may lose entries that followers have stored. If it led on in the same
-        // term, it could reuse their log ids for other entries.
+        // A leader killed during an fdatasync may lose entries that followers have stored. If it
+        // led on in the same term, it could reuse their log ids for other entries.
         enable_leader_restore: Some(false),
-        // A leader without a majority pauses its heartbeats, so that the followers it still reaches may vote for another.
+        // A leader without a majority pauses its heartbeats, so that the followers it still reaches
+        // may vote for another.
         quorum_loss_probe_interval: Some(timing.election_max_ms.saturating_mul(3)),
         max_payload_entries: 256,
         // `maintain_log` triggers them, by the size of the state too.
@@ -115,8 +117,8 @@ impl RaftFiles {
     }
 }
 
-/// Deletes the log and the state of a membership that has ended, if there is one. Its member number is never used again,
-/// so the votes and entries there count no more.
+/// Deletes the log and the state of a membership that has ended, if there is one. Its member number
+/// is never used again, so the votes and entries there count no more.
 pub(crate) async fn discard_ended(repo: &Repo) -> Result<(), ClusterError> {
     if !member_file::is_log_ended(repo.dir()) {
         return Ok(());
@@ -315,7 +317,8 @@ async fn elect_single_voter(node: NodeId, raft: &OpenRaft) {
     }
 }
 
-/// Refuses a log that ends before the applied or purged entries: it has lost acknowledged entries and must not vote.
+/// Refuses a log that ends before the applied or purged entries: it has lost acknowledged entries
+/// and must not vote.
 fn check_log_complete(
     node: NodeId,
     log: &LogStore,

@@ -1,4 +1,5 @@
-//! openraft's state machine over a key-value store: applies entries in batches, returns replies, publishes events.
+//! openraft's state machine over a key-value store: applies entries in batches, returns replies,
+//! publishes events.
 
 use std::{io, path::Path, sync::Arc};
 
@@ -34,7 +35,8 @@ pub(crate) const RAFT_TABLE: &str = "raft";
 pub(crate) const APPLIED: &[u8] = b"applied";
 /// Entries applied in one commit.
 const APPLY_BATCH: usize = 256;
-/// Larger commits leave the runtime's threads: they can fill the store's buffers faster than those are written, and then wait.
+/// Larger commits leave the runtime's threads: they can fill the store's buffers faster than those
+/// are written, and then wait.
 const INLINE_ROWS: usize = 256;
 /// Bytes of an entry in the log beside its requests.
 const ENTRY_BYTES: usize = 64;
@@ -104,8 +106,8 @@ pub(crate) struct StateMachine {
 }
 
 impl StateMachine {
-    /// Opens the state in `kv` and its snapshots in `folder`. A snapshot that is newer than the state is installed: a
-    /// crash has interrupted its installation.
+    /// Opens the state in `kv` and its snapshots in `folder`. A snapshot that is newer than the
+    /// state is installed: a crash has interrupted its installation.
     pub fn open(
         kv: Arc<dyn Kv>,
         folder: &Path,
@@ -134,7 +136,8 @@ impl StateMachine {
             .with_member_cache(self.members.clone())
     }
 
-    /// Errors when the snapshot is damaged but needed, because the log (after `purged`, up to `last`) misses entries.
+    /// Errors when the snapshot is damaged but needed, because the log (after `purged`, up to
+    /// `last`) misses entries.
     pub fn check_recoverable(
         &self,
         last: Option<LogIdOf>,
@@ -184,7 +187,8 @@ impl StateMachine {
         }
     }
 
-    /// Replaces a missing snapshot: openraft gets the metadata of the state, from which one can be built.
+    /// Replaces a missing snapshot: openraft gets the metadata of the state, from which one can be
+    /// built.
     fn placeholder(&self) -> SnapshotOf {
         let Applied { last, membership } = self.applied_record();
         self.snapshot_of(
@@ -351,8 +355,8 @@ pub(crate) struct Builder {
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = SnapshotFile;
 
-    /// Never an error, because openraft would stop: a failed build is retried later, and until then openraft gets the
-    /// metadata of an empty snapshot.
+    /// Never an error, because openraft would stop: a failed build is retried later, and until then
+    /// openraft gets the metadata of an empty snapshot.
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {
         let snapshots = self.machine.snapshots.clone();
         match blocking(move || snapshots.build()).await {

@@ -16,7 +16,8 @@ use super::{
     types::{LogIdOf, TypeConfig},
 };
 
-/// The reason why openraft has stopped, without the location and error type that openraft puts before it.
+/// The reason why openraft has stopped, without the location and error type that openraft puts
+/// before it.
 pub(crate) fn reason(fatal: &Fatal<TypeConfig>) -> String {
     let text = fatal.to_string();
     text.rsplit_once("std::io::error::Error: ")
@@ -34,7 +35,8 @@ pub(crate) fn of(node: NodeId, metrics: &RaftMetrics<TypeConfig>) -> RaftStatus 
     status
 }
 
-/// Brings a status up to date; returns whether it has changed. The masters' addresses are copied only if needed.
+/// Brings a status up to date; returns whether it has changed. The masters' addresses are copied
+/// only if needed.
 fn update(
     status: &mut RaftStatus,
     metrics: &RaftMetrics<TypeConfig>,
@@ -125,7 +127,8 @@ pub(super) fn watch(
     receivers
 }
 
-/// The Raft membership with each master's replication state, from which the leader chooses the voters.
+/// The Raft membership with each master's replication state, from which the leader chooses the
+/// voters.
 #[derive(Clone, Debug)]
 pub(crate) struct RaftGroup {
     /// The entry that holds the membership.

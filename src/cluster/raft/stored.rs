@@ -1,5 +1,6 @@
-//! Sans-IO: the stable encoding of openraft's ids, votes, memberships and messages on disk and on the wire. Each has a
-//! serde type `Own…` here: an upgrade of openraft changes conversions, never bytes, which `tests/golden.txt` holds.
+//! Sans-IO: the stable encoding of openraft's ids, votes, memberships and messages on disk and on
+//! the wire. Each has a serde type `Own…` here: an upgrade of openraft changes conversions, never
+//! bytes, which `tests/golden.txt` holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,9 +1,10 @@
 //! Replaces a leader whose process has died without waiting until its lease has expired.
 //!
-//! When the leader's stream ends, or two heartbeats are missing, a follower looks whether the leader's machine refuses
-//! connections. If it does, the follower gives up the lease that it has granted, and asks for an election by pre-votes.
-//! The others grant these only after they have given up the leader too, so one follower alone changes nothing. A machine
-//! that vanishes refuses nothing; then the election timeouts decide.
+//! When the leader's stream ends, or two heartbeats are missing, a follower looks whether the
+//! leader's machine refuses connections. If it does, the follower gives up the lease that it has
+//! granted, and asks for an election by pre-votes. The others grant these only after they have
+//! given up the leader too, so one follower alone changes nothing. A machine that vanishes refuses
+//! nothing; then the election timeouts decide.
 
 use std::{
     sync::{
@@ -128,14 +129,15 @@ impl Succession {
 
     /// Gives up the leader's lease, and asks for elections until there is a new leader.
     async fn replace(&self, lost: Lost) {
-        // openraft ends the lease with a transfer of the leadership, whose target here is not this node. The last messages
-        // of the leader may renew it after that.
+        // openraft ends the lease with a transfer of the leadership, whose target here is not this
+        // node. The last messages of the leader may renew it after that.
         let release = async || {
             let release = TransferLeaderRequest::new(lost.vote, lost.id, None);
             self.raft.handle_transfer_leader(release).await.is_ok()
         };
         let asking = async {
-            // One follower after another, and at longer and longer intervals, so that they do not share the votes for ever.
+            // One follower after another, and at longer and longer intervals, so that they do not
+            // share the votes for ever.
             let mut wait = self.heartbeat() / 2 * (1 + lost.rank);
             if !release().await
                 || lost.rank > 0 && self.is_replaced(&lost, self.heartbeat() * lost.rank).await
@@ -149,13 +151,13 @@ impl Succession {
                 wait = wait * 3 / 2;
             }
         };
-        // Then it is left to the election timeouts, as when several new leaders get in each other's way, or a majority still
-        // follows the leader.
+        // Then it is left to the election timeouts, as when several new leaders get in each other's
+        // way, or a majority still follows the leader.
         let _ = timeout(Duration::from_millis(self.timing.election_max_ms), asking).await;
     }
 
-    /// Whether there is another leader, or none has to be found here any more. False when for `wait` no master has asked
-    /// for votes.
+    /// Whether there is another leader, or none has to be found here any more. False when for
+    /// `wait` no master has asked for votes.
     async fn is_replaced(&self, lost: &Lost, wait: Duration) -> bool {
         let mut metrics = self.raft.metrics();
         loop {

@@ -1,5 +1,5 @@
-//! Leadership transfer. openraft cannot abort one: the leader takes no writes until another is elected. So it begins only
-//! when its target has just answered and has the log.
+//! Leadership transfer. openraft cannot abort one: the leader takes no writes until another is
+//! elected. So it begins only when its target has just answered and has the log.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use super::{ProposeError, Raft, status, types::TypeConfig};
 use crate::base::NodeId;
 
 impl Raft {
-    /// Transfers the leadership to another voter; returns when this node has seen it lead. A change of the voters is
-    /// completed first. If that voter does not answer, this node stays the leader.
+    /// Transfers the leadership to another voter; returns when this node has seen it lead. A change
+    /// of the voters is completed first. If that voter does not answer, this node stays the leader.
     pub async fn transfer_leader(&self, to: NodeId) -> Result<(), ProposeError> {
         self.transfer_to_any(&[to]).await
     }
@@ -41,7 +41,8 @@ impl Raft {
         }
     }
 
-    /// The first voter among `candidates` that answers a request from now on, and has the log as it is now.
+    /// The first voter among `candidates` that answers a request from now on, and has the log as it
+    /// is now.
     async fn first_ready(
         &self,
         candidates: &[NodeId],

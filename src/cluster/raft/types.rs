@@ -1,4 +1,5 @@
-//! Sans-IO: openraft's type configuration and the encoding of log entries. [`stored`] encodes the small records.
+//! Sans-IO: openraft's type configuration and the encoding of log entries. [`stored`] encodes the
+//! small records.
 
 use std::fmt;
 
@@ -28,8 +29,8 @@ pub(crate) type MembershipOf = Membership<u64, MasterNode>;
 pub(crate) type StoredMembershipOf = alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMetaOf = alias::SnapshotMetaOf<TypeConfig>;
 
-/// An encoded [`Entry`](crate::cluster::state::Entry): the proposer encodes it, the state machine decodes it, log and
-/// network copy the bytes.
+/// An encoded [`Entry`](crate::cluster::state::Entry): the proposer encodes it, the state machine
+/// decodes it, log and network copy the bytes.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct LoggedEntry(pub Bytes);
 

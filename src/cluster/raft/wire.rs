@@ -1,4 +1,5 @@
-//! Sans-IO: the messages of Raft's protocol between masters, except those of `snapshot_messages.rs`.
+//! Sans-IO: the messages of Raft's protocol between masters, except those of
+//! `snapshot_messages.rs`.
 
 use openraft::raft::{
     StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -24,7 +25,8 @@ pub(crate) const PIPELINE: usize = 32;
 pub(crate) struct Hello {
     /// The sender's node id.
     pub from: NodeId,
-    /// The receiver's node id. A peer that has joined again has a new one and must refuse streams for the old one.
+    /// The receiver's node id. A peer that has joined again has a new one and must refuse streams
+    /// for the old one.
     pub to: NodeId,
     /// The sender's certificate.
     pub certificate: Certificate,

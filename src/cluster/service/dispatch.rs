@@ -41,7 +41,8 @@ impl Handler for Services {
                 admission::refuse_outdated(&self.link, level)?;
             }
 
-            // A future is as large as its largest branch, and is copied for each call: the frequent requests have their own.
+            // A future is as large as its largest branch, and is copied for each call: the frequent
+            // requests have their own.
             let answer = match (request, &self.master) {
                 (RpcRequest::Submit(spec), Some(master)) => {
                     tasks::submit(&master.tasks, from, *spec).boxed().await
@@ -72,7 +73,8 @@ impl Handler for Services {
                 (request, _) => self.as_member(from, level, request).boxed().await,
             };
 
-            // This master has asked the leader, and was refused. A released caller would end its own membership.
+            // This master has asked the leader, and was refused. A released caller would end its
+            // own membership.
             answer.map_err(
                 |error| match error.is_member_removed() && from.peer != self.link.peer {
                     true => ClusterError::NoLeader {
@@ -181,7 +183,8 @@ impl Services {
             }
             request => match &self.master {
                 Some(master) => self.as_master(master, from, level, request).await,
-                // A master that waits for the switch must not take the old membership for the new one.
+                // A master that waits for the switch must not take the old membership for the new
+                // one.
                 None if link.switching.is_cancelled() => Err(ClusterError::Busy {
                     what: "a member that switches its role",
                 }),
@@ -257,7 +260,8 @@ impl Services {
                     .await
             }
             RpcRequest::Level => Ok(RpcResponse::Level(raft.state().level().map_err(storage)?)),
-            // The calling master takes this one for the leader: redirect it instead of calling a third master.
+            // The calling master takes this one for the leader: redirect it instead of calling a
+            // third master.
             RpcRequest::Task(_) | RpcRequest::Waits(_)
                 if from.role == Role::Master && from.peer != link.peer && !leads =>
             {
@@ -331,7 +335,8 @@ impl Services {
                 Ok(RpcResponse::Done)
             }
 
-            // The rest needs every change: another master may lead by now, or this one may not have applied them yet.
+            // The rest needs every change: another master may lead by now, or this one may not have
+            // applied them yet.
             _ if raft.read_barrier().await.is_err() => Ok(link.redirect()),
             RpcRequest::Settings => Ok(RpcResponse::Settings(
                 raft.state().strings().map_err(storage)?,

@@ -1,4 +1,5 @@
-//! Starts a member's services after it founds or joins a cluster, and after every restart. Start reading at [`start`].
+//! Starts a member's services after it founds or joins a cluster, and after every restart. Start
+//! reading at [`start`].
 
 mod dispatch;
 
@@ -173,8 +174,8 @@ pub(crate) async fn found(
     Ok(file)
 }
 
-/// Starts the services of a member's role. On masters it returns when Raft runs; the founder also proposes the founding
-/// command if the log does not have it.
+/// Starts the services of a member's role. On masters it returns when Raft runs; the founder also
+/// proposes the founding command if the log does not have it.
 pub(crate) async fn start(
     parts: &Dependencies,
     file: MemberFile,
@@ -289,7 +290,8 @@ async fn lead(master: Arc<Monitor>, roster: Arc<RosterFeed>) {
             "this master is now the leader"
         );
         let duties = async {
-            // Entries that earlier leaders committed must be applied here before this one decides anything.
+            // Entries that earlier leaders committed must be applied here before this one decides
+            // anything.
             while master.raft.read_barrier().await.is_err() {
                 tokio::time::sleep(TICK).await;
             }
@@ -349,7 +351,8 @@ async fn start_raft(
     })
 }
 
-/// Initialises the founder's log with the founding command; does nothing on other masters or when that is done.
+/// Initialises the founder's log with the founding command; does nothing on other masters or when
+/// that is done.
 async fn found_log(link: &Arc<Link>) -> Result<(), ClusterError> {
     let side = link.master("found a cluster")?;
     let founded = side.raft.state().cluster();

@@ -1,5 +1,6 @@
-//! Cluster-wide values for node settings. Masters read them from the log, other members poll the leader. All cache the
-//! values in their repo, so that they apply at the next start before a master is reached.
+//! Cluster-wide values for node settings. Masters read them from the log, other members poll the
+//! leader. All cache the values in their repo, so that they apply at the next start before a master
+//! is reached.
 
 use std::{sync::Arc, time::Duration};
 
@@ -56,8 +57,8 @@ async fn changed(events: &mut Receiver<(u64, Event)>) -> bool {
     }
 }
 
-/// The leader's answer to a member that knows the revision `known`: the values once it differs, or after `wait_ms`,
-/// because a restored cluster counts its revisions again.
+/// The leader's answer to a member that knows the revision `known`: the values once it differs, or
+/// after `wait_ms`, because a restored cluster counts its revisions again.
 pub async fn answer(
     feed: &ValueFeed,
     known: Option<u64>,

@@ -1,5 +1,6 @@
-//! Settings of the whole cluster, kept in its log and in force on all masters at once. [`document`] has their changes and votes,
-//! [`members`] distributes the cluster-wide values for node settings to all members.
+//! Settings of the whole cluster, kept in its log and in force on all masters at once. [`document`]
+//! has their changes and votes, [`members`] distributes the cluster-wide values for node settings
+//! to all members.
 
 pub(super) mod feed;
 pub mod members;
@@ -215,7 +216,8 @@ pub(crate) fn number(key: &ClusterKey, text: &str) -> Result<Option<u64>, Cluste
     number.map(Some).map_err(|why| refused(Kind::Invalid, why))
 }
 
-/// A text that [`number`] reads as `value`. A member's durations are stored in milliseconds, but read as seconds.
+/// A text that [`number`] reads as `value`. A member's durations are stored in milliseconds, but
+/// read as seconds.
 fn spelling(key: &ClusterKey, value: Option<u64>) -> String {
     let Some(value) = value else {
         return "default".into();
@@ -256,7 +258,8 @@ fn read(state: &State) -> Result<Document, StateError> {
     Ok(state.row::<Settings>("")?.unwrap_or_default())
 }
 
-/// How many copies there are of each pin, and after how many milliseconds those of a lost member are made elsewhere.
+/// How many copies there are of each pin, and after how many milliseconds those of a lost member
+/// are made elsewhere.
 pub(super) fn placement(state: &State) -> Result<(Copies, u64), StateError> {
     let document = read(state)?;
     Ok((document.copies(), value(&document, DELAY) * 1_000))

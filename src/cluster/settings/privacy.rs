@@ -1,7 +1,7 @@
 //! The two settings that keep outsiders from the cluster's topics and content.
 //!
-//! Only the value `false` opens a closed member. A missing value does not, since a restored backup may be older than the
-//! decision to close.
+//! Only the value `false` opens a closed member. A missing value does not, since a restored backup
+//! may be older than the decision to close.
 
 use serde::{Deserialize, Serialize};
 
@@ -124,8 +124,8 @@ pub(super) fn review(
     Ok(())
 }
 
-/// Gives the only master's own privacy to a cluster that has no such setting: a new or a restored one. This is no revision,
-/// so no rollback reverts it.
+/// Gives the only master's own privacy to a cluster that has no such setting: a new or a restored
+/// one. This is no revision, so no rollback reverts it.
 pub async fn adopt_founders(link: &Link, state: &State) -> Result<(), ClusterError> {
     let own = link.net.filter().privacy();
     let policy = Policy::read(state).map_err(storage)?;

@@ -1,4 +1,5 @@
-//! Sans-IO: the tables that decide who is admitted: join tokens, removed leechers and members that may return.
+//! Sans-IO: the tables that decide who is admitted: join tokens, removed leechers and members that
+//! may return.
 
 use serde::{Deserialize, Serialize};
 

@@ -24,14 +24,17 @@ pub struct Applied {
     pub events: Vec<Event>,
 }
 
-/// Context of the entry being applied: the tables so far, and everything that commands may depend on.
+/// Context of the entry being applied: the tables so far, and everything that commands may depend
+/// on.
 pub(super) struct EntryContext<'s, 'o> {
     pub view: &'s mut Overlay<'o>,
     pub meta: Meta,
-    /// The feature level; commands before [`Command::RaiseLevel`] in the same entry still see the old one.
+    /// The feature level; commands before [`Command::RaiseLevel`] in the same entry still see the
+    /// old one.
     pub level: u32,
     pub index: u64,
-    /// The members that assignments have looked up, since the last command that may have changed one.
+    /// The members that assignments have looked up, since the last command that may have changed
+    /// one.
     pub assignees: BTreeMap<NodeId, Option<PeerId>>,
     pub events: Vec<Event>,
 }
@@ -44,8 +47,8 @@ const MAX_KEY_BYTES: usize = 128;
 /// Applies `entry`, the log entry at `index`, to `view`.
 ///
 /// # Errors
-/// Only errors that must stop the node, see [`StateError`]; a refused command gets [`Reply::Refused`] and changes
-/// nothing.
+/// Only errors that must stop the node, see [`StateError`]; a refused command gets
+/// [`Reply::Refused`] and changes nothing.
 pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applied, StateError> {
     if index > MAX_INDEX {
         return Err(StateError::IndexOverflow(index));

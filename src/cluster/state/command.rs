@@ -1,4 +1,5 @@
-//! Sans-IO: the state machine's log entries and commands, their replies, and the events that they cause.
+//! Sans-IO: the state machine's log entries and commands, their replies, and the events that they
+//! cause.
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -22,8 +23,8 @@ pub const MAX_PIN_CHANGES: usize = 1_000;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Entry {
-    /// The greater of the previous entry's time and the proposer's clock, in milliseconds since 1970. No clock is
-    /// read while applying.
+    /// The greater of the previous entry's time and the proposer's clock, in milliseconds
+    /// since 1970. No clock is read while applying.
     pub time_ms: u64,
     /// The master that proposed it.
     pub proposer: NodeId,
@@ -56,13 +57,14 @@ impl Entry {
         [bytes, head, requests.concat()].concat()
     }
 
-    /// Reads an entry. Commands of a newer version are kept as [`Command::Unknown`]; any other field that this version
-    /// does not know is an error.
+    /// Reads an entry. Commands of a newer version are kept as [`Command::Unknown`]; any other
+    /// field that this version does not know is an error.
     pub fn decode(bytes: &[u8]) -> Result<Self, cbor::CborError> {
         cbor::from_slice(bytes, MAX_ENTRY_BYTES)
     }
 
-    /// [`Entry::decode`] for the log entry at `index`; an entry that cannot be decoded must stop the node.
+    /// [`Entry::decode`] for the log entry at `index`; an entry that cannot be decoded must stop
+    /// the node.
     pub(crate) fn decode_logged(index: u64, bytes: &[u8]) -> Result<Self, StateError> {
         Entry::decode(bytes).map_err(|e| StateError::Newer {
             index,
@@ -78,7 +80,8 @@ pub struct Request {
     /// The client's random id for deduplication; all zero turns deduplication off.
     #[serde(with = "serde_bytes")]
     pub client: [u8; 16],
-    /// Counts the client's commands: the same (client, sequence) is applied once, and repeats get the same reply.
+    /// Counts the client's commands: the same (client, sequence) is applied once, and repeats get
+    /// the same reply.
     pub sequence: u64,
     /// The command, nested as bytes so that unknown ones can be kept.
     #[serde(serialize_with = "nest", deserialize_with = "unnest")]
@@ -136,8 +139,8 @@ pub enum Command {
         /// Its first master.
         founder: MemberInfo,
     },
-    /// Admits a master or a worker. Repeated with the same peer and storage, it returns the same number. At most one
-    /// per entry, since the entry's index is the number.
+    /// Admits a master or a worker. Repeated with the same peer and storage, it returns the same
+    /// number. At most one per entry, since the entry's index is the number.
     Admit {
         /// The member.
         member: MemberInfo,
@@ -183,7 +186,8 @@ pub enum Command {
         key: String,
         /// The new value.
         value: String,
-        /// Compare-and-set: the revision that the writer read (0 = none yet), else a conflict. `None` overwrites.
+        /// Compare-and-set: the revision that the writer read (0 = none yet), else a conflict.
+        /// `None` overwrites.
         expect: Option<u64>,
     },
     /// Accepts a task. Repeated with the same id, it returns the same reply, marked as a duplicate.
@@ -227,14 +231,14 @@ pub enum Command {
         /// Tasks whose `not_after_ms` has passed; others are ignored.
         tasks: Vec<TaskId>,
     },
-    /// Removes ended tasks whose specs expired an hour before this time, with the pins of their results; at most
-    /// [`FORGET_BATCH`](super::FORGET_BATCH) at once.
+    /// Removes ended tasks whose specs expired an hour before this time, with the pins of their
+    /// results; at most [`FORGET_BATCH`](super::FORGET_BATCH) at once.
     ForgetTasks {
         /// Milliseconds since 1970; the entry's time is the limit.
         before_ms: u64,
     },
-    /// Removes replies kept for deduplication that are older than this; at most [`FORGET_BATCH`](super::FORGET_BATCH)
-    /// at once.
+    /// Removes replies kept for deduplication that are older than this; at most
+    /// [`FORGET_BATCH`](super::FORGET_BATCH) at once.
     ForgetReplies {
         /// Milliseconds since 1970; an hour before the entry's time is the limit.
         before_ms: u64,
@@ -250,12 +254,13 @@ pub enum Command {
         #[serde(with = "serde_bytes")]
         payload: Vec<u8>,
     },
-    /// Raises the feature level: from then on the log and the records may hold what older builds cannot read. Proposed
-    /// by the leader alone, when every master supports it.
+    /// Raises the feature level: from then on the log and the records may hold what older builds
+    /// cannot read. Proposed by the leader alone, when every master supports it.
     RaiseLevel {
         /// The next level.
         level: u32,
-        /// The last admission that the leader saw; a later one is a conflict, since that member may run an older build.
+        /// The last admission that the leader saw; a later one is a conflict, since that member may
+        /// run an older build.
         admission: u64,
     },
     /// Requeues the tasks of a member that stops; from feature level 3 on.
@@ -265,18 +270,21 @@ pub enum Command {
     },
     /// Removes pins that newer ones replace; from feature level 3 on.
     Supersede {
-        /// Pairs of an old pin and its replacement; ignored unless the replacement exists and was written later.
+        /// Pairs of an old pin and its replacement; ignored unless the replacement exists and was
+        /// written later.
         pins: Vec<(PinId, PinId)>,
     },
-    /// Deletes the oldest records of completed [transient](TaskSpec::transient_since) tasks early, a limited number at
-    /// once; from feature level 4 on. Those that it passes over are kept for the usual time.
+    /// Deletes the oldest records of completed [transient](TaskSpec::transient_since) tasks early,
+    /// a limited number at once; from feature level 4 on. Those that it passes over are kept for
+    /// the usual time.
     Prune {
         /// The authors whose records are deleted.
         authors: Vec<PeerId>,
         /// Whether tasks with a result are deleted too, with its pin.
         results: bool,
     },
-    /// Changes rows of typed tables, all or none, and deletes some expired ones; from feature level 5 on.
+    /// Changes rows of typed tables, all or none, and deletes some expired ones; from feature level
+    /// 5 on.
     Write {
         /// The changes, with their conditions.
         writes: Vec<super::rows::Write>,
@@ -285,10 +293,11 @@ pub enum Command {
     },
     /// Changes the catalog of pins, and their records with it; from feature level 5 on.
     Catalog(Box<super::catalog::Change>),
-    /// Adds rows about datasets and models, and changes their holds with them; from feature level 6 on.
+    /// Adds rows about datasets and models, and changes their holds with them; from feature level 6
+    /// on.
     Registry(Box<super::registry::Append>),
-    /// A command of a newer version. The leader refuses to log it; a node that reads one from the log stops, because
-    /// its state would diverge.
+    /// A command of a newer version. The leader refuses to log it; a node that reads one from the
+    /// log stops, because its state would diverge.
     #[serde(skip)]
     Unknown(Bytes),
 }

@@ -1,4 +1,5 @@
-//! Sans-IO: deduplication: a repeated (client, sequence) gets the stored reply. The number of replies is bounded.
+//! Sans-IO: deduplication: a repeated (client, sequence) gets the stored reply. The number of
+//! replies is bounded.
 
 use sha2::{Digest, Sha256};
 
@@ -14,7 +15,8 @@ use super::{
     view::StateRead,
 };
 
-/// Runs `request` unless it ran before. Refusals are not stored: the client may retry with the same sequence number.
+/// Runs `request` unless it ran before. Refusals are not stored: the client may retry with the same
+/// sequence number.
 pub(super) fn run_once<'s, 'o>(
     context: &mut EntryContext<'s, 'o>,
     request: &Request,

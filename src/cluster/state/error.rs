@@ -4,7 +4,8 @@ use crate::base::{HasKind, Kind};
 
 use super::level::FEATURE_LEVEL;
 
-/// Why the replicated state cannot be read or advanced. Every variant stops the node; a refused command is a reply.
+/// Why the replicated state cannot be read or advanced. Every variant stops the node; a refused
+/// command is a reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StateError {

@@ -32,7 +32,8 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// The place of a node with this setting `node.name`; without one, with this host name and path of its repo.
+    /// The place of a node with this setting `node.name`; without one, with this host name and path
+    /// of its repo.
     pub fn place_of(text: &str) -> u64 {
         Sha256::digest(text)
             .iter()
@@ -40,7 +41,8 @@ impl Facts {
             .fold(0, |place, byte| place << 8 | u64::from(*byte))
     }
 
-    /// Whether the member has a secret and a name that its operator has chosen. Machines of one image share a host name.
+    /// Whether the member has a secret and a name that its operator has chosen. Machines of one
+    /// image share a host name.
     pub fn has_chosen_name(&self) -> bool {
         self.place == Some(Facts::place_of(&self.name))
     }

@@ -1,7 +1,8 @@
 //! Sans-IO: pools and placement groups. A pin's id names both, so neither needs a table in the log.
 //!
-//! An id is the SHA2-256 of the CID; its first byte chooses one of a pool's 256 groups. Outside the default pool, the
-//! next eight bytes are zero and the three after them are the pool. So the ids of a group are one range of keys.
+//! An id is the SHA2-256 of the CID; its first byte chooses one of a pool's 256 groups. Outside the
+//! default pool, the next eight bytes are zero and the three after them are the pool. So the ids of
+//! a group are one range of keys.
 
 use std::{collections::BTreeMap, fmt, ops::RangeInclusive};
 
@@ -12,8 +13,8 @@ use super::PinId;
 use crate::base::{Cid, Kind, NodeId};
 use crate::cluster::model::ClusterError;
 
-/// The most pools beside the default one. With [`MAX_COPIES`] the holders of all their groups with one first byte fit
-/// into one setting.
+/// The most pools beside the default one. With [`MAX_COPIES`] the holders of all their groups with
+/// one first byte fit into one setting.
 pub const MAX_POOLS: usize = 8;
 /// The most copies that a pin can ask for.
 pub const MAX_COPIES: u8 = 16;
@@ -23,14 +24,16 @@ const PREFIX: &str = "placement.";
 const POOL_START: usize = 9;
 const POOL_END: usize = 12;
 
-/// The numbers of copies of a pin: minimum, target and maximum. The default pool follows the cluster's settings.
+/// The numbers of copies of a pin: minimum, target and maximum. The default pool follows the
+/// cluster's settings.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct Pool([u8; 3]);
 
 impl Pool {
-    /// The pool with `target` copies. Unless given, its minimum is 1 and its maximum one above the target.
+    /// The pool with `target` copies. Unless given, its minimum is 1 and its maximum one above the
+    /// target.
     ///
     /// # Errors
     /// [`ClusterError::Refused`] unless the numbers ascend from 1 to at most [`MAX_COPIES`].
@@ -79,7 +82,8 @@ impl Pool {
         }
     }
 
-    /// Its numbers. The cluster's minimum is guarded by votes, so it holds for every pin, up to the pin's target.
+    /// Its numbers. The cluster's minimum is guarded by votes, so it holds for every pin, up to the
+    /// pin's target.
     pub(in crate::cluster) fn copies(self, of_cluster: Copies) -> Copies {
         let [min, target, max] = self.0.map(usize::from);
         if self.is_default() {
@@ -121,7 +125,8 @@ impl fmt::Display for Pool {
     }
 }
 
-/// A placement group: the pins of a pool whose ids have the same first byte. They have the same holders until it splits.
+/// A placement group: the pins of a pool whose ids have the same first byte. They have the same
+/// holders until it splits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(from = "u32", into = "u32")]
 pub struct Group {
@@ -187,7 +192,8 @@ impl Group {
         }
     }
 
-    /// The bytes that all its ids start with. Those of the default pool share theirs with the other pools.
+    /// The bytes that all its ids start with. Those of the default pool share theirs with the other
+    /// pools.
     pub(crate) fn prefix(self) -> Vec<u8> {
         match self.pool.is_default() {
             true => vec![self.byte],
@@ -240,7 +246,8 @@ pub(crate) fn byte_of_key(name: &str) -> Option<u8> {
     u8::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()
 }
 
-/// The value of that setting: `1 2;1/3/4:1 2 3` names two holders in the default pool and three in another.
+/// The value of that setting: `1 2;1/3/4:1 2 3` names two holders in the default pool and three in
+/// another.
 pub(in crate::cluster) fn to_text(holders: &Holders) -> String {
     let part = |(group, nodes): (&Group, &Vec<NodeId>)| {
         let nodes = nodes

@@ -1,5 +1,5 @@
-//! Sans-IO: the three kinds of rows that are older than typed tables. Below [`ROWS_LEVEL`] they are kept in JSON strings
-//! of at most 4 KiB; the entry that raises the level converts them.
+//! Sans-IO: the three kinds of rows that are older than typed tables. Below [`ROWS_LEVEL`] they are
+//! kept in JSON strings of at most 4 KiB; the entry that raises the level converts them.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +73,8 @@ pub fn decode(name: &str, text: &str) -> Result<Vec<Write>, StateError> {
     })
 }
 
-/// The string with these rows. The oldest changes and unrevoked tokens give way; `None` if it is still too long.
+/// The string with these rows. The oldest changes and unrevoked tokens give way; `None` if it is
+/// still too long.
 pub fn encode(name: &str, rows: &[Write]) -> Result<Option<String>, StateError> {
     let fitting =
         |text: serde_json::Result<String>| text.ok().filter(|text| text.len() <= MAX_TEXT_BYTES);
@@ -97,7 +98,8 @@ pub fn encode(name: &str, rows: &[Write]) -> Result<Option<String>, StateError> 
 }
 
 impl<R: StateRead> StateReader<R> {
-    /// All of these strings. After their conversion only that of the settings, which workers of earlier releases read.
+    /// All of these strings. After their conversion only that of the settings, which workers of
+    /// earlier releases read.
     pub(crate) fn strings(&self) -> Result<Vec<LogValue>, StateError> {
         let strings = self
             .settings()?

@@ -1,8 +1,9 @@
-//! Sans-IO: the feature level: the formats of log entries and records that every master of the cluster can read.
+//! Sans-IO: the feature level: the formats of log entries and records that every master of the
+//! cluster can read.
 //!
-//! Level 0 is the format of builds that predate feature levels. The leader raises the level by a log entry when every
-//! master supports the next one; it never falls. Code that writes a new format, or applies a command in a new way, must
-//! check the level first.
+//! Level 0 is the format of builds that predate feature levels. The leader raises the level by a
+//! log entry when every master supports the next one; it never falls. Code that writes a new
+//! format, or applies a command in a new way, must check the level first.
 
 use super::{
     apply::EntryContext,
@@ -17,7 +18,8 @@ pub const FEATURE_LEVEL: u32 = 6;
 pub(super) const FAILURES_LEVEL: u32 = 2;
 /// From this level on the log may hold [`Command::Return`] and [`Command::Supersede`].
 const RETURN_LEVEL: u32 = 3;
-/// From this level on transient tasks are indexed for [`Command::Prune`], and the task records have a reserve.
+/// From this level on transient tasks are indexed for [`Command::Prune`], and the task records have
+/// a reserve.
 pub(super) const PRUNE_LEVEL: u32 = 4;
 /// From this level on there are typed tables and [`Command::Write`].
 pub(crate) const ROWS_LEVEL: u32 = 5;

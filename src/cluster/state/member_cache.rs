@@ -1,7 +1,8 @@
-//! Sans-IO: the tables with a row for each member, decoded and in memory. The leader reads them several times a second.
+//! Sans-IO: the tables with a row for each member, decoded and in memory. The leader reads them
+//! several times a second.
 //!
-//! The state machine names the keys of a change before it commits, and readers read those rows again. So the cache is
-//! never behind the tables.
+//! The state machine names the keys of a change before it commits, and readers read those rows
+//! again. So the cache is never behind the tables.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

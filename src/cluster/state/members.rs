@@ -28,8 +28,9 @@ pub struct NewEpoch {
     pub removed: Vec<PeerId>,
 }
 
-/// Begins a new epoch with `master` as the only master, after the loss of a majority or of all masters. This is no command:
-/// the log before `index` is replaced by a snapshot of the changed state. `log_id` is random: see [`StateReader::log_id`].
+/// Begins a new epoch with `master` as the only master, after the loss of a majority or of all
+/// masters. This is no command: the log before `index` is replaced by a snapshot of the changed
+/// state. `log_id` is random: see [`StateReader::log_id`].
 pub fn begin_epoch(
     view: &mut Overlay<'_>,
     index: u64,
@@ -160,7 +161,8 @@ impl EntryContext<'_, '_> {
                 "one admission for each log entry; try again",
             ));
         }
-        // The same peer with another disk: the old member is removed, because all that its disk acknowledged is lost.
+        // The same peer with another disk: the old member is removed, because all that its disk
+        // acknowledged is lost.
         if let Some(row) = old {
             self.replace_with_tombstone(row);
         }

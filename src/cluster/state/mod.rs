@@ -1,8 +1,10 @@
-//! Sans-IO: the replicated state machine: members, tasks, pins and settings, changed by entries of the Raft log only.
+//! Sans-IO: the replicated state machine: members, tasks, pins and settings, changed by entries of
+//! the Raft log only.
 //!
-//! Invariants: it is deterministic, so the same entries give the same bytes, replies and events on every master, and
-//! nothing reads a clock or draws a random number; node numbers and fences are log indexes and so unique; a completion
-//! and the pin of its result are one step. Start with [`command`], then [`apply`](mod@apply).
+//! Invariants: it is deterministic, so the same entries give the same bytes, replies and events on
+//! every master, and nothing reads a clock or draws a random number; node numbers and fences are
+//! log indexes and so unique; a completion and the pin of its result are one step. Start with
+//! [`command`], then [`apply`](mod@apply).
 
 pub(crate) mod admission;
 pub mod apply;

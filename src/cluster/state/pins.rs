@@ -91,8 +91,8 @@ impl EntryContext<'_, '_> {
                 format!("at most {MAX_PIN_CHANGES} pins change at once"),
             ));
         }
-        // All or none: every reason to refuse is checked before the first write. A pin may change once in a batch, so its
-        // record is read once.
+        // All or none: every reason to refuse is checked before the first write. A pin may change
+        // once in a batch, so its record is read once.
         let mut records: BTreeMap<PinId, Option<PinRecord>> = BTreeMap::new();
         let mut more = 0;
         for change in changes {

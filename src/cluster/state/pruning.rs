@@ -1,7 +1,9 @@
-//! Sans-IO: deletes the records of completed transient tasks early, so that a steady flow of them never fills the state.
+//! Sans-IO: deletes the records of completed transient tasks early, so that a steady flow of them
+//! never fills the state.
 //!
-//! A record also keeps a repeated spec from running again. For deleted ones a watermark does that: the latest time at
-//! which one of them was created. An unknown transient task that is no newer is refused.
+//! A record also keeps a repeated spec from running again. For deleted ones a watermark does that:
+//! the latest time at which one of them was created. An unknown transient task that is no newer is
+//! refused.
 
 use super::{
     StateReader,
@@ -19,8 +21,8 @@ use crate::{
 
 /// The leader prunes while there are more task records than this.
 pub(crate) const PRUNE_ABOVE: u64 = if cfg!(test) { 20 } else { 250_000 };
-/// A record is kept at least this long after the task's creation and end, in milliseconds: twice the default time for
-/// which an author repeats its submission.
+/// A record is kept at least this long after the task's creation and end, in milliseconds: twice
+/// the default time for which an author repeats its submission.
 pub(super) const TRANSIENT_KEPT_MS: u64 = 120_000;
 /// Most tasks of one command; later entries wait while it is applied.
 const BATCH: usize = 500;
@@ -33,8 +35,8 @@ fn key(due_ms: u64, id: &[u8]) -> Vec<u8> {
     [&[PREFIX][..], &due_ms.to_be_bytes(), id].concat()
 }
 
-/// The key of a completed transient task in the index. A time of creation in the future counts, or the watermark would
-/// refuse new tasks.
+/// The key of a completed transient task in the index. A time of creation in the future counts, or
+/// the watermark would refuse new tasks.
 pub(super) fn prune_key(record: &TaskRecord) -> Option<Vec<u8>> {
     let created_ms = record
         .spec

@@ -146,7 +146,8 @@ impl<R: StateRead> StateReader<R> {
         Ok(member_row(&self.tables, node)?.is_some_and(|row| row.draining))
     }
 
-    /// As [`StateReader::is_removed`], and whether its admission was lost with the log of an earlier epoch.
+    /// As [`StateReader::is_removed`], and whether its admission was lost with the log of an
+    /// earlier epoch.
     pub(in crate::cluster) fn was_removed(
         &self,
         peer: &PeerId,
@@ -158,7 +159,8 @@ impl<R: StateRead> StateReader<R> {
         // First, since a snapshot may replace an empty state between the two reads.
         let epoch = self.meta()?.epoch;
         Ok(match self.member(node)? {
-            // Two restorations of one backup have the same epoch, and may give one id to different peers.
+            // Two restorations of one backup have the same epoch, and may give one id to different
+            // peers.
             Some(member) => member.state == MemberState::Removed || member.peer != *peer,
             None => node.epoch() < epoch,
         })
@@ -169,7 +171,8 @@ impl<R: StateRead> StateReader<R> {
         Ok(self.member(node)?.is_none() && node.epoch() == self.meta()?.epoch)
     }
 
-    /// A number, not 0, that changes whenever the log is replaced. The epoch does not if a backup is older than a recovery.
+    /// A number, not 0, that changes whenever the log is replaced. The epoch does not if a backup
+    /// is older than a recovery.
     pub(in crate::cluster) fn log_id(&self) -> Result<u64, StateError> {
         Ok(self
             .setting(LOG_ID)?
@@ -242,7 +245,8 @@ impl<R: StateRead> StateReader<R> {
         Ok(found)
     }
 
-    /// At most `limit` tasks in `state`, after the one with this index of acceptance and id, which need not exist.
+    /// At most `limit` tasks in `state`, after the one with this index of acceptance and id, which
+    /// need not exist.
     pub(crate) fn tasks_in(
         &self,
         state: TaskState,
@@ -281,8 +285,8 @@ impl<R: StateRead> StateReader<R> {
         }
     }
 
-    /// The commands that remove records expired at `now_ms`, as many as one entry may; none if there are no such
-    /// records.
+    /// The commands that remove records expired at `now_ms`, as many as one entry may; none if
+    /// there are no such records.
     pub fn overdue(&self, now_ms: u64) -> Result<Vec<Command>, StateError> {
         let before_ms = now_ms.max(self.meta()?.time_ms);
         let any = |table, before: u64| {
@@ -345,7 +349,8 @@ impl<R: StateRead> StateReader<R> {
             .collect()
     }
 
-    /// At most `limit` CIDs that have several pins, of which one is `wanted`. Reads the ids of all pins.
+    /// At most `limit` CIDs that have several pins, of which one is `wanted`. Reads the ids of all
+    /// pins.
     pub(crate) fn cids_with_several_pins(
         &self,
         wanted: impl Fn(&PinId) -> bool,
@@ -407,7 +412,8 @@ impl<R: StateRead> StateReader<R> {
         Ok(out)
     }
 
-    /// The SHA2-256 of all tables, equal on all nodes that have applied the same index. Reads everything.
+    /// The SHA2-256 of all tables, equal on all nodes that have applied the same index. Reads
+    /// everything.
     pub fn state_hash(&self) -> Result<[u8; 32], StateError> {
         let mut hash = Sha256::new();
         for table in STATE_TABLES {

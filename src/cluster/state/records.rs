@@ -49,8 +49,8 @@ pub const META_KEY: &[u8] = b"state";
 
 /// The format version of records; readers refuse others.
 const RECORD_VERSION: u8 = 1;
-/// The format version of the [`Meta`] record from feature level 1 on, which builds without levels refuse. The level
-/// precedes the CBOR as a big-endian u32, so that every later build can read it.
+/// The format version of the [`Meta`] record from feature level 1 on, which builds without levels
+/// refuse. The level precedes the CBOR as a big-endian u32, so that every later build can read it.
 const LEVELLED_VERSION: u8 = 2;
 /// Longest record read, in bytes.
 const MAX_RECORD_BYTES: usize = 512 * 1024;
@@ -160,9 +160,11 @@ pub struct SettingRecord {
 #[serde(deny_unknown_fields)]
 pub(super) struct TaskRow {
     pub record: TaskRecord,
-    /// Nodes whose attempts failed or expired, oldest first, at most [`MAX_TRIED`](super::MAX_TRIED).
+    /// Nodes whose attempts failed or expired, oldest first, at most
+    /// [`MAX_TRIED`](super::MAX_TRIED).
     pub tried: Vec<NodeId>,
-    /// The last reported outcome as its fence and the start of its hash, so that a repeated report is harmless.
+    /// The last reported outcome as its fence and the start of its hash, so that a repeated report
+    /// is harmless.
     pub told: Option<(Fence, [u8; 8])>,
     /// Oldest first; empty below [`FAILURES_LEVEL`](super::level::FAILURES_LEVEL).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -187,7 +189,8 @@ impl std::fmt::Display for PinId {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ReplyRecord {
-    /// The start of the command's hash, to detect a client that reuses a sequence number for another command.
+    /// The start of the command's hash, to detect a client that reuses a sequence number for
+    /// another command.
     #[serde(with = "serde_bytes")]
     pub digest: [u8; 8],
     pub reply: super::Reply,

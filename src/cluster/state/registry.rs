@@ -1,7 +1,8 @@
-//! Sans-IO: the table of datasets and models, and the command that changes its rows and their holds in one step.
+//! Sans-IO: the table of datasets and models, and the command that changes its rows and their holds
+//! in one step.
 //!
-//! Rows are numbered in the order of their writing, so a member that keeps a copy reads only the new ones.
-//! `crate::registry` gives them their meaning.
+//! Rows are numbered in the order of their writing, so a member that keeps a copy reads only the
+//! new ones. `crate::registry` gives them their meaning.
 
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
@@ -29,7 +30,8 @@ impl Table for Rows {
 pub struct Position {
     /// Counts from 1.
     pub number: u64,
-    /// The id of the command that wrote the row. A cluster that was restored from a backup repeats numbers.
+    /// The id of the command that wrote the row. A cluster that was restored from a backup repeats
+    /// numbers.
     #[serde(with = "serde_bytes")]
     pub append: [u8; 16],
 }
@@ -48,7 +50,8 @@ pub struct Append {
     /// Random.
     #[serde(with = "serde_bytes")]
     pub id: [u8; 16],
-    /// The last row that the writer has read. The command is a conflict unless that is still the last.
+    /// The last row that the writer has read. The command is a conflict unless that is still the
+    /// last.
     pub after: Position,
     pub rows: Vec<ByteBuf>,
     /// The numbers of the rows that the new ones replace.

@@ -1,6 +1,8 @@
-//! Sans-IO: typed tables, and [`Command::Write`](super::Command::Write), the transaction that changes them.
+//! Sans-IO: typed tables, and [`Command::Write`](super::Command::Write), the transaction that
+//! changes them.
 //!
-//! A row is stored in [`META`] under `row/TABLE/KEY`, so that a new [`Table`] changes neither the log's format nor that of snapshots.
+//! A row is stored in [`META`] under `row/TABLE/KEY`, so that a new [`Table`] changes neither the
+//! log's format nor that of snapshots.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +49,8 @@ pub trait Table: Sized {
         path.strip_prefix(Self::NAME)?.strip_prefix('/')
     }
 
-    /// The key of the row of this table that an event is about. The row was written, deleted or has expired.
+    /// The key of the row of this table that an event is about. The row was written, deleted or has
+    /// expired.
     fn changed(event: &Event) -> Option<&str> {
         let Event::SettingChanged { key, .. } = event else {
             return None;
@@ -88,7 +91,8 @@ pub struct Write {
     pub path: String,
     pub value: Option<serde_bytes::ByteBuf>,
     pub expires_ms: Option<u64>,
-    /// Of a stored row, the log index that wrote it. In a command, the one that the row must have; 0 if it must not exist.
+    /// Of a stored row, the log index that wrote it. In a command, the one that the row must have;
+    /// 0 if it must not exist.
     pub revision: Option<u64>,
 }
 

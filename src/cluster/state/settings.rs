@@ -191,7 +191,8 @@ impl Document {
         });
     }
 
-    /// The values to set to return to a revision; `None` when the changes since then are not all known.
+    /// The values to set to return to a revision; `None` when the changes since then are not all
+    /// known.
     pub fn values_at(&self, revision: u64) -> Option<Values> {
         let since: Vec<&Change> = self
             .changes
@@ -217,7 +218,8 @@ impl Document {
             .retain(|proposal| now_ms.saturating_sub(proposal.time_ms) < PROPOSAL_MS);
     }
 
-    /// Proposes a value, with its author's vote; returns the number. `None` when there are too many proposals.
+    /// Proposes a value, with its author's vote; returns the number. `None` when there are too many
+    /// proposals.
     pub fn propose(&mut self, key: &str, value: Option<u64>, author: Author) -> Option<u64> {
         let same = |proposal: &&mut Proposal| proposal.key == key && proposal.value == value;
         if let Some(known) = self.proposals.iter_mut().find(same) {
@@ -333,7 +335,8 @@ mod tests {
             document.settle(id, &masters(3), by(1)).unwrap().1,
             VoteResult::Open
         );
-        // A second proposal of the same is a vote, and one of a node that is no master does not count.
+        // A second proposal of the same is a vote, and one of a node that is no master does not
+        // count.
         assert_eq!(document.propose("k", Some(7), by(9)), Some(id));
         assert_eq!(
             document.settle(id, &masters(3), by(9)).unwrap().1,

@@ -1,6 +1,7 @@
 //! Sans-IO: the ranges into which a placement group is split, and the table with their holders.
 //!
-//! A group without rows is its own only subgroup, and has its holders in a setting ([`group::key`]).
+//! A group without rows is its own only subgroup, and has its holders in a setting
+//! ([`group::key`]).
 
 use std::collections::BTreeMap;
 
@@ -83,7 +84,8 @@ impl Placed {
     }
 }
 
-/// The holders of subgroups, by first byte, pool and first position. A subgroup ends where the next one begins.
+/// The holders of subgroups, by first byte, pool and first position. A subgroup ends where the next
+/// one begins.
 pub struct Subgroups;
 
 impl Table for Subgroups {

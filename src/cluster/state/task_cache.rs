@@ -1,8 +1,9 @@
-//! Sans-IO: a cache of decoded task rows. A short task's row is read up to six times on the leader, and a clone is 30
-//! times as fast as decoding.
+//! Sans-IO: a cache of decoded task rows. A short task's row is read up to six times on the leader,
+//! and a clone is 30 times as fast as decoding.
 //!
-//! A cached row is used only if its bytes equal the stored ones, so nothing has to be invalidated: neither after a
-//! snapshot, nor between applying an entry and its commit. The id stands for the spec, whose hash it is.
+//! A cached row is used only if its bytes equal the stored ones, so nothing has to be invalidated:
+//! neither after a snapshot, nor between applying an entry and its commit. The id stands for the
+//! spec, whose hash it is.
 
 use std::{fmt, sync::Arc};
 

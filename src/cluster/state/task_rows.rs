@@ -1,7 +1,8 @@
 //! Sans-IO: how a task lies in the table [`TASKS`].
 //!
-//! From [`SPEC_ROW_LEVEL`](super::level::SPEC_ROW_LEVEL) on, a new task has two rows: its progress under its id, and its spec,
-//! which is written once, under the next key. An older task keeps its single row until it is deleted.
+//! From [`SPEC_ROW_LEVEL`](super::level::SPEC_ROW_LEVEL) on, a new task has two rows: its progress
+//! under its id, and its spec, which is written once, under the next key. An older task keeps its
+//! single row until it is deleted.
 
 use serde_bytes::{ByteArray, Bytes};
 

@@ -360,7 +360,8 @@ impl EntryContext<'_, '_> {
         }
     }
 
-    /// Ends an attempt: the task is pending again after `wait_ms`, or failed when no retry is allowed.
+    /// Ends an attempt: the task is pending again after `wait_ms`, or failed when no retry is
+    /// allowed.
     fn retry_or_fail(&mut self, mut row: TaskRow, retryable: bool, wait_ms: u64) -> Reply {
         let record = &mut row.record;
         let attempt = record.node.zip(record.fence);

@@ -1,4 +1,5 @@
-//! Sans-IO: read access to the tables, and the overlay that collects writes until they are committed.
+//! Sans-IO: read access to the tables, and the overlay that collects writes until they are
+//! committed.
 
 use std::collections::BTreeMap;
 
@@ -79,7 +80,8 @@ impl<'a> Overlay<'a> {
             .insert(key.into(), None);
     }
 
-    /// Deletes a key that was set only once. If that was in this overlay, the base never hears of it.
+    /// Deletes a key that was set only once. If that was in this overlay, the base never hears of
+    /// it.
     pub(super) fn retract(&mut self, table: &'static str, key: Vec<u8>) {
         let keys = self.changes.entry(table).or_default();
         if keys.remove(&key).flatten().is_none() {

@@ -1,7 +1,7 @@
 //! Submits this member's specs by RPC, many in one call when they queue up.
 //!
-//! A batch is sent once, to one master. A task that it leaves open continues alone in [`submit`], whose calls every
-//! master knows; the same spec is the same task.
+//! A batch is sent once, to one master. A task that it leaves open continues alone in [`submit`],
+//! whose calls every master knows; the same spec is the same task.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -167,7 +167,8 @@ pub(super) async fn run(author: Arc<Submitter>, mut queue: Batches<Call, Answer>
     }
 }
 
-/// The master to call. One of an earlier release would end the stream of pipelined calls at the first batch.
+/// The master to call. One of an earlier release would end the stream of pipelined calls at the
+/// first batch.
 fn master_for_batches(link: &Link) -> Option<PeerId> {
     if link.master.is_some() {
         return Some(link.peer);

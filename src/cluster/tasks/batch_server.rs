@@ -1,4 +1,5 @@
-//! Answers the calls of members about many tasks at once. Each task is accepted or refused on its own.
+//! Answers the calls of members about many tasks at once. Each task is accepted or refused on its
+//! own.
 
 use std::time::Duration;
 
@@ -132,7 +133,8 @@ async fn accept(server: &TaskServer, leads: bool, task: TaskId, spec: &TaskSpec)
     let reply = if leads && let Ok(Ok(reply)) = server.ask(submission).await {
         reply
     } else {
-        // One by one, since a leader applies its quotas to forwarded proposals of a single task only.
+        // One by one, since a leader applies its quotas to forwarded proposals of a single task
+        // only.
         Box::pin(server.link.propose_one(
             Command::Submit {
                 task,

@@ -1,4 +1,5 @@
-//! Sans-IO: rate limit for gossip publishers: a token bucket for each, dropped when it is full again.
+//! Sans-IO: rate limit for gossip publishers: a token bucket for each, dropped when it is full
+//! again.
 
 use std::collections::HashMap;
 
@@ -32,7 +33,8 @@ pub struct Buckets {
 }
 
 impl Buckets {
-    /// Takes `cost` tokens; false when the publisher has too few, or when too many publishers are active.
+    /// Takes `cost` tokens; false when the publisher has too few, or when too many publishers are
+    /// active.
     pub fn take(&mut self, publisher: PeerId, cost: f64, now_ms: u64) -> bool {
         if !self.map.contains_key(&publisher) && self.map.len() >= MAX_PUBLISHERS {
             self.map.retain(|_, b| {

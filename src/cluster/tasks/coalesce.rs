@@ -29,7 +29,8 @@ impl<T, A> Queue<T, A> {
         }
     }
 
-    /// Queues items that stay together. Their answers fail if the queue is full or the membership has ended.
+    /// Queues items that stay together. Their answers fail if the queue is full or the membership
+    /// has ended.
     pub fn push(&self, items: impl IntoIterator<Item = T>) -> Vec<oneshot::Receiver<A>> {
         let with_answer = |item| {
             let (sender, receiver) = oneshot::channel();

@@ -110,8 +110,8 @@ impl TaskServer {
         })
     }
 
-    /// Proposes requests, on the leader. A submission goes through the leader's task, which may assign the task to a
-    /// worker in the same entry.
+    /// Proposes requests, on the leader. A submission goes through the leader's task, which may
+    /// assign the task to a worker in the same entry.
     pub async fn propose(&self, requests: Vec<Request>) -> Result<Vec<Reply>, ProposeError> {
         if let [request] = &requests[..]
             && let Command::Submit { task, spec } = &request.command

@@ -74,7 +74,8 @@ pub(super) async fn ask(
     }
 }
 
-/// The members that would run the tasks. If there is none, an operator may have changed that a moment ago.
+/// The members that would run the tasks. If there is none, an operator may have changed that a
+/// moment ago.
 async fn runners(
     server: &TaskServer,
     kind: &str,

@@ -1,4 +1,5 @@
-//! Validates the messages of the topics of specs, receipts and refusals: only valid ones are forwarded and used.
+//! Validates the messages of the topics of specs, receipts and refusals: only valid ones are
+//! forwarded and used.
 
 use std::sync::Arc;
 
@@ -28,8 +29,8 @@ const BOUND: usize = 1_024;
 const SUBMISSION_COST: f64 = 0.04;
 /// What each further spec of a batch takes: 20,000 a second.
 const BATCHED_COST: f64 = 0.01;
-/// A follower reads batches up to this size, a few specs. It keeps them only to save their author a repetition after an
-/// election, which is not worth its time under load.
+/// A follower reads batches up to this size, a few specs. It keeps them only to save their author a
+/// repetition after an election, which is not worth its time under load.
 const MAX_FOLLOWED_BYTES: usize = 1_536;
 const RETRY: std::time::Duration = std::time::Duration::from_secs(1);
 
@@ -44,8 +45,8 @@ async fn subscribe(link: &Link, topic: &str) -> Option<mpsc::Receiver<Incoming>>
     }
 }
 
-/// Validates specs, and on a master hands them to the leader task. Forged, foreign and long expired specs are rejected,
-/// floods are not forwarded.
+/// Validates specs, and on a master hands them to the leader task. Forged, foreign and long expired
+/// specs are rejected, floods are not forwarded.
 pub async fn specs(submitter: Arc<Submitter>) {
     let tasks = &submitter.link.tasks;
     if submitter.server.is_some() {
@@ -181,7 +182,8 @@ async fn batches(submitter: Arc<Submitter>) {
         let verdict = take_batch(&submitter, &message, &mut buckets);
         match verdict {
             MessageVerdict::Rejected => message.reject(),
-            // Not even a valid batch is forwarded: its author sends it to every master, and each copy costs a check.
+            // Not even a valid batch is forwarded: its author sends it to every master, and each
+            // copy costs a check.
             _ => message.ignore(),
         }
         link.metrics.judged(TASKS, verdict);
@@ -203,7 +205,8 @@ fn take_batch(submitter: &Submitter, message: &Incoming, buckets: &mut Buckets) 
         }
     };
 
-    // A valid batch is not empty. Another peer could replay it under ever new ids, each with a bucket of its own.
+    // A valid batch is not empty. Another peer could replay it under ever new ids, each with a
+    // bucket of its own.
     let (first, SignedSpec { certificate, .. }) = &specs[0];
     let author = certificate.peer;
     if author != message.author {
@@ -252,7 +255,8 @@ fn take_batch(submitter: &Submitter, message: &Incoming, buckets: &mut Buckets) 
     MessageVerdict::Accepted
 }
 
-/// Does nothing unless this member is a master. A full queue drops the message: the author publishes its spec again.
+/// Does nothing unless this member is a master. A full queue drops the message: the author
+/// publishes its spec again.
 fn tell_leader(submitter: &Submitter, message: LeaderMsg) {
     if submitter
         .server

@@ -1,9 +1,12 @@
-//! Tasks: specs and receipts travel by gossipsub or by RPC to a master, and the leader assigns them over sessions.
+//! Tasks: specs and receipts travel by gossipsub or by RPC to a master, and the leader assigns them
+//! over sessions.
 //!
-//! A spec is published again and again until a receipt arrives that verifies against the cluster id; only the log
-//! decides whether a task is accepted. Start with [`submit`], the submitter's side; `server` is the masters' side, [`intake`]
-//! validates messages of both topics, `leader` schedules by the rules of [`plan`], and [`session`] runs tasks on workers.
-//! Concurrent submissions travel in batches: `publisher` and `batch_calls` send them, `batch_server` answers the calls.
+//! A spec is published again and again until a receipt arrives that verifies against the cluster
+//! id; only the log decides whether a task is accepted. Start with [`submit`], the submitter's
+//! side; `server` is the masters' side, [`intake`] validates messages of both topics, `leader`
+//! schedules by the rules of [`plan`], and [`session`] runs tasks on workers. Concurrent
+//! submissions travel in batches: `publisher` and `batch_calls` send them, `batch_server` answers
+//! the calls.
 
 pub(in crate::cluster) mod batch_calls;
 pub(in crate::cluster) mod batch_server;

@@ -18,7 +18,8 @@ use crate::cluster::model::{
 };
 use crate::net::NetError;
 
-/// The pause under load, in which the next message fills: each costs every master two signature checks.
+/// The pause under load, in which the next message fills: each costs every master two signature
+/// checks.
 pub(super) const LINGER: Duration = Duration::from_millis(4);
 
 /// A spec to publish.
@@ -160,7 +161,8 @@ async fn hand_over(
         .map_err(|_| ClusterError::Stopped)
 }
 
-/// Whether the leader and all other connected masters subscribe to batches, which those of earlier releases do not.
+/// Whether the leader and all other connected masters subscribe to batches, which those of earlier
+/// releases do not.
 async fn masters_take_batches(link: &Link) -> bool {
     let subscribers = link
         .net

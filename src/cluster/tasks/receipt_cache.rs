@@ -1,4 +1,5 @@
-//! Sans-IO: bounded caches of received receipts, and of specs that a follower has not seen accepted.
+//! Sans-IO: bounded caches of received receipts, and of specs that a follower has not seen
+//! accepted.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 

@@ -19,7 +19,8 @@ use crate::cluster::model::{
 };
 use crate::cluster::state::{Command, Event, Reply};
 
-/// How long a read waits for the leader to confirm that a task does not exist. Callers try another master after 3 s.
+/// How long a read waits for the leader to confirm that a task does not exist. Callers try another
+/// master after 3 s.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The same for the output of an attempt, from its worker.
 const WORKER_TIMEOUT: Duration = LEADER_TIMEOUT;
@@ -28,7 +29,8 @@ const INPUT_TIMEOUT: Duration = Duration::from_secs(1);
 const LEADER_PAUSE: Duration = Duration::from_millis(100);
 /// How long a master waits for its own log before it asks the leader about an unknown task.
 const APPLY_WAIT: Duration = Duration::from_millis(250);
-/// Most tasks in one answer, and the size at which it ends early, so that it passes a slow link in time.
+/// Most tasks in one answer, and the size at which it ends early, so that it passes a slow link in
+/// time.
 const PAGE: usize = 256;
 const PAGE_BYTES: usize = 128 * 1024;
 
@@ -127,8 +129,8 @@ pub async fn run(
     Ok(RpcResponse::Task(known?.map(Box::new)))
 }
 
-/// A task's record. A follower's state may be stale, so only the leader, after a read barrier, reports that a task does
-/// not exist or has not ended.
+/// A task's record. A follower's state may be stale, so only the leader, after a read barrier,
+/// reports that a task does not exist or has not ended.
 pub async fn record(server: &TaskServer, task: TaskId) -> Result<Option<TaskRecord>, ClusterError> {
     let own = || server.raft.state().task(&task).map_err(storage);
     let sure = async {
@@ -287,7 +289,8 @@ pub async fn follow_log(server: Arc<TaskServer>) {
     }
 }
 
-/// A task's record, as soon as it has changed after the log index `after`, or as it is after `wait_ms`.
+/// A task's record, as soon as it has changed after the log index `after`, or as it is after
+/// `wait_ms`.
 pub async fn changed(
     server: &TaskServer,
     task: TaskId,
@@ -391,8 +394,8 @@ pub async fn explain(server: &TaskServer, task: TaskId) -> Response {
     )
 }
 
-/// The log of a task's last attempt, from the member that runs or ran it. `offset` counts from the start of
-/// the attempt `fence`, and is 0 for any other.
+/// The log of a task's last attempt, from the member that runs or ran it. `offset` counts from the
+/// start of the attempt `fence`, and is 0 for any other.
 pub async fn output(
     server: &TaskServer,
     task: TaskId,

@@ -21,7 +21,8 @@ const REPEAT: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: Duration::from_secs(15),
 };
-/// After so many publications without a receipt, all members forward the spec if the leader may be out of reach.
+/// After so many publications without a receipt, all members forward the spec if the leader may be
+/// out of reach.
 const DIRECT_PUBLICATIONS: u32 = 3;
 /// The retry interval while no peer subscribes to the topic or no leader is known.
 const RETRY: Duration = Duration::from_millis(100);
@@ -88,14 +89,14 @@ pub(crate) fn spec(
     }
 }
 
-/// Publishes a spec. A master also hands it to its own leader task, because gossipsub does not deliver to the sender.
-/// False if no peer received it.
+/// Publishes a spec. A master also hands it to its own leader task, because gossipsub does not
+/// deliver to the sender. False if no peer received it.
 pub async fn publish(author: &Submitter, signed: &SignedSpec) -> Result<bool, ClusterError> {
     publisher::publish_one(author, &Publication::Signed(Arc::new(signed.clone())), true).await
 }
 
-/// Submits by gossip: publishes the spec until the accepted receipt arrives. Calls a master only shortly before `limit`, to
-/// learn why none has arrived.
+/// Submits by gossip: publishes the spec until the accepted receipt arrives. Calls a master only
+/// shortly before `limit`, to learn why none has arrived.
 pub async fn by_gossip(
     author: &Arc<Submitter>,
     signed: &SignedSpec,
@@ -112,7 +113,8 @@ pub async fn by_gossip(
     .await
 }
 
-/// As [`by_gossip`], for a spec that needs no check. `queued` is its first publication, if that is under way.
+/// As [`by_gossip`], for a spec that needs no check. `queued` is its first publication, if that is
+/// under way.
 pub(in crate::cluster) async fn until_accepted(
     author: &Arc<Submitter>,
     id: TaskId,
@@ -178,7 +180,8 @@ pub(in crate::cluster) async fn until_accepted(
     }
 }
 
-/// Waits until this membership has ended, after which no receipt arrives; returns the reason as an error.
+/// Waits until this membership has ended, after which no receipt arrives; returns the reason as an
+/// error.
 async fn membership_ended(link: &Link) -> ClusterError {
     link.tasks.stopped().await;
     let (kind, message) = match link.next_role() {
@@ -208,7 +211,8 @@ pub async fn direct(
     send(author, signed, limit).await
 }
 
-/// As [`direct`], for a spec that this node has just signed or verified. Workers and leechers wait for capacity until `limit`.
+/// As [`direct`], for a spec that this node has just signed or verified. Workers and leechers wait
+/// for capacity until `limit`.
 pub(in crate::cluster) async fn send(
     author: &Arc<Submitter>,
     signed: SignedSpec,
@@ -281,7 +285,8 @@ pub(crate) async fn offer(
     })
 }
 
-/// Verifies the receipt of a call. A master answers its own calls, so it has signed the receipt itself.
+/// Verifies the receipt of a call. A master answers its own calls, so it has signed the receipt
+/// itself.
 fn check(link: &Link, receipt: &Receipt) -> Result<(), ClusterError> {
     if link.master.is_none() {
         receipt.verify(&link.cluster, link.clock.now_ms())?;
@@ -289,8 +294,8 @@ fn check(link: &Link, receipt: &Receipt) -> Result<(), ClusterError> {
     Ok(())
 }
 
-/// Waits for a task's outcome receipt. A spec `published` by this node is published again, which makes the leader
-/// repeat its receipts; for any other task a master is asked.
+/// Waits for a task's outcome receipt. A spec `published` by this node is published again, which
+/// makes the leader repeat its receipts; for any other task a master is asked.
 pub async fn outcome(
     author: &Arc<Submitter>,
     task: TaskId,
@@ -314,7 +319,8 @@ pub(in crate::cluster) async fn outcome_of(
     limit: Duration,
 ) -> Result<Receipt, ClusterError> {
     let repeating = async {
-        // Without the accepted receipt, the cache has dropped the task: its outcome has most likely arrived long ago.
+        // Without the accepted receipt, the cache has dropped the task: its outcome has most likely
+        // arrived long ago.
         let mut round = if author.receipts.get(&task).accepted.is_some() {
             2
         } else {
@@ -322,7 +328,8 @@ pub(in crate::cluster) async fn outcome_of(
         };
         let alive = |spec: &TaskSpec| spec.not_after_ms > author.link.log_ms() + 1_000;
         if let Some(published) = published {
-            // No receipt arrives after this membership, but a master still answers, or says why not.
+            // No receipt arrives after this membership, but a master still answers, or says why
+            // not.
             while alive(published.spec()) && !author.link.tasks.is_stopped() {
                 tokio::time::sleep(REPEAT.wait(round, random::fraction() / 4.0)).await;
                 Box::pin(publisher::publish_one(author, &published, true)).await?;
@@ -387,7 +394,8 @@ async fn ask(link: &Arc<Link>, question: RpcRequest, limit: Duration) -> Respons
     }
 }
 
-/// Why a task is pending, as the leader explains it; `None` if nothing blocks the task or no leader answers.
+/// Why a task is pending, as the leader explains it; `None` if nothing blocks the task or no leader
+/// answers.
 pub async fn waits(link: &Arc<Link>, task: TaskId) -> Option<String> {
     match link
         .call_any_master(RpcRequest::Waits(task), WAITS_TIMEOUT)

@@ -75,7 +75,8 @@ pub struct Payload<T> {
 }
 
 impl<T: Serialize> Payload<T> {
-    /// Encodes `items` into as few payloads as fit the limits; `salt` gives a random number for each.
+    /// Encodes `items` into as few payloads as fit the limits; `salt` gives a random number for
+    /// each.
     pub fn pack(items: Vec<T>, mut salt: impl FnMut() -> u64) -> Vec<Vec<u8>> {
         let mut out = Vec::new();
         let mut batch = Vec::new();
@@ -160,14 +161,16 @@ pub(crate) fn read_batch(
     unpack_batch::<TaskSpec>(bytes)?.into_specs(cluster, now_ms)
 }
 
-/// The time at which a published spec has to be valid: before its deadline, for as long as its record is kept.
+/// The time at which a published spec has to be valid: before its deadline, for as long as its
+/// record is kept.
 pub(super) fn time_of_check(spec: &TaskSpec, now_ms: u64) -> u64 {
     let last_ms = spec.not_after_ms.saturating_sub(1);
     let is_kept = now_ms.saturating_sub(last_ms) <= TASK_KEPT_MS;
     if is_kept { now_ms.min(last_ms) } else { now_ms }
 }
 
-/// Fails for a proof in a payload of version 1, on which members of all releases must come to the same verdict.
+/// Fails for a proof in a payload of version 1, on which members of all releases must come to the
+/// same verdict.
 fn refuse_proof(signature: &[u8]) -> Result<(), SpecError> {
     if is_proof(signature) {
         return Err(SpecError::Malformed {
@@ -177,9 +180,9 @@ fn refuse_proof(signature: &[u8]) -> Result<(), SpecError> {
     Ok(())
 }
 
-/// Decodes and verifies a payload of the tasks topic. One invalid spec invalidates the message, because its
-/// publisher signed it as a whole. A spec stays valid after its deadline for as long as its record is kept: its author
-/// may have missed the receipts.
+/// Decodes and verifies a payload of the tasks topic. One invalid spec invalidates the message,
+/// because its publisher signed it as a whole. A spec stays valid after its deadline for as long as
+/// its record is kept: its author may have missed the receipts.
 pub fn read_specs(
     bytes: &[u8],
     cluster: &ClusterId,
@@ -192,7 +195,8 @@ pub fn read_specs(
     Ok(specs)
 }
 
-/// `publisher` has signed the whole message, as gossipsub has verified, so its own specs need no second signature check.
+/// `publisher` has signed the whole message, as gossipsub has verified, so its own specs need no
+/// second signature check.
 pub(super) fn verify_spec(
     signed: &SignedSpec,
     publisher: Option<PeerId>,
@@ -233,7 +237,8 @@ pub fn read_receipts(
     read_receipts_of(None, bytes, cluster, now_ms)
 }
 
-/// As [`read_receipts`], with a `publisher` as in [`verify_spec`]. An author's own topic also carries batches.
+/// As [`read_receipts`], with a `publisher` as in [`verify_spec`]. An author's own topic also
+/// carries batches.
 pub(super) fn read_receipts_of(
     publisher: Option<PeerId>,
     bytes: &[u8],

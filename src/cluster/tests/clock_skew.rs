@@ -257,7 +257,8 @@ async fn joining_with_a_wrong_clock_reports_its_offset() {
         "no node was admitted"
     );
 
-    // An offset below the lifetime of token and certificate: the node joins, uses the cluster's time, and warns.
+    // An offset below the lifetime of token and certificate: the node joins, uses the cluster's
+    // time, and warns.
     for by_ms in [-3 * HOUR, 2 * DAY] {
         let token = master
             .cluster

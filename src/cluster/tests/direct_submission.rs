@@ -71,7 +71,8 @@ async fn a_task_for_a_free_worker_takes_two_log_entries_by_gossip_and_by_rpc() {
     stop_all([leecher, worker, third, second, first]).await;
 }
 
-/// More holder queries than a session's queue holds: they are sent as the worker answers, and the session survives.
+/// More holder queries than a session's queue holds: they are sent as the worker answers, and the
+/// session survives.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_joining_worker_runs_many_pending_tasks_with_inputs() {

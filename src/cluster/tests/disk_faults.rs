@@ -5,7 +5,8 @@ use std::{ops::Bound, sync::atomic::AtomicBool};
 use super::*;
 use crate::store::{Batch, Durability, Kv, KvPair, StoreError};
 
-/// A key-value store that returns errors while `fails` is set, and whose commits wait during a stall.
+/// A key-value store that returns errors while `fails` is set, and whose commits wait during a
+/// stall.
 struct FailingKv {
     kv: Arc<dyn Kv>,
     fails: AtomicBool,

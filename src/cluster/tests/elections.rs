@@ -1,4 +1,5 @@
-//! Members turn to a new leader although the former one keeps their streams open, as a vanished machine does.
+//! Members turn to a new leader although the former one keeps their streams open, as a vanished
+//! machine does.
 
 use tokio::sync::mpsc;
 
@@ -237,7 +238,8 @@ async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
         (false, other_pool),
         (true, Pool::default()),
     ] {
-        // The third master takes the call and ends its stream, so the worker repeats it at another one.
+        // The third master takes the call and ends its stream, so the worker repeats it at another
+        // one.
         let taking = async { request_from(&worker, &mut at_third, "change_pins").await.0 };
         let mut taking = std::pin::pin!(futures::future::maybe_done(taking));
         let late = loop {
@@ -366,7 +368,8 @@ async fn a_worker_leaves_its_session_with_the_former_leader() {
     stop_all([worker].into_iter().chain(masters)).await;
 }
 
-/// A follower that is cut off still names the former leader, which is down, or is cut off too and acknowledges nothing.
+/// A follower that is cut off still names the former leader, which is down, or is cut off too and
+/// acknowledges nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn masters_that_are_cut_off_do_not_keep_a_worker_from_the_leader() {
     let masters = masters().await;

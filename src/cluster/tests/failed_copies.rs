@@ -77,7 +77,8 @@ async fn new_workers_take_the_pins_that_full_ones_have_no_space_for() {
         };
         copied(&master, &pins, "all have failed", failed).await;
 
-        // The placement goes by the reports, which follow the status. It gives a worker no more groups once it is full.
+        // The placement goes by the reports, which follow the status. It gives a worker no more
+        // groups once it is full.
         let progress = master.services().pins.progress.clone();
         let nodes: Vec<_> = workers
             .iter()

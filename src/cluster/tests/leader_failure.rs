@@ -77,7 +77,8 @@ async fn a_leader_failure_neither_loses_nor_duplicates_tasks() {
         };
         assert_eq!(state, TaskState::Completed);
     }
-    // Both survivors hold exactly the accepted tasks, each once and at the log index of its receipt.
+    // Both survivors hold exactly the accepted tasks, each once and at the log index of its
+    // receipt.
     for master in &masters {
         let state = master.cluster.raft().unwrap().state().clone();
         let caught_up = async || {
@@ -108,7 +109,8 @@ async fn a_leader_failure_neither_loses_nor_duplicates_tasks() {
     stop_all(masters.into_iter().chain([worker, leecher])).await;
 }
 
-/// One of three masters is left, the leader or a follower: there is no leader until a second one is back.
+/// One of three masters is left, the leader or a follower: there is no leader until a second one is
+/// back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn without_a_majority_the_status_has_no_leader() {
@@ -150,7 +152,8 @@ async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
     until(&second, "three voters", |s| voters(s) == 3).await;
     let leads = |m: &Node| m.cluster.raft().unwrap().status().is_leader;
     let (leading, others): (Vec<_>, Vec<_>) = [first, second, third].into_iter().partition(leads);
-    // It accepts streams and never answers, like a crashed machine whose connections are still open.
+    // It accepts streams and never answers, like a crashed machine whose connections are still
+    // open.
     let dead = &leading[0];
     dead.cluster.inner.parts.tasks.stop();
     let _unanswered = dead
@@ -180,7 +183,8 @@ async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
         (submitted, begin.elapsed())
     };
     let (elected, (submitted, took)) = tokio::join!(elected, submitting);
-    // An election takes 0.4 to 1.6 s, a request times out after 3 s. A slower election proves nothing.
+    // An election takes 0.4 to 1.6 s, a request times out after 3 s. A slower election proves
+    // nothing.
     if elected < Duration::from_secs(2) {
         submitted.unwrap();
         assert!(

@@ -295,7 +295,8 @@ async fn a_removed_master_does_not_pass_its_refusal_on_to_a_worker() {
     }
 }
 
-/// Callers fall back to what an earlier release can do, such as reading tables from strings that no longer exist.
+/// Callers fall back to what an earlier release can do, such as reading tables from strings that no
+/// longer exist.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_is_starting_is_not_taken_for_an_earlier_release() {
     let caller = Node::start().await;

@@ -82,7 +82,8 @@ async fn a_malformed_frame_ends_only_its_stream() {
     stop_all([worker, master]).await;
 }
 
-/// A crash ends a stream anywhere. Callers repeat offline errors, and show invalid ones as the user's mistake.
+/// A crash ends a stream anywhere. Callers repeat offline errors, and show invalid ones as the
+/// user's mistake.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_whose_answer_breaks_off_fails_as_offline() {
     let tasks = Tasks::new();

@@ -1,4 +1,5 @@
-//! Integration tests with whole members on loopback. This file has the test [`Node`] and tests of joining and leases.
+//! Integration tests with whole members on loopback. This file has the test [`Node`] and tests of
+//! joining and leases.
 
 mod clock_skew;
 mod direct_submission;
@@ -48,7 +49,8 @@ use crate::store::{Repo, StoreOptions};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A [`DataPlane`] that counts attempts, which end while `gate` is open. The result of kind `echo` is its input.
+/// A [`DataPlane`] that counts attempts, which end while `gate` is open. The result of kind `echo`
+/// is its input.
 struct CountingDataPlane {
     kinds: Vec<String>,
     runs: AtomicUsize,
@@ -263,7 +265,8 @@ impl Node {
         Node::start_in(Arc::new(tempfile::tempdir().unwrap())).await
     }
 
-    /// Starts the first master of a new cluster. It waits for the feature level, which a joining master would hold back.
+    /// Starts the first master of a new cluster. It waits for the feature level, which a joining
+    /// master would hold back.
     async fn founder() -> Node {
         let node = Node::start().await;
         node.cluster.init().await.unwrap();
@@ -552,7 +555,8 @@ async fn raft_timers_are_set_by_the_founder_and_adopted_by_joining_masters() {
     let first = Node::start().await;
     first.cluster.init_with(Timing::WAN).await.unwrap();
     let second = Node::joined(&first, Role::Master).await;
-    // A joined master passes them on as well, and keeps them over a restart, whatever its own options are.
+    // A joined master passes them on as well, and keeps them over a restart, whatever its own
+    // options are.
     let second = Node::start_in(second.stop().await).await;
     until(&second, "the leader has found it again", |s| {
         s.leader.is_some()

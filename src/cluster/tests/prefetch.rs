@@ -1,4 +1,5 @@
-//! Short tasks are assigned ahead, within the worker's capacity, and move elsewhere when the worker stalls.
+//! Short tasks are assigned ahead, within the worker's capacity, and move elsewhere when the worker
+//! stalls.
 
 use futures::{StreamExt, stream};
 

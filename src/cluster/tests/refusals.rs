@@ -1,4 +1,5 @@
-//! A submitter learns why its task is not accepted, and is not told of a refusal when the task may have been accepted.
+//! A submitter learns why its task is not accepted, and is not told of a refusal when the task may
+//! have been accepted.
 
 use super::*;
 use crate::cluster::model::SignedSpec;

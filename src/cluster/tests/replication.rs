@@ -1,4 +1,5 @@
-//! Pins are copied to as many members as the cluster's settings say, also after members are lost or drained.
+//! Pins are copied to as many members as the cluster's settings say, also after members are lost or
+//! drained.
 
 use std::collections::BTreeSet;
 
@@ -818,7 +819,8 @@ async fn a_pin_that_only_a_lost_worker_has_does_not_keep_a_drained_one_a_holder(
     stop_all([drained, one, two, master]).await;
 }
 
-/// The DHT knows neither the results of jobs nor the files inside a folder, and not all members are connected.
+/// The DHT knows neither the results of jobs nor the files inside a folder, and not all members are
+/// connected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_that_copies_content_is_told_which_member_has_it() {
     let leader = Node::start().await;

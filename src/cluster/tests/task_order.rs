@@ -42,7 +42,8 @@ async fn authors_take_turns_and_priority_brings_tasks_forward() {
     }
     ended.sort_unstable();
     let place = |id: &TaskId| ended.iter().position(|(_, other)| other == id).unwrap();
-    // Behind the eight that ran already come at most those that are assigned while these end, then they take turns.
+    // Behind the eight that ran already come at most those that are assigned while these end, then
+    // they take turns.
     let last = few.iter().map(place).max().unwrap();
     assert!(last < 40, "the leecher's last task was number {last} of 65");
     assert!(

@@ -1,7 +1,8 @@
-//! Fetching on a member of a cluster: which holders are asked, and whether a block is stored or only passes through.
+//! Fetching on a member of a cluster: which holders are asked, and whether a block is stored or
+//! only passes through.
 //!
-//! A stored block keeps everything below it from being reclaimed, this member's copies too. So no reader stores any block
-//! of a spread pin.
+//! A stored block keeps everything below it from being reclaimed, this member's copies too. So no
+//! reader stores any block of a spread pin.
 
 use std::{
     num::NonZeroUsize,
@@ -35,7 +36,8 @@ const MAX_SESSIONS: NonZeroUsize = NonZeroUsize::new(256).expect("it is not 0");
 pub(super) enum Keeping {
     /// They have to be stored.
     Needed,
-    /// Users expect them to be stored, as after `refs -r`, unless the cluster keeps them in a large pin.
+    /// Users expect them to be stored, as after `refs -r`, unless the cluster keeps them in a large
+    /// pin.
     Usual,
     /// They are stored only as a cache.
     Optional,

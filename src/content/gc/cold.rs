@@ -1,4 +1,5 @@
-//! Chooses blocks for the archive: the cold ones by the mark phase of a collection, or those of given DAGs.
+//! Chooses blocks for the archive: the cold ones by the mark phase of a collection, or those of
+//! given DAGs.
 
 use std::sync::Arc;
 
@@ -19,7 +20,8 @@ use crate::{
 const PAGE: usize = 1 << 17;
 
 impl Content {
-    /// About `bytes` of the coldest blocks that a collection would keep, and their bytes. Nothing is removed.
+    /// About `bytes` of the coldest blocks that a collection would keep, and their bytes. Nothing
+    /// is removed.
     pub(crate) async fn cold_blocks(&self, bytes: u64) -> Result<(Vec<Cid>, u64), ContentError> {
         let lock = Arc::clone(&self.collection_lock).lock_owned().await;
         let content = self.offline();
@@ -59,7 +61,8 @@ impl Content {
     }
 }
 
-/// Lists blocks in the order in which files are read. It takes links from the store, and so reads no archive.
+/// Lists blocks in the order in which files are read. It takes links from the store, and so reads
+/// no archive.
 pub(crate) struct PinnedBlocks {
     source: BlockSource,
     /// The next one is last.

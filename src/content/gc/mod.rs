@@ -1,7 +1,9 @@
-//! Concurrent mark-and-sweep garbage collection: removes blocks that no root reaches while the node serves.
+//! Concurrent mark-and-sweep garbage collection: removes blocks that no root reaches while the node
+//! serves.
 //!
-//! The roots are those of [all holds](super::holds). An add protects blocks that it stored or found with
-//! [`crate::store::blocks::Adding`], from its first block until they are pinned. Start with [`Content::collect`].
+//! The roots are those of [all holds](super::holds). An add protects blocks that it stored or found
+//! with [`crate::store::blocks::Adding`], from its first block until they are pinned. Start with
+//! [`Content::collect`].
 
 mod cold;
 mod reclaim;
@@ -46,7 +48,8 @@ const MARK_STEP: usize = 4096;
 const PAGE: usize = 4096;
 /// Queue length of removed CIDs.
 const QUEUE: usize = 1024;
-/// How long a full queue may block a collection, per CID and in total; after that, removed CIDs are not reported.
+/// How long a full queue may block a collection, per CID and in total; after that, removed CIDs are
+/// not reported.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 const TOTAL_SEND_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum sweep rounds: compaction may move unreachable blocks during a round.
@@ -58,13 +61,15 @@ const HELD: &str = "held for a task, a version, a pinning request or a cluster p
 
 /// Serialises collections.
 pub(super) type CollectionLock = Arc<Mutex<()>>;
-/// Held exclusively by a sweep, and shared by operations that make a root of a possibly unreachable block.
+/// Held exclusively by a sweep, and shared by operations that make a root of a possibly unreachable
+/// block.
 pub(super) type SweepLock = Arc<RwLock<()>>;
 
 impl Content {
-    /// Removes every block that no root reaches, then compacts segments to free disk space. The stream has the removed
-    /// CIDs with the raw codec, as blocks are stored by hash; dropping it stops the collection. When a pinned or held
-    /// block is missing, its links are unknown: the collection fails and removes nothing.
+    /// Removes every block that no root reaches, then compacts segments to free disk space. The
+    /// stream has the removed CIDs with the raw codec, as blocks are stored by hash; dropping it
+    /// stops the collection. When a pinned or held block is missing, its links are unknown: the
+    /// collection fails and removes nothing.
     pub fn collect(
         &self,
     ) -> impl Stream<Item = Result<Cid, ContentError>> + Send + Unpin + 'static {
@@ -86,8 +91,8 @@ impl Content {
         })
     }
 
-    /// Marks a new root and its DAG in a running collection. The root must already be recorded or registered as in
-    /// progress.
+    /// Marks a new root and its DAG in a running collection. The root must already be recorded or
+    /// registered as in progress.
     pub(super) async fn protect(&self, root: Cid) -> Result<(), ContentError> {
         let Some(marker) = self.repo.blocks().marker() else {
             return Ok(());
@@ -111,9 +116,9 @@ impl Content {
             .map_err(ContentError::joined)?
     }
 
-    /// Blocks sweeps while a possibly unreachable `root` becomes a root of the collection; otherwise a sweep could
-    /// remove part of its DAG first. Waits for a running sweep, and fetches the root again if blocks were removed since
-    /// `generation`.
+    /// Blocks sweeps while a possibly unreachable `root` becomes a root of the collection;
+    /// otherwise a sweep could remove part of its DAG first. Waits for a running sweep, and fetches
+    /// the root again if blocks were removed since `generation`.
     pub(super) async fn block_sweeps(
         &self,
         root: &Cid,
@@ -126,8 +131,8 @@ impl Content {
         Ok(guard)
     }
 
-    /// Removes those of these blocks that no root reaches, and returns for the others what needs them. Waits for a
-    /// running collection.
+    /// Removes those of these blocks that no root reaches, and returns for the others what needs
+    /// them. Waits for a running collection.
     pub(super) async fn remove_unless_kept(
         &self,
         cids: Vec<Cid>,
@@ -215,7 +220,8 @@ struct MarkWalk<K> {
     strict: bool,
     /// The walk is in the files tree, of which only stored blocks can be marked.
     tree: bool,
-    /// The hashes of damaged blocks, with the store's count at their reading: the walk itself may find more.
+    /// The hashes of damaged blocks, with the store's count at their reading: the walk itself may
+    /// find more.
     damaged: Option<(usize, HashSet<Multihash>)>,
 }
 
@@ -232,8 +238,8 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
         }
     }
 
-    /// Marks all blocks that roots reach. The roots are read after the collection has begun: later ones call
-    /// [`Content::protect`].
+    /// Marks all blocks that roots reach. The roots are read after the collection has begun: later
+    /// ones call [`Content::protect`].
     fn roots(
         mut self,
         content: &Content,
@@ -241,7 +247,8 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
         mut on_marked: impl FnMut(&Marker, Marked),
     ) -> Result<(), ContentError> {
         let repo = &content.repo;
-        // The other holds are read before and after the pins, so that a root is found that moves between the two.
+        // The other holds are read before and after the pins, so that a root is found that moves
+        // between the two.
         let others = || {
             content
                 .holds_without_pins()
@@ -293,8 +300,8 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
         self.tree && self.source.blocks.has_unread()
     }
 
-    /// Whether a missing block was lost to damage and may have had links. Unlike one that was never fetched, it may be the
-    /// only way to stored blocks.
+    /// Whether a missing block was lost to damage and may have had links. Unlike one that was never
+    /// fetched, it may be the only way to stored blocks.
     fn is_damaged_branch(&mut self, cid: &Cid) -> Result<bool, ContentError> {
         let count = self.source.blocks.damaged_since_opening();
         if self
@@ -431,7 +438,8 @@ impl CollectionRun {
         }
     }
 
-    /// Reports a removed block. Gives up on a reader that is too slow, as other collections wait for this one.
+    /// Reports a removed block. Gives up on a reader that is too slow, as other collections wait
+    /// for this one.
     fn report_removed(&self, cid: Cid) -> Result<(), ContentError> {
         match self.sender.try_send(Ok(cid)) {
             Ok(()) => Ok(()),

@@ -1,7 +1,8 @@
-//! Reclaiming: a collection that removes only blocks below released roots. Start with [`Content::reclaim`].
+//! Reclaiming: a collection that removes only blocks below released roots. Start with
+//! [`Content::reclaim`].
 //!
-//! Beside the holds it marks users' own roots, inherited roots, the released roots that are not due, and everything that
-//! any other stored block links to.
+//! Beside the holds it marks users' own roots, inherited roots, the released roots that are not
+//! due, and everything that any other stored block links to.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -25,13 +26,15 @@ use crate::{
 
 /// An operation that blocks sweeps may itself be waiting for space.
 const SWEEP_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
-/// The least share of garbage for which a segment is compacted when a put would fail otherwise, in percent.
+/// The least share of garbage for which a segment is compacted when a put would fail otherwise, in
+/// percent.
 const FULL_PERCENT: u8 = 1;
 
 #[derive(Default)]
 pub(crate) struct Reclaimed {
     pub blocks: usize,
-    /// Whether [`Content::reclaim_packs`] should follow. Not while held blocks are missing, which a pack may have.
+    /// Whether [`Content::reclaim_packs`] should follow. Not while held blocks are missing, which a
+    /// pack may have.
     pub frees_packs: bool,
 }
 
@@ -57,7 +60,8 @@ impl Content {
         reclaiming.await.map_err(ContentError::joined)?
     }
 
-    /// Returns the disk space of removed blocks, with more effort while fewer than `wanted` bytes are free.
+    /// Returns the disk space of removed blocks, with more effort while fewer than `wanted` bytes
+    /// are free.
     pub(crate) async fn compact_for(&self, wanted: u64) -> Result<(), ContentError> {
         let blocks = self.repo.blocks();
         blocks.compact(TIDY_PERCENT).await?;
@@ -152,7 +156,8 @@ impl ReclaimRun {
         };
         drop(collection);
 
-        // A kept root stays listed, as its keeper may be brief. An orphan has become a part of other content.
+        // A kept root stays listed, as its keeper may be brief. An orphan has become a part of
+        // other content.
         let adopted: Vec<_> = kept
             .into_iter()
             .filter(|row| row.state == RootState::Orphan)
@@ -229,8 +234,9 @@ impl ReclaimRun {
         Ok(found)
     }
 
-    /// The manifests of released parts whose content is still kept. The node above a part does not link to its manifest,
-    /// and may keep that content only for now. Then the manifest's row is all that leads to it.
+    /// The manifests of released parts whose content is still kept. The node above a part does not
+    /// link to its manifest, and may keep that content only for now. Then the manifest's row is all
+    /// that leads to it.
     async fn manifests_above_marks(
         &self,
         collection: &mut Collection,

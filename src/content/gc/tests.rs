@@ -1,4 +1,5 @@
-//! Tests of garbage collection over an offline repo: reachable blocks, removed blocks, and concurrent changes.
+//! Tests of garbage collection over an offline repo: reachable blocks, removed blocks, and
+//! concurrent changes.
 // Each test waits for the tasks that it spawns.
 #![allow(clippy::disallowed_methods)]
 

@@ -1,8 +1,8 @@
-//! The one walker of links. [`LinkWalk`] decides the order of the blocks, skips repeated ones and bounds the memory; its
-//! caller reads each block and hands back the links.
+//! The one walker of links. [`LinkWalk`] decides the order of the blocks, skips repeated ones and
+//! bounds the memory; its caller reads each block and hands back the links.
 //!
-//! Most callers want [`StoredBlocks`], which walks what this node has, or [`DagSearch`], which answers one question for
-//! many DAGs that share blocks.
+//! Most callers want [`StoredBlocks`], which walks what this node has, or [`DagSearch`], which
+//! answers one question for many DAGs that share blocks.
 
 mod read_ahead;
 mod search;
@@ -20,7 +20,8 @@ pub(super) use self::{
 use super::CidSet;
 use crate::{base::Cid, dag::DagError};
 
-/// Maximum links of one DAG that are queued for a visit: a deep and wide DAG could otherwise fill the memory.
+/// Maximum links of one DAG that are queued for a visit: a deep and wide DAG could otherwise fill
+/// the memory.
 const MAX_PENDING_LINKS: usize = if cfg!(test) { 200_000 } else { 2_000_000 };
 
 /// What a walk does with a block that several links lead to.
@@ -34,7 +35,8 @@ pub(crate) enum Repeats {
     Visit,
 }
 
-/// A depth-first walk, with the links of a block in their order. `T` is the caller's note on a queued link.
+/// A depth-first walk, with the links of a block in their order. `T` is the caller's note on a
+/// queued link.
 pub(crate) struct LinkWalk<T = ()> {
     /// The next link is last.
     pending: Vec<(Cid, T)>,
@@ -76,7 +78,8 @@ impl<T> LinkWalk<T> {
         self.follow_some(links, |_| ())
     }
 
-    /// As [`LinkWalk::follow_noted`]. `prune` gets the links that are no repeats, and removes those that need no visit.
+    /// As [`LinkWalk::follow_noted`]. `prune` gets the links that are no repeats, and removes those
+    /// that need no visit.
     pub(super) fn follow_some(
         &mut self,
         links: impl IntoIterator<Item = (Cid, T)>,
@@ -112,7 +115,8 @@ impl<T> LinkWalk<T> {
         }
     }
 
-    /// For reading ahead: those of the next `count` queued links whose note is `wanted`, without known repeats.
+    /// For reading ahead: those of the next `count` queued links whose note is `wanted`, without
+    /// known repeats.
     pub(crate) fn upcoming(
         &mut self,
         count: usize,
@@ -125,7 +129,8 @@ impl<T> LinkWalk<T> {
         })
     }
 
-    /// For a caller that needs no order: keeps `window` visits `running`, and returns the output of the first that ends.
+    /// For a caller that needs no order: keeps `window` visits `running`, and returns the output of
+    /// the first that ends.
     pub(super) async fn next_finished<F: Future>(
         &mut self,
         running: &mut FuturesUnordered<F>,

@@ -4,7 +4,8 @@ use futures::{FutureExt, future::BoxFuture};
 
 use crate::content::ContentError;
 
-/// A read that has been polled once, which sends its request. It is boxed, because every queued link has room for one.
+/// A read that has been polled once, which sends its request. It is boxed, because every queued
+/// link has room for one.
 pub(in crate::content) struct ReadAhead<T>(BoxFuture<'static, Result<T, ContentError>>);
 
 impl<T: Send + 'static> ReadAhead<T> {

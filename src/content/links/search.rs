@@ -15,7 +15,8 @@ pub(in crate::content) enum Inspected<T> {
     Links(Vec<Cid>),
 }
 
-/// The findings at and below a block, if there are any. Blocks with the same findings share the list.
+/// The findings at and below a block, if there are any. Blocks with the same findings share the
+/// list.
 type Findings<T> = Option<Arc<Vec<T>>>;
 
 pub(in crate::content) struct DagSearch<T> {
@@ -42,7 +43,8 @@ impl<T: Clone> DagSearch<T> {
     where
         F: Future<Output = Result<Inspected<T>, ContentError>>,
     {
-        // Repeated links are queued too, so the usual limit could refuse a DAG that was accepted as a pin.
+        // Repeated links are queued too, so the usual limit could refuse a DAG that was accepted as
+        // a pin.
         let mut walk = LinkWalk::new(Repeats::Visit).with_limit(usize::MAX);
         walk.add_root(root, 0);
 
@@ -74,7 +76,8 @@ impl<T: Clone> DagSearch<T> {
             .unwrap_or_default())
     }
 
-    /// Shortens the path to `depth`. The blocks that leave it are done, and pass their findings to their parents.
+    /// Shortens the path to `depth`. The blocks that leave it are done, and pass their findings to
+    /// their parents.
     fn ascend(&mut self, path: &mut Vec<(Cid, Findings<T>)>, depth: usize) {
         while path.len() > depth
             && let Some((cid, findings)) = path.pop()

@@ -17,7 +17,8 @@ pub(crate) struct StoredBlock {
     pub links: Vec<Cid>,
 }
 
-/// Visits each block once. Links come from the store's records, so neither the network nor a tier is read.
+/// Visits each block once. Links come from the store's records, so neither the network nor a tier
+/// is read.
 pub(crate) struct StoredBlocks {
     source: BlockSource,
     walk: LinkWalk,
@@ -47,7 +48,8 @@ impl StoredBlocks {
         }
     }
 
-    /// The same walk, which copies blocks from the disk cache to the repo instead of reporting them as missing.
+    /// The same walk, which copies blocks from the disk cache to the repo instead of reporting them
+    /// as missing.
     pub(crate) fn storing_cached(self) -> Self {
         StoredBlocks {
             stores_cached: true,
@@ -55,7 +57,8 @@ impl StoredBlocks {
         }
     }
 
-    /// The same walk, in which the stub of a lost block counts as a stored block of size 0, with its links.
+    /// The same walk, in which the stub of a lost block counts as a stored block of size 0, with
+    /// its links.
     pub(crate) fn through_broken(self) -> Self {
         StoredBlocks {
             passes_broken: true,

@@ -1,7 +1,8 @@
-//! [`FileCache`]: the CIDs of the files of earlier uploads. A cache that cannot be read or written only costs time.
+//! [`FileCache`]: the CIDs of the files of earlier uploads. A cache that cannot be read or written
+//! only costs time.
 //!
-//! Each set of paths and import options has one file, which is replaced as a whole: the last root, a record for each
-//! file, and a checksum.
+//! Each set of paths and import options has one file, which is replaced as a whole: the last root,
+//! a record for each file, and a checksum.
 
 use std::{
     cmp::Reverse,

@@ -1,4 +1,5 @@
-//! [`LocalDag`]: the blocks of local files. Inner nodes are in memory, and leaves are read when they are asked for.
+//! [`LocalDag`]: the blocks of local files. Inner nodes are in memory, and leaves are read when
+//! they are asked for.
 
 use bytes::Bytes;
 

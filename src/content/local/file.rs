@@ -33,7 +33,8 @@ pub(crate) type OnRead<'a> = &'a dyn Fn(u64) -> Result<(), ContentError>;
 pub(crate) struct Hashed {
     pub cid: Cid,
     pub tsize: u64,
-    /// The encoded list of its leaves. Empty for a file of one block, and for one that a node has hashed.
+    /// The encoded list of its leaves. Empty for a file of one block, and for one that a node has
+    /// hashed.
     pub leaves: Bytes,
 }
 
@@ -52,7 +53,8 @@ impl Hashed {
     }
 }
 
-/// Fills the gaps in `known`, which has a place for each file of the scan. What is hashed before an error stays.
+/// Fills the gaps in `known`, which has a place for each file of the scan. What is hashed before an
+/// error stays.
 pub(crate) fn hash_missing(
     scan: &Scan,
     known: &mut [Option<Hashed>],

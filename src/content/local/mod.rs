@@ -1,7 +1,8 @@
 //! The client's side of an incremental upload: the DAG of local files, built without a repo.
 //!
-//! A [`Scan`] lists the files, the [`FileCache`] knows the CIDs of unchanged ones, and a [`LocalDag`] hashes the others
-//! and returns any block on request. Everything here blocks. Invariant: the root equals that of a `TreeAdder`.
+//! A [`Scan`] lists the files, the [`FileCache`] knows the CIDs of unchanged ones, and a
+//! [`LocalDag`] hashes the others and returns any block on request. Everything here blocks.
+//! Invariant: the root equals that of a `TreeAdder`.
 
 mod cache;
 mod dag;

@@ -9,7 +9,8 @@ use crate::{
 };
 
 const SECOND_NS: i64 = 1_000_000_000;
-/// More than a tick of a file system's clock: of one that has fractions of seconds, and of one that has none.
+/// More than a tick of a file system's clock: of one that has fractions of seconds, and of one that
+/// has none.
 const FINE_TICK_NS: i64 = SECOND_NS / 10;
 const COARSE_TICK_NS: i64 = 3 * SECOND_NS;
 
@@ -34,7 +35,8 @@ impl Stamp {
         }
     }
 
-    /// Git's rule: a file that was written just before `now_ms` may be written again within the same tick.
+    /// Git's rule: a file that was written just before `now_ms` may be written again within the
+    /// same tick.
     pub(super) fn is_settled(&self, now_ms: u64) -> bool {
         let now_ns = (now_ms as i64).saturating_mul(1_000_000);
         let is_old = |ns: i64| {

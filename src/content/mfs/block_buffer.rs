@@ -1,4 +1,5 @@
-//! [`BlockBuffer`]: a write buffer over the block store that stores blocks in batches and reads its own writes.
+//! [`BlockBuffer`]: a write buffer over the block store that stores blocks in batches and reads its
+//! own writes.
 
 use std::collections::HashMap;
 

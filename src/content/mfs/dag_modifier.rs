@@ -1,6 +1,6 @@
-//! [`DagModifier`]: writes into an existing file as boxo's DAG modifier does. Overwritten chunks keep their size,
-//! appended ones extend a trickle DAG at its right edge. Reads only affected blocks; memory holds one buffer and one
-//! node per level.
+//! [`DagModifier`]: writes into an existing file as boxo's DAG modifier does. Overwritten chunks
+//! keep their size, appended ones extend a trickle DAG at its right edge. Reads only affected
+//! blocks; memory holds one buffer and one node per level.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -65,7 +65,8 @@ enum Leaves {
         leaf: Box<Child>,
         count: u64,
         last: Option<Box<Child>>,
-        /// Complete subtrees of zeros by depth, with their number of leaves. They are identical, so each is built once.
+        /// Complete subtrees of zeros by depth, with their number of leaves. They are identical, so
+        /// each is built once.
         whole: HashMap<i64, (Child, u64)>,
     },
 }
@@ -182,8 +183,8 @@ impl<'a> DagModifier<'a> {
         Ok(())
     }
 
-    /// Flushes the buffer and returns the file's root block. Sets `attributes` if given; otherwise a changed file with
-    /// a modification time gets the current time.
+    /// Flushes the buffer and returns the file's root block. Sets `attributes` if given; otherwise
+    /// a changed file with a modification time gets the current time.
     pub(super) async fn finish(
         mut self,
         attributes: Option<Attributes>,
@@ -436,7 +437,8 @@ impl<'a> DagModifier<'a> {
         self.subtrees(root, depth, i64::MAX, leaves).await
     }
 
-    /// Adds subtrees of increasing depth, four of each, until no leaves are left or `to` is reached.
+    /// Adds subtrees of increasing depth, four of each, until no leaves are left or `to` is
+    /// reached.
     async fn subtrees(
         &mut self,
         node: &mut Inner,
@@ -496,7 +498,8 @@ impl<'a> DagModifier<'a> {
         Ok(child)
     }
 
-    /// Fills the last subtree, which may be incomplete, then adds its missing siblings of the same depth.
+    /// Fills the last subtree, which may be incomplete, then adds its missing siblings of the same
+    /// depth.
     fn fill_last<'b>(
         &'b mut self,
         node: &'b mut Inner,

@@ -1,9 +1,10 @@
-//! The files tree (MFS): a mutable directory over immutable blocks. The CID of its root is the only value that is
-//! updated in place.
+//! The files tree (MFS): a mutable directory over immutable blocks. The CID of its root is the only
+//! value that is updated in place.
 //!
-//! Used by the `files` commands and `add --to-files`. Invariants: a change stores and syncs new blocks, then updates
-//! the root in one durable transaction, so that a crash leaves the tree before or after the change; changes are
-//! serialised, and none waits for the network while others wait for it; reads never wait and see a consistent tree. Start with [`Mfs`].
+//! Used by the `files` commands and `add --to-files`. Invariants: a change stores and syncs new
+//! blocks, then updates the root in one durable transaction, so that a crash leaves the tree before
+//! or after the change; changes are serialised, and none waits for the network while others wait
+//! for it; reads never wait and see a consistent tree. Start with [`Mfs`].
 
 mod block_buffer;
 mod dag_modifier;
@@ -145,8 +146,8 @@ impl Mfs {
         ))
     }
 
-    /// Commits the change that `edit` makes. If it needs a block that is not stored, it is rehearsed without the lock, which
-    /// fetches its blocks, and begins again.
+    /// Commits the change that `edit` makes. If it needs a block that is not stored, it is
+    /// rehearsed without the lock, which fetches its blocks, and begins again.
     async fn change<T, F>(
         &self,
         flush: bool,
@@ -158,7 +159,8 @@ impl Mfs {
         self.change_linking(None, flush, edit).await
     }
 
-    /// As [`Mfs::change`], which links to content that was found in this generation and may be garbage until then.
+    /// As [`Mfs::change`], which links to content that was found in this generation and may be
+    /// garbage until then.
     async fn change_linking<T, F>(
         &self,
         linked: Option<(Cid, RemovalGeneration)>,
@@ -227,7 +229,8 @@ impl Mfs {
         })
     }
 
-    /// Stores the blocks of a change and updates the root: in memory, or durably when it is flushed.
+    /// Stores the blocks of a change and updates the root: in memory, or durably when it is
+    /// flushed.
     async fn commit(&self, tx: Transaction) -> Result<Cid, ContentError> {
         let Transaction {
             mut tree,
@@ -272,7 +275,8 @@ impl Mfs {
             return Ok(root);
         }
         blocks.sync().await?;
-        // In its own task: when the caller drops this future, the root in memory must still follow the durable one.
+        // In its own task: when the caller drops this future, the root in memory must still follow
+        // the durable one.
         let (done, outcome) = oneshot::channel();
         let content = self.content.clone();
         let tasks = state.tasks.clone();

@@ -1,5 +1,5 @@
-//! Sans-IO: [`FsNode`], one UnixFS node that is decoded, edited and encoded again with the CID version and hash
-//! function of its old CID.
+//! Sans-IO: [`FsNode`], one UnixFS node that is decoded, edited and encoded again with the CID
+//! version and hash function of its old CID.
 
 use bytes::Bytes;
 
@@ -117,8 +117,8 @@ impl FsNode {
         }
     }
 
-    /// The same node with these attributes. A raw block cannot store any and becomes a dag-pb node of CID version 0, as
-    /// in Kubo.
+    /// The same node with these attributes. A raw block cannot store any and becomes a dag-pb node
+    /// of CID version 0, as in Kubo.
     pub(super) fn with_attributes(mut self, attributes: Attributes) -> Self {
         match &mut self.body {
             Body::Raw(bytes) => {

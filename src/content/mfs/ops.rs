@@ -69,8 +69,8 @@ pub struct CpOptions {
     pub style: NodeStyle,
 }
 
-/// Parses a content path (`/ipfs/…`, `ipfs://…`). Any other text, even with this prefix, is a path in the tree, as in
-/// Kubo.
+/// Parses a content path (`/ipfs/…`, `ipfs://…`). Any other text, even with this prefix, is a path
+/// in the tree, as in Kubo.
 pub(super) fn content_path(text: &str) -> Option<DagPath> {
     let prefixed = text.starts_with("/ipfs/") || text.starts_with("ipfs://");
     prefixed.then(|| DagPath::parse(text).ok()).flatten()
@@ -119,8 +119,8 @@ impl Mfs {
         .await
     }
 
-    /// Copies content (`/ipfs/…`) or a node of the tree to `to`. Only the root block is fetched, the rest when it is
-    /// read. A `to` with a trailing slash names the directory to copy into.
+    /// Copies content (`/ipfs/…`) or a node of the tree to `to`. Only the root block is fetched,
+    /// the rest when it is read. A `to` with a trailing slash names the directory to copy into.
     pub async fn cp(
         &self,
         from: &str,
@@ -162,7 +162,8 @@ impl Mfs {
         .await
     }
 
-    /// Moves a file or directory. An existing directory receives it under its own name; an existing file is replaced.
+    /// Moves a file or directory. An existing directory receives it under its own name; an existing
+    /// file is replaced.
     pub async fn mv(
         &self,
         from: &FilesPath,
@@ -229,8 +230,8 @@ impl Mfs {
         .await
     }
 
-    /// Removes the nodes at these paths in one change; returns an error message for each that cannot be removed.
-    /// `force` ignores missing paths and removes directories recursively.
+    /// Removes the nodes at these paths in one change; returns an error message for each that
+    /// cannot be removed. `force` ignores missing paths and removes directories recursively.
     pub async fn rm(
         &self,
         paths: &[String],
@@ -265,7 +266,8 @@ impl Mfs {
         .await
     }
 
-    /// Rewrites a directory's node with another CID version or hash function; its entries keep theirs.
+    /// Rewrites a directory's node with another CID version or hash function; its entries keep
+    /// theirs.
     pub async fn chcid(
         &self,
         path: &FilesPath,
@@ -339,7 +341,8 @@ impl Mfs {
         .await
     }
 
-    /// Replaces the root of the tree and returns the old one. Blocks that only the old root reaches become garbage.
+    /// Replaces the root of the tree and returns the old one. Blocks that only the old root reaches
+    /// become garbage.
     pub async fn chroot(&self, root: Option<Cid>) -> Result<Cid, ContentError> {
         let root = root.unwrap_or(*crate::content::block_source::empty_dir().cid());
         let _cached = self.content.store_cached(root).await?;

@@ -8,7 +8,8 @@ use crate::dag::{
     path::{MAX_PATH_BYTES, MAX_SEGMENTS},
 };
 
-/// A path from the files tree's root, read as Kubo reads it: absolute, `.` and `..` resolved, doubled slashes ignored.
+/// A path from the files tree's root, read as Kubo reads it: absolute, `.` and `..` resolved,
+/// doubled slashes ignored.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct FilesPath {
     names: Vec<String>,

@@ -110,7 +110,8 @@ impl Mfs {
         self.content.stat_node(&cid, local).await
     }
 
-    /// A directory's entries in the order of its node; a file is listed as its only entry. `long` adds types and sizes.
+    /// A directory's entries in the order of its node; a file is listed as its only entry. `long`
+    /// adds types and sizes.
     pub async fn ls(
         &self,
         path: &FilesPath,
@@ -208,7 +209,8 @@ async fn describe_entry(
     Ok(out)
 }
 
-/// Whether a whole DAG is stored, and its stored bytes. As in Kubo, a repeated block counts each time.
+/// Whether a whole DAG is stored, and its stored bytes. As in Kubo, a repeated block counts each
+/// time.
 async fn local_size(source: &BlockSource, root: Cid) -> Result<(bool, u64), ContentError> {
     enum Step {
         Enter(Cid),

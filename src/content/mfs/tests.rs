@@ -575,8 +575,8 @@ async fn files_are_read_and_written_in_parts() {
     let mut want = model(0, 2_500_000);
     want[1_000_000..1_000_004].copy_from_slice(b"over");
     assert_eq!(get(&files, "/f").await, want);
-    // A small file from `add` has its bytes in the root node; appended bytes are in child nodes, and both can be
-    // overwritten.
+    // A small file from `add` has its bytes in the root node; appended bytes are in child nodes,
+    // and both can be overwritten.
     put(&files, "/g", "").await;
     let added = fixture
         .content
@@ -715,7 +715,8 @@ async fn writing_far_past_the_end_is_fast() {
     );
 }
 
-/// Writes of one file are serialised, writes of other files are not, and readers see consistent trees.
+/// Writes of one file are serialised, writes of other files are not, and readers see consistent
+/// trees.
 #[tokio::test]
 async fn concurrent_writes_lose_nothing() {
     let fixture = fixture();
@@ -830,7 +831,8 @@ async fn stat_reports_type_and_local_size() {
     );
 }
 
-/// Every operation produces the same root as boxo's MFS: chunk sizes, trickle DAGs, CID versions and attributes.
+/// Every operation produces the same root as boxo's MFS: chunk sizes, trickle DAGs, CID versions
+/// and attributes.
 #[tokio::test]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn every_root_equals_boxos() {

@@ -1,4 +1,5 @@
-//! [`WorkingTree`]: the files tree with uncommitted edits. New blocks stay in memory until the change is committed.
+//! [`WorkingTree`]: the files tree with uncommitted edits. New blocks stay in memory until the
+//! change is committed.
 
 use std::{collections::HashMap, ops::ControlFlow};
 
@@ -91,7 +92,8 @@ impl WorkingTree {
         Ok(None)
     }
 
-    /// The root and the node at each component of a path, up to the first missing one. A file as a parent is an error.
+    /// The root and the node at each component of a path, up to the first missing one. A file as a
+    /// parent is an error.
     async fn resolve_prefix(&self, names: &[String]) -> Result<Vec<Cid>, ContentError> {
         let mut nodes = vec![self.root];
         for (depth, name) in names.iter().enumerate() {
@@ -227,7 +229,8 @@ impl WorkingTree {
         Ok((edited.cid, edited.tsize))
     }
 
-    /// Drops new blocks that the tree no longer reaches, once there are many. Blocks still needed must be in the tree.
+    /// Drops new blocks that the tree no longer reaches, once there are many. Blocks still needed
+    /// must be in the tree.
     pub(super) fn tidy(&mut self) {
         if self.new_bytes > MAX_NEW_BYTES {
             let reachable = self.take_reachable();

@@ -1,5 +1,5 @@
-//! [`Mfs::write`]: writes into files of the tree. Other changes continue while data arrives; only the final update of
-//! the entry takes the lock.
+//! [`Mfs::write`]: writes into files of the tree. Other changes continue while data arrives; only
+//! the final update of the entry takes the lock.
 
 use std::{io, pin::pin};
 
@@ -78,8 +78,8 @@ impl Drop for FileWriteLock<'_> {
 }
 
 impl Mfs {
-    /// Writes bytes into a file. The file changes atomically at the end of the input; nothing changes when the input
-    /// fails or another change has replaced the file.
+    /// Writes bytes into a file. The file changes atomically at the end of the input; nothing
+    /// changes when the input fails or another change has replaced the file.
     pub async fn write(
         &self,
         path: &FilesPath,
@@ -91,7 +91,8 @@ impl Mfs {
             .await
     }
 
-    /// As [`Mfs::write`]. Concurrent appends all take effect, and of concurrent exclusive writes only one does.
+    /// As [`Mfs::write`]. Concurrent appends all take effect, and of concurrent exclusive writes
+    /// only one does.
     pub(crate) async fn write_in_mode(
         &self,
         path: &FilesPath,

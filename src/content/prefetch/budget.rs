@@ -1,4 +1,5 @@
-//! Fetches small DAGs whose readers start later. They share a budget, so that they leave bandwidth to those that read now.
+//! Fetches small DAGs whose readers start later. They share a budget, so that they leave bandwidth
+//! to those that read now.
 
 use std::sync::Arc;
 
@@ -11,14 +12,15 @@ use crate::{
     content::{Content, ContentError, PinProgress, Purpose, pins::fetch_all},
 };
 
-/// The declared bytes of the DAGs that are fetched at once. They are wasted if their readers start elsewhere, which on a
-/// slow link they do.
+/// The declared bytes of the DAGs that are fetched at once. They are wasted if their readers start
+/// elsewhere, which on a slow link they do.
 pub(super) const BUDGET_BYTES: u32 = 512 * 1024;
 
 /// Roots that [`Content::prefetch_roots`] fetches at once.
 const CONCURRENT_ROOTS: usize = 32;
 
-/// The budget of concurrent calls of [`Content::prefetch`], which get it in their order. Clones share it.
+/// The budget of concurrent calls of [`Content::prefetch`], which get it in their order. Clones
+/// share it.
 #[derive(Clone)]
 pub(crate) struct PrefetchBudget(pub(super) Arc<Semaphore>);
 
@@ -29,8 +31,8 @@ impl Default for PrefetchBudget {
 }
 
 impl Content {
-    /// For a reader of several roots: fetches the missing ones after the first, with the small DAGs below them if it reads
-    /// those `whole`. The reader meets every error itself.
+    /// For a reader of several roots: fetches the missing ones after the first, with the small DAGs
+    /// below them if it reads those `whole`. The reader meets every error itself.
     pub(in crate::content) fn prefetch_roots(
         &self,
         roots: &[Cid],
@@ -60,8 +62,9 @@ impl Content {
         )
     }
 
-    /// Fetches the block `root`, and the DAG below it if its missing part is known to fit the budget; a link to a stored
-    /// block counts as complete. Errors when more arrives than the links declare. Nothing is synced or protected.
+    /// Fetches the block `root`, and the DAG below it if its missing part is known to fit the
+    /// budget; a link to a stored block counts as complete. Errors when more arrives than the links
+    /// declare. Nothing is synced or protected.
     pub(crate) async fn prefetch(
         &self,
         root: Cid,

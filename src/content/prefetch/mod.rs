@@ -1,5 +1,6 @@
-//! Fetches blocks into the store ahead of a depth-first reader, which by itself would wait a round trip for the links of
-//! every node. The reader stays in charge of order and errors; without a missing block nothing is done.
+//! Fetches blocks into the store ahead of a depth-first reader, which by itself would wait a round
+//! trip for the links of every node. The reader stays in charge of order and errors; without a
+//! missing block nothing is done.
 
 mod budget;
 #[cfg(test)]
@@ -74,7 +75,8 @@ impl BlockPrefetch {
         }
     }
 
-    /// Counts a block that the reader got from `source`, and starts the prefetch after the first missing one.
+    /// Counts a block that the reader got from `source`, and starts the prefetch after the first
+    /// missing one.
     pub(super) fn count(&self, source: &BlockSource, bytes: u64) {
         let bytes = bytes.max(MIN_BLOCK_BYTES);
         let before = self.reader.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -107,7 +109,8 @@ async fn run(
     let Some(session) = source.unpaced_session() else {
         return Ok(());
     };
-    // Deeper levels than a UnixFS tree may have are left to the reader: positions grow with the depth.
+    // Deeper levels than a UnixFS tree may have are left to the reader: positions grow with the
+    // depth.
     let levels = if let Follow::Levels(levels) = follow {
         MAX_DEPTH.min(levels as usize)
     } else {
@@ -149,7 +152,8 @@ async fn run(
     }
 }
 
-/// Fetches a block if it is missing. Errors when the store is at its limit: the reader would fetch the block again.
+/// Fetches a block if it is missing. Errors when the store is at its limit: the reader would fetch
+/// the block again.
 async fn fetch(source: &BlockSource, cid: Cid) -> Result<FetchedBlock, ContentError> {
     let was_missing = source.blocks.served_size(&cid).await.is_none();
     let bytes = source.fetch_ahead(&cid).await?;
@@ -188,7 +192,8 @@ async fn open(
                 .into_iter()
                 .map(|entry| (entry.cid, entry.tsize))
                 .collect(),
-            // Its reader has a window of its own, and gets the blocks without a read from the store.
+            // Its reader has a window of its own, and gets the blocks without a read from the
+            // store.
             UnixFsNode::File(file) if file.size > WINDOW_BYTES => {
                 return Ok((file.size, Vec::new()));
             }

@@ -48,8 +48,8 @@ async fn connected_to(peer: &Net, tasks: &Tasks) -> Fixture {
     fixture
 }
 
-/// A folder with the file `a` and the sharded folder `b`, in which 150 folders have a file each. Returns all blocks in
-/// depth-first order.
+/// A folder with the file `a` and the sharded folder `b`, in which 150 folders have a file each.
+/// Returns all blocks in depth-first order.
 async fn tree(content: &Content) -> Vec<Cid> {
     let params = ImportParams {
         max_directory_links: 8,

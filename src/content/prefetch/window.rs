@@ -12,12 +12,13 @@ pub(super) const MIN_BLOCK_BYTES: u64 = 8 * 1024;
 const CHUNK_BYTES: u64 = 256 * 1024;
 /// Pending requests: as many as one peer gets.
 const MAX_REQUESTS: usize = 768;
-/// Pending requests are for the bytes that arrive in this time, but for two chunks at least. A peer answers in order, so a link
-/// that is found late waits behind them, and the reader with it.
+/// Pending requests are for the bytes that arrive in this time, but for two chunks at least. A peer
+/// answers in order, so a link that is found late waits behind them, and the reader with it.
 const QUEUE_SECONDS: f64 = 2.0;
 const LEAST_QUEUE_BYTES: u64 = 2 * CHUNK_BYTES;
 
-/// A block's place in the DAG: the number of the link on each level. Positions sort in depth-first order.
+/// A block's place in the DAG: the number of the link on each level. Positions sort in depth-first
+/// order.
 type Position = Vec<usize>;
 /// A CID, and the declared size of its DAG or 0.
 pub(super) type SizedLink = (Cid, u64);
@@ -25,7 +26,8 @@ pub(super) type SizedLink = (Cid, u64);
 enum WindowPart {
     /// A requested block, with its expected size.
     Requested(u64),
-    /// A stored block whose links are not read yet. They take memory only once the window reaches them.
+    /// A stored block whose links are not read yet. They take memory only once the window reaches
+    /// them.
     Closed(Box<Cid>),
     /// A stored block, with the bytes that it counts for.
     Done(u64),
@@ -83,7 +85,8 @@ impl PrefetchWindow {
         }
     }
 
-    /// The next step when the reader has `read` bytes. Blocks of an undeclared size are expected to have `usual` bytes.
+    /// The next step when the reader has `read` bytes. Blocks of an undeclared size are expected to
+    /// have `usual` bytes.
     pub(super) fn step(&mut self, read: u64, usual: u64, now: Instant) -> PrefetchStep {
         let add = |offset: u64, bytes: u64| offset.saturating_add(bytes.max(MIN_BLOCK_BYTES));
         while let Some(first) = self.parts.first_entry() {

@@ -1,8 +1,8 @@
 //! [`Content::export_repo`]: a consistent export of all blocks and roots while the repo is in use.
 //!
-//! Order: all blocks in storage order, then the pins and the files tree's root, then blocks stored since. New blocks
-//! are always listed after the cursor, so the export has every block that a root reached when the root was read, unless
-//! it was removed in between; then the roots are read again.
+//! Order: all blocks in storage order, then the pins and the files tree's root, then blocks stored
+//! since. New blocks are always listed after the cursor, so the export has every block that a root
+//! reached when the root was read, unless it was removed in between; then the roots are read again.
 
 use std::{collections::HashSet, time::Duration};
 
@@ -215,7 +215,8 @@ impl Exporter {
         Ok(())
     }
 
-    /// Counts and lists the pinned blocks that the store does not know at all, as after the loss of a file.
+    /// Counts and lists the pinned blocks that the store does not know at all, as after the loss of
+    /// a file.
     async fn count_missing(&mut self) -> Result<(), ContentError> {
         let repo = self.content.repo().clone();
         let damaged = repo

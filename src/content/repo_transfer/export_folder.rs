@@ -1,8 +1,9 @@
-//! [`ExportWriter`] writes an export folder atomically, [`ExportFolder`] reads it as the source of an import.
+//! [`ExportWriter`] writes an export folder atomically, [`ExportFolder`] reads it as the source of
+//! an import.
 //!
-//! `repo.json` is the manifest; `pins.jsonl` has one pin per line; `blocks.car` is one CARv1 of every block; `state.bin`
-//! has what the layers above store; `keys/` and `identity.key` exist if keys were requested.
-//! See `docs/reference/repo-export.md`.
+//! `repo.json` is the manifest; `pins.jsonl` has one pin per line; `blocks.car` is one CARv1 of
+//! every block; `state.bin` has what the layers above store; `keys/` and `identity.key` exist if
+//! keys were requested. See `docs/reference/repo-export.md`.
 
 use std::{
     collections::HashSet,
@@ -173,8 +174,8 @@ impl ExportWriter {
             dir: to.into(),
             reason: "it has no name of its own; name a new folder".into(),
         })?;
-        // Removes an empty target now, so that a mount point or link, which cannot be replaced, fails here and not at
-        // the end.
+        // Removes an empty target now, so that a mount point or link, which cannot be replaced,
+        // fails here and not at the end.
         match fs::remove_dir(to).map_err(|e| (e.kind(), e)) {
             Ok(()) | Err((io::ErrorKind::NotFound, _)) => {}
             Err((
@@ -201,7 +202,8 @@ impl ExportWriter {
             .create(&partial)
             .map_err(&error)?;
         let car = File::create_new(partial.join(BLOCKS)).map_err(&error)?;
-        // The lock marks the export as running; `remove_interrupted` removes an unlocked one as interrupted.
+        // The lock marks the export as running; `remove_interrupted` removes an unlocked one as
+        // interrupted.
         let locked = flock(&car, FlockOperation::NonBlockingLockExclusive);
         // File systems without locks are accepted.
         locked.or_else(|e| {

@@ -1,4 +1,5 @@
-//! Kubo's filestore (`add --nocopy`) and urlstore: blocks whose bytes are in files outside the repo, or at a URL.
+//! Kubo's filestore (`add --nocopy`) and urlstore: blocks whose bytes are in files outside the
+//! repo, or at a URL.
 
 use std::{
     ffi::OsStr,
@@ -36,7 +37,8 @@ pub(super) fn key(cid: &Cid) -> Vec<u8> {
     format!("{PREFIX}{}", BASE32_NOPAD.encode(&cid.hash().to_bytes())).into_bytes()
 }
 
-/// Reads the block that `record` refers to; blocks. `beside` is the parent folder of the repo. URLs are never fetched.
+/// Reads the block that `record` refers to; blocks. `beside` is the parent folder of the repo. URLs
+/// are never fetched.
 pub(super) fn read(cid: &Cid, record: &[u8], beside: &Path) -> SourceBlock {
     let Reference { path, offset, size } = match Reference::decode(record) {
         Ok(reference) => reference,

@@ -1,5 +1,5 @@
-//! [`FlatFs`]: reads Kubo's flatfs block store: one file per block, named by multihash, in folders chosen by the shard
-//! function in `SHARDING`.
+//! [`FlatFs`]: reads Kubo's flatfs block store: one file per block, named by multihash, in folders
+//! chosen by the shard function in `SHARDING`.
 
 use std::{
     io::{self, Read},

@@ -213,7 +213,8 @@ impl Importer {
         Ok((!same).then_some(pin))
     }
 
-    /// Copies the DAGs of these pins; returns the complete ones, and the others with the failed block.
+    /// Copies the DAGs of these pins; returns the complete ones, and the others with the failed
+    /// block.
     async fn blocks_of(
         &mut self,
         pins: Vec<Pin>,
@@ -234,7 +235,8 @@ impl Importer {
             complete.extend(recursive);
             return Ok((complete, incomplete));
         }
-        // At least one is incomplete: try each alone. `walk` has reset `links`, as visited DAGs may be incomplete.
+        // At least one is incomplete: try each alone. `walk` has reset `links`, as visited DAGs may
+        // be incomplete.
         for pin in recursive {
             match self.walk(&[pin.cid], false).await? {
                 Ok(()) => complete.push(pin),
@@ -244,7 +246,8 @@ impl Importer {
         Ok((complete, incomplete))
     }
 
-    /// Copies the DAGs of these roots. A missing block ends the walk; with `partial` it is only counted.
+    /// Copies the DAGs of these roots. A missing block ends the walk; with `partial` it is only
+    /// counted.
     async fn walk(
         &mut self,
         roots: &[Cid],
@@ -342,7 +345,8 @@ impl Importer {
         }
     }
 
-    /// Imports the files tree. Blocks that the source does not have are fetched from the network when they are read.
+    /// Imports the files tree. Blocks that the source does not have are fetched from the network
+    /// when they are read.
     async fn import_files(
         &mut self,
         root: Cid,
@@ -383,7 +387,8 @@ impl Importer {
     }
 }
 
-/// Replaces the advice to collect garbage, which would remove the imported blocks: no root reaches them yet.
+/// Replaces the advice to collect garbage, which would remove the imported blocks: no root reaches
+/// them yet.
 fn explain_limit(error: ContentError) -> ContentError {
     match error {
         ContentError::Store(StoreError::Limit { used, limit, .. }) => {

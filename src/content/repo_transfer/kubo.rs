@@ -1,5 +1,5 @@
-//! [`KuboFolder`]: the folder of a Kubo repo as the source of an import. It is locked against a running Kubo, and never
-//! written.
+//! [`KuboFolder`]: the folder of a Kubo repo as the source of an import. It is locked against a
+//! running Kubo, and never written.
 
 use std::{
     fs::{self, File},
@@ -32,7 +32,8 @@ use crate::{
 
 /// Maximum bytes of a version, settings or key file.
 const MAX_SMALL_BYTES: u64 = 1 << 20;
-/// Supported versions of Kubo repos: from the first that stores blocks by multihash to the newest known.
+/// Supported versions of Kubo repos: from the first that stores blocks by multihash to the newest
+/// known.
 const VERSIONS: std::ops::RangeInclusive<u32> = 12..=18;
 /// The advice for an unsupported datastore.
 pub(super) const RUN_IT: &str = "run Kubo on it, and import from its API: --from-kubo ADDRESS";
@@ -43,7 +44,8 @@ pub struct KuboFolder {
     blocks: FlatFs,
     datastore: Arc<Datastore>,
     keys_taken: bool,
-    // Keeps Kubo from starting on the folder. `None` without a lock file, as after a clean exit of Kubo.
+    // Keeps Kubo from starting on the folder. `None` without a lock file, as after a clean exit of
+    // Kubo.
     _lock: Option<File>,
 }
 
@@ -247,7 +249,8 @@ impl KuboKeys {
         Ok(KuboKeys { dir: dir.into() })
     }
 
-    /// The keys sorted by name, and skipped files: invalid keys, and names that are not allowed here.
+    /// The keys sorted by name, and skipped files: invalid keys, and names that are not allowed
+    /// here.
     pub fn named(&self) -> Result<(Vec<NamedKey>, Vec<Skipped>), ContentError> {
         let dir = self.dir.join("keystore");
         let entries = match fs::read_dir(&dir) {

@@ -1,9 +1,10 @@
-//! [`Datastore`]: reads Kubo's LevelDB, which has the pins, the root of the files tree, and filestore references.
+//! [`Datastore`]: reads Kubo's LevelDB, which has the pins, the root of the files tree, and
+//! filestore references.
 //!
-//! Opening a LevelDB writes to its folder, so this opens a copy. `rusty_leveldb` skips blocks with a wrong checksum,
-//! takes the first invalid record for the end of a log, and panics on some malformed ones. So all checksums are
-//! verified first, pins are counted against Kubo's index, and the database runs on its own thread, where a panic
-//! becomes an error.
+//! Opening a LevelDB writes to its folder, so this opens a copy. `rusty_leveldb` skips blocks with
+//! a wrong checksum, takes the first invalid record for the end of a log, and panics on some
+//! malformed ones. So all checksums are verified first, pins are counted against Kubo's index, and
+//! the database runs on its own thread, where a panic becomes an error.
 
 use std::{
     fs,
@@ -38,7 +39,8 @@ const DATA_EXTENSIONS: [&str; 3] = ["ldb", "sst", "log"];
 /// Queue length of the datastore's thread.
 const QUEUE: usize = 64;
 
-/// A job for the datastore's thread. It receives the database, or the reason why it could not be opened.
+/// A job for the datastore's thread. It receives the database, or the reason why it could not be
+/// opened.
 type Job = Box<dyn FnOnce(Result<&mut DB, &str>) + Send>;
 
 /// A temporary copy of the datastore, removed on drop.
@@ -189,7 +191,8 @@ impl Datastore {
         .await
     }
 
-    /// Sends every pin. The receiver must not call other methods meanwhile, as this blocks the thread.
+    /// Sends every pin. The receiver must not call other methods meanwhile, as this blocks the
+    /// thread.
     pub async fn pins(
         &self,
         sender: mpsc::Sender<Result<Pin, ContentError>>,
@@ -212,7 +215,8 @@ impl Datastore {
                 // A dropped receiver ends the iteration without an error.
                 Ok(sender.blocking_send(Ok(pin)).is_ok())
             })?;
-            // After a crash Kubo rebuilds its index at the next start; until then it is not reliable.
+            // After a crash Kubo rebuilds its index at the next start; until then it is not
+            // reliable.
             if db.get(DIRTY).is_some_and(|flag| flag.first() == Some(&1)) {
                 return Ok(());
             }

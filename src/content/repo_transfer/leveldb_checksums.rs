@@ -1,9 +1,10 @@
-//! Sans-IO: verifies the checksums of LevelDB files: of every block of a table and every record of a log.
+//! Sans-IO: verifies the checksums of LevelDB files: of every block of a table and every record of
+//! a log.
 //!
-//! A table has data blocks, an index block, and a footer with the index's handle. Each block is followed by a
-//! compression byte and a masked CRC-32C of both. A log has blocks of a fixed size with records: the masked CRC-32C of
-//! type and data, the data's length, the type, the data. Sources: LevelDB's `doc/table_format.md` and
-//! `doc/log_format.md`.
+//! A table has data blocks, an index block, and a footer with the index's handle. Each block is
+//! followed by a compression byte and a masked CRC-32C of both. A log has blocks of a fixed size
+//! with records: the masked CRC-32C of type and data, the data's length, the type, the data.
+//! Sources: LevelDB's `doc/table_format.md` and `doc/log_format.md`.
 
 /// Bytes of the footer: two block handles, padding and the magic number.
 const FOOTER_BYTES: usize = 48;
@@ -49,7 +50,8 @@ pub(super) fn check_table(table: &[u8]) -> Result<(), String> {
         take(&mut rest, own)?;
         let mut value = take(&mut rest, value)?;
         let at = read_handle(&mut value)?;
-        // Blocks are stored in index order. This also bounds the work on a malicious index that repeats a block.
+        // Blocks are stored in index order. This also bounds the work on a malicious index that
+        // repeats a block.
         if at.0 < end {
             return Err("its blocks do not lie in their order".into());
         }
@@ -58,8 +60,8 @@ pub(super) fn check_table(table: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// Verifies every record of a log or manifest. The last record may be truncated: after a power cut that is an
-/// unacknowledged write.
+/// Verifies every record of a log or manifest. The last record may be truncated: after a power cut
+/// that is an unacknowledged write.
 pub(super) fn check_log(log: &[u8]) -> Result<(), String> {
     for block in log.chunks(LOG_BLOCK_BYTES) {
         let mut rest = block;
@@ -81,7 +83,8 @@ pub(super) fn check_log(log: &[u8]) -> Result<(), String> {
     Ok(())
 }
 
-/// Whether some prefix of `body` has this checksum: then the file is not truncated, but the record's length is corrupt.
+/// Whether some prefix of `body` has this checksum: then the file is not truncated, but the
+/// record's length is corrupt.
 fn prefix_matches(body: &[u8], mut sum: u32, stored: u32) -> bool {
     masked(sum) == stored
         || body.iter().any(|byte| {
@@ -173,7 +176,8 @@ pub(super) fn record(data: &[u8]) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// An index entry: a key of 1 byte and a handle of 2 bytes. Then the restart offsets and their number.
+    /// An index entry: a key of 1 byte and a handle of 2 bytes. Then the restart offsets and their
+    /// number.
     const ENTRY: [u8; 6] = [0, 1, 2, b'k', 0, 9];
     const RESTARTS: [u8; 8] = [0, 0, 0, 0, 1, 0, 0, 0];
 

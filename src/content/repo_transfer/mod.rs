@@ -1,10 +1,11 @@
-//! Export and import of whole repos: an export is a folder of documented files; imports read such a folder, the folder
-//! of a Kubo repo, or the API of a running Kubo.
+//! Export and import of whole repos: an export is a folder of documented files; imports read such a
+//! folder, the folder of a Kubo repo, or the API of a running Kubo.
 //!
-//! Used by `repo export` and `repo import`. Invariants: a root (a pin or the files tree) is recorded only after its
-//! blocks are durable; every imported block is hashed; the source repo is never written; existing data is not replaced;
-//! an interrupted import continues when run again, as it skips stored blocks. Memory grows by 16 bytes per visited
-//! block. Start with [`Content::import_repo`] and [`Content::export_repo`](crate::content::Content::export_repo).
+//! Used by `repo export` and `repo import`. Invariants: a root (a pin or the files tree) is
+//! recorded only after its blocks are durable; every imported block is hashed; the source repo is
+//! never written; existing data is not replaced; an interrupted import continues when run again, as
+//! it skips stored blocks. Memory grows by 16 bytes per visited block. Start with
+//! [`Content::import_repo`] and [`Content::export_repo`](crate::content::Content::export_repo).
 
 mod error;
 mod export;
@@ -51,7 +52,8 @@ pub use kubo::{KuboFolder, KuboKeys, NamedKey};
 use super::{Content, ContentError, block_source::channel_stream, mfs::FilesPath};
 use crate::{base::Cid, store::Pin};
 
-/// Opens a regular file of the source repo. Other types are an error, as a pipe would block forever.
+/// Opens a regular file of the source repo. Other types are an error, as a pipe would block
+/// forever.
 fn open(path: &Path) -> io::Result<File> {
     let file = File::options()
         .read(true)
@@ -75,7 +77,8 @@ pub enum SourceBlock {
     Bad(String),
 }
 
-/// The source repo of an import. An error ends the import; a problem with one block is [`SourceBlock::Bad`].
+/// The source repo of an import. An error ends the import; a problem with one block is
+/// [`SourceBlock::Bad`].
 pub trait ImportSource: Send + Sync {
     /// Its name in messages.
     fn name(&self) -> String;
@@ -89,7 +92,8 @@ pub trait ImportSource: Send + Sync {
     /// Reads one block.
     fn block(&self, cid: Cid) -> BoxFuture<'_, Result<SourceBlock, ContentError>>;
 
-    /// Stores all blocks of a source that is read sequentially, such as an archive; returns the damaged ones.
+    /// Stores all blocks of a source that is read sequentially, such as an archive; returns the
+    /// damaged ones.
     fn pour<'a>(
         &'a self,
         content: &'a Content,
@@ -212,8 +216,9 @@ impl ImportCounters {
 }
 
 impl Content {
-    /// Imports the pins and the files tree of a source repo with all their blocks. Pins are recorded in batches, after
-    /// their blocks are durable. Incomplete DAGs are skipped and reported.
+    /// Imports the pins and the files tree of a source repo with all their blocks. Pins are
+    /// recorded in batches, after their blocks are durable. Incomplete DAGs are skipped and
+    /// reported.
     pub fn import_repo(
         &self,
         origin: Arc<dyn ImportSource>,

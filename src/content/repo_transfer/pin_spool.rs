@@ -1,5 +1,5 @@
-//! [`PinSpool`]: buffers the pins of a source repo in an unnamed temporary file, so that the source is read at once,
-//! independent of the block transfer.
+//! [`PinSpool`]: buffers the pins of a source repo in an unnamed temporary file, so that the source
+//! is read at once, independent of the block transfer.
 
 use std::{
     fs::File,
@@ -16,7 +16,8 @@ use crate::{
 /// Maximum line length of a pin list: a CID, a name and their JSON syntax.
 pub(super) const MAX_LINE_BYTES: usize = 4096;
 
-/// Maximum bytes of a pin list: tens of millions of pins. Protects the disk from a malicious source.
+/// Maximum bytes of a pin list: tens of millions of pins. Protects the disk from a malicious
+/// source.
 const MAX_LIST_BYTES: u64 = 4 << 30;
 
 /// A pin list being written.

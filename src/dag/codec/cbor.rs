@@ -1,4 +1,5 @@
-//! Sans-IO: the codecs DAG-CBOR (<https://ipld.io/specs/codecs/dag-cbor/spec/>) and CBOR (no links, keys not sorted).
+//! Sans-IO: the codecs DAG-CBOR (<https://ipld.io/specs/codecs/dag-cbor/spec/>) and CBOR (no links,
+//! keys not sorted).
 
 use super::{DagError, Ipld, MAX_DEPTH, MAX_INT, MIN_INT, distinct};
 

@@ -1,7 +1,8 @@
-//! Sans-IO: DAG-JOSE (ipld.io/specs/codecs/dag-jose): a signed (JWS) or encrypted (JWE) object in DAG-CBOR.
+//! Sans-IO: DAG-JOSE (ipld.io/specs/codecs/dag-jose): a signed (JWS) or encrypted (JWE) object in
+//! DAG-CBOR.
 //!
-//! A block has bytes where the value has base64url, as JOSE's JSON does. The value of a JWS whose payload is a CID also
-//! has that as `link`. Signatures are not checked.
+//! A block has bytes where the value has base64url, as JOSE's JSON does. The value of a JWS whose
+//! payload is a CID also has that as `link`. Signatures are not checked.
 
 use data_encoding::BASE64URL_NOPAD;
 

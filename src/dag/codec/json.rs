@@ -1,5 +1,5 @@
-//! Sans-IO: the codecs DAG-JSON (<https://ipld.io/specs/codecs/dag-json/spec/>) and JSON (no links, no bytes). The
-//! output is the same as Kubo's; JSON is indented by tabs.
+//! Sans-IO: the codecs DAG-JSON (<https://ipld.io/specs/codecs/dag-json/spec/>) and JSON (no links,
+//! no bytes). The output is the same as Kubo's; JSON is indented by tabs.
 
 use data_encoding::BASE64_NOPAD;
 
@@ -162,7 +162,8 @@ impl Writer {
     }
 }
 
-/// Formats a float as JavaScript and Go do: the shortest digits, an exponent only below 1e-6 and from 1e21 on.
+/// Formats a float as JavaScript and Go do: the shortest digits, an exponent only below 1e-6 and
+/// from 1e21 on.
 fn float(n: f64) -> String {
     if n != 0.0 && !(1e-6..1e21).contains(&n.abs()) {
         let text = format!("{n:e}");

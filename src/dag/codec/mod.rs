@@ -1,8 +1,10 @@
-//! Sans-IO: the IPLD data model and its codecs: DAG-PB, DAG-CBOR, DAG-JSON, DAG-JOSE, CBOR, JSON and raw.
+//! Sans-IO: the IPLD data model and its codecs: DAG-PB, DAG-CBOR, DAG-JSON, DAG-JOSE, CBOR, JSON
+//! and raw.
 //!
-//! Encoding is canonical: the same bytes as Kubo's, so that CIDs agree. Decoding is strict: one value without trailing
-//! bytes or repeated keys, at most [`MAX_DEPTH`] levels and [`MAX_INPUT_BYTES`]. No input causes a panic or takes more
-//! than about fifty times its size in memory.
+//! Encoding is canonical: the same bytes as Kubo's, so that CIDs agree. Decoding is strict: one
+//! value without trailing bytes or repeated keys, at most [`MAX_DEPTH`] levels and
+//! [`MAX_INPUT_BYTES`]. No input causes a panic or takes more than about fifty times its size in
+//! memory.
 
 mod cbor;
 mod jose;
@@ -22,7 +24,8 @@ pub(crate) const DAG_JOSE: Codec = Codec::Other(0x85);
 
 /// Deepest nesting of lists and maps, as in Kubo.
 pub const MAX_DEPTH: usize = 1024;
-/// Most bytes of an encoded value. More than a block, because JSON input is longer than the stored encoding.
+/// Most bytes of an encoded value. More than a block, because JSON input is longer than the stored
+/// encoding.
 pub const MAX_INPUT_BYTES: usize = 8 * 1024 * 1024;
 
 /// A value of the IPLD data model (<https://ipld.io/docs/data-model/>).
@@ -84,8 +87,9 @@ impl Ipld {
 
 /// Encodes a value.
 ///
-/// Errors when the codec cannot represent it: DAG-PB has only its own nodes, JSON and CBOR have no links (JSON no bytes
-/// either), raw has only bytes, and DAG-JSON has no maps that would be decoded as links or bytes.
+/// Errors when the codec cannot represent it: DAG-PB has only its own nodes, JSON and CBOR have no
+/// links (JSON no bytes either), raw has only bytes, and DAG-JSON has no maps that would be decoded
+/// as links or bytes.
 pub fn encode(codec: Codec, value: &Ipld) -> Result<Vec<u8>, DagError> {
     match codec {
         Codec::Raw => match value {

@@ -1,5 +1,5 @@
-//! Sans-IO: the names of codecs and hash functions, as Kubo lists them (the multicodec table's entries tagged `ipld`,
-//! and the hash functions its `verifcid` admits).
+//! Sans-IO: the names of codecs and hash functions, as Kubo lists them (the multicodec table's
+//! entries tagged `ipld`, and the hash functions its `verifcid` admits).
 
 use crate::base::Codec;
 

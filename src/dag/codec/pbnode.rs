@@ -1,4 +1,5 @@
-//! Sans-IO: DAG-PB nodes in the IPLD data model: `{Links: [{Hash, Name, Tsize}], Data}`; absent fields stay absent.
+//! Sans-IO: DAG-PB nodes in the IPLD data model: `{Links: [{Hash, Name, Tsize}], Data}`; absent
+//! fields stay absent.
 
 use super::{DagError, Ipld};
 use crate::{

@@ -25,7 +25,8 @@ fn cases(name: &str) -> Option<Vec<serde_json::Value>> {
     Some(serde_json::from_str(&text).unwrap())
 }
 
-/// Decodes every published value from each codec and encodes it to each; the CIDs must be the published ones.
+/// Decodes every published value from each codec and encodes it to each; the CIDs must be the
+/// published ones.
 #[test]
 fn published_values_are_the_same_in_every_codec() {
     let Some(dir) = published("codec") else {

@@ -1,11 +1,13 @@
-//! Sans-IO: progress of the messages being received from a peer, and how long to wait for their blocks.
+//! Sans-IO: progress of the messages being received from a peer, and how long to wait for their
+//! blocks.
 
 use std::time::{Duration, Instant};
 
 use super::BitswapClient;
 use crate::base::PeerId;
 
-/// A peer that completes no block for this long counts as silent, even if its messages make progress.
+/// A peer that completes no block for this long counts as silent, even if its messages make
+/// progress.
 pub(super) const LONGEST: Duration = Duration::from_secs(60);
 /// A message's transfer rate is checked after this time.
 const JUDGED_AFTER: Duration = Duration::from_secs(5);

@@ -1,5 +1,6 @@
-//! Sans-IO: HTTP sources in the client. They are scheduled like peers, but get want-haves only from the sessions that
-//! list them, and a session turns to routers and gateways only when no peer offers a block.
+//! Sans-IO: HTTP sources in the client. They are scheduled like peers, but get want-haves only from
+//! the sessions that list them, and a session turns to routers and gateways only when no peer
+//! offers a block.
 
 use std::{
     collections::HashSet,
@@ -131,7 +132,8 @@ impl BitswapClient {
             return false;
         };
         if !is_gateway && http.providers.len() >= MAX_PROVIDERS {
-            // Those that have failed or lack the block give way, since records outlive their providers.
+            // Those that have failed or lack the block give way, since records outlive their
+            // providers.
             let refused = stuck
                 .first()
                 .and_then(|cid| self.wants.get(cid))
@@ -191,7 +193,8 @@ impl BitswapClient {
         }
     }
 
-    /// Looks for a second source, by one block of each session, for late blocks that could not be hedged.
+    /// Looks for a second source, by one block of each session, for late blocks that could not be
+    /// hedged.
     pub(super) fn probe_for_hedges(&mut self, late: &[Cid]) {
         let mut probed = HashSet::new();
         for cid in late {
@@ -204,7 +207,8 @@ impl BitswapClient {
         }
     }
 
-    /// As [`BitswapClient::presence`]. A source that has the block takes over from stalled peers at once.
+    /// As [`BitswapClient::presence`]. A source that has the block takes over from stalled peers at
+    /// once.
     pub(crate) fn source_presence(&mut self, source: PeerId, cid: &Cid, have: bool, now: Instant) {
         self.presence(source, cid, have, now);
         let asked = self

@@ -13,7 +13,8 @@ pub struct ClientLimits {
     pub window_ceiling: usize,
     /// Most pending requests per peer (Kubo stores 1024 wantlist entries of a peer).
     pub asks_per_peer: usize,
-    /// Connected peers that get a want-have at first, and how many more after each `probe_wait` without a HAVE.
+    /// Connected peers that get a want-have at first, and how many more after each `probe_wait`
+    /// without a HAVE.
     pub probe_first: usize,
     /// See `probe_first`.
     pub probe_step: usize,
@@ -21,7 +22,8 @@ pub struct ClientLimits {
     pub probe_wait: Duration,
     /// Most blocks per round of want-haves.
     pub probe_blocks: usize,
-    /// Bounds of the time after which a silent peer counts as late, and its value for an unknown peer.
+    /// Bounds of the time after which a silent peer counts as late, and its value for an unknown
+    /// peer.
     pub late_floor: Duration,
     /// See `late_floor`.
     pub late_ceiling: Duration,

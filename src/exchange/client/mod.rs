@@ -1,7 +1,9 @@
-//! Sans-IO: the Bitswap client: sessions, the choice of peers for requests, timeouts, and hedged requests.
+//! Sans-IO: the Bitswap client: sessions, the choice of peers for requests, timeouts, and hedged
+//! requests.
 //!
-//! The caller reports events to [`BitswapClient`], executes [`BitswapClient::take_actions`] and writes the entries of
-//! [`BitswapClient::drain`]. Sessions share their wants: a block that several want is requested once.
+//! The caller reports events to [`BitswapClient`], executes [`BitswapClient::take_actions`] and
+//! writes the entries of [`BitswapClient::drain`]. Sessions share their wants: a block that several
+//! want is requested once.
 
 mod arrivals;
 mod first_blocks;
@@ -477,7 +479,8 @@ impl BitswapClient {
         }
     }
 
-    /// Removes the requests of `peer` for these blocks; without another request they are queued again.
+    /// Removes the requests of `peer` for these blocks; without another request they are queued
+    /// again.
     fn requeue(&mut self, peer: &PeerId, cids: &[Cid], now: Instant) {
         let mut touched: HashSet<SessionId> = HashSet::new();
         // Backwards, so that the oldest ends up first.
@@ -522,7 +525,8 @@ impl BitswapClient {
         }
     }
 
-    /// Charges a peer for unrequested bytes. Its pending requests are hedged, because it may be malicious.
+    /// Charges a peer for unrequested bytes. Its pending requests are hedged, because it may be
+    /// malicious.
     pub fn charge(&mut self, peer_id: PeerId, bytes: u64, now: Instant) {
         self.actions
             .push_back(Action::Note(peer_id, Observation::Unasked { bytes }));
@@ -547,8 +551,8 @@ impl BitswapClient {
             .find(|c| self.wants.contains_key(c))
     }
 
-    /// Wanted blocks (CID as wanted, size) that `peer_id` delivered `at` are stored. True for each that was still
-    /// wanted.
+    /// Wanted blocks (CID as wanted, size) that `peer_id` delivered `at` are stored. True for each
+    /// that was still wanted.
     pub fn arrived(
         &mut self,
         peer_id: PeerId,

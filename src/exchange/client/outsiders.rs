@@ -1,4 +1,5 @@
-//! Sans-IO: on a private node, peers that are not admitted hear only the wants of sessions that fetch from outside.
+//! Sans-IO: on a private node, peers that are not admitted hear only the wants of sessions that
+//! fetch from outside.
 
 use std::time::Instant;
 
@@ -9,7 +10,8 @@ use crate::{
 };
 
 impl BitswapClient {
-    /// Drops the requests at peers that are no longer admitted, and asks those that are now. Returns the latter.
+    /// Drops the requests at peers that are no longer admitted, and asks those that are now.
+    /// Returns the latter.
     pub(crate) fn set_admitted(&mut self, admitted: Admitted, now: Instant) -> Vec<PeerId> {
         let before = std::mem::replace(&mut self.admitted, admitted);
         let has_changed = |id: &PeerId| before.to_content(id) != self.admitted.to_content(id);

@@ -1,4 +1,5 @@
-//! Sans-IO: blocks over the size limit. Their providers are not charged, but get no further requests for them.
+//! Sans-IO: blocks over the size limit. Their providers are not charged, but get no further
+//! requests for them.
 
 use std::time::Instant;
 
@@ -9,7 +10,8 @@ use crate::base::{Cid, PeerId};
 const MAX_NOTED: usize = 64;
 
 impl BitswapClient {
-    /// A peer started a message of `bytes`, which is over the limit: one of the requested blocks is too large.
+    /// A peer started a message of `bytes`, which is over the limit: one of the requested blocks is
+    /// too large.
     pub fn too_long(&mut self, id: PeerId, bytes: u64, now: Instant) {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
@@ -22,7 +24,8 @@ impl BitswapClient {
         }
     }
 
-    /// Records that the peer's block is too large. Other peers may still get a request, because this one may be lying.
+    /// Records that the peer's block is too large. Other peers may still get a request, because
+    /// this one may be lying.
     pub(super) fn mark_oversized(&mut self, id: PeerId, cid: &Cid, bytes: u64, now: Instant) {
         if let Some(peer) = self.peers.get_mut(&id) {
             peer.oversized_message = None;
@@ -45,7 +48,8 @@ impl BitswapClient {
         self.requeue(&id, &[*cid], now);
     }
 
-    /// The length of the message in which a peer sent this block to the session, if it was over the limit.
+    /// The length of the message in which a peer sent this block to the session, if it was over the
+    /// limit.
     pub fn too_large(&self, id: SessionId, cid: &Cid) -> Option<u64> {
         let session = self.sessions.get(&id)?;
         session

@@ -1,4 +1,5 @@
-//! Sans-IO: the client's state of one peer: pending requests, latency and rate, and the wantlist entries to write.
+//! Sans-IO: the client's state of one peer: pending requests, latency and rate, and the wantlist
+//! entries to write.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -20,7 +21,8 @@ const MAX_REMEMBERED: usize = 16_384;
 const PROBE_REQUESTS: usize = 4;
 /// The rate is measured over at least this long.
 const RATE_SPAN: Duration = Duration::from_millis(50);
-/// A peer's queue of requests is limited to what it delivers in this time, in seconds, but is at least two blocks.
+/// A peer's queue of requests is limited to what it delivers in this time, in seconds, but is at
+/// least two blocks.
 const AHEAD_SECONDS: f64 = 10.0;
 /// Blocks that may arrive before one requested earlier: Go nodes send eight at a time.
 const OVERTAKING: u64 = 8;
@@ -31,7 +33,8 @@ pub(super) struct BlockRequest {
     pub(super) at: Instant,
     /// The bytes it counts for in the window.
     pub(super) bytes: usize,
-    /// No other request and no earlier want for this block was pending: its response time is the peer's latency.
+    /// No other request and no earlier want for this block was pending: its response time is the
+    /// peer's latency.
     pub(super) idle: bool,
     /// The peer had sent HAVE.
     pub(super) promised: bool,
@@ -39,7 +42,8 @@ pub(super) struct BlockRequest {
     pub(super) already_listed: bool,
     /// Its number in the order of requests.
     seq: u64,
-    /// When the peer has answered requests for more bytes than this, the response to this one is lost.
+    /// When the peer has answered requests for more bytes than this, the response to this one is
+    /// lost.
     due: u64,
 }
 
@@ -79,8 +83,8 @@ pub(super) struct PeerState {
     last_heard: Option<Instant>,
     /// Messages with blocks that are being received.
     pub(super) arrivals: Arrivals,
-    /// The length of a message over the limit. Which block it contained is unknown, so the peer gets one request at a
-    /// time.
+    /// The length of a message over the limit. Which block it contained is unknown, so the peer
+    /// gets one request at a time.
     pub(super) oversized_message: Option<u64>,
     /// When requests behind a long queue were last hedged.
     queue_hedged: Option<Instant>,
@@ -102,7 +106,8 @@ pub(super) struct PeerState {
     outbox_order: VecDeque<Cid>,
     pub(super) resend: bool,
     pub(super) woken: bool,
-    /// Fingerprints of requested CIDs, with the count of their requests and the value of `seq` at the last.
+    /// Fingerprints of requested CIDs, with the count of their requests and the value of `seq` at
+    /// the last.
     remembered: HashMap<u64, (u8, u32)>,
     seq: u32,
     remembered_order: VecDeque<u64>,
@@ -157,8 +162,8 @@ impl PeerState {
         self.connected && !self.unsupported && self.usable
     }
 
-    /// Whether it can get a request for `bytes`. While sessions compete, the size does not matter: small blocks would
-    /// take the whole window before a large one fits.
+    /// Whether it can get a request for `bytes`. While sessions compete, the size does not matter:
+    /// small blocks would take the whole window before a large one fits.
     pub(super) fn has_capacity(
         &self,
         bytes: usize,
@@ -201,7 +206,8 @@ impl PeerState {
         Some(since + Duration::from_secs_f64(AHEAD_SECONDS))
     }
 
-    /// The requests behind a long queue, the last first, with the expected seconds; without those being received.
+    /// The requests behind a long queue, the last first, with the expected seconds; without those
+    /// being received.
     pub(super) fn long_queue(&mut self, now: Instant) -> Vec<(Cid, f64)> {
         self.queue_hedged = Some(now);
         let Some(pace) = self.pace() else {
@@ -313,8 +319,9 @@ impl PeerState {
         }
     }
 
-    /// Since when silence counts towards a step of lateness. Steady progress of a block postpones every step; other
-    /// bytes show only that the peer is alive and postpone the timeout. Both are bounded.
+    /// Since when silence counts towards a step of lateness. Steady progress of a block postpones
+    /// every step; other bytes show only that the peer is alive and postpone the timeout. Both are
+    /// bounded.
     pub(super) fn silent_since(
         &self,
         step: Lateness,
@@ -332,8 +339,8 @@ impl PeerState {
         }
     }
 
-    /// When the oldest request counts as skipped: later ones were answered, and either so many that its response is
-    /// lost, or no message is being received.
+    /// When the oldest request counts as skipped: later ones were answered, and either so many that
+    /// its response is lost, or no message is being received.
     pub(super) fn too_old_at(&mut self, limits: &ClientLimits) -> Option<Instant> {
         let (_, ask) = self.oldest()?;
         match self.latest_answered > ask.seq {
@@ -362,7 +369,8 @@ impl PeerState {
         usual.clamp(limits.age_floor, arrivals::LONGEST.max(limits.age_floor))
     }
 
-    /// Records that it answered `requests` with `bytes` of blocks at `at`. Returns the time it took, for its reputation.
+    /// Records that it answered `requests` with `bytes` of blocks at `at`. Returns the time it
+    /// took, for its reputation.
     pub(super) fn progress(
         &mut self,
         requests: &[BlockRequest],
@@ -510,7 +518,8 @@ impl PeerState {
     pub(super) fn drain(&mut self, max: usize) -> Option<(Vec<WantlistEntry>, bool)> {
         let full = std::mem::take(&mut self.resend);
         if full {
-            // A new stream starts with the full wantlist, because entries on the old one may be lost.
+            // A new stream starts with the full wantlist, because entries on the old one may be
+            // lost.
             for (cid, kind) in std::mem::take(&mut self.remote) {
                 match self.outbox.get(&cid) {
                     Some(entry) if entry.cancel => {

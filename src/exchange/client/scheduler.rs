@@ -1,5 +1,5 @@
-//! Sans-IO: chooses the peers for requests: a want-block to the best peer, want-haves to several, and a second
-//! want-block when the first is late. Start at [`BitswapClient::schedule`].
+//! Sans-IO: chooses the peers for requests: a want-block to the best peer, want-haves to several,
+//! and a second want-block when the first is late. Start at [`BitswapClient::schedule`].
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -38,7 +38,8 @@ fn class(peer: &PeerState) -> u8 {
 }
 
 impl BitswapClient {
-    /// Requests the session's queued blocks as far as its peers' windows allow, and searches peers for the rest.
+    /// Requests the session's queued blocks as far as its peers' windows allow, and searches peers
+    /// for the rest.
     pub(super) fn schedule(&mut self, id: SessionId, now: Instant) {
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
@@ -112,8 +113,9 @@ impl BitswapClient {
         self.search_peers(id, &stuck, now);
     }
 
-    /// Whether a block was only requested again, from peers that are silent or after all had refused it. The search for it
-    /// continues then, instead of beginning anew with each such request.
+    /// Whether a block was only requested again, from peers that are silent or after all had
+    /// refused it. The search for it continues then, instead of beginning anew with each such
+    /// request.
     fn is_in_doubt(&self, session: &SessionState, cid: &Cid) -> bool {
         let Some(want) = self.wants.get(cid).filter(|_| session.wants.contains(cid)) else {
             return false;
@@ -125,8 +127,8 @@ impl BitswapClient {
         !want.requests.is_empty() && want.requests.iter().all(doubtful)
     }
 
-    /// Schedules the sessions that were blocked by full windows, which may have capacity again. They take turns: those that
-    /// are served now come last the next time.
+    /// Schedules the sessions that were blocked by full windows, which may have capacity again.
+    /// They take turns: those that are served now come last the next time.
     pub(super) fn schedule_blocked(&mut self, now: Instant) {
         let mut served = 0;
         for _ in 0..self.blocked.len() {
@@ -152,8 +154,9 @@ impl BitswapClient {
         }
     }
 
-    /// A wanted block links to blocks of this size. Taken to be as small as their parent, they would all be requested at
-    /// once, and on a slow link later requests would wait behind them for minutes.
+    /// A wanted block links to blocks of this size. Taken to be as small as their parent, they
+    /// would all be requested at once, and on a slow link later requests would wait behind them for
+    /// minutes.
     pub(crate) fn expect_children(&mut self, parent: &Cid, bytes: u32) {
         for id in self
             .wants
@@ -224,10 +227,12 @@ impl BitswapClient {
                 best_full = best_full.min(class);
                 continue;
             }
-            // A peer that sent HAVE is more certain than one that delivered other blocks of the session.
+            // A peer that sent HAVE is more certain than one that delivered other blocks of the
+            // session.
             let doubt = if want.have.contains(&id) { 1.0 } else { 1.25 };
             let eta = peer.eta(session.block_bytes()) * doubt;
-            // Among unresponsive peers the one with the fewest timeouts, so that it is not always the same one.
+            // Among unresponsive peers the one with the fewest timeouts, so that it is not always
+            // the same one.
             let times = want
                 .timeouts
                 .iter()
@@ -257,7 +262,8 @@ impl BitswapClient {
         let Some(peer) = self.peers.get_mut(&peer_id) else {
             return;
         };
-        // Repeating an entry of its wantlist would make it send a block again that is already on its way.
+        // Repeating an entry of its wantlist would make it send a block again that is already on
+        // its way.
         let already_listed =
             (peer.timeouts == 0 || !peer.arrivals.is_empty()) && !skipped && peer.lists_block(&cid);
         peer.add_request(
@@ -286,13 +292,14 @@ impl BitswapClient {
         self.probe_for_hedges(&pending);
     }
 
-    /// Requests the blocks that an unproven peer owes from peers that have delivered. Among many bad providers an ordinary
-    /// hedge most often goes to another bad one.
+    /// Requests the blocks that an unproven peer owes from peers that have delivered. Among many
+    /// bad providers an ordinary hedge most often goes to another bad one.
     pub(super) fn hedge_unproven(&mut self, silent: &PeerId, now: Instant) {
         let Some(peer) = self.peers.get(silent) else {
             return;
         };
-        // Its oldest request stays until it is late, which tells a distant peer from a stalling one.
+        // Its oldest request stays until it is late, which tells a distant peer from a stalling
+        // one.
         let kept = usize::from(peer.lateness == Lateness::InTime);
         for cid in peer.oldest_requests(usize::MAX).into_iter().skip(kept) {
             let unproven = |id: &PeerId| self.peers.get(id).is_some_and(PeerState::is_unproven);
@@ -316,7 +323,8 @@ impl BitswapClient {
         }
     }
 
-    /// Requests the blocks behind a peer's long queue from faster peers, and searches more if none is known.
+    /// Requests the blocks behind a peer's long queue from faster peers, and searches more if none
+    /// is known.
     pub(super) fn hedge_long_queue(&mut self, slow: &PeerId, now: Instant) {
         let Some(peer) = self.peers.get_mut(slow) else {
             return;
@@ -338,7 +346,8 @@ impl BitswapClient {
         }
     }
 
-    /// Sends a second request for a block, if the other peer is expected to deliver it within `seconds`.
+    /// Sends a second request for a block, if the other peer is expected to deliver it within
+    /// `seconds`.
     fn ask_second(&mut self, cid: Cid, seconds: f64, now: Instant) {
         let Some(want) = self.wants.get(&cid).filter(|want| want.requests.len() == 1) else {
             return;
@@ -361,7 +370,8 @@ impl BitswapClient {
         }
     }
 
-    /// Searches peers for the blocks `stuck`: by want-haves to more connected peers, then through routing.
+    /// Searches peers for the blocks `stuck`: by want-haves to more connected peers, then through
+    /// routing.
     pub(super) fn search_peers(&mut self, id: SessionId, stuck: &[Cid], now: Instant) {
         let limits = self.limits;
         let Some(session) = self.sessions.get_mut(&id) else {
@@ -415,7 +425,8 @@ impl BitswapClient {
         }
     }
 
-    /// Runs the session's expired timers: more want-haves, another search, another round after refusals.
+    /// Runs the session's expired timers: more want-haves, another search, another round after
+    /// refusals.
     pub(super) fn tick_session(&mut self, id: SessionId, now: Instant) {
         let limits = self.limits;
         let Some(session) = self.sessions.get_mut(&id) else {
@@ -466,8 +477,8 @@ impl BitswapClient {
         }
     }
 
-    /// Cancels a want at peers that refused it or sent no presence, so that they can get it again: their response may
-    /// have been lost or have changed.
+    /// Cancels a want at peers that refused it or sent no presence, so that they can get it again:
+    /// their response may have been lost or have changed.
     fn forget_answers(&mut self, cid: &Cid) {
         let Some(want) = self.wants.get_mut(cid) else {
             return;

@@ -1,4 +1,5 @@
-//! Sans-IO: timers of the client: hedges the requests of late peers, expires those of silent ones, runs session timers.
+//! Sans-IO: timers of the client: hedges the requests of late peers, expires those of silent ones,
+//! runs session timers.
 
 use std::time::Instant;
 
@@ -105,7 +106,8 @@ impl BitswapClient {
         }
     }
 
-    /// Expires all pending requests of a silent peer: it is charged, and the blocks are requested from others.
+    /// Expires all pending requests of a silent peer: it is charged, and the blocks are requested
+    /// from others.
     fn give_up(&mut self, id: PeerId, now: Instant) {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
@@ -115,8 +117,8 @@ impl BitswapClient {
             return self.mark_oversized(id, cid, bytes, now);
         }
         let promised = peer.requests.values().any(|a| a.promised);
-        // Entries that were not written again must be now, because the response may be lost, unless it is being
-        // received.
+        // Entries that were not written again must be now, because the response may be lost, unless
+        // it is being received.
         let lost = peer.arrivals.is_empty();
         let requests: Vec<(Cid, bool)> = pending
             .iter()
@@ -149,7 +151,8 @@ impl BitswapClient {
         for cid in &already_listed {
             self.skipped(&id, cid);
         }
-        // It stays a partner with few requests and the lowest preference, because it may be the only one.
+        // It stays a partner with few requests and the lowest preference, because it may be the
+        // only one.
         self.requeue(&id, &pending, now);
     }
 

@@ -1,4 +1,5 @@
-//! Sans-IO: the pending wants of sessions and their progress: for timeouts, and to show users why a request is slow.
+//! Sans-IO: the pending wants of sessions and their progress: for timeouts, and to show users why a
+//! request is slow.
 
 use std::time::{Duration, Instant};
 
@@ -36,9 +37,9 @@ impl BitswapClient {
         self.sessions.len()
     }
 
-    /// Whether a peer may still deliver a block of the session: one that has a request for it or gets it when its window
-    /// has capacity, or one that has delivered before and has not refused it. Unknown peers do not count, since many never
-    /// answer a want-have.
+    /// Whether a peer may still deliver a block of the session: one that has a request for it or
+    /// gets it when its window has capacity, or one that has delivered before and has not refused
+    /// it. Unknown peers do not count, since many never answer a want-have.
     pub(crate) fn may_deliver(&self, id: SessionId) -> bool {
         let is_proven = |id: &PeerId| self.peers.get(id).is_some_and(|peer| !peer.is_unproven());
         let Some(session) = self.sessions.get(&id) else {
@@ -71,8 +72,9 @@ impl BitswapClient {
             .max()
     }
 
-    /// When a block last came closer: the session got another one, or a peer with which the block waits for its turn
-    /// answered a request. Peers that have refused or skipped requests do not count, since they may never send it.
+    /// When a block last came closer: the session got another one, or a peer with which the block
+    /// waits for its turn answered a request. Peers that have refused or skipped requests do not
+    /// count, since they may never send it.
     pub(crate) fn last_progress(&self, id: SessionId, cid: &Cid) -> Option<Instant> {
         let session = self.sessions.get(&id)?;
         let want = self.wants.get(cid)?;
@@ -104,7 +106,8 @@ impl BitswapClient {
             .max()
     }
 
-    /// The sessions that wait for blocks, the longest waiting first, at most `limit`: those of one request, or all.
+    /// The sessions that wait for blocks, the longest waiting first, at most `limit`: those of one
+    /// request, or all.
     pub fn waits(&self, request: Option<&str>, limit: usize, now: Instant) -> Vec<SessionWait> {
         let wanted = self
             .sessions

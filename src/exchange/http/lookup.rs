@@ -1,4 +1,5 @@
-//! A session's lookup at the delegated routers: adds the providers that they name, by Bitswap or by HTTP.
+//! A session's lookup at the delegated routers: adds the providers that they name, by Bitswap or by
+//! HTTP.
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 

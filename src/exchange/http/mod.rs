@@ -1,7 +1,8 @@
 //! Fetches blocks from gateways and HTTP providers, and from the peers that delegated routers name.
 //!
-//! The Bitswap client treats an HTTP source as a peer, so windows, hedging and reputation apply unchanged. A task for each
-//! source ([`source`]) turns a want-have into `HEAD` and a want-block into `GET` ([`request`]).
+//! The Bitswap client treats an HTTP source as a peer, so windows, hedging and reputation apply
+//! unchanged. A task for each source ([`source`]) turns a want-have into `HEAD` and a want-block
+//! into `GET` ([`request`]).
 
 mod lookup;
 mod pace;

@@ -1,4 +1,5 @@
-//! Sans-IO: spaces the requests to a source that has refused some, until their rate is one that it admits.
+//! Sans-IO: spaces the requests to a source that has refused some, until their rate is one that it
+//! admits.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Single requests to a trustless gateway: whether it has a block, and the block, which is hashed before it is used.
+//! Single requests to a trustless gateway: whether it has a block, and the block, which is hashed
+//! before it is used.
 
 use std::{sync::Arc, time::Duration};
 
@@ -19,7 +20,8 @@ use crate::{
     web::{Body, Response},
 };
 
-/// For the head of a response, and between the pieces of its body. Gateways search for 30 s before they answer 504.
+/// For the head of a response, and between the pieces of its body. Gateways search for 30 s before
+/// they answer 504.
 const SILENCE: Duration = Duration::from_secs(35);
 /// For a whole block, without the waits of this node's rate limits.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(300);
@@ -102,8 +104,8 @@ pub(super) async fn download(
     Ok(Answer::Delivered)
 }
 
-/// What it means if the body of this response does not match the CID. Only wrong bytes that claim to be a block
-/// lead to a ban: proxies send their notices in any type.
+/// What it means if the body of this response does not match the CID. Only wrong bytes that claim
+/// to be a block lead to a ban: proxies send their notices in any type.
 fn cause_of_mismatch(response: &Response) -> Failure {
     let ends_by_close = response.version() < Version::HTTP_2
         && response.body().size_hint().exact().is_none()

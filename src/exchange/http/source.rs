@@ -1,4 +1,5 @@
-//! The task of one HTTP source: runs the requests of its wantlist at a pace that it admits, and pauses after a failure.
+//! The task of one HTTP source: runs the requests of its wantlist at a pace that it admits, and
+//! pauses after a failure.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -23,12 +24,14 @@ use crate::{
     routing::http::Failure,
 };
 
-/// Requests of each kind at a time. They are counted apart, because a gateway holds a `HEAD` while it searches.
+/// Requests of each kind at a time. They are counted apart, because a gateway holds a `HEAD` while
+/// it searches.
 const PROBES: usize = 64;
 const DOWNLOADS: usize = 32;
 /// A source without requests for this long is removed, unless a session lists it.
 const IDLE: Duration = Duration::from_secs(10);
-/// Bounds of the pause after a failure. For the rest of its backoff a source is the last choice, as a peer is.
+/// Bounds of the pause after a failure. For the rest of its backoff a source is the last choice, as
+/// a peer is.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(10));
 
 pub(super) async fn run(inner: Arc<Inner>, source: Arc<Source>) {
@@ -124,7 +127,8 @@ async fn serve(inner: &Arc<Inner>, source: &Source, pace: &mut Pace) -> Result<(
             Err(failure) => {
                 pace.refused(began, failure.retry_after(), time::now());
 
-                // The downloads that the source has admitted are never dropped for one that it has not.
+                // The downloads that the source has admitted are never dropped for one that it has
+                // not.
                 if downloads.running.is_empty() && (!failure.is_busy() || pace.refuses_all()) {
                     return Err(failure);
                 }
@@ -181,7 +185,8 @@ impl<'a> Requests<'a> {
         }
     }
 
-    /// Queues a request that has failed, ahead of the others: a reader most likely waits for its block.
+    /// Queues a request that has failed, ahead of the others: a reader most likely waits for its
+    /// block.
     fn repeat(&mut self, cid: Cid) {
         self.wanted.insert(cid, None);
         self.queue.push_front(cid);

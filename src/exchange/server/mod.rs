@@ -1,8 +1,8 @@
-//! Sans-IO: the Bitswap server: peers' wantlists and the order of replies, by fair queueing between peers and by
-//! priority for each.
+//! Sans-IO: the Bitswap server: peers' wantlists and the order of replies, by fair queueing between
+//! peers and by priority for each.
 //!
-//! The caller looks up the size of every wanted block, passes both to [`BitswapServer::wants`], takes replies with
-//! [`BitswapServer::pop`] and reports them with [`BitswapServer::sent`].
+//! The caller looks up the size of every wanted block, passes both to [`BitswapServer::wants`],
+//! takes replies with [`BitswapServer::pop`] and reports them with [`BitswapServer::sent`].
 
 use std::{
     cmp::Reverse,
@@ -129,8 +129,8 @@ struct Ledger {
 }
 
 impl Ledger {
-    /// Whether the next response fits into the peer's `share` of outstanding bytes. A peer without any gets a response
-    /// of any size, or of up to `reserve` bytes when no share is left.
+    /// Whether the next response fits into the peer's `share` of outstanding bytes. A peer without
+    /// any gets a response of any size, or of up to `reserve` bytes when no share is left.
     fn has_capacity(&self, share: usize, reserve: usize) -> bool {
         let next = self
             .queue
@@ -143,12 +143,12 @@ impl Ledger {
     }
 }
 
-/// Bytes beyond [`ServerLimits::total_bytes`] for peers without outstanding replies, so that peers that do not read
-/// cannot block them; and the most bytes for each of them.
+/// Bytes beyond [`ServerLimits::total_bytes`] for peers without outstanding replies, so that peers
+/// that do not read cannot block them; and the most bytes for each of them.
 const RESERVE: (usize, usize) = (64 * 1024 * 1024, 1024 * 1024 + BLOCK_OVERHEAD);
 
-/// A queue of at most this many bytes leaves in replies of [`SMALL_REPLY_BYTES`]. Kubo wants 32 blocks at a time, and
-/// asks for more only when it has stored a whole message.
+/// A queue of at most this many bytes leaves in replies of [`SMALL_REPLY_BYTES`]. Kubo wants 32
+/// blocks at a time, and asks for more only when it has stored a whole message.
 const SHORT_QUEUE_BYTES: usize = 64 * 1024;
 const SMALL_REPLY_BYTES: usize = 8 * 1024;
 
@@ -252,7 +252,8 @@ impl BitswapServer {
         }
     }
 
-    /// Whether a block is in an outstanding reply to the peer; records whether it is requested again.
+    /// Whether a block is in an outstanding reply to the peer; records whether it is requested
+    /// again.
     fn sending(&mut self, peer: &PeerId, cid: &Cid, requested_again: bool) -> bool {
         let sending = self
             .peers
@@ -311,7 +312,8 @@ impl BitswapServer {
         }
     }
 
-    /// Frees a slot for a want of `priority`: evicts one for a missing block, else one of lower priority.
+    /// Frees a slot for a want of `priority`: evicts one for a missing block, else one of lower
+    /// priority.
     fn evict_for(&mut self, peer: &PeerId, priority: i32) -> bool {
         let Some(ledger) = self.peers.get(peer) else {
             return false;
@@ -408,7 +410,8 @@ impl BitswapServer {
         }
     }
 
-    /// Queues a newly stored block for the peers that want its multihash, under any CID. True when there are any.
+    /// Queues a newly stored block for the peers that want its multihash, under any CID. True when
+    /// there are any.
     pub fn came(&mut self, cid: &Cid, size: u32) -> bool {
         let Some(waiting) = self.waiting.remove(cid.hash()) else {
             return false;
@@ -434,7 +437,8 @@ impl BitswapServer {
 
     /// The next reply: for the least served peer among those within their limits.
     pub fn pop(&mut self) -> Option<ReplyJob> {
-        // A peer may use an eighth of the free bytes, so that many slow readers leave some for others.
+        // A peer may use an eighth of the free bytes, so that many slow readers leave some for
+        // others.
         let share = (self.limits.total_bytes.saturating_sub(self.outstanding) / 8)
             .min(self.limits.peer_bytes);
         let reserve = if self.outstanding < self.limits.total_bytes + RESERVE.0 {
@@ -516,7 +520,8 @@ impl BitswapServer {
         self.give_back(peer, bytes);
     }
 
-    /// Reports a popped reply of `bytes` as failed: those of its blocks that were requested again are queued.
+    /// Reports a popped reply of `bytes` as failed: those of its blocks that were requested again
+    /// are queued.
     pub fn failed(&mut self, peer: &PeerId, bytes: usize) {
         for (cid, sending) in self.give_back(peer, bytes) {
             let Sending {
@@ -563,8 +568,8 @@ impl BitswapServer {
             .collect()
     }
 
-    /// A block of a popped reply was removed from the store before it was read, and the peer gets a DONT_HAVE: the want
-    /// becomes one for a missing block.
+    /// A block of a popped reply was removed from the store before it was read, and the peer gets a
+    /// DONT_HAVE: the want becomes one for a missing block.
     pub fn vanished(&mut self, peer: &PeerId, cid: &Cid) {
         let Some(ledger) = self.peers.get_mut(peer) else {
             return;
@@ -590,7 +595,8 @@ impl BitswapServer {
         self.outstanding >= self.limits.total_bytes
     }
 
-    /// Removes a disconnected peer. Its popped replies are still reported with [`BitswapServer::sent`].
+    /// Removes a disconnected peer. Its popped replies are still reported with
+    /// [`BitswapServer::sent`].
     pub fn gone(&mut self, peer: &PeerId) {
         let Some(ledger) = self.peers.remove(peer) else {
             return;

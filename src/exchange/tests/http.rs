@@ -170,7 +170,8 @@ async fn late_gateway(
     .await
 }
 
-/// A router that names one peer: as a provider at `provided_at`, and when it is asked for the peer, at `found_at`.
+/// A router that names one peer: as a provider at `provided_at`, and when it is asked for the peer,
+/// at `found_at`.
 async fn router(peer: PeerId, provided_at: Vec<Multiaddr>, found_at: Vec<Multiaddr>) -> Endpoint {
     let mock = serve(None, move |request| {
         let addrs = if request.uri().path().starts_with("/routing/v1/peers/") {

@@ -129,8 +129,8 @@ fn named(tag: u32, peer: PeerId, addrs: &[Multiaddr]) -> Vec<u8> {
     field
 }
 
-/// Fetches a block by a DHT server that names departed providers, and then the holder. `FIND_NODE` has the holder's
-/// current address; its record has `recorded`, if given.
+/// Fetches a block by a DHT server that names departed providers, and then the holder. `FIND_NODE`
+/// has the holder's current address; its record has `recorded`, if given.
 async fn fetch_behind(departed: usize, their_addrs: &[Multiaddr], recorded: Option<&[Multiaddr]>) {
     let holder = dht_client().await;
     let server = dht_client().await;

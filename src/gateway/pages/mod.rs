@@ -1,4 +1,5 @@
-//! Sans-IO: the gateway's own HTML pages. `maud` escapes every value, and the pages need no script or other file.
+//! Sans-IO: the gateway's own HTML pages. `maud` escapes every value, and the pages need no script
+//! or other file.
 //!
 //! The conformance tests compare the markup of breadcrumbs, entry links and CID links literally.
 
@@ -77,7 +78,8 @@ impl Links<'_> {
         }
     }
 
-    /// A link to content by its own CID. A site's domain has no `/ipfs`, so there it leads to the CID inspector.
+    /// A link to content by its own CID. A site's domain has no `/ipfs`, so there it leads to the
+    /// CID inspector.
     fn by_cid(&self, cid: &Cid, name: Option<&[u8]>) -> Markup {
         let cid = cid.to_string();
         let label = if cid.len() > 16 {

@@ -29,7 +29,8 @@ impl Ancestry {
         }
     }
 
-    /// Follows a link, whose name may be empty, of the block `depth` links below the start. Errors if a rule denies it.
+    /// Follows a link, whose name may be empty, of the block `depth` links below the start. Errors
+    /// if a rule denies it.
     pub(super) fn enter(
         &mut self,
         gateway: &Gateway,

@@ -1,4 +1,5 @@
-//! CAR responses: the blocks that prove a path, then those of the scope, depth first (IPIP-402, IPIP-412).
+//! CAR responses: the blocks that prove a path, then those of the scope, depth first (IPIP-402,
+//! IPIP-412).
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -192,7 +193,8 @@ fn named_links(reader: &Reader, cid: &Cid, block: &Bytes) -> Result<Vec<(Cid, Ve
         .collect())
 }
 
-/// Adds the links in the value at `path`, each with its keys and indexes as `a/0/b/`. The decoders limit the depth.
+/// Adds the links in the value at `path`, each with its keys and indexes as `a/0/b/`. The decoders
+/// limit the depth.
 fn collect_links(value: &Ipld, path: &[u8], links: &mut Vec<(Cid, Vec<u8>)>) {
     let below = |key: &str| -> Vec<u8> {
         path.iter()

@@ -1,4 +1,5 @@
-//! Walks sharded directories, and reads one page of a directory without the shards of the other pages.
+//! Walks sharded directories, and reads one page of a directory without the shards of the other
+//! pages.
 
 use bytes::Bytes;
 
@@ -99,7 +100,8 @@ impl ShardWalk {
     }
 }
 
-/// Up to `limit` entries after the one with that name: by name, or by hash if the directory is sharded.
+/// Up to `limit` entries after the one with that name: by name, or by hash if the directory is
+/// sharded.
 pub async fn page(
     reader: &Reader,
     cid: Cid,

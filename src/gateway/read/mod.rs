@@ -1,7 +1,8 @@
 //! Walks of DAGs for responses.
 //!
-//! The readers of `content` keep up to 16 MiB of blocks ahead in memory, which a thousand slow clients would multiply.
-//! These walks read a block when the client wants it, and fetch ahead only into the store.
+//! The readers of `content` keep up to 16 MiB of blocks ahead in memory, which a thousand slow
+//! clients would multiply. These walks read a block when the client wants it, and fetch ahead only
+//! into the store.
 
 mod ancestry;
 mod car;
@@ -51,7 +52,8 @@ pub type Pieces = BoxStream<'static, Result<Bytes>>;
 pub struct Reader {
     pub gateway: Arc<Gateway>,
     pub blocks: BlockReader,
-    /// The cluster's pin that covers the request, if the client may ask for the links of these blocks next.
+    /// The cluster's pin that covers the request, if the client may ask for the links of these
+    /// blocks next.
     pub pin: Option<Arc<Cid>>,
     /// Whether it may ask another gateway of the cluster for them.
     pub reports_links: bool,

@@ -96,7 +96,8 @@ impl Reader {
         loop {
             let cid = trail.cid;
             let left = &names[trail.parents.len()..];
-            // A rule for a path holds wherever its root is linked, and may allow one entry of a denied folder.
+            // A rule for a path holds wherever its root is linked, and may allow one entry of a
+            // denied folder.
             self.gateway.check_path(&cid, left)?;
             let Some(name) = left.first() else {
                 return Ok(trail);

@@ -43,7 +43,8 @@ struct TarWalk {
     buffer: BytesMut,
     root: Option<Cid>,
     open: Vec<OpenDirectory>,
-    /// A name with `../` may collide with a symbolic link and be written through it, so no archive has both.
+    /// A name with `../` may collide with a symbolic link and be written through it, so no archive
+    /// has both.
     has_symlinks: bool,
     has_relative_names: bool,
 }
@@ -178,7 +179,8 @@ impl TarWalk {
     }
 }
 
-/// Checks all names at once, so that a bad one in the root fails the request before the response begins.
+/// Checks all names at once, so that a bad one in the root fails the request before the response
+/// begins.
 fn plain_entries(block: &Bytes, depth: usize) -> Result<Entries> {
     let links = PbNode::decode_shared(block)?.links;
     let mut seen = HashSet::new();
@@ -191,7 +193,8 @@ fn plain_entries(block: &Bytes, depth: usize) -> Result<Entries> {
     Ok(Entries::Plain(links.into_iter()))
 }
 
-/// Resolves each leading `../` of a name in a directory at `depth`; returns the depth that remains and the bare name.
+/// Resolves each leading `../` of a name in a directory at `depth`; returns the depth that remains
+/// and the bare name.
 fn locate(mut depth: usize, name: &[u8]) -> Result<(usize, &[u8])> {
     let mut bare = name;
     while let Some(rest) = bare.strip_prefix(b"../") {

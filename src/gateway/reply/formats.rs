@@ -74,7 +74,8 @@ impl Reply<'_> {
         self.stream(head, pieces).await
     }
 
-    /// A node that is no UnixFS: its block, or a page for browsers. Codecs are not converted (IPIP-524).
+    /// A node that is no UnixFS: its block, or a page for browsers. Codecs are not converted
+    /// (IPIP-524).
     pub(super) async fn ipld_node(&self, Found { trail, block, .. }: Found) -> Result<Response> {
         let codec = Codec::from(trail.cid.codec());
         if self.pin.is_some() {

@@ -17,7 +17,8 @@ pub const IPFS_URI: HeaderName = HeaderName::from_static("ipfs-uri");
 pub const X_IPFS_PATH: HeaderName = HeaderName::from_static("x-ipfs-path");
 pub const X_IPFS_ROOTS: HeaderName = HeaderName::from_static("x-ipfs-roots");
 
-/// nginx takes a head of 4 KiB by default; the rest is for the status line and the headers of the server.
+/// nginx takes a head of 4 KiB by default; the rest is for the status line and the headers of the
+/// server.
 const MAX_HEADER_BYTES: usize = 3900;
 
 /// How long a response may be cached.

@@ -18,7 +18,8 @@ use crate::{
 
 /// Entries on a page.
 const PAGE_ENTRIES: usize = 1000;
-/// A larger block without links is taken for a file of its size, unread: the difference is lost in rounding.
+/// A larger block without links is taken for a file of its size, unread: the difference is lost in
+/// rounding.
 const LEAF_BYTES: u32 = 16 * 1024;
 
 impl Reply<'_> {
@@ -57,7 +58,8 @@ impl Reply<'_> {
         Ok(head.with_page(pages::listing(&self.links(), listing)))
     }
 
-    /// The headers of a generated page. One with `unknown` entries changes when their blocks arrive.
+    /// The headers of a generated page. One with `unknown` entries changes when their blocks
+    /// arrive.
     pub(super) fn page_head(&self, trail: &Trail, kind: &str, unknown: usize) -> Head {
         let mut head = self.head(trail, |cid| {
             format!("{kind}-{}-{unknown}_CID-{cid}", env!("CARGO_PKG_VERSION"))

@@ -1,4 +1,5 @@
-//! Sans-IO: the `Content-Type` of a file. The name comes first, so that HTML in a `.txt` file stays text.
+//! Sans-IO: the `Content-Type` of a file. The name comes first, so that HTML in a `.txt` file stays
+//! text.
 
 use serde::de::IgnoredAny;
 

@@ -1,4 +1,5 @@
-//! Makes the response for a content path: resolves the name and the path, then picks the representation.
+//! Makes the response for a content path: resolves the name and the path, then picks the
+//! representation.
 
 mod file;
 mod formats;
@@ -148,7 +149,8 @@ pub async fn content(
     Ok(response)
 }
 
-/// Dates content under a name by its resolution. The date validates no request: a name may move twice in a second.
+/// Dates content under a name by its resolution. The date validates no request: a name may move
+/// twice in a second.
 fn set_modified_now(response: &mut Response) {
     let now = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(time::unix_ms()));
     response
@@ -156,12 +158,14 @@ fn set_modified_now(response: &mut Response) {
         .insert(header::LAST_MODIFIED, now.parse().expect("a date is ASCII"));
 }
 
-/// Whether the URL has a slash after `/ipfs/CID`, which limits the scope of a service worker to that root.
+/// Whether the URL has a slash after `/ipfs/CID`, which limits the scope of a service worker to
+/// that root.
 fn is_below_root(url: Url<'_>) -> bool {
     url.path.trim_start_matches('/').matches('/').count() > 1
 }
 
-/// Errors if `gateway.serve` excludes the root. Returns the pin that covers it, if only the cluster's pins are served.
+/// Errors if `gateway.serve` excludes the root. Returns the pin that covers it, if only the
+/// cluster's pins are served.
 async fn check_served(gateway: &Gateway, content: &Content, root: Cid) -> Result<Option<Arc<Cid>>> {
     let is_inline = root.hash().code() == Hash::Identity.code();
     match gateway.options.serve {
@@ -258,7 +262,8 @@ impl Reply<'_> {
         })
     }
 
-    /// The headers that all representations have. `tag` makes the entity tag of the CID at the end of the path.
+    /// The headers that all representations have. `tag` makes the entity tag of the CID at the end
+    /// of the path.
     fn head(&self, trail: &Trail, tag: impl FnOnce(&str) -> String) -> Head {
         let cid = trail.cid.to_string();
         let rest = self.path.rest();
@@ -288,7 +293,8 @@ impl Reply<'_> {
         }
     }
 
-    /// The reader for a page with links by CID. The cluster's other gateways learn of them, and of the path to them.
+    /// The reader for a page with links by CID. The cluster's other gateways learn of them, and of
+    /// the path to them.
     async fn page_reader(&self, trail: &Trail) -> Result<Reader> {
         let reader = Reader {
             reports_links: self.pin.is_some(),

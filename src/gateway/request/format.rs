@@ -1,4 +1,5 @@
-//! Sans-IO: the representation that a request wants, from its query and `Accept` header. The query wins (IPIP-523).
+//! Sans-IO: the representation that a request wants, from its query and `Accept` header. The query
+//! wins (IPIP-523).
 
 use std::ops::Range;
 
@@ -162,7 +163,8 @@ impl Wanted {
     }
 }
 
-/// Listings encode the non-ASCII characters of `filename` twice, as Kubo's do and the conformance tests demand.
+/// Listings encode the non-ASCII characters of `filename` twice, as Kubo's do and the conformance
+/// tests demand.
 fn decode_filename(name: &str) -> String {
     let decoded = percent_decode_str(name)
         .decode_utf8()
@@ -176,7 +178,8 @@ fn decode_filename(name: &str) -> String {
         .collect()
 }
 
-/// The item of `Accept` with the highest weight among those of a known format, or of `only` that one.
+/// The item of `Accept` with the highest weight among those of a known format, or of `only` that
+/// one.
 fn preferred(accept: &str, only: Option<Format>) -> Option<(Format, &str)> {
     let mut best = None;
     let mut best_weight = 0.0;

@@ -1,4 +1,5 @@
-//! Sans-IO: maps the host and path of a request to a content path, for path, subdomain and DNSLink gateways.
+//! Sans-IO: maps the host and path of a request to a content path, for path, subdomain and DNSLink
+//! gateways.
 
 use std::net::IpAddr;
 
@@ -51,7 +52,8 @@ impl Mount {
 pub enum Route {
     Content(Box<ContentPath>, Mount),
     Redirect(StatusCode, String),
-    /// An unlisted host: a site if it has a DNSLink, otherwise a path gateway. [`Url::route_as`] continues.
+    /// An unlisted host: a site if it has a DNSLink, otherwise a path gateway. [`Url::route_as`]
+    /// continues.
     Unlisted(Name),
     /// A path on the gateway's own host outside `/ipfs` and `/ipns`.
     Other,
@@ -221,7 +223,8 @@ fn content_path(namespace: &str, below: &str) -> Result<ContentPath> {
     ContentPath::new(parse_root(namespace, root)?, root, rest)
 }
 
-/// As [`Root::parse`], but a key may have the wrong codec, which it gets when a peer ID is converted like a CIDv0.
+/// As [`Root::parse`], but a key may have the wrong codec, which it gets when a peer ID is
+/// converted like a CIDv0.
 fn parse_root(namespace: &str, text: &str) -> Result<Root> {
     if namespace == "ipns"
         && text.len() <= 2 * MAX_LABEL_BYTES

@@ -1,4 +1,5 @@
-//! Sans-IO: what a request asks for: the content ([`route`], from host and path) and its representation ([`Wanted`]).
+//! Sans-IO: what a request asks for: the content ([`route`], from host and path) and its
+//! representation ([`Wanted`]).
 
 mod format;
 mod host;

@@ -1,4 +1,5 @@
-//! Sans-IO: content paths in URLs. Names are bytes, as in UnixFS, so that every entry of a listing has a link.
+//! Sans-IO: content paths in URLs. Names are bytes, as in UnixFS, so that every entry of a listing
+//! has a link.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
@@ -120,7 +121,8 @@ pub fn decode_segments(path: &str) -> Result<Vec<Vec<u8>>> {
     Ok(names.map(<[u8]>::to_vec).collect())
 }
 
-/// The path without its `.` and `..` (RFC 3986), if it has any. It never begins with `//`, which would name a host.
+/// The path without its `.` and `..` (RFC 3986), if it has any. It never begins with `//`, which
+/// would name a host.
 pub fn without_dots(path: &str) -> Option<String> {
     path.split('/').find(|name| matches!(*name, "." | ".."))?;
 

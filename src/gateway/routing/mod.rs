@@ -1,7 +1,7 @@
 //! The server of delegated routing, <https://specs.ipfs.tech/routing/http-routing-v1/>.
 //!
-//! It answers from this node's records and the DHT. It never asks the node's own routers: two nodes that name each other
-//! would pass a request back and forth.
+//! It answers from this node's records and the DHT. It never asks the node's own routers: two nodes
+//! that name each other would pass a request back and forth.
 
 mod names;
 mod peers;

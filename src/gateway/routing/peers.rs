@@ -73,7 +73,8 @@ impl RoutingApi {
     }
 }
 
-/// Sends the records that pass the request's filters: as a stream if it asks for one, or else as the list `field`.
+/// Sends the records that pass the request's filters: as a stream if it asks for one, or else as
+/// the list `field`.
 pub(super) async fn reply(request: &Parts, field: &str, found: Found) -> Result<Response, Refusal> {
     let is_streamed = lists(request, header::ACCEPT, NDJSON);
     if !is_streamed {

@@ -61,8 +61,8 @@ impl BodyMeter {
     }
 }
 
-/// Makes an upload fail once `token` is no longer valid. [`until_revoked`] does not notice that while the caller leaves
-/// the response unread.
+/// Makes an upload fail once `token` is no longer valid. [`until_revoked`] does not notice that
+/// while the caller leaves the response unread.
 pub(super) fn upload_until_revoked(request: &mut Request, token: Arc<Token>) {
     let pieces = std::mem::take(request.body_mut()).into_data_stream();
     let checked = move |piece| {

@@ -1,7 +1,8 @@
 //! A daemon's copy of the tokens of its cluster, and the first token, which comes from a file.
 //!
-//! The copy is compared with the leader's every second while a token is in use, and before a request for which it is too
-//! old or lacks the token. Without a leader the last copy counts. Start reading at [`ClusterTokens::find`].
+//! The copy is compared with the leader's every second while a token is in use, and before a
+//! request for which it is too old or lacks the token. Without a leader the last copy counts. Start
+//! reading at [`ClusterTokens::find`].
 
 use std::{
     collections::HashMap,
@@ -65,7 +66,8 @@ struct Progress {
 }
 
 impl ClusterTokens {
-    /// Follows the cluster until `tasks` stop. An API that does not require tokens asks only when it is shown one.
+    /// Follows the cluster until `tasks` stop. An API that does not require tokens asks only when
+    /// it is shown one.
     pub(super) fn start(
         cluster: Cluster,
         first: Option<SecretHash>,
@@ -105,7 +107,8 @@ impl ClusterTokens {
     pub(super) async fn find(&self, hash: &SecretHash) -> Result<Arc<Token>, Refusal> {
         self.was_used.store(true, Ordering::Relaxed);
 
-        // The cluster may have revoked it. The copy from the daemon's start, before it began to join, still has it.
+        // The cluster may have revoked it. The copy from the daemon's start, before it began to
+        // join, still has it.
         let is_first = self
             .first
             .as_ref()
@@ -225,7 +228,8 @@ impl ClusterTokens {
             let compared =
                 tokio::time::timeout(TIMEOUT, Box::pin(self.compare(&mut progress))).await;
             let has_failed = !matches!(compared, Ok(Ok(())));
-            // Without a leader the next comparison takes its whole time too, and requests should not wait for each.
+            // Without a leader the next comparison takes its whole time too, and requests should
+            // not wait for each.
             let fresh_until = time::since_boot()
                 + if has_failed {
                     MAX_AGE + TIMEOUT
@@ -287,7 +291,8 @@ impl ClusterTokens {
         Ok(())
     }
 
-    /// Replaces the copy. Tokens that stay keep their requests and rate limits; the requests of the others end.
+    /// Replaces the copy. Tokens that stay keep their requests and rate limits; the requests of the
+    /// others end.
     fn adopt(&self, records: Vec<ApiTokenRecord>) {
         self.replica.send_modify(|replica| {
             let mut former = std::mem::take(&mut replica.tokens);

@@ -10,8 +10,8 @@ const JOIN_PREFIX: &str = "ipk1_";
 /// A shorter word only mentions a prefix.
 const MIN_SECRET_BYTES: usize = 16;
 
-/// The SHA-256 of a secret. A secret has 192 random bits, so its hash needs neither salt nor stretching, and the time
-/// of a lookup by hash reveals nothing about it.
+/// The SHA-256 of a secret. A secret has 192 random bits, so its hash needs neither salt nor
+/// stretching, and the time of a lookup by hash reveals nothing about it.
 pub(super) type SecretHash = [u8; 32];
 
 pub(super) fn secret(random: [u8; 24]) -> String {
@@ -31,8 +31,8 @@ pub(super) fn hash(secret: &[u8]) -> SecretHash {
     Sha256::digest(secret).into()
 }
 
-/// The hash of the secret in an `Authorization` header; `None` if it has none, such as one meant for a proxy. With
-/// Basic the secret is the password, or the user name.
+/// The hash of the secret in an `Authorization` header; `None` if it has none, such as one meant
+/// for a proxy. With Basic the secret is the password, or the user name.
 pub(super) fn presented(header: &[u8]) -> Option<SecretHash> {
     let hashed = |text: &[u8]| text.starts_with(PREFIX.as_bytes()).then(|| hash(text));
     let (scheme, value) = header.split_at(header.iter().position(|&byte| byte == b' ')?);

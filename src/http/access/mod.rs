@@ -1,7 +1,9 @@
-//! Decides which requests reach their handlers: browser guards, tokens, scopes, rate and body limits, the audit log.
+//! Decides which requests reach their handlers: browser guards, tokens, scopes, rate and body
+//! limits, the audit log.
 //!
-//! Invariants: where tokens are required, no TCP caller is trusted for its address, because a proxy makes every caller
-//! look local; a request ends with its token; no secret is stored or logged. Start reading at [`Access::serve`].
+//! Invariants: where tokens are required, no TCP caller is trusted for its address, because a proxy
+//! makes every caller look local; a request ends with its token; no secret is stored or logged.
+//! Start reading at [`Access::serve`].
 
 mod audit;
 mod bodies;
@@ -69,7 +71,8 @@ impl Caller {
         self.grant().map(|grant| grant.name.as_str())
     }
 
-    /// Whether its token is stored on this node alone, so that another member may have one of the same name.
+    /// Whether its token is stored on this node alone, so that another member may have one of the
+    /// same name.
     pub fn is_of_this_node(&self) -> bool {
         self.0
             .as_ref()
@@ -81,7 +84,8 @@ impl Caller {
         self.0.as_ref().is_none_or(|token| token.has_any(&[scope]))
     }
 
-    /// Resolves when its token is revoked or expires. Only work that outlives the response has to wait for it.
+    /// Resolves when its token is revoked or expires. Only work that outlives the response has to
+    /// wait for it.
     pub async fn revoked(&self) {
         match &self.0 {
             Some(token) => token.ended().await,
@@ -259,7 +263,8 @@ impl Access {
     }
 
     fn guard(&self, route: &Route, request: &Request) -> Result<(), &'static str> {
-        // A page that has rebound its name to this address has no token, and no page reaches a socket.
+        // A page that has rebound its name to this address has no token, and no page reaches a
+        // socket.
         let any_host =
             self.options.requires_token || matches!(remote(request), Some(Remote::Unix { .. }));
         guard::verdict(
@@ -276,7 +281,8 @@ impl Access {
         Ok(())
     }
 
-    /// A token counts also where none is required, so that it never has more rights than its scopes.
+    /// A token counts also where none is required, so that it never has more rights than its
+    /// scopes.
     async fn authenticate(
         &self,
         headers: &HeaderMap,
@@ -365,7 +371,8 @@ impl Access {
         response
     }
 
-    /// The CORS layer for a request from a listed origin. It allows no ambient credentials: a page sends its token.
+    /// The CORS layer for a request from a listed origin. It allows no ambient credentials: a page
+    /// sends its token.
     pub fn cors(&self, headers: &HeaderMap) -> Option<CorsLayer> {
         let exposed = [
             "x-stream-output",

@@ -1,4 +1,5 @@
-//! A caller proves that it owns the repo by creating a file there: it could then change the settings too.
+//! A caller proves that it owns the repo by creating a file there: it could then change the
+//! settings too.
 //!
 //! Neither a token nor a loopback address shows that, and most daemons have no Unix socket.
 

@@ -1,4 +1,5 @@
-//! Sans-IO: why a request is refused, and the response. The statuses are the same under every prefix.
+//! Sans-IO: why a request is refused, and the response. The statuses are the same under every
+//! prefix.
 
 use std::num::NonZeroU32;
 

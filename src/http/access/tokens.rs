@@ -250,8 +250,8 @@ struct Store {
 }
 
 impl Tokens {
-    /// The tokens of `repo`; none if their file cannot be read. All routers of a node share them, so that a revocation
-    /// through one holds for the others.
+    /// The tokens of `repo`; none if their file cannot be read. All routers of a node share them,
+    /// so that a revocation through one holds for the others.
     pub fn of(repo: &Path) -> Tokens {
         static OPEN: Mutex<Vec<Weak<Store>>> = Mutex::new(Vec::new());
         let path = repo.join(FILE);
@@ -336,7 +336,8 @@ impl Tokens {
             let mut requests = Vec::new();
             Ok((store.revoke(&name, &mut requests), requests))
         });
-        // Its requests end when the guards are dropped here, so that a token that revokes itself gets its reply.
+        // Its requests end when the guards are dropped here, so that a token that revokes itself
+        // gets its reply.
         let (revoked, _requests) = revoking.await?;
         revoked
     }

@@ -10,7 +10,8 @@ use crate::{
     jobs::{Job, is_reference},
 };
 
-/// The kinds whose results and logs have neither bytes nor names of their input. Any other may hand its input back.
+/// The kinds whose results and logs have neither bytes nor names of their input. Any other may hand
+/// its input back.
 const CONTENT_FREE_KINDS: [&str; 5] = ["noop", "word-count", "dag-stat", "verify", PIN_KIND];
 
 /// What a task is to do.

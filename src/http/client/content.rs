@@ -182,8 +182,8 @@ pub struct Added {
 }
 
 impl Client {
-    /// Adds local files and directories (`-` = standard input): one result for each, or a single one with
-    /// [`AddOptions::wrap`]. Calls `progress` with the bytes read so far.
+    /// Adds local files and directories (`-` = standard input): one result for each, or a single
+    /// one with [`AddOptions::wrap`]. Calls `progress` with the bytes read so far.
     pub async fn add_all(
         &self,
         paths: &[PathBuf],
@@ -346,8 +346,8 @@ impl Client {
         self.send(request).await
     }
 
-    /// Writes a file or directory to `out` with its stored modes and times; when `out` is a directory, a file goes into
-    /// it. Never writes outside it.
+    /// Writes a file or directory to `out` with its stored modes and times; when `out` is a
+    /// directory, a file goes into it. Never writes outside it.
     pub async fn get(
         &self,
         path: &str,

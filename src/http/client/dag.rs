@@ -59,7 +59,8 @@ pub struct RefsOptions {
 }
 
 impl Client {
-    /// Streams the DAG at a CID or path as a CARv1. With `partial`, blocks missing at the node are skipped.
+    /// Streams the DAG at a CID or path as a CARv1. With `partial`, blocks missing at the node are
+    /// skipped.
     pub async fn dag_export(&self, path: &str, partial: bool) -> Result<Reply, ClientError> {
         let mut request = ApiRequest::post("/api/v0/dag/export").arg(path);
         if partial {
@@ -68,8 +69,8 @@ impl Client {
         self.send(request).await
     }
 
-    /// Imports CAR archives (`-` = standard input); one [`crate::http::model::dag::ImportEvent`] per line. Calls
-    /// `progress` with the bytes read so far.
+    /// Imports CAR archives (`-` = standard input); one [`crate::http::model::dag::ImportEvent`]
+    /// per line. Calls `progress` with the bytes read so far.
     pub async fn dag_import(
         &self,
         paths: &[PathBuf],
@@ -123,7 +124,8 @@ impl Client {
             .await
     }
 
-    /// The sizes of DAGs: running totals, one [`crate::http::model::dag::StatSummary`] per line, then the final ones.
+    /// The sizes of DAGs: running totals, one [`crate::http::model::dag::StatSummary`] per line,
+    /// then the final ones.
     pub async fn dag_stat(&self, paths: &[String]) -> Result<Lines, ClientError> {
         Ok(self
             .send(ApiRequest::post("/api/v0/dag/stat").args(paths))

@@ -55,8 +55,8 @@ impl Client {
 }
 
 impl EntryReply {
-    /// How a request names this node, which is at `path` below `root`. Only roots are announced, so its own CID serves
-    /// only where the API cannot take the path.
+    /// How a request names this node, which is at `path` below `root`. Only roots are announced, so
+    /// its own CID serves only where the API cannot take the path.
     pub(crate) fn address(&self, root: &str, path: &[u8]) -> String {
         let whole = str::from_utf8(path)
             .ok()

@@ -77,7 +77,8 @@ pub struct FilesWrite {
 }
 
 impl Client {
-    /// The metadata of a path in the tree or of an `/ipfs/…` path; with `local` also how much of it is stored locally.
+    /// The metadata of a path in the tree or of an `/ipfs/…` path; with `local` also how much of it
+    /// is stored locally.
     pub async fn files_stat(&self, path: &str, local: bool) -> Result<StatReply, ClientError> {
         self.send(
             ApiRequest::post("/api/v0/files/stat")

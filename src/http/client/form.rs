@@ -1,4 +1,5 @@
-//! Sends files as a multipart form of unnamed parts, streamed while they are read. For `add` see `upload.rs`.
+//! Sends files as a multipart form of unnamed parts, streamed while they are read. For `add` see
+//! `upload.rs`.
 
 use std::{
     fs,
@@ -47,8 +48,9 @@ impl Client {
         self.send_files(request, &[file.to_owned()], |_| ()).await
     }
 
-    /// Sends files (`-` = standard input) with a request and waits for the start of the response. Calls `progress` with
-    /// the bytes read so far. The time limit applies to each pause without progress.
+    /// Sends files (`-` = standard input) with a request and waits for the start of the response.
+    /// Calls `progress` with the bytes read so far. The time limit applies to each pause without
+    /// progress.
     pub(super) async fn send_files(
         &self,
         mut request: ApiRequest,
@@ -62,7 +64,8 @@ impl Client {
         let mark = boundary.clone();
         let slot = failure.clone();
         let paths = paths.to_vec();
-        // File I/O blocks. The thread ends with the files, or when the receiver of its pieces is dropped.
+        // File I/O blocks. The thread ends with the files, or when the receiver of its pieces is
+        // dropped.
         crate::base::spawn_blocking(move || match read(&paths, &mark, &pieces, &count) {
             Ok(()) | Err(ReadError::Cancelled) => {}
             Err(ReadError::Failed(error)) => {

@@ -1,7 +1,9 @@
-//! A running Kubo as the source of a repo import: reads pins, the files tree and single blocks over its RPC API.
+//! A running Kubo as the source of a repo import: reads pins, the files tree and single blocks over
+//! its RPC API.
 //!
-//! Each block is requested by its CID over pooled connections. So shared blocks are transferred once, an interrupted
-//! import resumes at the block, and `offline` keeps Kubo from fetching missing blocks.
+//! Each block is requested by its CID over pooled connections. So shared blocks are transferred
+//! once, an interrupted import resumes at the block, and `offline` keeps Kubo from fetching missing
+//! blocks.
 
 use std::time::Duration;
 
@@ -177,7 +179,8 @@ impl ImportSource for KuboApi {
     }
 
     fn pins(&self) -> BoxStream<'_, Result<Pin, ContentError>> {
-        // In this order, a pin that becomes recursive between the two listings is in both; otherwise in neither.
+        // In this order, a pin that becomes recursive between the two listings is in both;
+        // otherwise in neither.
         let kinds = [
             ("direct", PinKind::Direct),
             ("recursive", PinKind::Recursive),

@@ -12,8 +12,9 @@ pub struct Listing {
 }
 
 impl Client {
-    /// Lists the directories at CIDs or paths, one after the other, in the order in which the node finds the entries.
-    /// Without `look` entries have no type and size, and their blocks need not be read.
+    /// Lists the directories at CIDs or paths, one after the other, in the order in which the node
+    /// finds the entries. Without `look` entries have no type and size, and their blocks need not
+    /// be read.
     pub async fn ls(&self, paths: &[String], look: bool) -> Result<Listing, ClientError> {
         let request = ApiRequest::post("/api/v0/ls")
             .with("stream", true)
@@ -27,7 +28,8 @@ impl Client {
 }
 
 impl Listing {
-    /// The next entry with the requested path of its directory; `None` at the end. An empty directory yields nothing.
+    /// The next entry with the requested path of its directory; `None` at the end. An empty
+    /// directory yields nothing.
     pub async fn next(&mut self) -> Result<Option<(String, LsLink)>, ClientError> {
         while self.ready.is_empty() {
             let Some(reply) = self.lines.next::<LsReply>().await? else {

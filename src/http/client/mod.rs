@@ -1,7 +1,9 @@
-//! The typed client of a node, over TCP, TLS, a Unix socket or in the same process, for the command line and for programs in Rust.
+//! The typed client of a node, over TCP, TLS, a Unix socket or in the same process, for the command
+//! line and for programs in Rust.
 //!
-//! Invariant: an incomplete reply is an error, never a shorter result. Start with [`Client::connect`];
-//! [`Client::get_json`], [`Client::post_json`] and [`Client::call_kubo`] call any route.
+//! Invariant: an incomplete reply is an error, never a shorter result. Start with
+//! [`Client::connect`]; [`Client::get_json`], [`Client::post_json`] and [`Client::call_kubo`] call
+//! any route.
 
 mod content;
 mod dag;
@@ -61,8 +63,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// A client of the node at `url`: `http://HOST:PORT`, `https://HOST:PORT`, HOST:PORT, a multiaddress, or
-    /// `unix:PATH` for a socket. It connects with its first request.
+    /// A client of the node at `url`: `http://HOST:PORT`, `https://HOST:PORT`, HOST:PORT, a
+    /// multiaddress, or `unix:PATH` for a socket. It connects with its first request.
     pub fn connect(url: &str) -> Result<Self, ClientError> {
         Ok(Client::over(Link::Remote(Box::new(Pool::new(url)?))))
     }
@@ -90,7 +92,8 @@ impl Client {
         }
     }
 
-    /// The same client, which sends a token of `ipfs-kit auth create`. White space around it is ignored.
+    /// The same client, which sends a token of `ipfs-kit auth create`. White space around it is
+    /// ignored.
     pub fn with_token(mut self, token: &str) -> Result<Self, ClientError> {
         let token = token.trim();
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
@@ -115,8 +118,8 @@ impl Client {
         matches!(&self.transport.link, Link::Remote(pool) if pool.is_socket())
     }
 
-    /// The same client, which trusts the certificates in a PEM file beside the system's: those of a private authority,
-    /// or the node's self-signed one.
+    /// The same client, which trusts the certificates in a PEM file beside the system's: those of a
+    /// private authority, or the node's self-signed one.
     pub fn with_ca_file(mut self, path: impl AsRef<Path>) -> Result<Self, ClientError> {
         if let Link::Remote(pool) = &mut self.transport.link {
             **pool = pool.clone().trusting(path.as_ref())?;
@@ -124,16 +127,17 @@ impl Client {
         Ok(self)
     }
 
-    /// The same client with a time limit for the start of a reply and for each further piece of it; `None` = no limit.
-    /// Without this call, the limit in the node's settings applies. The node gets the limit too, so that its error can
-    /// name the missing block.
+    /// The same client with a time limit for the start of a reply and for each further piece of it;
+    /// `None` = no limit. Without this call, the limit in the node's settings applies. The node
+    /// gets the limit too, so that its error can name the missing block.
     pub fn with_timeout(mut self, limit: Option<Duration>) -> Self {
         self.limit = limit;
         self.no_limit = limit.is_none();
         self
     }
 
-    /// The same client, which waits for replies without a limit, while the node keeps its own for missing blocks.
+    /// The same client, which waits for replies without a limit, while the node keeps its own for
+    /// missing blocks.
     #[cfg(not(fuzzing))]
     pub(crate) fn with_node_timeout(self) -> Self {
         Client {
@@ -179,7 +183,8 @@ impl Client {
         self
     }
 
-    /// The same client, whose node accepts blocks of up to 4 MiB; other peers may refuse those of over 2 MiB.
+    /// The same client, whose node accepts blocks of up to 4 MiB; other peers may refuse those of
+    /// over 2 MiB.
     pub fn with_big_blocks(mut self) -> Self {
         self.every.push(("allow-big-block", "true".into()));
         self
@@ -204,7 +209,8 @@ impl Client {
         self.limit
     }
 
-    /// Calls a GET route with a query, such as `/api/v1/stat` with `arg`; the reply is one JSON value.
+    /// Calls a GET route with a query, such as `/api/v1/stat` with `arg`; the reply is one JSON
+    /// value.
     pub async fn get_json<T: DeserializeOwned>(
         &self,
         path: &'static str,
@@ -244,8 +250,8 @@ impl Client {
         Ok(self.send(ApiRequest::post(path).json(body)).await?.lines())
     }
 
-    /// Calls a route of Kubo's RPC, such as `/api/v0/ping`, with its arguments (`arg`) and options. Read the reply with
-    /// [`Reply::json`], [`Reply::lines`] or [`Reply::bytes`].
+    /// Calls a route of Kubo's RPC, such as `/api/v0/ping`, with its arguments (`arg`) and options.
+    /// Read the reply with [`Reply::json`], [`Reply::lines`] or [`Reply::bytes`].
     pub async fn call_kubo(
         &self,
         path: &'static str,

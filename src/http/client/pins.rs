@@ -17,8 +17,8 @@ pub struct PinQuery {
 }
 
 impl Client {
-    /// Pins CIDs or paths and fetches missing blocks; returns the CIDs in the same order. Calls `progress` with the
-    /// blocks and bytes processed so far.
+    /// Pins CIDs or paths and fetches missing blocks; returns the CIDs in the same order. Calls
+    /// `progress` with the blocks and bytes processed so far.
     pub async fn pin(
         &self,
         paths: &[String],
@@ -51,7 +51,8 @@ impl Client {
         Ok(pins)
     }
 
-    /// Removes pins: all of them, or none when one does not exist. Without `recursive` only direct ones.
+    /// Removes pins: all of them, or none when one does not exist. Without `recursive` only direct
+    /// ones.
     pub async fn unpin(
         &self,
         paths: &[String],
@@ -64,7 +65,8 @@ impl Client {
         Ok(self.send(request).await?.json::<PinsReply>().await?.pins)
     }
 
-    /// Pins `to` recursively in place of `from`, whose pin is removed if `unpin`. Returns both CIDs.
+    /// Pins `to` recursively in place of `from`, whose pin is removed if `unpin`. Returns both
+    /// CIDs.
     pub async fn pin_update(
         &self,
         from: &str,
@@ -78,8 +80,9 @@ impl Client {
         Ok(self.send(request).await?.json::<PinsReply>().await?.pins)
     }
 
-    /// Checks that the DAGs of `paths`, or without any those of all recursive pins, are complete: one
-    /// [`crate::http::model::PinVerifyLine`] for each incomplete one, and with `verbose` for complete ones too.
+    /// Checks that the DAGs of `paths`, or without any those of all recursive pins, are complete:
+    /// one [`crate::http::model::PinVerifyLine`] for each incomplete one, and with `verbose` for
+    /// complete ones too.
     pub async fn pin_verify(&self, paths: &[String], verbose: bool) -> Result<Lines, ClientError> {
         let request = ApiRequest::post("/api/v0/pin/verify")
             .args(paths)

@@ -14,7 +14,8 @@ impl Client {
             .await
     }
 
-    /// Collects garbage: one [`crate::http::model::repo::GcLine`] for each removed block, none when `silent`.
+    /// Collects garbage: one [`crate::http::model::repo::GcLine`] for each removed block, none when
+    /// `silent`.
     pub async fn repo_gc(&self, stream_errors: bool, silent: bool) -> Result<Lines, ClientError> {
         let request = ApiRequest::post("/api/v0/repo/gc")
             .with("stream-errors", stream_errors)
@@ -22,9 +23,9 @@ impl Client {
         Ok(self.send(request).await?.lines())
     }
 
-    /// Verifies all files of the repo: one [`crate::http::model::repo::VerifyLine`] for each damaged block or file, and
-    /// some for progress. Damaged blocks are removed with `drop`, or fetched again with `heal`, the time limit of each.
-    /// Ends with an error when damage remains.
+    /// Verifies all files of the repo: one [`crate::http::model::repo::VerifyLine`] for each
+    /// damaged block or file, and some for progress. Damaged blocks are removed with `drop`, or
+    /// fetched again with `heal`, the time limit of each. Ends with an error when damage remains.
     pub async fn repo_verify(
         &self,
         drop: bool,

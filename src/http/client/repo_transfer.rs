@@ -13,8 +13,9 @@ use crate::{
 };
 
 impl Client {
-    /// Writes the node's repo to a new directory; calls `progress` with the bytes received so far. Returns the writer,
-    /// which the caller has to finish, and a summary, in which an unreadable table counts as one damaged block.
+    /// Writes the node's repo to a new directory; calls `progress` with the bytes received so far.
+    /// Returns the writer, which the caller has to finish, and a summary, in which an unreadable
+    /// table counts as one damaged block.
     pub async fn repo_export(
         &self,
         to: &Path,

@@ -1,4 +1,5 @@
-//! Sends requests to a node, over a connection or to the router of a node in this process, and reads the replies.
+//! Sends requests to a node, over a connection or to the router of a node in this process, and
+//! reads the replies.
 
 use std::time::Duration;
 
@@ -78,9 +79,11 @@ impl ApiRequest {
         self.with("arg", value)
     }
 
-    /// Adds several arguments: to the URI, whose length is limited, or as the lines of a file when they are long.
+    /// Adds several arguments: to the URI, whose length is limited, or as the lines of a file when
+    /// they are long.
     pub fn args(self, values: &[String]) -> ApiRequest {
-        // Arguments that do not fit on a line stay in the URI, even if the node then refuses it as too long.
+        // Arguments that do not fit on a line stay in the URI, even if the node then refuses it as
+        // too long.
         let lines = values
             .iter()
             .all(|v| !v.is_empty() && v.trim() == v && !v.contains('\n'));
@@ -136,7 +139,8 @@ pub(super) fn escape(text: &str) -> String {
 impl Transport {
     /// Sends the request; an error status becomes [`ClientError::Refused`].
     ///
-    /// Boxed, so that the HTTP client is compiled with this crate and not again with each program that polls it.
+    /// Boxed, so that the HTTP client is compiled with this crate and not again with each program
+    /// that polls it.
     pub fn send(&self, ask: ApiRequest) -> BoxFuture<'_, Result<Reply, ClientError>> {
         Box::pin(self.exchange(ask))
     }
@@ -260,7 +264,8 @@ impl Reply {
         self.length
     }
 
-    /// The next piece; `None` at the end. Each piece must arrive within the time limit of the request.
+    /// The next piece; `None` at the end. Each piece must arrive within the time limit of the
+    /// request.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         loop {
             let Some(frame) =
@@ -328,7 +333,8 @@ impl Reply {
 pub struct Lines {
     reply: Reply,
     buffer: Vec<u8>,
-    /// Bytes of the buffer that were parsed; they are removed when more data is needed, not line by line.
+    /// Bytes of the buffer that were parsed; they are removed when more data is needed, not line by
+    /// line.
     parsed: usize,
     /// End of the part of the buffer that was searched for a newline.
     searched: usize,

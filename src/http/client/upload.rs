@@ -64,8 +64,8 @@ fn source(path: &Path, options: &AddOptions) -> Result<(UploadSource, Vec<u8>), 
     Ok((UploadSource::Path(path), name))
 }
 
-/// The sources of `paths`, in order. As in Kubo, a repeated path is skipped: when links are followed, a link and its
-/// target are the same path.
+/// The sources of `paths`, in order. As in Kubo, a repeated path is skipped: when links are
+/// followed, a link and its target are the same path.
 fn sources(
     paths: &[PathBuf],
     options: &AddOptions,
@@ -90,7 +90,8 @@ fn sources(
 /// A path, and the name of its root.
 pub(super) type NamedRoot = (PathBuf, Vec<u8>);
 
-/// `None` for what only a form can add or refuse: standard input, equal names, and a name that `to-files` cannot take.
+/// `None` for what only a form can add or refuse: standard input, equal names, and a name that
+/// `to-files` cannot take.
 pub(super) fn named_roots(
     paths: &[PathBuf],
     options: &AddOptions,
@@ -140,7 +141,8 @@ pub(super) fn start(paths: &[PathBuf], options: &AddOptions) -> Result<Upload, C
         first: true,
     };
     let slot = failure.clone();
-    // File I/O blocks. The thread ends with the files, or when the receiver of its pieces is dropped.
+    // File I/O blocks. The thread ends with the files, or when the receiver of its pieces is
+    // dropped.
     crate::base::spawn_blocking(move || {
         let read = sources
             .into_iter()
@@ -328,7 +330,8 @@ impl FormWriter {
             }
             let start = self.piece.len();
             if reserved == PIECE_BYTES {
-                // In a development build `resize` writes byte by byte, which takes longer than all the rest.
+                // In a development build `resize` writes byte by byte, which takes longer than all
+                // the rest.
                 self.piece = vec![0; reserved];
             } else {
                 self.piece.reserve_exact(PIECE_BYTES - start);

@@ -113,7 +113,8 @@ impl Levels {
 mod tests {
     use super::*;
 
-    /// yamux has a warning for a peer that goes away, and an error for each that breaks its protocol.
+    /// yamux has a warning for a peer that goes away, and an error for each that breaks its
+    /// protocol.
     #[test]
     fn peers_cannot_fill_the_log_through_the_multiplexer() {
         for level in [LevelFilter::ERROR, LevelFilter::WARN, LevelFilter::INFO] {

@@ -1,4 +1,5 @@
-//! Control of the daemon's log while it runs: its levels, and readers that follow it. The routes are in `rpc::log`.
+//! Control of the daemon's log while it runs: its levels, and readers that follow it. The routes
+//! are in `rpc::log`.
 
 mod levels;
 mod tail;

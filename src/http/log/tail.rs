@@ -1,4 +1,5 @@
-//! Passes log entries to the readers of `log/tail`. A slow reader is told what it has missed, and delays nothing.
+//! Passes log entries to the readers of `log/tail`. A slow reader is told what it has missed, and
+//! delays nothing.
 
 use std::{
     fmt::{Debug, Write},

@@ -31,7 +31,8 @@ pub struct StatReply {
     /// Bytes of the DAG that are in the repo.
     #[serde(skip_serializing_if = "is_zero")]
     pub size_local: u64,
-    /// Go's file mode in octal digits: permissions, and bits for directories and links; empty when there is none.
+    /// Go's file mode in octal digits: permissions, and bits for directories and links; empty when
+    /// there is none.
     #[serde(skip_serializing_if = "is_zero")]
     pub mode: String,
     /// Modification time in seconds since 1970; 0 when there is none.
@@ -47,7 +48,8 @@ pub const MODE_DIR: u32 = 1 << 31;
 /// Go's bit for a symbolic link.
 pub const MODE_SYMLINK: u32 = 1 << 27;
 
-/// Converts Unix permission bits to Go's file mode, which has other bits for set-user-id, set-group-id and sticky.
+/// Converts Unix permission bits to Go's file mode, which has other bits for set-user-id,
+/// set-group-id and sticky.
 pub fn go_mode(unix: u32) -> u32 {
     (unix & 0o777) | (unix & 0o6000) << 12 | (unix & 0o1000) << 11
 }

@@ -88,7 +88,8 @@ impl LsLink {
     }
 }
 
-/// A time as Go writes it in JSON: nanoseconds without zeros at the end. Go cannot write years beyond 9999.
+/// A time as Go writes it in JSON: nanoseconds without zeros at the end. Go cannot write years
+/// beyond 9999.
 fn go_time(mtime: Option<(i64, u32)>) -> String {
     let at = mtime.and_then(|(seconds, nanos)| Timestamp::new(seconds, nanos as i32).ok());
     at.filter(|at| *at >= YEAR_0)

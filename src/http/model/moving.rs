@@ -24,7 +24,8 @@ const CAR: u8 = b'c';
 const JSON: u8 = b'j';
 /// Kind and length.
 const HEAD_BYTES: usize = 5;
-/// Longest body of a frame, in bytes: a page of pins with the longest names, or a block and a piece.
+/// Longest body of a frame, in bytes: a page of pins with the longest names, or a block and a
+/// piece.
 const MAX_FRAME_BYTES: usize = 8 * MAX_BLOCK_BYTES;
 
 /// Encodes a piece as a frame: its kind, the length of its body as a big-endian u32, and the body.
@@ -75,7 +76,8 @@ pub fn unframe(buffer: &mut BytesMut) -> Result<Option<ExportPiece>, String> {
     }
 }
 
-/// The entry point of a fuzz target: frames are the same in pieces of any size, and after they are encoded again.
+/// The entry point of a fuzz target: frames are the same in pieces of any size, and after they are
+/// encoded again.
 #[cfg(any(fuzzing, test))]
 pub fn fuzz(data: &[u8]) {
     let read = |bytes: &[u8], step: usize| {

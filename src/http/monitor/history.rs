@@ -1,4 +1,5 @@
-//! `/api/v1/history`: the daemon's totals of the last ten minutes, from which the dashboard draws its charts.
+//! `/api/v1/history`: the daemon's totals of the last ten minutes, from which the dashboard draws
+//! its charts.
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 

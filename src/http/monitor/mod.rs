@@ -1,7 +1,8 @@
-//! Probes and metrics: the listener of `monitor.address`, the routes `/ready` and `/settled`, and the history for charts.
+//! Probes and metrics: the listener of `monitor.address`, the routes `/ready` and `/settled`, and
+//! the history for charts.
 //!
-//! Invariants: the listener takes no token, so it serves only the probes and `/metrics`; liveness depends on no
-//! other node. Start reading at [`serve`].
+//! Invariants: the listener takes no token, so it serves only the probes and `/metrics`; liveness
+//! depends on no other node. Start reading at [`serve`].
 
 mod history;
 mod operations;

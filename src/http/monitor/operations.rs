@@ -1,4 +1,5 @@
-//! Sans-IO: the metrics of requests. An operation is a path of the route table, so callers cannot add labels.
+//! Sans-IO: the metrics of requests. An operation is a path of the route table, so callers cannot
+//! add labels.
 
 use std::time::Duration;
 

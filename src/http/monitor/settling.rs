@@ -1,4 +1,5 @@
-//! Whether a rollout may go on after this member. The reasons name no peer or pin, because anyone may ask.
+//! Whether a rollout may go on after this member. The reasons name no peer or pin, because anyone
+//! may ask.
 
 use std::{sync::Arc, time::Duration};
 

@@ -1,4 +1,5 @@
-//! `/openapi.json`, made from the route table, and `/docs`, a page that shows it and sends requests.
+//! `/openapi.json`, made from the route table, and `/docs`, a page that shows it and sends
+//! requests.
 
 mod document;
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Writes the routes of `docs/reference/http.md` from the table, and checks that the page is current.
+//! Writes the routes of `docs/reference/http.md` from the table, and checks that the page is
+//! current.
 
 use std::{fmt::Write, path::Path};
 

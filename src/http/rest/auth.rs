@@ -1,4 +1,5 @@
-//! `/api/v1/auth/tokens`: creates, lists and revokes the tokens of this node's API and of its cluster.
+//! `/api/v1/auth/tokens`: creates, lists and revokes the tokens of this node's API and of its
+//! cluster.
 
 use std::num::{NonZeroU32, NonZeroU64};
 
@@ -181,7 +182,8 @@ async fn create(
         return Err(TokenError::Exists(grant.name).into());
     }
 
-    // So does the Pinning Service API, on all members. No member may have the name of a token of the cluster.
+    // So does the Pinning Service API, on all members. No member may have the name of a token of
+    // the cluster.
     if let Ok(pinning) = node.pinning()
         && grant.scopes.contains(&Scope::Pinning)
     {

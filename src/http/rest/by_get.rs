@@ -1,5 +1,5 @@
-//! The routes of `/api/v0` that clients of the Python package `ipfs_kit_py` call by GET. None changes anything, and the guard
-//! refuses them to browsers.
+//! The routes of `/api/v0` that clients of the Python package `ipfs_kit_py` call by GET. None
+//! changes anything, and the guard refuses them to browsers.
 
 use axum::http::Method;
 

@@ -126,7 +126,10 @@ pub struct AlertsReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct AlertReply {
-    /// The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`, `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`, `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`, `name-duplicated`, `members-stranded`, `privacy-gap` or `no-leader`
+    /// The kind of problem: `member-lost`, `member-silent`, `member-duplicated`, `member-outdated`,
+    /// `master-unreachable`, `two-masters`, `pins-under-replicated`, `copies-failed`, `disk-low`,
+    /// `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`,
+    /// `name-duplicated`, `members-stranded`, `privacy-gap` or `no-leader`
     pub name: String,
     /// Peer ID of the member that has it; null when it is the cluster's
     pub peer: Option<String>,
@@ -247,10 +250,12 @@ pub struct ClusterReply {
     /// The cluster's state.
     #[serde(flatten)]
     pub status: StatusReply,
-    /// Version of the formats that the masters use; it rises by itself when all of them are upgraded
+    /// Version of the formats that the masters use; it rises by itself when all of them are
+    /// upgraded
     #[serde(default)]
     pub feature_level: u32,
-    /// Problems for the operator to look at, such as a lost member or a wrong clock, each with its remedy
+    /// Problems for the operator to look at, such as a lost member or a wrong clock, each with its
+    /// remedy
     #[serde(default)]
     pub warnings: Vec<String>,
     /// Whether there are no such problems

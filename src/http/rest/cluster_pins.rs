@@ -94,7 +94,8 @@ pub struct ReplicasReply {
     pub target: u32,
     /// The members that hold it or are to hold it; for a pin in parts, those of its weakest part
     pub copies: Vec<CopyReply>,
-    /// The pins that keep it, up to 100; one with another CID was updated, and keeps it until that is copied
+    /// The pins that keep it, up to 100; one with another CID was updated, and keeps it until that
+    /// is copied
     #[serde(default)]
     pub(crate) entries: Vec<EntryReply>,
     /// Only for a large pin, which is spread over members
@@ -116,7 +117,8 @@ pub struct CopyReply {
     pub reason: Option<String>,
     /// The member's zone
     pub zone: Option<String>,
-    /// The S3 buckets on which a complete copy depends; null if the member was not asked or did not tell
+    /// The S3 buckets on which a complete copy depends; null if the member was not asked or did not
+    /// tell
     pub(crate) buckets: Option<Vec<String>>,
 }
 

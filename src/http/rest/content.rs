@@ -21,8 +21,8 @@ pub struct NodeStatReply {
     pub codec: String,
     /// Bytes of the block
     pub block_size: u64,
-    /// Bytes of the whole DAG, repeated blocks counted each time, as the DAG itself says (`dag stat` reads and counts
-    /// them); null when its codec does not say
+    /// Bytes of the whole DAG, repeated blocks counted each time, as the DAG itself says
+    /// (`dag stat` reads and counts them); null when its codec does not say
     pub cumulative_size: Option<u64>,
     /// Number of links in the block
     pub links: u64,

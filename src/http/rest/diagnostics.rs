@@ -1,5 +1,5 @@
-//! The routes of `backend`, `route` and `benchmark`, and a listing of the files tree, at the paths that clients of the Python
-//! package `ipfs_kit_py` call.
+//! The routes of `backend`, `route` and `benchmark`, and a listing of the files tree, at the paths
+//! that clients of the Python package `ipfs_kit_py` call.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -26,7 +26,8 @@ pub struct DoctorReply {
 /// One finding.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Finding {
-    /// `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier`, `cluster`, `privacy` or `handler`
+    /// `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier`,
+    /// `cluster`, `privacy` or `handler`
     pub about: String,
     /// Whether it is as it should be
     pub ok: bool,

@@ -20,7 +20,8 @@ use crate::{
     node::Node,
 };
 
-/// The largest message of a WebSocket's client, and the buffer for it. Clients have nothing to say but pings.
+/// The largest message of a WebSocket's client, and the buffer for it. Clients have nothing to say
+/// but pings.
 const MAX_RECEIVED_BYTES: usize = 512;
 /// Time limit for sending the frame that closes a WebSocket.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -27,7 +27,8 @@ use crate::{
 
 /// The interval of progress lines.
 const PROGRESS: Duration = Duration::from_millis(500);
-/// Replaces the entries of a job's input for a caller that may not read them: they are names of files, or lines of one.
+/// Replaces the entries of a job's input for a caller that may not read them: they are names of
+/// files, or lines of one.
 const HIDDEN_ENTRY: &str = "[needs the scope read]";
 
 /// A line of the reply.
@@ -213,7 +214,8 @@ fn state(params: &Params) -> Result<Option<JobState>, HttpError> {
         .map_err(|error| HttpError::invalid(format!("state: {error}")))
 }
 
-/// The name of the caller's token, if that may not pin. Its jobs have a quota, and it removes no others.
+/// The name of the caller's token, if that may not pin. Its jobs have a quota, and it removes no
+/// others.
 fn limited_token(caller: &Caller) -> Option<String> {
     caller
         .name()

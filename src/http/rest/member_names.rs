@@ -45,10 +45,12 @@ pub struct NamedStatus {
     pub me: Named<MeReply>,
     /// The masters and workers, lost ones too.
     pub members: Vec<Named<MemberReply>>,
-    /// Version of the formats that the masters use; it rises by itself when all of them are upgraded
+    /// Version of the formats that the masters use; it rises by itself when all of them are
+    /// upgraded
     #[serde(default)]
     pub feature_level: u32,
-    /// Problems for the operator to look at, such as a lost member or a wrong clock, each with its remedy
+    /// Problems for the operator to look at, such as a lost member or a wrong clock, each with its
+    /// remedy
     #[serde(default)]
     pub warnings: Vec<String>,
     /// Whether there are no such problems

@@ -1,4 +1,5 @@
-//! `/api/v1/cluster/…`: removes, drains and changes members, passes the leadership on, and makes backups.
+//! `/api/v1/cluster/…`: removes, drains and changes members, passes the leadership on, and makes
+//! backups.
 
 use axum::{body::Body, extract::State, response::Response};
 use futures::TryStreamExt;
@@ -63,7 +64,8 @@ pub struct LeaderRequest {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LeaveRequest {
-    /// Whether it may be the only master, which ends the cluster, have the only copy of a pin, or be a worker without a leader.
+    /// Whether it may be the only master, which ends the cluster, have the only copy of a pin, or
+    /// be a worker without a leader.
     pub force: bool,
 }
 
@@ -99,7 +101,8 @@ pub struct LeaderReply {
 pub struct LeaveReply {
     /// ID of the cluster that the node was in
     pub cluster: String,
-    /// Set when pins are below their target of copies without this member, or no master has confirmed that it left
+    /// Set when pins are below their target of copies without this member, or no master has
+    /// confirmed that it left
     #[serde(default)]
     pub warning: Option<String>,
 }

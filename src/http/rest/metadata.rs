@@ -140,7 +140,9 @@ pub struct MetaLocations {
 pub struct MetaLocation {
     /// Its peer ID, the name of a service, or the address that a record names
     pub peer: String,
-    /// `here` for this node, `s3` for its tier, `cluster` for a member that pins it, `remote` for a pinning service, `provider` for a node that says in the DHT that it has it, `record` if only a record names it
+    /// `here` for this node, `s3` for its tier, `cluster` for a member that pins it, `remote` for a
+    /// pinning service, `provider` for a node that says in the DHT that it has it, `record` if only
+    /// a record names it
     pub source: String,
 }
 
@@ -285,7 +287,8 @@ fn all(entries: Vec<Entry>) -> Vec<MetaRecord> {
     entries.into_iter().map(record).collect()
 }
 
-/// Adds type, size and location as far as this node has the content and the record does not say them.
+/// Adds type, size and location as far as this node has the content and the record does not say
+/// them.
 async fn complete(node: &Node, cid: Cid, record: &mut Record) {
     let pinned = || matches!(node.content().repo().pins().get(&cid), Ok(Some(pin)) if pin.kind == PinKind::Recursive);
     if record.locations.is_empty() && pinned() {
@@ -446,7 +449,8 @@ pub async fn sync(State(node): State<Node>) -> Reply<MetaSynced> {
     Ok(axum::Json(MetaSynced { members, new }))
 }
 
-/// Where copies of a CID are: here, at members of the cluster, at providers that the DHT names, and as records say.
+/// Where copies of a CID are: here, at members of the cluster, at providers that the DHT names, and
+/// as records say.
 pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLocations> {
     let cid = params.cid()?;
     let online = node.online()?;

@@ -1,5 +1,6 @@
-//! The routes that Kubo does not have: `/api/v1` and `/api/v2`, and `/health` and `/metrics` for operators. Each
-//! route's handler is in one file with the types of its request and reply; start reading at `table.rs`.
+//! The routes that Kubo does not have: `/api/v1` and `/api/v2`, and `/health` and `/metrics` for
+//! operators. Each route's handler is in one file with the types of its request and reply; start
+//! reading at `table.rs`.
 
 pub(crate) mod auth;
 pub(crate) mod bucket_risk;
@@ -63,15 +64,16 @@ pub fn operations() -> Router<Node> {
     route::unguarded("", |path| ["/health", "/metrics"].contains(&path))
 }
 
-/// A JSON body, with [`HttpError`] for one that cannot be read. Only `application/json` is accepted, which a form on a
-/// web page cannot send.
+/// A JSON body, with [`HttpError`] for one that cannot be read. Only `application/json` is
+/// accepted, which a form on a web page cannot send.
 pub struct Json<T>(pub T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     type Rejection = HttpError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, HttpError> {
-        /// What handlers do with a body, such as compiling its patterns, takes so many times as long as decoding it.
+        /// What handlers do with a body, such as compiling its patterns, takes so many times as
+        /// long as decoding it.
         const HANDLING_FACTOR: usize = 8;
 
         let (head, body) = request.into_parts();

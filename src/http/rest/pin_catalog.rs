@@ -1,5 +1,5 @@
-//! `/api/v1/cluster/pins`: pins with names, labels, expiry and owners. Plain ones go to `cluster_pins.rs`, which works
-//! with masters of earlier releases too.
+//! `/api/v1/cluster/pins`: pins with names, labels, expiry and owners. Plain ones go to
+//! `cluster_pins.rs`, which works with masters of earlier releases too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -140,7 +140,8 @@ pub(crate) struct EntryReply {
     pub follows: Option<String>,
     /// The job, token or other owner that has it, if no user does
     pub owner: Option<String>,
-    /// The root before an update: it stays until this one is copied, and is pinned again if this pin is removed first
+    /// The root before an update: it stays until this one is copied, and is pinned again if this
+    /// pin is removed first
     pub replaces: Option<String>,
 }
 

@@ -21,7 +21,8 @@ pub(crate) struct PartsReply {
     pub members: u64,
     /// Parts with fewer copies than the pin's target
     pub lacking: u64,
-    /// Files and folders with data in those parts, the fewest copies first; not looked up while waiting
+    /// Files and folders with data in those parts, the fewest copies first; not looked up while
+    /// waiting
     pub at_risk: Vec<PathAtRisk>,
     /// Whether more paths are at risk than are listed
     pub more_at_risk: bool,

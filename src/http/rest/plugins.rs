@@ -1,4 +1,5 @@
-//! `/api/v1/plugins`: lists, starts, stops and calls the daemon's plugins. Only the settings file says what they run.
+//! `/api/v1/plugins`: lists, starts, stops and calls the daemon's plugins. Only the settings file
+//! says what they run.
 
 use axum::extract::State;
 use schemars::JsonSchema;

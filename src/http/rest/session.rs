@@ -1,4 +1,5 @@
-//! `/api/v1/session`: what a client needs to know before it offers anything: its permissions, and the node's services.
+//! `/api/v1/session`: what a client needs to know before it offers anything: its permissions, and
+//! the node's services.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;

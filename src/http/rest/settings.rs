@@ -42,11 +42,13 @@ struct DaemonSetting {
     key: &'static str,
     /// Its value, as `config get` prints it
     value: String,
-    /// `default`, a file and line, an environment variable, an option or a revision of the cluster's settings
+    /// `default`, a file and line, an environment variable, an option or a revision of the
+    /// cluster's settings
     origin: String,
     /// Its description
     about: &'static str,
-    /// Unit of its value in `cluster/config`: `bytes`, `ms`, `flag` or `number`; null if a cluster cannot set it
+    /// Unit of its value in `cluster/config`: `bytes`, `ms`, `flag` or `number`; null if a cluster
+    /// cannot set it
     unit: Option<&'static str>,
 }
 

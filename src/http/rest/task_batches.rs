@@ -31,7 +31,8 @@ pub(crate) struct BatchOrder {
     pub tasks: Vec<BatchTask>,
     /// Sends them to a master instead of publishing them.
     pub direct: bool,
-    /// Time limit for their acceptance, in milliseconds; it also sets their deadline, which is 1 to 24 hours.
+    /// Time limit for their acceptance, in milliseconds; it also sets their deadline, which is 1 to
+    /// 24 hours.
     pub timeout_ms: Option<u64>,
     /// How long the reply waits for their ends, in milliseconds, at most 20,000.
     pub wait_ms: Option<u64>,
@@ -61,7 +62,8 @@ pub(crate) struct BatchTask {
 pub(crate) struct BatchReply {
     /// How many tasks were accepted
     pub accepted: usize,
-    /// The tasks in the given order; the `state` of the others is `refused`, or `unknown` if no master has answered
+    /// The tasks in the given order; the `state` of the others is `refused`, or `unknown` if no
+    /// master has answered
     pub tasks: Vec<BatchEntry>,
 }
 
@@ -74,7 +76,8 @@ pub(crate) struct BatchEntry {
     /// The kind of its `error`, such as `denied` or `busy`; null if it was accepted
     #[schemars(with = "Option<String>")]
     pub error_kind: Option<Kind>,
-    /// Its latest receipt, which can be verified without the rest of the batch, as CBOR in base64; only on request
+    /// Its latest receipt, which can be verified without the rest of the batch, as CBOR in base64;
+    /// only on request
     pub receipt: Option<String>,
 }
 

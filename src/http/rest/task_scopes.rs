@@ -1,4 +1,5 @@
-//! The routes of [`tasks`] whose scopes depend on the task. Each checks its caller, then calls the public handler.
+//! The routes of [`tasks`] whose scopes depend on the task. Each checks its caller, then calls the
+//! public handler.
 
 use axum::{extract::State, response::Response};
 

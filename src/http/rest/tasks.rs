@@ -47,7 +47,8 @@ pub struct TaskRequest {
     pub timeout_ms: Option<u64>,
 }
 
-/// The request body of `POST /api/v1/tasks` with everything that it may say; [`TaskRequest`] is a part of it.
+/// The request body of `POST /api/v1/tasks` with everything that it may say; [`TaskRequest`] is a
+/// part of it.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -62,10 +63,12 @@ pub struct TaskOrder {
     pub direct: bool,
     /// Time limit for the receipt, in milliseconds.
     pub timeout_ms: Option<u64>,
-    /// Each step brings the task ten turns forward in the queue. Older nodes know only 0, which is left out.
+    /// Each step brings the task ten turns forward in the queue. Older nodes know only 0, which is
+    /// left out.
     #[serde(skip_serializing_if = "is_zero")]
     pub priority: u8,
-    /// How long the reply waits for the task's end, in milliseconds, at most 20,000. Implies `direct`.
+    /// How long the reply waits for the task's end, in milliseconds, at most 20,000. Implies
+    /// `direct`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub wait_ms: Option<u64>,
 }
@@ -204,7 +207,8 @@ pub struct OutputReply {
     pub worker: Option<String>,
     /// The text; bytes that are no UTF-8 are replaced.
     pub text: String,
-    /// The offset of the text: greater than the requested one when the bytes between are no longer kept.
+    /// The offset of the text: greater than the requested one when the bytes between are no longer
+    /// kept.
     #[serde(default)]
     pub offset: u64,
     /// The offset of what follows.
@@ -261,7 +265,8 @@ pub struct FitReply {
 
 type Reply = Result<axum::Json<TaskReply>, HttpError>;
 
-/// Submits a task; replies when the accepted receipt arrives, or with `wait_ms` when the task has ended.
+/// Submits a task; replies when the accepted receipt arrives, or with `wait_ms` when the task has
+/// ended.
 pub async fn submit(State(node): State<Node>, Json(request): Json<TaskOrder>) -> Reply {
     if request.kind.is_empty() {
         return Err(HttpError::invalid("the request names no kind of task"));

@@ -119,7 +119,8 @@ pub(crate) struct ImportTerms {
     max_directory_links: usize,
     hamt_fanout: usize,
     hamt_threshold_bytes: u64,
-    /// Whether that counts a directory's block, or only its names and CIDs; null if the size does not count
+    /// Whether that counts a directory's block, or only its names and CIDs; null if the size does
+    /// not count
     hamt_counts_block: Option<bool>,
     mode: Option<u32>,
     mtime: Option<i64>,

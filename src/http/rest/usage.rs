@@ -49,7 +49,8 @@ pub(crate) struct OwnerUsage {
 pub(crate) struct MemberUsage {
     /// Peer ID of the member
     pub peer: String,
-    /// `alive`, `suspect`, `lost` or `draining`; the copies of a member that is away are not counted
+    /// `alive`, `suspect`, `lost` or `draining`; the copies of a member that is away are not
+    /// counted
     pub state: String,
     /// Its complete copies of pins and of their parts
     pub roots: u64,

@@ -53,9 +53,11 @@ pub(crate) struct WhyReply {
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct OwnerReply {
-    /// The kind of owner, such as `pin`, `pinning_request`, `followed_name`, `version`, `job`, `task_result` or `files_tree`
+    /// The kind of owner, such as `pin`, `pinning_request`, `followed_name`, `version`, `job`,
+    /// `task_result` or `files_tree`
     pub kind: String,
-    /// Which one: the value of `--owner`, a token, a dataset or model, a job or a task; of a node's own pin, its name
+    /// Which one: the value of `--owner`, a token, a dataset or model, a job or a task; of a node's
+    /// own pin, its name
     pub owner: Option<String>,
 }
 

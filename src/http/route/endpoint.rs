@@ -100,7 +100,8 @@ pub(crate) fn unguarded(prefix: &str, wanted: fn(&str) -> bool) -> Router<Node> 
     })
 }
 
-/// A route at one of its paths. It does the work of middleware, whose layers would be cloned for every request.
+/// A route at one of its paths. It does the work of middleware, whose layers would be cloned for
+/// every request.
 #[derive(Clone)]
 struct Endpoint {
     route: &'static Route,

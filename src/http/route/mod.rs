@@ -1,8 +1,8 @@
 //! The route table: each route's method, path, scope and handler, with its parameters and schemas.
 //!
-//! The router, the OpenAPI document and the reference page are all made from [`table`]. A [`Route`] cannot be built
-//! without a scope, and its schemas come from its handler's signature. The rows are listed in `rpc/table.rs` and
-//! `rest/table.rs`.
+//! The router, the OpenAPI document and the reference page are all made from [`table`]. A [`Route`]
+//! cannot be built without a scope, and its schemas come from its handler's signature. The rows are
+//! listed in `rpc/table.rs` and `rest/table.rs`.
 
 mod endpoint;
 mod params;
@@ -215,7 +215,8 @@ impl Route {
         }
     }
 
-    /// Admits every caller, without a token and from any web page. It must reveal and change nothing.
+    /// Admits every caller, without a token and from any web page. It must reveal and change
+    /// nothing.
     pub fn public(self) -> Route {
         Route {
             is_public: true,

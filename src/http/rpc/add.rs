@@ -33,7 +33,8 @@ use backlog::Backlog;
 
 /// The queue of events to the client.
 const EVENT_QUEUE: usize = 64;
-/// The default `inline-limit`: blocks up to this size are embedded in identity CIDs when `inline` is set.
+/// The default `inline-limit`: blocks up to this size are embedded in identity CIDs when `inline`
+/// is set.
 const DEFAULT_INLINE_BYTES: usize = 32;
 /// The longest symlink target.
 const MAX_TARGET_BYTES: usize = 4096;
@@ -95,7 +96,8 @@ pub async fn add(
     };
     node.tasks()
         .spawn("add", async move { drop(ending.send(adding.await)) });
-    // The outcome follows the last event. A dropped sender means that the daemon has aborted the import.
+    // The outcome follows the last event. A dropped sender means that the daemon has aborted the
+    // import.
     let ended = stream::once(end).filter_map(|ended| {
         let outcome = ended.unwrap_or_else(|_| Err(HttpError::stopping()));
         ready(outcome.err().map(Err))
@@ -328,8 +330,8 @@ fn import_params(
         Some(profile) => ImportParams::profile(profile)?,
         None => import.clone(),
     };
-    // As in Kubo: a hash function other than SHA2-256 needs CIDv1, and CIDv1 implies raw leaves unless a profile sets
-    // them.
+    // As in Kubo: a hash function other than SHA2-256 needs CIDv1, and CIDv1 implies raw leaves
+    // unless a profile sets them.
     let has_profile = given("profile").is_some();
     if let Some(name) = given("hash") {
         out.hash = Hash::parse(name)?;
@@ -390,7 +392,8 @@ fn import_params(
     Ok(out)
 }
 
-/// The `mode` for all files; 0 means unset. One with file-type bits only, in Go's notation, means a mode of 0.
+/// The `mode` for all files; 0 means unset. One with file-type bits only, in Go's notation, means a
+/// mode of 0.
 fn mode(params: &Params) -> Result<Option<u32>, HttpError> {
     let Some(text) = params.text("mode").filter(|text| !text.is_empty()) else {
         return Ok(None);
@@ -448,7 +451,8 @@ mod tests {
         Params::from_request_parts(&mut parts, &()).await.unwrap()
     }
 
-    /// The expected values are those of Kubo with these options, or with the profile in its configuration.
+    /// The expected values are those of Kubo with these options, or with the profile in its
+    /// configuration.
     #[tokio::test]
     async fn a_profile_overrides_raw_leaves_of_the_cid_version() {
         for (query, version, raw_leaves) in [

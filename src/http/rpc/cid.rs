@@ -1,4 +1,5 @@
-//! `cid/format`, `cid/base32`, `cid/inspect`, `cid/bases`, `cid/codecs` and `cid/hashes`. They need no blocks.
+//! `cid/format`, `cid/base32`, `cid/inspect`, `cid/bases`, `cid/codecs` and `cid/hashes`. They need
+//! no blocks.
 
 use axum::{Json, Router, body::Body, response::Response};
 use futures::stream;

@@ -1,4 +1,5 @@
-//! `/api/v0/cluster`: the cluster's pins and members with Kubo's arguments, for clients of the Python package `ipfs_kit_py`.
+//! `/api/v0/cluster`: the cluster's pins and members with Kubo's arguments, for clients of the
+//! Python package `ipfs_kit_py`.
 
 use axum::{Json, extract::State};
 use futures::{StreamExt, TryStreamExt, stream};

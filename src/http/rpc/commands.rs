@@ -8,7 +8,8 @@ use crate::http::{Route, Scope, route::table};
 
 const PREFIX: &str = "/api/v0/";
 
-/// Kubo's routes, present and past, with their replacements. An entry covers the routes below it; the first match counts.
+/// Kubo's routes, present and past, with their replacements. An entry covers the routes below it;
+/// the first match counts.
 const INSTEAD: &[(&str, &str)] = &[
     ("commands/completion", "run 'ipfs-kit completions SHELL'"),
     (

@@ -1,5 +1,6 @@
-//! `config` and `config/show`: the settings under Kubo's keys. As in Kubo, they read and change the file, which counts from
-//! the next start. Our other settings, some of which name programs and files, cannot be reached this way.
+//! `config` and `config/show`: the settings under Kubo's keys. As in Kubo, they read and change the
+//! file, which counts from the next start. Our other settings, some of which name programs and
+//! files, cannot be reached this way.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;

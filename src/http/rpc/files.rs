@@ -183,7 +183,8 @@ fn path(params: &Params, at: usize, what: &str) -> Result<FilesPath, HttpError> 
     Ok(FilesPath::parse(arg(params, at, what)?).map_err(ContentError::from)?)
 }
 
-/// The `/ipfs/` path of a source below a name. What the tree has in a folder `/ipns` takes precedence.
+/// The `/ipfs/` path of a source below a name. What the tree has in a folder `/ipns` takes
+/// precedence.
 async fn resolve_name(
     node: &Node,
     params: &Params,
@@ -200,7 +201,8 @@ async fn resolve_name(
     })
 }
 
-/// Source and destination. js-ipfs took several sources; here the second would be mistaken for the destination.
+/// Source and destination. js-ipfs took several sources; here the second would be mistaken for the
+/// destination.
 fn source_and_dest(params: &Params) -> Result<(&str, FilesPath), HttpError> {
     let source_and_dest = (arg(params, 0, "source")?, path(params, 1, "dest")?);
     match params.args().count() {
@@ -237,7 +239,8 @@ fn flushed(params: &Params) -> Result<bool, HttpError> {
     flag(params, &["flush", "f"], true)
 }
 
-/// The CID version and hash function of new nodes, if given. As in Kubo, a hash function implies CIDv1.
+/// The CID version and hash function of new nodes, if given. As in Kubo, a hash function implies
+/// CIDv1.
 fn style(params: &Params) -> Result<Option<NodeStyle>, HttpError> {
     let version = match params.number::<u8>("cid-version")? {
         None => params.number::<u8>("cid-ver")?,
@@ -286,7 +289,8 @@ fn octal(text: &str) -> Result<u32, HttpError> {
 async fn stat(State(node): State<Node>, params: Params) -> Result<Json<StatReply>, HttpError> {
     let local = flag(&params, &["with-local"], false)?;
     let text = params.cid_text()?;
-    // These options only affect the output of the command line, but as in Kubo the daemon rejects combinations.
+    // These options only affect the output of the command line, but as in Kubo the daemon rejects
+    // combinations.
     let format = params
         .text("format")
         .is_some_and(|format| !format.is_empty() && format != STAT_FORMAT);

@@ -1,8 +1,9 @@
 //! Multipart forms with backpressure: the body is read no faster than its parts are consumed.
 //!
-//! The parser (multer 3.1) reads all available bytes of the body at every poll and buffers them, so an upload of many
-//! small files would end up in memory. It also reports a body as truncated when its last bytes and its end arrive in
-//! one poll. [`BodyGate`] avoids both: it passes one piece at a time, when the parser needs more.
+//! The parser (multer 3.1) reads all available bytes of the body at every poll and buffers them, so
+//! an upload of many small files would end up in memory. It also reports a body as truncated when
+//! its last bytes and its end arrive in one poll. [`BodyGate`] avoids both: it passes one piece at
+//! a time, when the parser needs more.
 
 use std::{
     future::poll_fn,
@@ -155,8 +156,8 @@ pub fn missing(what: &str) -> HttpError {
     ))
 }
 
-/// The query parameters with all arguments. Kubo's clients send arguments from standard input as the lines of a file,
-/// and the first of them in the query.
+/// The query parameters with all arguments. Kubo's clients send arguments from standard input as
+/// the lines of a file, and the first of them in the query.
 pub struct Args(pub Params);
 
 impl<S: Send + Sync> FromRequest<S> for Args {

@@ -127,7 +127,8 @@ async fn tail(daemon: Daemon, params: Params) -> Result<Response, HttpError> {
         .log
         .tail
         .follow(wanted.map_err(HttpError::invalid)?);
-    // The empty piece sends the head before the first entry. Kubo's command expects bytes, not values.
+    // The empty piece sends the head before the first entry. Kubo's command expects bytes, not
+    // values.
     let pieces = reply::once(Bytes::new()).chain(reply::json_lines(entries.map(Ok)));
     reply::stream(reply::StreamType::Bytes, params.trailers, pieces.boxed()).await
 }

@@ -1,7 +1,7 @@
 //! Kubo's RPC API, `/api/v0`: the same paths, arguments, responses and errors.
 //!
-//! POST only, as in Kubo. An unsupported option that would change the result is rejected with an error, never ignored.
-//! One module per command group; start reading at `table.rs`.
+//! POST only, as in Kubo. An unsupported option that would change the result is rejected with an
+//! error, never ignored. One module per command group; start reading at `table.rs`.
 
 pub(super) mod add;
 pub mod bitswap;

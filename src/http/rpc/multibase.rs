@@ -17,7 +17,8 @@ use crate::{
 
 /// The body limit; base2 takes eight times as much.
 const MAX_BODY_BYTES: usize = 4 << 20;
-/// The most data in a base that is no power of two, where the time grows with the square of the size.
+/// The most data in a base that is no power of two, where the time grows with the square of the
+/// size.
 const MAX_SLOW_BYTES: usize = 16 * 1024;
 
 pub(super) fn rows() -> Vec<Route> {

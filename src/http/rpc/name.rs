@@ -218,7 +218,8 @@ fn key_name(text: &str) -> Result<PeerId, NameError> {
     }
 }
 
-/// The URL of a name at a gateway. On this machine it is a subdomain, which gives the site an origin of its own.
+/// The URL of a name at a gateway. On this machine it is a subdomain, which gives the site an
+/// origin of its own.
 fn link(gateway: &str, name: PeerId) -> Option<String> {
     let mut url = Url::parse(gateway.trim()).ok()?;
     let name = Name::Key(name);

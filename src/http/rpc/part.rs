@@ -1,5 +1,5 @@
-//! Sans-IO: the headers of a file part in a multipart form, as Kubo's clients send them: the escaped path in
-//! `filename`, mode and mtime as a query in `name`.
+//! Sans-IO: the headers of a file part in a multipart form, as Kubo's clients send them: the
+//! escaped path in `filename`, mode and mtime as a query in `name`.
 
 use axum::http::{HeaderMap, header};
 
@@ -58,8 +58,8 @@ fn is_escaped(text: &[u8]) -> bool {
         .all(|(at, byte)| *byte != b'%' || escapes(at))
 }
 
-/// Decodes an extended parameter (RFC 8187): character set, language and percent-encoded bytes. Only UTF-8 and ASCII
-/// are supported.
+/// Decodes an extended parameter (RFC 8187): character set, language and percent-encoded bytes.
+/// Only UTF-8 and ASCII are supported.
 fn extended(value: &[u8]) -> Option<Vec<u8>> {
     let mut parts = value.splitn(3, |byte| *byte == b'\'');
     let charset = parts.next()?;
@@ -102,7 +102,8 @@ fn attribute(header: &[u8], wanted: &str) -> Option<Vec<u8>> {
             loop {
                 match quoted.get(at)? {
                     b'"' => break,
-                    // A backslash escapes a quote or itself; before other bytes it is literal, as browsers send it.
+                    // A backslash escapes a quote or itself; before other bytes it is literal, as
+                    // browsers send it.
                     b'\\' if matches!(quoted.get(at + 1), Some(b'"' | b'\\')) => {
                         value.push(quoted[at + 1]);
                         at += 1;
@@ -143,7 +144,8 @@ fn attributes(query: &str) -> Attributes {
     Attributes { mode, mtime }
 }
 
-/// Converts the permissions of a Go `FileMode`, which has its own bits for set-uid, set-gid and sticky.
+/// Converts the permissions of a Go `FileMode`, which has its own bits for set-uid, set-gid and
+/// sticky.
 pub fn unix_mode(go: u32) -> u32 {
     (go & 0xc0_0000) >> 12 | (go & 0x10_0000) >> 11 | go & 0o777
 }

@@ -27,7 +27,8 @@ use crate::{
     store::{PinKind, pins},
 };
 
-/// Kubo's clients compare the whole message with this. With `explain` (not in Kubo) it names the CID too.
+/// Kubo's clients compare the whole message with this. With `explain` (not in Kubo) it names the
+/// CID too.
 const NOT_PINNED: &str = "not pinned or pinned indirectly";
 /// The most pins in a response without `stream`.
 const LIST_LIMIT: usize = 1_000_000;
@@ -189,8 +190,8 @@ pub async fn update(
     }))
 }
 
-/// Checks that the DAGs of all recursive pins, or of the given paths, are complete. Lists incomplete ones, and with
-/// `verbose` complete ones too.
+/// Checks that the DAGs of all recursive pins, or of the given paths, are complete. Lists
+/// incomplete ones, and with `verbose` complete ones too.
 pub async fn verify(
     State(node): State<Node>,
     Args(params): Args,

@@ -108,7 +108,8 @@ pub async fn ping(
 async fn round_trip(net: &Net, peer: PeerId) -> Result<Duration, String> {
     let ping = async {
         match echo(net, peer).await {
-            // A peer serves one ping stream of a connection, and the swarm's own ping may have replaced this one.
+            // A peer serves one ping stream of a connection, and the swarm's own ping may have
+            // replaced this one.
             Err(_) => echo(net, peer).await,
             done => done,
         }

@@ -70,9 +70,9 @@ pub async fn cat(
     Ok(response)
 }
 
-/// Streams a file or directory as a tar archive whose paths begin with the CID or the last path segment, optionally
-/// compressed; with `compress` but without `archive`, a file's compressed bytes alone. `recorded` (not in Kubo) omits
-/// default modes and times.
+/// Streams a file or directory as a tar archive whose paths begin with the CID or the last path
+/// segment, optionally compressed; with `compress` but without `archive`, a file's compressed bytes
+/// alone. `recorded` (not in Kubo) omits default modes and times.
 pub async fn get(
     State(node): State<Node>,
     Args(params): Args,
@@ -131,7 +131,8 @@ pub async fn get(
     .await
 }
 
-/// `size` is sent in a header for progress bars: the bytes of a file, or of all blocks of a directory.
+/// `size` is sent in a header for progress bars: the bytes of a file, or of all blocks of a
+/// directory.
 async fn packed<S>(
     trailers: bool,
     level: Option<u32>,

@@ -230,8 +230,8 @@ fn fault_line(fault: Fault, text: CidText) -> VerifyLine {
     }
 }
 
-/// The last line. It is an error when damage remains, preceded by a normal line for clients without trailers, which
-/// would only see the connection break.
+/// The last line. It is an error when damage remains, preceded by a normal line for clients without
+/// trailers, which would only see the connection break.
 fn summary(counts: &VerifyCounts, trailers: bool) -> Vec<Result<VerifyLine, HttpError>> {
     let mut msg = match (counts.damaged, counts.mended) {
         (0, _) if counts.archived > 0 => {

@@ -27,7 +27,8 @@ const VALUE: u8 = 5;
 /// The most providers of one search.
 const MAX_PROVIDERS: usize = 1000;
 
-/// Streams provider records of the DHT and the routers as they are found; `ID` is the one that returned the record.
+/// Streams provider records of the DHT and the routers as they are found; `ID` is the one that
+/// returned the record.
 pub async fn find_providers(
     State(node): State<Node>,
     params: Params,
@@ -78,8 +79,8 @@ pub async fn find_peer(
     .await
 }
 
-/// Announces this node as a provider of blocks that it stores, with `recursive` of all below them too. `Extra` is the
-/// number of servers that have stored the record of each argument.
+/// Announces this node as a provider of blocks that it stores, with `recursive` of all below them
+/// too. `Extra` is the number of servers that have stored the record of each argument.
 pub async fn provide(
     State(node): State<Node>,
     Args(params): Args,

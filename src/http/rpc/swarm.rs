@@ -79,7 +79,8 @@ fn without_peer(address: &str) -> String {
     }
 }
 
-/// Connects to an address; a peer that is given as `/p2p/PEER` alone is searched in the DHT and at the routers.
+/// Connects to an address; a peer that is given as `/p2p/PEER` alone is searched in the DHT and at
+/// the routers.
 pub(super) async fn connect_to(online: &Online, address: Multiaddr) -> Result<PeerId, NetError> {
     match address.iter().collect::<Vec<_>>()[..] {
         [Protocol::P2p(peer)] => online.exchange.http().connect(peer).await.map(|()| peer),

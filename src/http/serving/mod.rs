@@ -1,7 +1,8 @@
 //! How the daemon serves its API: supervised acceptors, their statistics, and the orderly stop.
 //!
-//! A worker is an accept loop on the shared listeners; its connections are tasks on all threads of the runtime. Handlers reach
-//! the daemon by the extractor [`Daemon`]. Start reading at [`Serving::serve`].
+//! A worker is an accept loop on the shared listeners; its connections are tasks on all threads of
+//! the runtime. Handlers reach the daemon by the extractor [`Daemon`]. Start reading at
+//! [`Serving::serve`].
 
 mod body;
 mod statistics;
@@ -136,7 +137,8 @@ impl Serving {
         tasks.spawn("accept", self.acceptors.track_future(accepting));
     }
 
-    /// Refuses the requests that begin after `shutdown` has answered: listeners and connections close a moment later.
+    /// Refuses the requests that begin after `shutdown` has answered: listeners and connections
+    /// close a moment later.
     fn until_shutdown(&self, handler: Handler) -> Handler {
         let shutdown = self.shutdown.clone();
         web::handler(move |request, connection| {
@@ -179,7 +181,8 @@ impl Serving {
         }
     }
 
-    /// Replaces every acceptor. The old ones finish their requests, and no connection is refused meanwhile.
+    /// Replaces every acceptor. The old ones finish their requests, and no connection is refused
+    /// meanwhile.
     pub fn restart(&self) {
         self.restart.send_replace(());
     }
@@ -245,7 +248,8 @@ impl Serving {
     }
 }
 
-/// The daemon that serves a request, and its worker. A node that a program or a command has opened has none.
+/// The daemon that serves a request, and its worker. A node that a program or a command has opened
+/// has none.
 #[derive(Clone)]
 pub(crate) struct Daemon {
     pub serving: Arc<Serving>,

@@ -1,7 +1,7 @@
 //! `/ui/`: the files of the dashboard, which `npm run build` in `ui/` writes to `assets/`.
 //!
-//! They are the same on every node, so they are no rows of the route table and need no token. The page gets all its
-//! data from the API, with the token that its user enters.
+//! They are the same on every node, so they are no rows of the route table and need no token. The
+//! page gets all its data from the API, with the token that its user enters.
 
 use std::{io::Write, sync::LazyLock};
 
@@ -113,8 +113,8 @@ pub(super) fn router() -> Router<Node> {
     router
 }
 
-/// Lets the page run its own files, call this API and show content of the gateway. Trusted Types keep text from
-/// becoming markup.
+/// Lets the page run its own files, call this API and show content of the gateway. Trusted Types
+/// keep text from becoming markup.
 fn policy(gateway: Option<&str>) -> String {
     // By its port: only the browser knows the name under which it reaches this machine.
     let source = gateway.and_then(|url| {

@@ -1,4 +1,5 @@
-//! Keeps a job's content as cluster pins. A checkpoint is a folder with the journal and a link to each result so far.
+//! Keeps a job's content as cluster pins. A checkpoint is a folder with the journal and a link to
+//! each result so far.
 
 use std::time::Duration;
 
@@ -105,14 +106,16 @@ impl Leader {
         Ok(())
     }
 
-    /// Whether an input may go through this node's store. Members copy a larger one from where it is.
+    /// Whether an input may go through this node's store. Members copy a larger one from where it
+    /// is.
     pub(super) async fn has_space_for(&self, input: Cid) -> Result<bool, Error> {
         let bytes = self.jobs.link("", input).await?.0.tsize;
         Ok(!self.jobs.content.is_in_spread_pin(input).boxed().await
             && self.jobs.has_space_for(bytes).await)
     }
 
-    /// Replaces the checkpoint. `journal` must continue the one that [`Leader::restore`] has returned.
+    /// Replaces the checkpoint. `journal` must continue the one that [`Leader::restore`] has
+    /// returned.
     pub(super) async fn save(&self, entry: &Entry, journal: Journal) -> Result<(), Error> {
         let jobs = &self.jobs;
         let write = async {
@@ -191,8 +194,8 @@ impl Leader {
         )
     }
 
-    /// The journal with its results, which this node holds if they are few. It waits for as long as the checkpoint cannot be read:
-    /// only a user can tell that its holders will not return.
+    /// The journal with its results, which this node holds if they are few. It waits for as long as
+    /// the checkpoint cannot be read: only a user can tell that its holders will not return.
     pub(super) async fn restore(&self, entry: &Entry, holds: &Holds<'_>) -> Journal {
         let Some((_, cid)) = entry.record.borrow().checkpoint else {
             entry.usage.results.set(0);

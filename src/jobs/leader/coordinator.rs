@@ -1,4 +1,5 @@
-//! Runs one detached job: has its input copied, runs its stages from the last checkpoint on, and records its end.
+//! Runs one detached job: has its input copied, runs its stages from the last checkpoint on, and
+//! records its end.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,8 +21,8 @@ use crate::{
     },
 };
 
-/// The shortest time between checkpoints. It grows with the job's age, because other members may hold each, and copy all
-/// results. The records of tasks cover the time between.
+/// The shortest time between checkpoints. It grows with the job's age, because other members may
+/// hold each, and copy all results. The records of tasks cover the time between.
 const CHECKPOINTS: Duration = Duration::from_secs(15);
 const MAX_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1_800);
 /// The pause before a push is tried again; each attempt writes to the log.
@@ -119,7 +120,8 @@ impl Coordinator<'_> {
         jobs.prepare_for_spread(&inputs).await;
         let _inputs = jobs.content.hold_all(&inputs).await?;
 
-        // The submitter may go offline once the job leaves `Pending`, so its inputs are copied first.
+        // The submitter may go offline once the job leaves `Pending`, so its inputs are copied
+        // first.
         if entry.record.borrow().status.state == JobState::Pending {
             self.keep_inputs(&inputs, author).boxed().await?;
         }

@@ -1,6 +1,6 @@
-//! Detached jobs on the leader, which is their only writer. `requests` answers calls, `coordinator` runs one job,
-//! `checkpoint` keeps its results in the cluster, and `reconcile` cleans up after it. A new leader reads the rows of
-//! `record` and continues; start with [`serve`].
+//! Detached jobs on the leader, which is their only writer. `requests` answers calls, `coordinator`
+//! runs one job, `checkpoint` keeps its results in the cluster, and `reconcile` cleans up after it.
+//! A new leader reads the rows of `record` and continues; start with [`serve`].
 
 mod checkpoint;
 mod coordinator;
@@ -213,7 +213,8 @@ impl Leader {
         }
     }
 
-    /// After an error the write may still be applied, so the jobs are read anew, as by another leader.
+    /// After an error the write may still be applied, so the jobs are read anew, as by another
+    /// leader.
     async fn write(&self, writes: Vec<Write>) -> Result<(), Error> {
         let unsure = self.tasks.stop_on_drop();
         let written = self.log.write(writes).await;

@@ -1,7 +1,7 @@
 //! The leader's duty that makes the tasks and holds of ended jobs agree with their records.
 //!
-//! A cancel, a removal and a job's end are each one write of the record. Everything else follows from it here, and can be
-//! repeated, so any later leader finishes it.
+//! A cancel, a removal and a job's end are each one write of the record. Everything else follows
+//! from it here, and can be repeated, so any later leader finishes it.
 
 use std::{
     sync::{Arc, atomic::Ordering::SeqCst},

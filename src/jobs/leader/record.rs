@@ -1,4 +1,5 @@
-//! Sans-IO: what the log stores of a job. Rows of earlier releases lack the fields that have defaults.
+//! Sans-IO: what the log stores of a job. Rows of earlier releases lack the fields that have
+//! defaults.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +27,8 @@ pub struct Spec {
     pub terms: Terms,
 }
 
-/// For whom the cluster keeps a job. The default is what earlier releases promised: no expiry and no quota.
+/// For whom the cluster keeps a job. The default is what earlier releases promised: no expiry and
+/// no quota.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Terms {
     /// Whether `jobs.retention` applies.
@@ -44,7 +46,8 @@ impl Table for Specs {
     type Row = String;
 }
 
-/// The records of ended jobs. They leave [`JobRows`], because each event about a job reads that whole table.
+/// The records of ended jobs. They leave [`JobRows`], because each event about a job reads that
+/// whole table.
 pub struct Archive;
 
 impl Table for Archive {
@@ -67,7 +70,8 @@ pub struct Record {
     pub from_scratch: bool,
     #[serde(default)]
     pub usage: Usage<u64>,
-    /// The positions of the inputs that others had pinned. They count for no quota, and are released at the job's end.
+    /// The positions of the inputs that others had pinned. They count for no quota, and are
+    /// released at the job's end.
     #[serde(default)]
     pub borrowed: Vec<usize>,
     #[serde(default)]

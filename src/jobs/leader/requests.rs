@@ -268,7 +268,8 @@ impl Leader {
         Ok(entry)
     }
 
-    /// Refuses a further job at the limits: dropping an older one would release its result before its time.
+    /// Refuses a further job at the limits: dropping an older one would release its result before
+    /// its time.
     fn check_kept_jobs(&self, terms: &Terms) -> Result<(), Error> {
         if let Some(quota) = self.quota(terms)? {
             quota.check()?;
@@ -350,7 +351,8 @@ impl Leader {
         })
     }
 
-    /// Records the end; this leader or a later one then cancels the tasks. A repetition changes nothing.
+    /// Records the end; this leader or a later one then cancels the tasks. A repetition changes
+    /// nothing.
     async fn cancel(&self, entry: &Entry) -> Result<JobStatus, Error> {
         let expires_ms = self.expiry_from_now(entry)?;
         let cancel = |record: &mut Record| {
@@ -404,7 +406,8 @@ impl Leader {
         }
         self.check_capacity(&author)?;
 
-        // First, so that no hold of a running job expires. If the retry is not recorded, the expiry is set again.
+        // First, so that no hold of a running job expires. If the retry is not recorded, the expiry
+        // is set again.
         entry.is_reconciled.store(false, Ordering::SeqCst);
         self.log.set_expiry(self.holds_of(entry)?, None).await?;
 

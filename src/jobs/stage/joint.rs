@@ -1,8 +1,9 @@
 //! Joint tasks: one task for several neighbouring chunks of a quick program.
 //!
-//! With `--each`, reuse needs small chunks, for which a task costs more than the program does. The result of a joint task
-//! is divided by the names of its files, and each chunk is cached as if it had run alone. If the task fails, or leaves a
-//! file that is named after no entry, its chunks do run alone, and so do all that have not started.
+//! With `--each`, reuse needs small chunks, for which a task costs more than the program does. The
+//! result of a joint task is divided by the names of its files, and each chunk is cached as if it
+//! had run alone. If the task fails, or leaves a file that is named after no entry, its chunks do
+//! run alone, and so do all that have not started.
 
 use std::{
     collections::HashMap,
@@ -25,7 +26,8 @@ use crate::{
 
 /// With fewer entries, reuse makes about as many tasks as a stage has without it.
 const MIN_STAGE_ENTRIES: usize = chunks::TASKS * chunks::SMALL.0;
-/// The most entries of a joint task, and how long it should take at most: an interruption loses its work.
+/// The most entries of a joint task, and how long it should take at most: an interruption loses its
+/// work.
 const MAX_ENTRIES: usize = 256;
 const MAX_DURATION: Duration = Duration::from_secs(5);
 
@@ -56,12 +58,14 @@ impl Joining {
         })
     }
 
-    /// The most tasks at a time after so many chunks have ended. It starts low, so that chunks are left to join.
+    /// The most tasks at a time after so many chunks have ended. It starts low, so that chunks are
+    /// left to join.
     pub fn at_once(&self, ended: usize) -> usize {
         2 * self.slots + ended
     }
 
-    /// The most entries of the next task. The last tasks are smaller, so that all slots end together.
+    /// The most entries of the next task. The last tasks are smaller, so that all slots end
+    /// together.
     fn max_entries(&self, entries_per_second: f64, left: usize) -> usize {
         if !self.has_passed.load(Ordering::Relaxed) {
             return 0;
@@ -71,7 +75,8 @@ impl Joining {
     }
 }
 
-/// No task's record proves the result of a joined chunk, so only those may cache it who control the cache anyway.
+/// No task's record proves the result of a joined chunk, so only those may cache it who control the
+/// cache anyway.
 fn may_write_cache(run: &Run<'_>) -> bool {
     if run.job.is_unpinned {
         return false;
@@ -195,7 +200,8 @@ impl Stage<'_> {
         })
     }
 
-    /// The output for each of a task's entries, if its result has just these. That decides whether more chunks are joined.
+    /// The output for each of a task's entries, if its result has just these. That decides whether
+    /// more chunks are joined.
     pub(super) async fn check_outputs(
         &self,
         range: Range<usize>,

@@ -59,7 +59,8 @@ pub(super) fn tools() -> Vec<Tool> {
     ]
 }
 
-/// `bytes` if they are text. If the file `continues`, an incomplete last character is left for the next read.
+/// `bytes` if they are text. If the file `continues`, an incomplete last character is left for the
+/// next read.
 pub fn text(bytes: &[u8], continues: bool) -> Option<&str> {
     let whole = match std::str::from_utf8(bytes) {
         Err(error) if continues && error.error_len().is_none() => &bytes[..error.valid_up_to()],
@@ -73,7 +74,8 @@ pub fn text(bytes: &[u8], continues: bool) -> Option<&str> {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Read {
-    /// CID, CID/name, /ipns/NAME/name, dataset:NAME@VERSION/name, the same with model:, or a resource's URI
+    /// CID, CID/name, /ipns/NAME/name, dataset:NAME@VERSION/name, the same with model:, or a
+    /// resource's URI
     path: String,
     /// The first byte
     #[serde(default)]
@@ -139,7 +141,8 @@ async fn show_image(
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct List {
-    /// CID, CID/name, /ipns/NAME/name, dataset:NAME@VERSION/name, the same with model:, or a resource's URI
+    /// CID, CID/name, /ipns/NAME/name, dataset:NAME@VERSION/name, the same with model:, or a
+    /// resource's URI
     path: String,
     #[serde(flatten)]
     paging: Paging,
@@ -195,7 +198,8 @@ async fn stat(Server { client, .. }: Server, args: List) -> Answer {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Search {
-    /// Words and conditions, joined by spaces, `or`, `not`: `annual tag=report type=image/* size>10MiB time>7d`
+    /// Words and conditions, joined by spaces, `or`, `not`:
+    /// `annual tag=report type=image/* size>10MiB time>7d`
     query: String,
     #[serde(flatten)]
     paging: Paging,
@@ -222,7 +226,8 @@ async fn search(Server { client, .. }: Server, args: Search) -> Answer {
 struct Add {
     /// The content of a new file
     text: Option<String>,
-    /// Instead of `text`: a file or folder below one that the operator has allowed; hidden files are left out
+    /// Instead of `text`: a file or folder below one that the operator has allowed; hidden files
+    /// are left out
     local_path: Option<String>,
     /// Name of the pin, which list_pins shows
     name: Option<String>,

@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 /// The keys of an answer with their JSON types; `?` after a type permits null.
 pub(super) type Keys = &'static [(&'static str, &'static str)];
 
-/// Removes formats such as `uint64`, which Ajv refuses, and `additionalProperties: false`, which crashes google-genai.
-/// A call with an unknown argument is still refused.
+/// Removes formats such as `uint64`, which Ajv refuses, and `additionalProperties: false`, which
+/// crashes google-genai. A call with an unknown argument is still refused.
 pub(super) fn make_portable(schema: &mut JsonObject) {
     schema.retain(|key, value| match key.as_str() {
         "format" => !value.is_string(),

@@ -1,5 +1,5 @@
-//! Sans-IO: how each column spells dates and numbers. `3/4/2026` and `1,234` have two readings; the column's other
-//! values decide between them.
+//! Sans-IO: how each column spells dates and numbers. `3/4/2026` and `1,234` have two readings; the
+//! column's other values decide between them.
 
 use std::collections::HashMap;
 
@@ -34,7 +34,8 @@ impl Tally {
         self.needed[usize::from(second)] |= first != second;
     }
 
-    /// Whether the values follow the second convention; `None` if they do not tell, or contradict each other.
+    /// Whether the values follow the second convention; `None` if they do not tell, or contradict
+    /// each other.
     fn is_second(&self) -> Option<bool> {
         (self.needed[0] != self.needed[1]).then_some(self.needed[1])
     }
@@ -219,7 +220,8 @@ impl Columns {
         Some(number)
     }
 
-    /// Chooses a reading by the rest of the file. Spreadsheets that write decimal commas put none between cells.
+    /// Chooses a reading by the rest of the file. Spreadsheets that write decimal commas put none
+    /// between cells.
     fn guess(&self, name: &str, text: &str, both: &[String; 2], notes: &mut Notes) -> String {
         let by_others = if self.separator == b',' {
             Some(false)

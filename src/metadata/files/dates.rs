@@ -72,7 +72,8 @@ fn iso(text: &str, spelling: &str, this_year: i16) -> Option<String> {
     Some(date.to_datetime(time).to_string())
 }
 
-/// Whether a number in this column is likely a date: a spreadsheet's serial number, or pandas' milliseconds since 1970.
+/// Whether a number in this column is likely a date: a spreadsheet's serial number, or pandas'
+/// milliseconds since 1970.
 pub fn is_serial(column: &str, number: i64) -> bool {
     const NAMES: [&str; 8] = [
         "date",

@@ -1,7 +1,7 @@
 //! Sans-IO: texts and lists in the cells of a table.
 //!
-//! As in spreadsheets, an apostrophe in front marks a cell as text. An export writes one where a spreadsheet would run
-//! the text as a formula, or an import would change it.
+//! As in spreadsheets, an apostrophe in front marks a cell as text. An export writes one where a
+//! spreadsheet would run the text as a formula, or an import would change it.
 
 use super::{dates, json, numbers, row::property};
 use crate::metadata::Property;
@@ -10,7 +10,8 @@ const MARK: char = '\'';
 /// Separates the items of a list.
 const INNER: &str = "|";
 
-/// Whether a spreadsheet may take the text for a formula. Japanese ones accept the signs in full width.
+/// Whether a spreadsheet may take the text for a formula. Japanese ones accept the signs in full
+/// width.
 pub fn is_formula(text: &str) -> bool {
     text.trim_start()
         .starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
@@ -48,7 +49,8 @@ pub fn marked(text: &str, is_property: bool) -> String {
     }
 }
 
-/// The text of a marked cell. Outside an export only a formula counts as marked, so `'90` keeps its apostrophe.
+/// The text of a marked cell. Outside an export only a formula counts as marked, so `'90` keeps its
+/// apostrophe.
 pub fn unmarked(cell: &str, is_property: bool, exported: bool) -> Option<&str> {
     cell.strip_prefix(MARK).filter(|text| {
         if exported {

@@ -97,7 +97,8 @@ pub fn rows<'a>(input: impl BufRead + 'a) -> Rows<'a> {
     }))
 }
 
-/// The records in an object: itself, its list `records`, or the rows of pandas' `{"cid": {"0": …}, "name": {"0": …}}`.
+/// The records in an object: itself, its list `records`, or the rows of pandas'
+/// `{"cid": {"0": …}, "name": {"0": …}}`.
 fn records(json: &str) -> Result<Vec<Members<'_>>, String> {
     let object: Members<'_> = parse(json)?;
     match (object.get("cid"), object.get("records")) {

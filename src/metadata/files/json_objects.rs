@@ -1,6 +1,8 @@
-//! Cuts a file into its JSON objects, without holding more than one: on a line each, over several lines, or in an array.
+//! Cuts a file into its JSON objects, without holding more than one: on a line each, over several
+//! lines, or in an array.
 //!
-//! What Python writes beyond JSON (`NaN`, `True`, `None`, single quotes) becomes JSON here; `serde_json` checks the rest.
+//! What Python writes beyond JSON (`NaN`, `True`, `None`, single quotes) becomes JSON here;
+//! `serde_json` checks the rest.
 
 use std::io::{BufRead, Bytes};
 

@@ -1,8 +1,10 @@
-//! Records in the files of other tools: tables and JSON, as spreadsheets, pandas and people write them.
+//! Records in the files of other tools: tables and JSON, as spreadsheets, pandas and people write
+//! them.
 //!
-//! `table` and `json` turn a file into rows of named cells. A first pass over the rows finds out how each column spells
-//! its `dates` and `numbers` (`columns`); the second makes a record of each `row`. Invariants: no value is dropped or
-//! guessed without a note or an error, and an export is read back unchanged. Start with [`Import`].
+//! `table` and `json` turn a file into rows of named cells. A first pass over the rows finds out
+//! how each column spells its `dates` and `numbers` (`columns`); the second makes a record of each
+//! `row`. Invariants: no value is dropped or guessed without a note or an error, and an export is
+//! read back unchanged. Start with [`Import`].
 
 mod columns;
 mod dates;
@@ -58,7 +60,8 @@ pub struct Import<'a> {
     /// `None` after the last row, or a bad one.
     rows: Option<Rows<'a>>,
     columns: Columns,
-    /// Hashes of the CIDs with several rows. Only their records wait in `merged` for the end of the file.
+    /// Hashes of the CIDs with several rows. Only their records wait in `merged` for the end of the
+    /// file.
     repeated: HashSet<u64>,
     merged: BTreeMap<Cid, (Cid, Record)>,
     error: Option<String>,
@@ -66,7 +69,8 @@ pub struct Import<'a> {
 }
 
 impl<'a> Import<'a> {
-    /// Makes the first pass. A table with a bad row is refused here; JSON yields the records before the bad one.
+    /// Makes the first pass. A table with a bad row is refused here; JSON yields the records before
+    /// the bad one.
     pub fn open(mut input: impl BufRead + Seek + 'a, options: Options) -> Result<Self, String> {
         let head = input.fill_buf().map_err(|error| error.to_string())?;
         if [

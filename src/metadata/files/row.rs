@@ -101,8 +101,8 @@ pub fn column_name(property: &str) -> String {
     }
 }
 
-/// The value of a property in a cell or on the command line. It stays a text if a number would change its spelling, as
-/// for `+4930`, `0041` and `1.0`.
+/// The value of a property in a cell or on the command line. It stays a text if a number would
+/// change its spelling, as for `+4930`, `0041` and `1.0`.
 pub fn property(text: &str) -> Property {
     match (text.to_lowercase().as_str(), text.parse::<i64>()) {
         ("true", _) => Property::Flag(true),
@@ -113,7 +113,8 @@ pub fn property(text: &str) -> Property {
 }
 
 impl Row {
-    /// Gives named cells their meaning. Another tool's name for a part is a property if the row has that part already.
+    /// Gives named cells their meaning. Another tool's name for a part is a property if the row has
+    /// that part already.
     pub fn new(place: Place, named: Vec<(String, Cell)>) -> Row {
         let text = |part| {
             named

@@ -21,7 +21,8 @@ impl TableWriter {
         TableWriter { properties }
     }
 
-    /// The line with the names of the columns. It begins with the mark by which spreadsheets know UTF-8.
+    /// The line with the names of the columns. It begins with the mark by which spreadsheets know
+    /// UTF-8.
     pub fn header(&self) -> Vec<u8> {
         let column = |name: &String| {
             let special = escape::is_formula(name)

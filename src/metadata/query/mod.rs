@@ -1,6 +1,7 @@
 //! Sans-IO: the query language: `type=application/pdf tag=report time>7d not draft`.
 //!
-//! [`parse`] reads it, [`scan`] chooses the index that finds the candidates, and [`Condition::matches`] decides for each.
+//! [`parse`] reads it, [`scan`] chooses the index that finds the candidates, and
+//! [`Condition::matches`] decides for each.
 
 mod number;
 mod parse;
@@ -78,7 +79,8 @@ pub enum Condition {
         field: Field,
         /// How.
         operator: Operator,
-        /// With what; in lower case for [`Operator::Equal`], except for peer ids, and CIDs in version 1.
+        /// With what; in lower case for [`Operator::Equal`], except for peer ids, and CIDs in
+        /// version 1.
         text: String,
         /// The same as a number, where that is possible.
         number: Option<Number>,
@@ -139,7 +141,8 @@ impl Query {
     }
 }
 
-/// The words of a text, in lower case. Chinese and Japanese have no spaces, so each of their characters is a word.
+/// The words of a text, in lower case. Chinese and Japanese have no spaces, so each of their
+/// characters is a word.
 pub fn words(text: &str) -> impl Iterator<Item = String> {
     let is_word = |c: char| matches!(c, '\u{3040}'..='\u{30ff}' | '\u{3400}'..='\u{9fff}' | '\u{20000}'..='\u{3ffff}');
     let parts = text

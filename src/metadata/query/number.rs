@@ -1,4 +1,5 @@
-//! Sans-IO: the numbers that conditions compare. Decimals are stored as texts, so that they keep their spelling.
+//! Sans-IO: the numbers that conditions compare. Decimals are stored as texts, so that they keep
+//! their spelling.
 
 use crate::metadata::Property;
 
@@ -18,7 +19,8 @@ impl From<i64> for Number {
 }
 
 impl Number {
-    /// `factor` times the number in `text`. Texts such as `+4930` and `0041` are codes, not numbers.
+    /// `factor` times the number in `text`. Texts such as `+4930` and `0041` are codes, not
+    /// numbers.
     pub(super) fn parse(text: &str, factor: i64) -> Option<Number> {
         if let [b'0', b'0'..=b'9', ..] | [..b'0' | b':'.., ..] =
             text.strip_prefix('-').unwrap_or(text).as_bytes()

@@ -1,8 +1,9 @@
 //! Sans-IO: reads a condition.
 //!
-//! `or` binds weakest, then `and`, which may be left out, then `not`. A comparison is `FIELD OPERATOR VALUE` without spaces; a
-//! value alone is searched in all texts. Names and values with spaces, parentheses or operators need quotes. A whole query
-//! may also be a list of filters as pyarrow and `ipfs_kit_py` take them: `[("size", "<", 10)]`.
+//! `or` binds weakest, then `and`, which may be left out, then `not`. A comparison is
+//! `FIELD OPERATOR VALUE` without spaces; a value alone is searched in all texts. Names and values
+//! with spaces, parentheses or operators need quotes. A whole query may also be a list of filters
+//! as pyarrow and `ipfs_kit_py` take them: `[("size", "<", 10)]`.
 
 use std::collections::BTreeSet;
 
@@ -384,7 +385,8 @@ fn quoted(text: &str) -> Option<(&str, &str)> {
     })
 }
 
-/// The fields that a name in lower case may mean. Another tool's name for a field may be that of a property too.
+/// The fields that a name in lower case may mean. Another tool's name for a field may be that of a
+/// property too.
 fn fields(name: &str, value: &str) -> Vec<Field> {
     let property = Field::Property(name.strip_prefix(PROPERTY).unwrap_or(name).to_owned());
     let field = match Part::named(name).or_else(|| Part::aliased(name)) {
@@ -418,7 +420,8 @@ fn fields(name: &str, value: &str) -> Vec<Field> {
     }
 }
 
-/// A text as given, with composed accents as keyboards type them, and with separate ones as macOS names files.
+/// A text as given, with composed accents as keyboards type them, and with separate ones as macOS
+/// names files.
 fn spellings(text: &str, operator: Option<Operator>) -> BTreeSet<String> {
     // A separate accent would split a word, and its parts would match other words.
     if matches!(operator, Some(Operator::Words)) {

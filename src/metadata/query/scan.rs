@@ -183,7 +183,8 @@ pub fn choose(condition: &Condition) -> Scan {
     indexed(condition).unwrap_or_else(|| Scan::between(any.into(), &any, about.into(), true))
 }
 
-/// The times in which matching records were written, in milliseconds. Every row of the index has its record's.
+/// The times in which matching records were written, in milliseconds. Every row of the index has
+/// its record's.
 pub fn times(condition: &Condition) -> RangeInclusive<u64> {
     match condition {
         Condition::All(all) => all.iter().map(times).fold(0..=u64::MAX, |a, b| {
@@ -202,7 +203,8 @@ pub fn times(condition: &Condition) -> RangeInclusive<u64> {
     }
 }
 
-/// The least and the greatest floor of the numbers of `field` that match. Only properties have decimals.
+/// The least and the greatest floor of the numbers of `field` that match. Only properties have
+/// decimals.
 fn bounds(field: &Field, operator: Operator, number: Number) -> (i64, i64) {
     let floor = number.floor;
     match operator {

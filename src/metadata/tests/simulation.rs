@@ -1,7 +1,8 @@
-//! Fifty members with real stores and the real protocol, on a simulated network with simulated time.
+//! Fifty members with real stores and the real protocol, on a simulated network with simulated
+//! time.
 //!
-//! Gossip loses a fifth of its messages, repeats and reorders others. The network is split in three for a minute, members
-//! restart, and their clocks jump by an hour.
+//! Gossip loses a fifth of its messages, repeats and reorders others. The network is split in three
+//! for a minute, members restart, and their clocks jump by an hour.
 
 use std::{
     cell::{Cell, RefCell},

@@ -1,7 +1,7 @@
 //! Sans-IO: the DHT servers that lookups skip for a while, because they did not answer.
 //!
-//! Other servers keep naming a dead one until they ask it themselves. Without this list every lookup would dial it again,
-//! and wait for it.
+//! Other servers keep naming a dead one until they ask it themselves. Without this list every
+//! lookup would dial it again, and wait for it.
 
 use std::{
     collections::HashMap,

@@ -1,4 +1,5 @@
-//! Looks up a peer (`FIND_NODE`). Servers may name addresses that it has left, so only a connection ends the lookup early.
+//! Looks up a peer (`FIND_NODE`). Servers may name addresses that it has left, so only a connection
+//! ends the lookup early.
 
 use std::{future::ready, ops::ControlFlow, pin::pin};
 
@@ -18,8 +19,8 @@ const MAX_DIALS: usize = 4;
 const MAX_ADDRESSES: usize = 64;
 
 impl<R: Remote> Kademlia<R> {
-    /// Looks up the addresses of a peer, and dials them. Returns them, the last named first, and how many servers have
-    /// answered.
+    /// Looks up the addresses of a peer, and dials them. Returns them, the last named first, and
+    /// how many servers have answered.
     pub(super) async fn find_peer(&self, peer: PeerId) -> (Vec<Multiaddr>, usize) {
         let _disclosed = self.disclose(&peer.to_bytes());
         let mut addrs = Vec::new();

@@ -1,7 +1,9 @@
-//! Searches for providers (`GET_PROVIDERS`) in all DHTs of the node, and looks up the addresses of those named without.
+//! Searches for providers (`GET_PROVIDERS`) in all DHTs of the node, and looks up the addresses of
+//! those named without.
 //!
-//! Servers keep a record longer than its addresses, so most providers without addresses have left. They count towards the
-//! limit of a search only when a lookup finds them, or when there are no others.
+//! Servers keep a record longer than its addresses, so most providers without addresses have left.
+//! They count towards the limit of a search only when a lookup finds them, or when there are no
+//! others.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -67,7 +69,8 @@ impl FoundProviders {
     }
 }
 
-/// Gives a record without addresses those that this node knows. False if its provider has to be looked up.
+/// Gives a record without addresses those that this node knows. False if its provider has to be
+/// looked up.
 fn complete<R: Remote>(dht: &Kademlia<R>, record: &mut ProviderRecord) -> bool {
     if record.addrs.is_empty() {
         record.addrs = dht.remote.addresses_of(&record.peer);
@@ -75,8 +78,8 @@ fn complete<R: Remote>(dht: &Kademlia<R>, record: &mut ProviderRecord) -> bool {
     !record.addrs.is_empty() || record.peer == dht.local || dht.remote.is_connected(&record.peer)
 }
 
-/// Finds up to `limit` providers of `key`: first in this node's provider store, then, with one of `permits`, in the
-/// DHTs.
+/// Finds up to `limit` providers of `key`: first in this node's provider store, then, with one of
+/// `permits`, in the DHTs.
 pub(super) async fn providers<R: Remote>(
     dhts: &[Arc<Kademlia<R>>],
     permits: &Semaphore,
@@ -165,7 +168,8 @@ async fn search<R: Remote>(
                 from,
             };
             let mut records: Vec<_> = wire::peers(&answer.provider_peers).map(record).collect();
-            // Servers may answer in a fixed order; a repeated search then begins with other providers.
+            // Servers may answer in a fixed order; a repeated search then begins with other
+            // providers.
             records.sort_by_cached_key(|record| (record.addrs.is_empty(), random::u64()));
             records.into_iter().try_for_each(&mut on_provider)
         };

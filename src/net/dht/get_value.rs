@@ -18,14 +18,16 @@ use crate::base::{PeerId, time};
 const MAX_SERVERS: usize = 10;
 
 impl Dht {
-    /// The value that this node itself holds for a key. It was valid when it came, and is not checked again.
+    /// The value that this node itself holds for a key. It was valid when it came, and is not
+    /// checked again.
     pub(crate) fn held_value(&self, key: &[u8]) -> Option<Bytes> {
         self.dhts.first()?.records.values().peek(key)
     }
 }
 
 impl<R: Remote> Kademlia<R> {
-    /// The newest value of a key, and how many servers have answered. Close servers with an older one, or none, get it.
+    /// The newest value of a key, and how many servers have answered. Close servers with an older
+    /// one, or none, get it.
     pub(super) async fn get_value(&self, key: &[u8]) -> (Option<(Version, Bytes)>, usize) {
         let now = time::unix_ms();
         let judged = |value: Bytes| {

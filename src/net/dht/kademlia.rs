@@ -25,10 +25,11 @@ use super::{
 };
 use crate::base::{Multiaddr, PeerId, random, time};
 
-/// A server that has not answered for so long does not hold up a lookup. Its answer still counts when it comes.
+/// A server that has not answered for so long does not hold up a lookup. Its answer still counts
+/// when it comes.
 pub(super) const SLOW: Duration = Duration::from_millis(2500);
-/// Buckets behind this one are not refreshed by themselves: finding a key for one takes 2^bits hashes, and the lookup of
-/// this node's own position covers them.
+/// Buckets behind this one are not refreshed by themselves: finding a key for one takes 2^bits
+/// hashes, and the lookup of this node's own position covers them.
 pub(super) const MAX_BITS: usize = 15;
 /// Concurrent lookups of providers without addresses, for all searches.
 const MAX_PROVIDER_LOOKUPS: usize = 32;
@@ -289,8 +290,8 @@ impl<R: Remote> Kademlia<R> {
         (!addrs.is_empty()).then(|| wire::peer(peer, &addrs))
     }
 
-    /// The providers of `key` other than `asker`. A Kubo that finds itself waits for its own answer to every later want
-    /// of that Bitswap session, and asks further peers only once a minute.
+    /// The providers of `key` other than `asker`. A Kubo that finds itself waits for its own answer
+    /// to every later want of that Bitswap session, and asks further peers only once a minute.
     fn providers(&self, key: &[u8], asker: PeerId) -> Vec<wire::Peer> {
         let records = self.records.providers().of(key, time::unix_ms());
         let named = |(peer, addrs): (PeerId, Vec<Multiaddr>)| {
@@ -298,7 +299,8 @@ impl<R: Remote> Kademlia<R> {
                 // Without an address the caller looks the provider up.
                 return Some(self.named(peer).unwrap_or_else(|| wire::peer(peer, &[])));
             }
-            // A provider of another DHT is not named in this one. A connected one may have other addresses by now.
+            // A provider of another DHT is not named in this one. A connected one may have other
+            // addresses by now.
             let mut known = self.remote.addresses_of(&peer);
             known.extend(
                 self.remote
@@ -357,8 +359,9 @@ impl<R: Remote> Kademlia<R> {
         })
     }
 
-    /// Sends a request to ever closer servers of its key. Passes each answer and its sender to `on_answer`, until that
-    /// breaks or the closest servers have answered. Returns those, closest first.
+    /// Sends a request to ever closer servers of its key. Passes each answer and its sender to
+    /// `on_answer`, until that breaks or the closest servers have answered. Returns those, closest
+    /// first.
     pub(super) async fn lookup(
         &self,
         request: Message,
@@ -367,8 +370,8 @@ impl<R: Remote> Kademlia<R> {
         self.walk(request, None, on_answer).await.closest()
     }
 
-    /// As [`Kademlia::lookup`]; returns all that it has found. It does not follow answers to the `wanted` peer, which the
-    /// caller dials.
+    /// As [`Kademlia::lookup`]; returns all that it has found. It does not follow answers to the
+    /// `wanted` peer, which the caller dials.
     pub(super) async fn walk(
         &self,
         request: Message,
@@ -436,7 +439,8 @@ impl<R: Remote> Kademlia<R> {
         .await
     }
 
-    /// Renews the routing table: asks its silent servers, and looks up this node's own position and a key in each bucket.
+    /// Renews the routing table: asks its silent servers, and looks up this node's own position and
+    /// a key in each bucket.
     pub(super) async fn refresh(&self) {
         let silent = self.table().silent(time::timer_now().into_std());
         // The message `PING` is deprecated.

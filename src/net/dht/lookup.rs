@@ -1,5 +1,5 @@
-//! Sans-IO: the iterative Kademlia lookup (specs/kad-dht): query the closest known peers, add the closer ones they
-//! return, and finish when the `k` closest have answered.
+//! Sans-IO: the iterative Kademlia lookup (specs/kad-dht): query the closest known peers, add the
+//! closer ones they return, and finish when the `k` closest have answered.
 
 use std::collections::BTreeMap;
 
@@ -104,7 +104,8 @@ impl Lookup {
         }
     }
 
-    /// The next step; call it until it returns [`LookupStep::Wait`], and again after each answer or failure.
+    /// The next step; call it until it returns [`LookupStep::Wait`], and again after each answer or
+    /// failure.
     pub(super) fn next(&mut self) -> LookupStep {
         let closest = self
             .known
@@ -171,8 +172,8 @@ impl Lookup {
         self.answered_peers().take(self.params.k).collect()
     }
 
-    /// A finished lookup has met every server that shares this many bits with its target. Dead ones count: they take the
-    /// slots of an answer too.
+    /// A finished lookup has met every server that shares this many bits with its target. Dead ones
+    /// count: they take the slots of an answer too.
     pub(super) fn covered_bits(&self) -> usize {
         self.known
             .keys()
@@ -194,7 +195,8 @@ mod tests {
         peers
     }
 
-    /// Runs a lookup in a network where each peer returns those in `knows`; `dead` ones never answer.
+    /// Runs a lookup in a network where each peer returns those in `knows`; `dead` ones never
+    /// answer.
     fn run(
         lookup: &mut Lookup,
         knows: &HashMap<PeerId, Vec<PeerId>>,
@@ -266,7 +268,8 @@ mod tests {
             let target = kad_id(&key);
             let peers: Vec<_> = (0..size).map(|_| PeerId::random()).collect();
             let dead: HashSet<_> = peers.iter().copied().skip(1).step_by(dead_every).collect();
-            // Every peer knows its closest peers and its successor in a ring, so the network is connected.
+            // Every peer knows its closest peers and its successor in a ring, so the network is
+            // connected.
             let knows = peers.iter().enumerate().map(|(i, peer)| {
                 let near = sorted(peers.clone(), &kad_id(&peer.to_bytes()));
                 let next = (1..=8).map(|step| peers[(i + step) % size]);

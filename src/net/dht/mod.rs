@@ -1,10 +1,12 @@
 //! The Kademlia DHTs of a node: finding and announcing providers, finding peers, and value records.
 //!
-//! A node takes part in one DHT, or in the public one and that of the local network. `kademlia.rs` is one DHT, with
-//! `table.rs`, `lookup.rs`, `backoff.rs` and `position.rs` as its sans-IO parts; `provide.rs`, `region.rs` and `sweep_order.rs`
-//! announce, `find_providers.rs`, `find_peer.rs` and `reach.rs` search, `values.rs` checks value records and `refresh.rs` does
-//! the upkeep. `remote.rs` and `server.rs` connect it to the streams of this node, `wire.rs` encodes messages,
-//! `provider_store.rs` and `value_store.rs` keep the records of others, and this file has the handle.
+//! A node takes part in one DHT, or in the public one and that of the local network. `kademlia.rs`
+//! is one DHT, with `table.rs`, `lookup.rs`, `backoff.rs` and `position.rs` as its sans-IO parts;
+//! `provide.rs`, `region.rs` and `sweep_order.rs` announce, `find_providers.rs`, `find_peer.rs` and
+//! `reach.rs` search, `values.rs` checks value records and `refresh.rs` does the upkeep.
+//! `remote.rs` and `server.rs` connect it to the streams of this node, `wire.rs` encodes messages,
+//! `provider_store.rs` and `value_store.rs` keep the records of others, and this file has the
+//! handle.
 
 mod backoff;
 mod find_peer;
@@ -75,7 +77,8 @@ pub type StoreRecord = (Vec<u8>, Vec<u8>);
 /// A change of the stored records: the key, and its new value or `None` to delete it.
 pub type StoreChange = (Vec<u8>, Option<Vec<u8>>);
 
-/// Persists DHT records and saved peers. Their loss is harmless. Calls may block: they run outside the swarm task.
+/// Persists DHT records and saved peers. Their loss is harmless. Calls may block: they run outside
+/// the swarm task.
 pub trait DhtStore: Send + Sync + 'static {
     /// The next `limit` records in ascending order of keys, after the key given.
     ///
@@ -120,7 +123,8 @@ impl DhtStore for MemoryDhtStore {
     }
 }
 
-/// Concurrency limits of lookups; provider searches have their own, because those without a result take long.
+/// Concurrency limits of lookups; provider searches have their own, because those without a result
+/// take long.
 struct LookupLimits {
     searches: Semaphore,
     other: Semaphore,
@@ -137,7 +141,8 @@ impl LookupLimits {
     }
 }
 
-/// The DHT handle, for all DHTs of the node. Cheap to clone; clones share the limits of concurrent lookups.
+/// The DHT handle, for all DHTs of the node. Cheap to clone; clones share the limits of concurrent
+/// lookups.
 #[derive(Clone)]
 pub struct Dht {
     limits: Arc<LookupLimits>,
@@ -158,7 +163,8 @@ impl Dht {
         }
     }
 
-    /// A handle with its own limits of concurrent lookups, so that one group of callers does not delay another.
+    /// A handle with its own limits of concurrent lookups, so that one group of callers does not
+    /// delay another.
     pub fn separate(&self) -> Dht {
         Dht {
             limits: LookupLimits::new(),
@@ -166,9 +172,10 @@ impl Dht {
         }
     }
 
-    /// Finds up to `limit` providers of `key` (a multihash's bytes). They arrive as they are found, each peer once,
-    /// first those in this node's own records. Providers without addresses are looked up, and come last if that fails.
-    /// The channel closes with the search, after a minute at the latest; dropping it cancels the search.
+    /// Finds up to `limit` providers of `key` (a multihash's bytes). They arrive as they are found,
+    /// each peer once, first those in this node's own records. Providers without addresses are
+    /// looked up, and come last if that fails. The channel closes with the search, after a minute
+    /// at the latest; dropping it cancels the search.
     pub async fn find_providers(&self, key: &[u8], limit: usize) -> mpsc::Receiver<ProviderRecord> {
         let (found, receiver) = mpsc::channel(FOUND_QUEUE);
         let limits = self.limits.clone();
@@ -184,11 +191,13 @@ impl Dht {
         receiver
     }
 
-    /// Announces this node as a provider of `key` (a multihash's bytes) to the closest DHT servers, and stores the
-    /// record here. Records expire after 48 hours, so call it again before. Servers take no key over 80 bytes.
+    /// Announces this node as a provider of `key` (a multihash's bytes) to the closest DHT servers,
+    /// and stores the record here. Records expire after 48 hours, so call it again before. Servers
+    /// take no key over 80 bytes.
     ///
     /// # Errors
-    /// [`NetError::NoPeers`] when no other node accepted the record; this node still returns it to others.
+    /// [`NetError::NoPeers`] when no other node accepted the record; this node still returns it to
+    /// others.
     pub async fn provide(&self, key: &[u8]) -> Result<(), NetError> {
         match self.provide_counted(key).await? {
             0 => Err(NetError::NoPeers {
@@ -206,8 +215,8 @@ impl Dht {
         Ok(self.provide_all(&[key.to_vec()]).await?[0])
     }
 
-    /// As [`Dht::provide_counted`] for many keys, with far fewer messages: keys close to each other share their lookups.
-    /// The numbers have the order of the keys.
+    /// As [`Dht::provide_counted`] for many keys, with far fewer messages: keys close to each other
+    /// share their lookups. The numbers have the order of the keys.
     ///
     /// # Errors
     /// [`NetError::Stopped`].
@@ -225,14 +234,15 @@ impl Dht {
         }
     }
 
-    /// As [`Dht::provide_all`], without a record here, which would take memory. Calls `on_done` as each key is done, with
-    /// whether a server has stored it.
+    /// As [`Dht::provide_all`], without a record here, which would take memory. Calls `on_done` as
+    /// each key is done, with whether a server has stored it.
     pub(crate) async fn announce(
         &self,
         keys: &[Vec<u8>],
         on_done: &(dyn Fn(bool) + Sync),
     ) -> Result<Vec<usize>, NetError> {
-        // Without any peer a lookup per key would be wasted time, as for many pins on an offline machine.
+        // Without any peer a lookup per key would be wasted time, as for many pins on an offline
+        // machine.
         if self.is_alone() {
             keys.iter().for_each(|_| on_done(false));
             return Ok(vec![0; keys.len()]);
@@ -266,7 +276,8 @@ impl Dht {
         }
     }
 
-    /// The addresses of a peer, from the DHT; those of the address book if it is connected or not found.
+    /// The addresses of a peer, from the DHT; those of the address book if it is connected or not
+    /// found.
     ///
     /// # Errors
     /// [`NetError::NotFound`], [`NetError::NoPeers`], [`NetError::Stopped`].
@@ -297,7 +308,8 @@ impl Dht {
         }
     }
 
-    /// Looks up a peer in all DHTs until it is connected. Returns its addresses, and how many servers have answered.
+    /// Looks up a peer in all DHTs until it is connected. Returns its addresses, and how many
+    /// servers have answered.
     async fn look_up(&self, peer: PeerId) -> (Vec<Multiaddr>, usize) {
         let mut searches: FuturesUnordered<_> =
             self.dhts.iter().map(|dht| dht.find_peer(peer)).collect();
@@ -341,7 +353,8 @@ impl Dht {
         }
     }
 
-    /// The newest value of a key that is in the DHT: a public key (`/pk/…`) or an IPNS record (`/ipns/…`).
+    /// The newest value of a key that is in the DHT: a public key (`/pk/…`) or an IPNS record
+    /// (`/ipns/…`).
     ///
     /// # Errors
     /// [`NetError::NotFound`], [`NetError::NoPeers`], [`NetError::Stopped`].
@@ -371,7 +384,8 @@ impl Dht {
     /// Stores a value at the closest DHT servers; returns how many have accepted it.
     ///
     /// # Errors
-    /// [`NetError::BadValue`] for one that is not valid or not the newest, [`NetError::NoPeers`], [`NetError::Stopped`].
+    /// [`NetError::BadValue`] for one that is not valid or not the newest, [`NetError::NoPeers`],
+    /// [`NetError::Stopped`].
     pub async fn put_value(&self, key: &[u8], value: Vec<u8>) -> Result<usize, NetError> {
         let _permit = self
             .limits
@@ -422,7 +436,8 @@ impl Dht {
         Ok(())
     }
 
-    /// The routing table of the public DHT, or of the other one: servers with the time of their last answer.
+    /// The routing table of the public DHT, or of the other one: servers with the time of their
+    /// last answer.
     pub(crate) fn buckets(&self, public: bool) -> Vec<Vec<(PeerId, std::time::Instant)>> {
         let dht = self
             .dhts
@@ -445,7 +460,8 @@ impl Dht {
                 .all(|dht| dht.remote.connected().is_empty())
     }
 
-    /// The number of known servers in the DHT that bootstrap peers lead to: the public one, where the node has two.
+    /// The number of known servers in the DHT that bootstrap peers lead to: the public one, where
+    /// the node has two.
     pub(super) fn primary_servers(&self) -> usize {
         let Some(dht) = self.dhts.first() else {
             return 0;

@@ -7,7 +7,8 @@ pub(super) type KadId = [u8; 32];
 
 /// The position of a key.
 pub(super) fn kad_id(key: &[u8]) -> KadId {
-    // Unlike sha2's generic code this is compiled in its own crate, which development builds optimise.
+    // Unlike sha2's generic code this is compiled in its own crate, which development builds
+    // optimise.
     Code::Sha2_256
         .digest(key)
         .digest()
@@ -33,8 +34,8 @@ pub(super) fn flipped(position: &KadId, bit: usize) -> KadId {
     other
 }
 
-/// A key whose position shares its first `bits` bits with `prefix`: a SHA-256 multihash, as in a peer id. Tries about
-/// 2^`bits` keys, from `start` on.
+/// A key whose position shares its first `bits` bits with `prefix`: a SHA-256 multihash, as in a
+/// peer id. Tries about 2^`bits` keys, from `start` on.
 pub(super) fn key_near(prefix: &KadId, bits: usize, start: [u8; 32]) -> Vec<u8> {
     let mut key = [&[0x12, 0x20][..], &start].concat();
     let mut counter = 0u64;

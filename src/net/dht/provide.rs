@@ -1,5 +1,5 @@
-//! Announces this node as a provider. Many keys are announced by regions, several at a time: the servers of a region are
-//! looked up once, and each gets the records of its keys on few streams.
+//! Announces this node as a provider. Many keys are announced by regions, several at a time: the
+//! servers of a region are looked up once, and each gets the records of its keys on few streams.
 
 use std::{
     collections::HashMap,
@@ -17,11 +17,14 @@ use super::{
 };
 use crate::base::{Cid, Hash, PeerId};
 
-/// The longest key of a provider record (specs/kad-dht). Servers reset the stream over a longer one.
+/// The longest key of a provider record (specs/kad-dht). Servers reset the stream over a longer
+/// one.
 const MAX_KEY_BYTES: usize = 80;
-/// Regions that are looked up at a time. Each leaves dials of dead servers pending, which the swarm limits.
+/// Regions that are looked up at a time. Each leaves dials of dead servers pending, which the swarm
+/// limits.
 const MAX_REGIONS: usize = 8;
-/// A node with few connections looks up one region for each so many, so that none of a transfer is trimmed for it.
+/// A node with few connections looks up one region for each so many, so that none of a transfer is
+/// trimmed for it.
 const CONNECTIONS_PER_REGION: usize = 32;
 /// Concurrent streams with records for each of those regions, and for a single key.
 const STREAMS_PER_REGION: usize = 4;
@@ -34,7 +37,8 @@ type Placed = (KadId, usize);
 /// Takes the index of a key and how many servers have stored its record, once for each key.
 pub(super) type OnStored<'a> = &'a (dyn Fn(usize, usize) + Sync);
 
-/// Whether a CID gets provider records. An inline one holds its content, so no peer searches for it.
+/// Whether a CID gets provider records. An inline one holds its content, so no peer searches for
+/// it.
 pub(crate) fn is_announced(cid: &Cid) -> bool {
     cid.hash().code() != Hash::Identity.code() && cid.hash().encoded_len() <= MAX_KEY_BYTES
 }
@@ -72,7 +76,8 @@ impl<R: Remote> Kademlia<R> {
                 on_stored(at, 0)
             }
         }
-        // Go's servers refuse a record without addresses. Hubs take it: they introduce the provider.
+        // Go's servers refuse a record without addresses. Hubs take it: they introduce the
+        // provider.
         if self.remote.own_addresses().is_empty() {
             return self.announce_region(None, &order, keys, on_stored).await;
         }
@@ -102,7 +107,8 @@ impl<R: Remote> Kademlia<R> {
             .await;
     }
 
-    /// Announces neighbouring keys, region by region. `cut_off` is set when no server answers a lookup.
+    /// Announces neighbouring keys, region by region. `cut_off` is set when no server answers a
+    /// lookup.
     async fn announce_area(
         &self,
         mut rest: &[Placed],

@@ -1,5 +1,5 @@
-//! The provider records of this node: its own, without a limit, and those of other peers, bounded. Both expire after
-//! 48 hours and persist in a [`DhtStore`].
+//! The provider records of this node: its own, without a limit, and those of other peers, bounded.
+//! Both expire after 48 hours and persist in a [`DhtStore`].
 
 use std::{
     cmp::Reverse,
@@ -69,7 +69,8 @@ struct StoredRecord {
 /// The origin of a record, which decides the order of eviction.
 #[derive(Clone, Copy, Debug, Default)]
 struct Origin {
-    /// The IP address of the provider's connection; for records from the store, that of its first listen address.
+    /// The IP address of the provider's connection; for records from the store, that of its first
+    /// listen address.
     ip: Option<IpAddr>,
     /// The address book has a proven address of the provider.
     proven: bool,
@@ -89,7 +90,8 @@ pub(in super::super) struct ProviderStore {
     count: usize,
     /// Their expiry times, by provider.
     expiries: HashMap<PeerId, ExpiryIndex>,
-    /// Providers by their number of records; among equals the one with the earliest expiry comes last.
+    /// Providers by their number of records; among equals the one with the earliest expiry comes
+    /// last.
     sizes: BTreeSet<(usize, Reverse<u64>, PeerId)>,
     pending_writes: Arc<PendingWrites>,
     /// The sources of [`Origin`].
@@ -113,8 +115,8 @@ impl ProviderStore {
         }
     }
 
-    /// Loads the persisted records of providers and values, without damaged and expired ones; stops at the first error of
-    /// the store.
+    /// Loads the persisted records of providers and values, without damaged and expired ones; stops
+    /// at the first error of the store.
     pub(in super::super) fn load(
         local: PeerId,
         max: usize,
@@ -229,8 +231,8 @@ impl ProviderStore {
         .concat()
     }
 
-    /// The record that a full key evicts: the oldest of the IP address with the most records, proven providers last. So
-    /// the identities of one machine evict each other only.
+    /// The record that a full key evicts: the oldest of the IP address with the most records,
+    /// proven providers last. So the identities of one machine evict each other only.
     fn pick_evicted(all: &[StoredRecord], by: &StoredRecord) -> Option<PeerId> {
         let same_ip = |stored: &StoredRecord| {
             all.iter()
@@ -248,7 +250,8 @@ impl ProviderStore {
         least.map(|stored| stored.provider)
     }
 
-    /// Inserts or replaces a record of another peer; at the limit the provider with the most records loses its oldest.
+    /// Inserts or replaces a record of another peer; at the limit the provider with the most
+    /// records loses its oldest.
     fn insert_remote(&mut self, key: Vec<u8>, stored: StoredRecord) {
         self.remove_remote(&key, &stored.provider);
         if let Some(all) = self

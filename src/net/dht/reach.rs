@@ -1,4 +1,5 @@
-//! Connects to peers that may have moved: at their known addresses, or else at those that the DHT has.
+//! Connects to peers that may have moved: at their known addresses, or else at those that the DHT
+//! has.
 
 use std::pin::pin;
 
@@ -17,7 +18,8 @@ const MAX_LOOKUPS: usize = 8;
 /// The limits of those lookups.
 pub(super) struct MovedProviders {
     lookups: Semaphore,
-    /// Those that a lookup has not reached either: the searches for many CIDs may name the same one.
+    /// Those that a lookup has not reached either: the searches for many CIDs may name the same
+    /// one.
     gone: Mutex<ServerBackoff>,
 }
 
@@ -56,7 +58,8 @@ impl Dht {
         }
     }
 
-    /// Connects to a provider by `dial`, and looks it up as soon as that fails or is slow. `tried` are the dialled addresses.
+    /// Connects to a provider by `dial`, and looks it up as soon as that fails or is slow. `tried`
+    /// are the dialled addresses.
     pub(crate) async fn reach(
         &self,
         peer: PeerId,

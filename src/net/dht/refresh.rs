@@ -1,4 +1,5 @@
-//! Upkeep of the routing tables: servers met by identify, periodic refreshes, and the switch between client and server.
+//! Upkeep of the routing tables: servers met by identify, periodic refreshes, and the switch
+//! between client and server.
 
 use std::{sync::Arc, time::Duration};
 
@@ -57,7 +58,8 @@ impl Servers {
         tasks: &Tasks,
     ) {
         let dht = self.dhts[at].clone();
-        // A client of a local DHT meets servers by its searches: it would connect to the whole neighbourhood for nothing.
+        // A client of a local DHT meets servers by its searches: it would connect to the whole
+        // neighbourhood for nothing.
         if *serving.borrow() || dht.remote.is_public() {
             tasks.spawn("dht refresh", refresh(dht.clone()));
         }

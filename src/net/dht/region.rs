@@ -12,7 +12,8 @@ use crate::base::{PeerId, random};
 
 /// Lookups for one region. A few suffice; the limit is for servers that invent others.
 const MAX_LOOKUPS: usize = 32;
-/// The widest region of a lookup that has found few of many known servers: the link may have stalled, or the DHT has shrunk.
+/// The widest region of a lookup that has found few of many known servers: the link may have
+/// stalled, or the DHT has shrunk.
 const DOUBTFUL_BITS: usize = 4;
 
 /// The part of the key space around a position, with all its servers that answer.
@@ -98,7 +99,8 @@ impl<R: Remote> Kademlia<R> {
         }
     }
 
-    /// About how many leading bits the positions of two neighbouring regions share, judged by the servers around this node.
+    /// About how many leading bits the positions of two neighbouring regions share, judged by the
+    /// servers around this node.
     pub(super) fn area_bits(&self) -> usize {
         let own = kad_id(&self.local.to_bytes());
         let farthest = self

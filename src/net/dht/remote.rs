@@ -160,15 +160,17 @@ impl SwarmRemote {
         }
     }
 
-    /// Whether this is the LAN DHT of a public node, and the peer is in the internet. Most peers there speak that protocol
-    /// too, for their own networks; they must neither learn private addresses nor name any. A cluster's masters may.
+    /// Whether this is the LAN DHT of a public node, and the peer is in the internet. Most peers
+    /// there speak that protocol too, for their own networks; they must neither learn private
+    /// addresses nor name any. A cluster's masters may.
     pub(super) fn is_outside(&self, peer: &PeerId) -> bool {
         self.scope == Scope::Local
             && self.dialer.state.is_far(peer)
             && !self.streams.tagged(HUB).contains(peer)
     }
 
-    /// Whether an address of the peer may be named in this DHT: else the peer is no server for others.
+    /// Whether an address of the peer may be named in this DHT: else the peer is no server for
+    /// others.
     pub(super) fn is_public(&self) -> bool {
         self.scope == address::Scope::Public
     }

@@ -22,7 +22,8 @@ const IDLE: Duration = Duration::from_secs(60);
 /// How long a peer may take to read an answer.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Serves while `serving` is true; the protocol is accepted, and so announced by identify, only then.
+/// Serves while `serving` is true; the protocol is accepted, and so announced by identify, only
+/// then.
 pub(super) async fn serve(
     dht: Arc<Kademlia<SwarmRemote>>,
     streams: Streams,

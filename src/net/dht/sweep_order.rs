@@ -1,7 +1,8 @@
-//! Puts any number of CIDs into the order of their positions, so that a sweep visits each region of the DHT once.
+//! Puts any number of CIDs into the order of their positions, so that a sweep visits each region of
+//! the DHT once.
 //!
-//! A slice is all positions with the same first byte. Each page of CIDs is written to a temporary file, sorted by slice; a
-//! batch reads some slices of every page.
+//! A slice is all positions with the same first byte. Each page of CIDs is written to a temporary
+//! file, sorted by slice; a batch reads some slices of every page.
 
 use std::{
     io::{self, Read, Seek, SeekFrom, Write},

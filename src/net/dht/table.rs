@@ -1,8 +1,9 @@
-//! Sans-IO: the routing table: known DHT servers in buckets, by how many leading bits their position shares with this
-//! node's.
+//! Sans-IO: the routing table: known DHT servers in buckets, by how many leading bits their
+//! position shares with this node's.
 //!
-//! A server that does not answer stays in its bucket until another takes its slot: when this node's own link was down,
-//! no server has answered, and an empty table would leave it without anybody to ask.
+//! A server that does not answer stays in its bucket until another takes its slot: when this node's
+//! own link was down, no server has answered, and an empty table would leave it without anybody to
+//! ask.
 
 use std::{
     net::IpAddr,
@@ -18,7 +19,8 @@ pub(super) const K: usize = 20;
 const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
 /// A refresh asks a server that has not been heard for so long (specs/kad-dht).
 const MAX_SILENCE: Duration = Duration::from_secs(300);
-/// In the public DHT: servers of one IP network in a bucket, and in the table. One operator can then not fill it.
+/// In the public DHT: servers of one IP network in a bucket, and in the table. One operator can
+/// then not fill it.
 const MAX_OF_NETWORK_IN_BUCKET: usize = 2;
 const MAX_OF_NETWORK: usize = 3;
 
@@ -89,8 +91,8 @@ impl RoutingTable {
         self.buckets.iter().flatten()
     }
 
-    /// Adds a server that has just answered. False when its bucket is full of others that answer, or the table has
-    /// enough servers of its IP network.
+    /// Adds a server that has just answered. False when its bucket is full of others that answer,
+    /// or the table has enough servers of its IP network.
     pub(super) fn insert(&mut self, peer: PeerId, ip: Option<IpAddr>, now: Instant) -> bool {
         let position = kad_id(&peer.to_bytes());
         let network = ip.map(IpNetwork::from);
@@ -211,7 +213,8 @@ impl RoutingTable {
         self.entries().filter(|entry| entry.failures == 0).count()
     }
 
-    /// The index of the last bucket with a server that answers: more than that many bits are shared with none.
+    /// The index of the last bucket with a server that answers: more than that many bits are shared
+    /// with none.
     pub(super) fn depth(&self) -> usize {
         self.buckets
             .iter()

@@ -1,4 +1,5 @@
-//! Sans-IO: the value records that this node keeps for others: validated, bounded, and persisted like provider records.
+//! Sans-IO: the value records that this node keeps for others: validated, bounded, and persisted
+//! like provider records.
 
 use std::{collections::HashMap, sync::Arc};
 

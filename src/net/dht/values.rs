@@ -1,4 +1,5 @@
-//! Sans-IO: validates value records: public keys (`/pk/…`) and IPNS records (`/ipns/…`, specs/ipns-record).
+//! Sans-IO: validates value records: public keys (`/pk/…`) and IPNS records (`/ipns/…`,
+//! specs/ipns-record).
 
 use jiff::Timestamp;
 use libp2p::identity::PublicKey;

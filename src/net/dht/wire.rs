@@ -1,4 +1,5 @@
-//! The wire format of the DHT (specs/kad-dht): protobuf messages, each after its length as an unsigned varint.
+//! The wire format of the DHT (specs/kad-dht): protobuf messages, each after its length as an
+//! unsigned varint.
 
 use std::io;
 
@@ -26,15 +27,18 @@ pub(super) use generated::{
 
 /// The largest answer that is read, in bytes: the limit of go-libp2p-kad-dht.
 pub(super) const MAX_ANSWER_BYTES: usize = 4 << 20;
-/// The largest request that is read. Answers of this node are smaller too, as some implementations read no larger ones.
+/// The largest request that is read. Answers of this node are smaller too, as some implementations
+/// read no larger ones.
 pub(super) const MAX_REQUEST_BYTES: usize = 64 * 1024;
-/// Every response may use this much memory without a permit, in bytes; each further piece of this size needs one.
+/// Every response may use this much memory without a permit, in bytes; each further piece of this
+/// size needs one.
 const PIECE_BYTES: usize = 64 * 1024;
 /// Permits for all responses being read: 32 MiB.
 const MAX_PIECES: usize = 512;
 /// The most addresses read of one peer.
 const MAX_ADDRESSES: usize = 32;
-/// The most peers of each kind that are read of a message: closer ones, providers with addresses, and those without.
+/// The most peers of each kind that are read of a message: closer ones, providers with addresses,
+/// and those without.
 const MAX_PEERS: usize = 64;
 /// The fields with peers, and the one with a peer's addresses, in `proto/kad.proto`.
 const CLOSER_PEERS: u32 = 8;
@@ -98,8 +102,8 @@ pub(super) async fn write<W: AsyncWrite + Unpin>(
     io.flush().await
 }
 
-/// Reads a message of up to `limit` bytes. Memory grows only with the bytes received, and `read_permits` bound the sum of
-/// all reads.
+/// Reads a message of up to `limit` bytes. Memory grows only with the bytes received, and
+/// `read_permits` bound the sum of all reads.
 pub(super) async fn read<R: AsyncRead + Unpin>(
     io: &mut R,
     limit: usize,
@@ -137,7 +141,8 @@ fn invalid(reason: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
 }
 
-/// Passes each field of an encoded message to `take`: the tag and value of a length-delimited one, and all its bytes.
+/// Passes each field of an encoded message to `take`: the tag and value of a length-delimited one,
+/// and all its bytes.
 fn for_each_field<'a>(
     mut rest: &'a [u8],
     mut take: impl FnMut(Option<(u32, &'a [u8])>, &'a [u8]) -> io::Result<()>,
@@ -172,7 +177,8 @@ fn truncated_peer(peer: &[u8]) -> io::Result<(Vec<u8>, bool)> {
     Ok((out, addresses > 0))
 }
 
-/// A random sample of [`MAX_PEERS`] encoded providers. The first ones may be the same departed ones in every answer.
+/// A random sample of [`MAX_PEERS`] encoded providers. The first ones may be the same departed ones
+/// in every answer.
 #[derive(Default)]
 struct Sample {
     kept: Vec<Vec<u8>>,
@@ -195,8 +201,8 @@ impl Sample {
     }
 }
 
-/// Copies an encoded message with a bounded number of peers. Decoding millions of tiny values would use many times the
-/// memory of their bytes.
+/// Copies an encoded message with a bounded number of peers. Decoding millions of tiny values would
+/// use many times the memory of their bytes.
 fn truncated(message: &[u8]) -> io::Result<Vec<u8>> {
     let mut out = Vec::new();
     let mut closer = Vec::new();

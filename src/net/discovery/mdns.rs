@@ -1,7 +1,8 @@
 //! Finds peers of the local network by mDNS: libp2p's behaviour, within limits.
 //!
-//! Every machine of the network can answer a query, with any number of peers and addresses. [`Candidates`] selects the
-//! addresses that are taken and the peers to dial; [`Behaviour`] runs libp2p's behaviour for it.
+//! Every machine of the network can answer a query, with any number of peers and addresses.
+//! [`Candidates`] selects the addresses that are taken and the peers to dial; [`Behaviour`] runs
+//! libp2p's behaviour for it.
 
 use std::{
     collections::{HashMap, HashSet, VecDeque},
@@ -22,8 +23,8 @@ use libp2p::{
 use super::super::address;
 use crate::base::{Multiaddr, PeerId};
 
-/// Peers taken from mDNS at a time: half the addresses of a /24 network, an eighth of the default connection limit.
-/// Peers beyond it can still dial this node.
+/// Peers taken from mDNS at a time: half the addresses of a /24 network, an eighth of the default
+/// connection limit. Peers beyond it can still dial this node.
 const MAX_PEERS: usize = 128;
 /// Addresses taken of one peer: a few ports, over TCP and QUIC.
 const MAX_ADDRESSES: usize = 8;
@@ -33,12 +34,14 @@ const DIALS_PER_SECOND: usize = 8;
 const MAX_FAILURES: usize = 3;
 /// The interval in seconds for retrying announced peers that were given up or exceeded the limit.
 const RETAKE: u64 = 120;
-/// Addresses that libp2p's behaviour may hold. It has no limit of its own, and searches all of them for each answer.
+/// Addresses that libp2p's behaviour may hold. It has no limit of its own, and searches all of them
+/// for each answer.
 const MAX_HELD: usize = 4096;
 /// How long mDNS pauses after more addresses than that, in seconds.
 const PAUSE: u64 = 600;
-/// IPv4 addresses of this machine above which mDNS ends. libp2p has a socket for each, and each reads every response to
-/// every query of the others: the work grows with the cube, and 250 keep the runtime's threads from all else.
+/// IPv4 addresses of this machine above which mDNS ends. libp2p has a socket for each, and each
+/// reads every response to every query of the others: the work grows with the cube, and 250 keep
+/// the runtime's threads from all else.
 const MAX_OWN: usize = 64;
 
 /// A change of the address book by mDNS.
@@ -169,7 +172,8 @@ pub(in crate::net) struct Behaviour {
 }
 
 impl Behaviour {
-    /// Neither asks nor announces until [`Behaviour::enable`], and never on a node that is not `reachable`.
+    /// Neither asks nor announces until [`Behaviour::enable`], and never on a node that is not
+    /// `reachable`.
     pub(in crate::net) fn new(local: PeerId, reachable: bool) -> Self {
         let (listening, announced, candidates, events) = Default::default();
         Behaviour {
@@ -236,7 +240,8 @@ impl Behaviour {
         }
     }
 
-    /// Drops libp2p's behaviour. Its tasks end only when another peer answers, so their addresses are removed first.
+    /// Drops libp2p's behaviour. Its tasks end only when another peer answers, so their addresses
+    /// are removed first.
     fn stop(&mut self) {
         let Some((mut inner, _)) = self.inner.take() else {
             return;
@@ -296,7 +301,8 @@ impl Drop for Behaviour {
     }
 }
 
-/// Adds no addresses to the dials of others, unlike libp2p's behaviour, which adds all that were ever announced.
+/// Adds no addresses to the dials of others, unlike libp2p's behaviour, which adds all that were
+/// ever announced.
 impl NetworkBehaviour for Behaviour {
     type ConnectionHandler = dummy::ConnectionHandler;
     type ToSwarm = Event;

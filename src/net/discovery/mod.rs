@@ -1,4 +1,5 @@
-//! Bootstrap and peering: dials bootstrap peers while few DHT servers are connected, and redials the peering list.
+//! Bootstrap and peering: dials bootstrap peers while few DHT servers are connected, and redials
+//! the peering list.
 
 pub(super) mod mdns;
 pub(super) mod rendezvous;
@@ -28,7 +29,8 @@ const PEERING_RETRY: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: Duration::from_secs(600),
 };
-/// A shorter connection counts as a failed try: a peer that bans this node, or is at its connection limit, refuses after the handshake.
+/// A shorter connection counts as a failed try: a peer that bans this node, or is at its connection
+/// limit, refuses after the handshake.
 const STABLE: Duration = Duration::from_secs(10);
 /// Such peers that are searched in the DHT at a time.
 const MAX_SEARCHES: usize = 2;
@@ -161,11 +163,12 @@ impl Discovery {
         all
     }
 
-    /// Stays connected to the peer at an address that ends in `/p2p/PEER`: its connections are never trimmed, and it is
-    /// dialled again when they end.
+    /// Stays connected to the peer at an address that ends in `/p2p/PEER`: its connections are
+    /// never trimmed, and it is dialled again when they end.
     ///
     /// # Errors
-    /// [`NetError::BadAddress`] without a peer id, [`NetError::OwnAddress`], [`NetError::Busy`] for too many.
+    /// [`NetError::BadAddress`] without a peer id, [`NetError::OwnAddress`], [`NetError::Busy`] for
+    /// too many.
     pub fn add_peering(&self, address: &Multiaddr) -> Result<PeerId, NetError> {
         let (bare, peer) = address::split(address);
         let missing = || NetError::BadAddress {
@@ -213,7 +216,8 @@ impl Discovery {
             };
             if !self.peers.is_connected(&peer) {
                 self.peers.add_address(peer, addrs);
-                // It may have moved. Most peers only restart, and many searches would delay those of others.
+                // It may have moved. Most peers only restart, and many searches would delay those
+                // of others.
                 let search = (tries > 0 && tries % 2 == 0)
                     .then(|| self.searches.try_acquire().ok())
                     .flatten();

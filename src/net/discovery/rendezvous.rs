@@ -1,4 +1,5 @@
-//! Lets nodes find each other by a key of the DHT: each announces itself as a provider of the key, and looks for the others.
+//! Lets nodes find each other by a key of the DHT: each announces itself as a provider of the key,
+//! and looks for the others.
 
 use std::time::Duration;
 
@@ -33,7 +34,8 @@ pub fn rendezvous_key(kind: &str, name: &[u8]) -> Vec<u8> {
 }
 
 impl Dht {
-    /// Announces this node under a key until the future is dropped, also after its address has changed.
+    /// Announces this node under a key until the future is dropped, also after its address has
+    /// changed.
     pub async fn stay_announced(&self, key: &[u8]) {
         let _disclosed = self.filter.disclose(key);
         let mut failures = 0;
@@ -61,7 +63,8 @@ impl Dht {
         }
     }
 
-    /// Searches until other nodes are found under a key, or the timeout expires. Their addresses are hints in the address book.
+    /// Searches until other nodes are found under a key, or the timeout expires. Their addresses
+    /// are hints in the address book.
     pub async fn find_announced(&self, key: &[u8], limit: Duration) -> Vec<PeerId> {
         let _disclosed = self.filter.disclose(key);
         let searching = async {

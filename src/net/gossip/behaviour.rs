@@ -1,4 +1,5 @@
-//! libp2p's gossipsub, configured: the mesh, and the limits on frames, announcements, subscriptions and cached messages.
+//! libp2p's gossipsub, configured: the mesh, and the limits on frames, announcements, subscriptions
+//! and cached messages.
 
 use std::{collections::HashSet, io, sync::Arc, time::Duration};
 
@@ -19,19 +20,19 @@ use crate::{
 /// Topics one peer may subscribe to, and the bytes of a name.
 const MAX_TOPICS: usize = 100;
 const MAX_TOPIC_BYTES: usize = 16 << 10;
-/// A frame's bytes beside its payload: 4 KiB for topic and signature, and 8 KiB of the next frame, which libp2p reads ahead
-/// and counts too.
+/// A frame's bytes beside its payload: 4 KiB for topic and signature, and 8 KiB of the next frame,
+/// which libp2p reads ahead and counts too.
 const FRAME_OVERHEAD: usize = 12 << 10;
-/// Message ids in one IHAVE or IWANT. By default libp2p closes a stream with more than 16 KiB of them, and ends gossip on a
-/// connection after a few such streams.
+/// Message ids in one IHAVE or IWANT. By default libp2p closes a stream with more than 16 KiB of
+/// them, and ends gossip on a connection after a few such streams.
 const MAX_IDS: usize = 200;
 
 type TopicFilter = CallbackSubscriptionFilter<fn(&TopicHash) -> bool>;
 pub(in crate::net) type Gossipsub =
     Behaviour<MessageFilter, MaxCountSubscriptionFilter<TopicFilter>>;
 
-/// Drops oversized messages and those of other topics. libp2p would cache them for five seconds, however many arrive.
-/// Clones share the topics.
+/// Drops oversized messages and those of other topics. libp2p would cache them for five seconds,
+/// however many arrive. Clones share the topics.
 #[derive(Clone)]
 pub(in crate::net) struct MessageFilter {
     topics: Arc<Mutex<HashSet<TopicHash>>>,
@@ -118,8 +119,9 @@ pub(in crate::net) fn build(
     ))
 }
 
-/// Makes unanswered IWANTs expire. Without peer scores libp2p remembers them for ever, and never asks again; so scores are
-/// switched on, with no weights. That costs time for every peer in every heartbeat, which a node without topics saves.
+/// Makes unanswered IWANTs expire. Without peer scores libp2p remembers them for ever, and never
+/// asks again; so scores are switched on, with no weights. That costs time for every peer in every
+/// heartbeat, which a node without topics saves.
 pub(super) fn expire_requests(gossip: &mut Gossipsub) {
     let params = PeerScoreParams {
         ip_colocation_factor_weight: 0.0,

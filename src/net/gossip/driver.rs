@@ -60,7 +60,8 @@ pub(super) struct PendingValidation {
 impl PendingValidation {
     pub(super) fn report(&mut self, acceptance: MessageAcceptance) {
         if let Some((id, via)) = self.message.take() {
-            // The queue is far longer than those of the topics; a message without a result is ignored.
+            // The queue is far longer than those of the topics; a message without a result is
+            // ignored.
             let _ = self.validations.try_send(ValidationResult {
                 id,
                 via,
@@ -178,14 +179,16 @@ impl Driver {
         });
     }
 
-    /// Sends the subscriptions to a connected peer again. gossipsub sends them only with the first connection, but a peer
-    /// that has restarted or lost its connections knows none, also while this node has one of them open.
+    /// Sends the subscriptions to a connected peer again. gossipsub sends them only with the first
+    /// connection, but a peer that has restarted or lost its connections knows none, also while
+    /// this node has one of them open.
     pub(in super::super) fn repeat_subscriptions(
         swarm: &mut NetSwarm,
         peer_id: PeerId,
         connection_id: ConnectionId,
     ) {
-        // The library has no call for it. Of this event it takes only the peer, and an IP address if there is one.
+        // The library has no call for it. Of this event it takes only the peer, and an IP address
+        // if there is one.
         let endpoint = &ConnectedPoint::Listener {
             local_addr: Multiaddr::empty(),
             send_back_addr: Multiaddr::empty(),

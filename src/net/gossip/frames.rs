@@ -1,7 +1,7 @@
 //! Reads the inbound streams of gossipsub, and skips frames that are too large or malformed.
 //!
-//! libp2p stops reading a stream at such a frame, and its sender does not notice. So the handler here splits the stream
-//! into frames, and lets libp2p decode one at a time.
+//! libp2p stops reading a stream at such a frame, and its sender does not notice. So the handler
+//! here splits the stream into frames, and lets libp2p decode one at a time.
 
 use std::{
     io,

@@ -1,7 +1,8 @@
-//! Publish and subscribe on gossipsub: signed messages, forwarded only after validation, with bounded queues.
+//! Publish and subscribe on gossipsub: signed messages, forwarded only after validation, with
+//! bounded queues.
 //!
-//! `behaviour.rs` configures libp2p's gossipsub, and `driver.rs` runs it in the swarm task; `reserved.rs` keeps
-//! outsiders from a cluster's topics. This file has the handle.
+//! `behaviour.rs` configures libp2p's gossipsub, and `driver.rs` runs it in the swarm task;
+//! `reserved.rs` keeps outsiders from a cluster's topics. This file has the handle.
 
 mod behaviour;
 mod driver;
@@ -20,8 +21,8 @@ pub(super) use self::frames::FilteredGossipsub;
 use super::{error::NetError, service};
 use crate::base::PeerId;
 
-/// A message to be validated; it is forwarded to other peers only after [`Incoming::accept`]. Dropping it
-/// counts as [`Incoming::ignore`].
+/// A message to be validated; it is forwarded to other peers only after [`Incoming::accept`].
+/// Dropping it counts as [`Incoming::ignore`].
 #[derive(Debug)]
 pub struct Incoming {
     /// The topic.
@@ -63,8 +64,8 @@ pub struct Gossip {
 }
 
 impl Gossip {
-    /// Subscribes to a topic. The queue holds `bound` messages; further ones are ignored and counted.
-    /// Dropping the receiver ends the subscription.
+    /// Subscribes to a topic. The queue holds `bound` messages; further ones are ignored and
+    /// counted. Dropping the receiver ends the subscription.
     ///
     /// # Errors
     /// [`NetError::Subscribed`] when the topic has a subscriber already, [`NetError::Stopped`].
@@ -84,7 +85,8 @@ impl Gossip {
         Ok(receiver)
     }
 
-    /// Ends a subscription at once. Peers hear of a receiver that is merely dropped up to a minute later.
+    /// Ends a subscription at once. Peers hear of a receiver that is merely dropped up to a minute
+    /// later.
     pub(crate) async fn unsubscribe(&self, receiver: mpsc::Receiver<Incoming>) {
         drop(receiver);
         let _ = self
@@ -96,7 +98,8 @@ impl Gossip {
     /// Signs and publishes a message; the node need not be subscribed itself.
     ///
     /// # Errors
-    /// [`NetError::NoPeers`] when no connected peer is subscribed, [`NetError::TooLarge`], [`NetError::Busy`].
+    /// [`NetError::NoPeers`] when no connected peer is subscribed, [`NetError::TooLarge`],
+    /// [`NetError::Busy`].
     pub async fn publish(&self, topic: &str, data: Vec<u8>) -> Result<(), NetError> {
         if data.len() > self.limit {
             return Err(NetError::TooLarge {

@@ -1,7 +1,8 @@
 //! Keeps the messages of reserved topics from peers that the [`PeerFilter`] does not admit.
 //!
-//! Gossipsub sends a message to the subscribers of its topic, and to any peer that names its id in an IWANT. So it does not
-//! learn of an outsider's subscriptions until that peer is admitted, and gets its IWANTs only for other topics.
+//! Gossipsub sends a message to the subscribers of its topic, and to any peer that names its id in
+//! an IWANT. So it does not learn of an outsider's subscriptions until that peer is admitted, and
+//! gets its IWANTs only for other topics.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -76,7 +77,8 @@ struct IWant {
     ids: Vec<Vec<u8>>,
 }
 
-/// Restricts the IWANTs of outsiders. An id is its author and a counter, and so easy to guess. Clones share their state.
+/// Restricts the IWANTs of outsiders. An id is its author and a counter, and so easy to guess.
+/// Clones share their state.
 #[derive(Clone)]
 pub(super) struct RequestFilter {
     peers: PeerFilter,
@@ -98,7 +100,8 @@ impl RequestFilter {
         }
     }
 
-    /// A frame with its length, without the requests that its sender may not make. `None` if it is malformed.
+    /// A frame with its length, without the requests that its sender may not make. `None` if it is
+    /// malformed.
     pub fn apply(&self, sender: &PeerId, frame: Vec<u8>) -> Option<Vec<u8>> {
         if self.peers.admitted().to_topics(sender) {
             return Some(frame);

@@ -1,4 +1,5 @@
-//! A bounded address book: known addresses of peers with their sources, which decide whether they may be dialled.
+//! A bounded address book: known addresses of peers with their sources, which decide whether they
+//! may be dialled.
 
 use std::{net::IpAddr, num::NonZeroUsize};
 
@@ -12,7 +13,8 @@ use super::super::{
 };
 use crate::base::{Multiaddr, PeerId};
 
-/// Consecutive failures after which an address is removed, unless the operator or the cluster gave it.
+/// Consecutive failures after which an address is removed, unless the operator or the cluster gave
+/// it.
 const FORGET_AFTER: u32 = 3;
 /// Peers whose addresses for browsers are kept, and those addresses of one peer.
 const MAX_BROWSER_PEERS: NonZeroUsize = NonZeroUsize::new(2048).expect("it is not zero");
@@ -40,7 +42,8 @@ impl AddressSource {
         self >= AddressSource::Cluster
     }
 
-    /// How many addresses of a peer may have this source, so that no source evicts those of another.
+    /// How many addresses of a peer may have this source, so that no source evicts those of
+    /// another.
     fn limit(self, per_peer: usize) -> usize {
         match self {
             AddressSource::ThirdParty | AddressSource::Mdns | AddressSource::Proven => {
@@ -71,8 +74,8 @@ enum Trust {
 
 #[derive(Debug)]
 struct Inner {
-    /// Peers by their best source: claimed, proven, trusted. Each group has its own limit, so that unverified peers
-    /// evict each other only.
+    /// Peers by their best source: claimed, proven, trusted. Each group has its own limit, so that
+    /// unverified peers evict each other only.
     groups: [LruCache<PeerId, Vec<Entry>>; 3],
     /// The addresses that may be dialled in any profile.
     trusted: LruCache<Multiaddr, Trust>,
@@ -108,7 +111,8 @@ pub(in super::super) struct AddressBook {
     per_peer: usize,
     policy: DialPolicy,
     pub(in super::super) filters: Filters,
-    /// IP addresses that this node has dialled: a router lets them in also when it keeps others out.
+    /// IP addresses that this node has dialled: a router lets them in also when it keeps others
+    /// out.
     dialled: Mutex<LruCache<IpAddr, ()>>,
 }
 
@@ -156,8 +160,8 @@ impl AddressBook {
         self.inner().groups.iter().map(LruCache::len).sum()
     }
 
-    /// Sets the listen addresses of this node: the loopback address of another node may be equal, and dialling it
-    /// would connect this node to itself.
+    /// Sets the listen addresses of this node: the loopback address of another node may be equal,
+    /// and dialling it would connect this node to itself.
     pub(in super::super) fn set_own(&self, own: Vec<Multiaddr>) {
         self.inner().own = own;
     }
@@ -356,15 +360,16 @@ impl AddressBook {
         });
     }
 
-    /// Removes an address that mDNS no longer announces, unless the operator or the cluster gave it.
+    /// Removes an address that mDNS no longer announces, unless the operator or the cluster gave
+    /// it.
     pub(super) fn expire(&self, peer: PeerId, address: &Multiaddr) {
         self.inner().change(peer, |entries| {
             entries.retain(|entry| entry.source.is_trusted() || entry.address != *address);
         });
     }
 
-    /// The addresses of a peer, the best first: trusted or proven ones alternate with claimed ones, so that the first
-    /// few include both.
+    /// The addresses of a peer, the best first: trusted or proven ones alternate with claimed ones,
+    /// so that the first few include both.
     pub(in super::super) fn addresses_of(&self, peer: &PeerId) -> Vec<Multiaddr> {
         let mut inner = self.inner();
         let mut entries = inner

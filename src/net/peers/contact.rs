@@ -6,7 +6,8 @@ use super::Peers;
 use crate::base::Multiaddr;
 
 impl Peers {
-    /// Whether a connection to `ip` is allowed. The profile does not restrict an address that the operator has named.
+    /// Whether a connection to `ip` is allowed. The profile does not restrict an address that the
+    /// operator has named.
     pub(crate) fn may_contact(&self, ip: IpAddr, is_named: bool) -> bool {
         let book = &self.dialer.book;
         let address = Multiaddr::from(ip);
@@ -18,7 +19,8 @@ impl Peers {
     }
 }
 
-/// Addresses of no provider: the unspecified one leads to this machine, and link-local ones to a cloud's services.
+/// Addresses of no provider: the unspecified one leads to this machine, and link-local ones to a
+/// cloud's services.
 fn is_special(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => {

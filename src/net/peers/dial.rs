@@ -1,5 +1,5 @@
-//! Staggered dialling (as in Happy Eyeballs) by commands to the swarm task: one transport after another and then
-//! relays, each when those before fail or are slow.
+//! Staggered dialling (as in Happy Eyeballs) by commands to the swarm task: one transport after
+//! another and then relays, each when those before fail or are slow.
 
 use std::{sync::Arc, time::Duration};
 
@@ -47,8 +47,9 @@ pub(in super::super) struct Dialer {
     pub(in super::super) has_swarm_key: bool,
 }
 
-/// The addresses that are dialled together, in order. Between near machines TCP is faster than QUIC; to a distant one
-/// QUIC saves two round trips. WebSocket adds a handshake to TCP, and often a name and a second encryption.
+/// The addresses that are dialled together, in order. Between near machines TCP is faster than
+/// QUIC; to a distant one QUIC saves two round trips. WebSocket adds a handshake to TCP, and often
+/// a name and a second encryption.
 fn stages(addrs: Vec<Multiaddr>, another: bool) -> Vec<Vec<Multiaddr>> {
     let relayed = addrs
         .iter()
@@ -98,7 +99,8 @@ impl Dialer {
         self.dial(Some(peer), addrs, another).await.map(drop)
     }
 
-    /// Dials addresses that another peer has named. The address book may have no room for them beside stale ones.
+    /// Dials addresses that another peer has named. The address book may have no room for them
+    /// beside stale ones.
     pub(in super::super) async fn dial_named(
         &self,
         peer: PeerId,

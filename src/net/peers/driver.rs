@@ -1,4 +1,5 @@
-//! The peers part of the swarm task: tracks pending dials and applies swarm events to the shared state.
+//! The peers part of the swarm task: tracks pending dials and applies swarm events to the shared
+//! state.
 
 use std::{collections::HashMap, num::NonZeroUsize, sync::Arc};
 
@@ -189,7 +190,8 @@ impl Driver {
                 self.missed.remove(connection_id);
                 let was_server = self.state.speaks(peer_id, &self.protocol);
                 self.state.closed(*peer_id, *connection_id);
-                // Peers may close connections at will; only the loss of the last DHT server triggers a redial.
+                // Peers may close connections at will; only the loss of the last DHT server
+                // triggers a redial.
                 if matches!(cause, Some(ConnectionError::IO(_)))
                     && self.state.speaking(&self.protocol).is_empty()
                 {
@@ -241,7 +243,8 @@ impl Driver {
             SwarmEvent::ListenerClosed {
                 addresses, reason, ..
             } => {
-                // Relays refuse and end reservations all the time; `reachability` asks the next one.
+                // Relays refuse and end reservations all the time; `reachability` asks the next
+                // one.
                 if let Err(error) = reason
                     && !addresses.iter().all(address::is_relayed)
                 {
@@ -257,7 +260,8 @@ impl Driver {
         }
     }
 
-    /// Applies what mDNS found to the address book. The address of a connected peer works, announced or not.
+    /// Applies what mDNS found to the address book. The address of a connected peer works,
+    /// announced or not.
     pub(in super::super) fn on_mdns(&self, event: mdns::Event) {
         match event {
             mdns::Event::Found(peer, address) => {
@@ -309,7 +313,8 @@ impl Driver {
         }
     }
 
-    /// The listen addresses in an identify message that are reachable from here; loopback ones only on the same host.
+    /// The listen addresses in an identify message that are reachable from here; loopback ones only
+    /// on the same host.
     fn reachable(&self, peer: &PeerId, info: &identify::Info) -> Vec<Multiaddr> {
         let near = self.state.is_on_this_host(peer);
         let usable = |address: &&Multiaddr| {
@@ -331,7 +336,8 @@ impl Driver {
     }
 }
 
-/// The remote address of a connection. Where the peer came through a relay, it is that of the relay.
+/// The remote address of a connection. Where the peer came through a relay, it is that of the
+/// relay.
 fn remote(endpoint: &ConnectedPoint) -> (Multiaddr, Direction) {
     match endpoint {
         ConnectedPoint::Dialer { address, .. } => (address::split(address).0, Direction::Outbound),

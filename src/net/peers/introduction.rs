@@ -1,7 +1,9 @@
-//! Connects to peers that cannot simply be dialled, with the help of a peer that both are connected to.
+//! Connects to peers that cannot simply be dialled, with the help of a peer that both are connected
+//! to.
 //!
-//! [`Peers::reach`] reports such a peer as [`Unreached`]. The layer that knows a helper, which is the cluster, then calls
-//! [`Peers::dial_introduced`] on both nodes, and [`Peers::connect_through`] if that fails.
+//! [`Peers::reach`] reports such a peer as [`Unreached`]. The layer that knows a helper, which is
+//! the cluster, then calls [`Peers::dial_introduced`] on both nodes, and [`Peers::connect_through`]
+//! if that fails.
 
 use std::{
     collections::HashMap,
@@ -51,7 +53,8 @@ impl Reports {
         self.inner.lock()
     }
 
-    /// Reports the peer. The token is cancelled when the receiver is done; `None` if there is no receiver or its queue is full.
+    /// Reports the peer. The token is cancelled when the receiver is done; `None` if there is no
+    /// receiver or its queue is full.
     fn report(&self, peer: PeerId) -> Option<CancellationToken> {
         let mut inner = self.inner();
         let now = time::now();
@@ -75,7 +78,8 @@ impl Reports {
     }
 }
 
-/// A peer's addresses to send to another peer. `seen` and `recipient` are the remote addresses of their connections.
+/// A peer's addresses to send to another peer. `seen` and `recipient` are the remote addresses of
+/// their connections.
 fn addresses_for(
     announced: &[Multiaddr],
     seen: &Multiaddr,
@@ -104,14 +108,16 @@ fn addresses_for(
 }
 
 impl Peers {
-    /// The peers that [`Peers::reach`] does not reach by itself, from now on. It replaces the former receiver.
+    /// The peers that [`Peers::reach`] does not reach by itself, from now on. It replaces the
+    /// former receiver.
     pub(crate) fn unreached(&self) -> mpsc::Receiver<Unreached> {
         let (queue, receiver) = mpsc::channel(QUEUE);
         self.unreached.inner().queue = Some(queue);
         receiver
     }
 
-    /// As [`Peers::connect_peer`]; when the dial fails or is slow, an introduction may connect the peer instead.
+    /// As [`Peers::connect_peer`]; when the dial fails or is slow, an introduction may connect the
+    /// peer instead.
     pub(crate) async fn reach(&self, peer: PeerId, addrs: Vec<Multiaddr>) -> Result<(), NetError> {
         let mut dial = pin!(self.connect_peer(peer, addrs));
         let early = match tokio::time::timeout(HEAD_START, &mut dial).await {
@@ -163,7 +169,8 @@ impl Peers {
         }
     }
 
-    /// The addresses at which `recipient` may reach `peer`, which has announced some. `None` unless both are connected.
+    /// The addresses at which `recipient` may reach `peer`, which has announced some. `None` unless
+    /// both are connected.
     pub(crate) fn addresses_for(
         &self,
         recipient: &PeerId,
@@ -178,8 +185,8 @@ impl Peers {
         ))
     }
 
-    /// Dials addresses that the cluster gave, in any profile. When the peer dials this node at the same time, QUIC passes
-    /// the routers of both.
+    /// Dials addresses that the cluster gave, in any profile. When the peer dials this node at the
+    /// same time, QUIC passes the routers of both.
     pub(crate) async fn dial_introduced(
         &self,
         peer: PeerId,
@@ -193,7 +200,8 @@ impl Peers {
         self.dialer.dial(Some(peer), addrs, false).await.map(drop)
     }
 
-    /// Connects to `peer` inside a stream to `relay`. The peer does the same, with the opposite `dials`.
+    /// Connects to `peer` inside a stream to `relay`. The peer does the same, with the opposite
+    /// `dials`.
     pub(crate) async fn connect_through(
         &self,
         relay: PeerId,

@@ -1,9 +1,9 @@
 //! Connections to peers, and the addresses of known peers.
 //!
-//! `address_book.rs` stores addresses, `dial.rs` sends dial requests, `driver.rs` runs in the swarm task, `state.rs` is
-//! the state it shares, this file has the handle. `saved_peers.rs` selects the peers to dial again after an outage or a
-//! restart, `reconnect.rs` dials them. `refusal.rs` notices peers whose process has ended, `introduction.rs`
-//! connects those that cannot be dialled.
+//! `address_book.rs` stores addresses, `dial.rs` sends dial requests, `driver.rs` runs in the swarm
+//! task, `state.rs` is the state it shares, this file has the handle. `saved_peers.rs` selects the
+//! peers to dial again after an outage or a restart, `reconnect.rs` dials them. `refusal.rs`
+//! notices peers whose process has ended, `introduction.rs` connects those that cannot be dialled.
 
 mod address_book;
 mod contact;
@@ -90,12 +90,12 @@ pub struct Peers {
 }
 
 impl Peers {
-    /// Connects to an address given by the operator or the cluster, with or without `/p2p/…`; with it, the peer's
-    /// identity must match. Returns at once when the peer is connected.
+    /// Connects to an address given by the operator or the cluster, with or without `/p2p/…`; with
+    /// it, the peer's identity must match. Returns at once when the peer is connected.
     ///
     /// # Errors
-    /// [`NetError::WrongPeer`], [`NetError::Unreachable`], [`NetError::BadAddress`], [`NetError::Refused`],
-    /// [`NetError::OwnAddress`], [`NetError::Timeout`].
+    /// [`NetError::WrongPeer`], [`NetError::Unreachable`], [`NetError::BadAddress`],
+    /// [`NetError::Refused`], [`NetError::OwnAddress`], [`NetError::Timeout`].
     pub async fn connect(&self, address: Multiaddr) -> Result<PeerId, NetError> {
         let (bare, peer) = address::split(&address);
         if peer == Some(self.local) {
@@ -136,8 +136,8 @@ impl Peers {
         }
     }
 
-    /// Connects to a peer at `addrs` (named by other peers: public ones are not dialled) or at an address in the
-    /// address book. Returns at once when the peer is connected.
+    /// Connects to a peer at `addrs` (named by other peers: public ones are not dialled) or at an
+    /// address in the address book. Returns at once when the peer is connected.
     ///
     /// # Errors
     /// As [`Peers::connect`], and [`NetError::NoAddress`].
@@ -189,7 +189,8 @@ impl Peers {
         self.dialer.state.listen_addrs()
     }
 
-    /// The addresses sent to other peers: those to announce, then the listen addresses, without `/p2p/…`.
+    /// The addresses sent to other peers: those to announce, then the listen addresses, without
+    /// `/p2p/…`.
     pub fn announce_addrs(&self) -> Vec<Multiaddr> {
         self.dialer.state.announce_addrs()
     }
@@ -199,7 +200,8 @@ impl Peers {
         self.dialer.state.observed_by(peer)
     }
 
-    /// Changes when others reach this node at another address than before: provider records then name an old one.
+    /// Changes when others reach this node at another address than before: provider records then
+    /// name an old one.
     pub fn address_changes(&self) -> watch::Receiver<u64> {
         self.dialer.state.external_changes()
     }
@@ -249,7 +251,8 @@ impl Peers {
         self.dialer.state.subscribe()
     }
 
-    /// Keeps connections to the peer open when idle, and exempt from the limits, until every tag is removed.
+    /// Keeps connections to the peer open when idle, and exempt from the limits, until every tag is
+    /// removed.
     pub fn protect(&self, peer: PeerId, tag: &str) {
         if self.streams.protect(peer, tag) {
             self.bypass(peer, true);
@@ -269,7 +272,8 @@ impl Peers {
         });
     }
 
-    /// Finds peers of the local network by mDNS from now on, unless all listen addresses are loopback ones.
+    /// Finds peers of the local network by mDNS from now on, unless all listen addresses are
+    /// loopback ones.
     pub fn start_mdns(&self) {
         self.dialer
             .state
@@ -281,13 +285,14 @@ impl Peers {
         self.dialer.book.filters.list()
     }
 
-    /// Neither dials nor accepts peers in this IP range from now on, and closes their connections. False when there are
-    /// too many filters.
+    /// Neither dials nor accepts peers in this IP range from now on, and closes their connections.
+    /// False when there are too many filters.
     pub fn add_filter(&self, filter: AddressFilter) -> bool {
         if !self.dialer.book.filters.add(filter.clone()) {
             return false;
         }
-        // A connection that was dialled by a name does not know its IP address; the next dial checks it.
+        // A connection that was dialled by a name does not know its IP address; the next dial
+        // checks it.
         let named = self.dialer.book.has_dialled_in(&filter);
         let denied = |at: &Multiaddr| {
             address::ip(at).map_or(named && address::is_named(at), |ip| filter.matches(ip))

@@ -1,4 +1,5 @@
-//! Reconnects to saved DHT servers after an outage or a restart, and probes the addresses of servers that dialled in.
+//! Reconnects to saved DHT servers after an outage or a restart, and probes the addresses of
+//! servers that dialled in.
 
 use libp2p::{
     identify,
@@ -84,8 +85,9 @@ impl Driver {
         }
     }
 
-    /// Dials peers that have only inbound connections, to verify the addresses in their identify messages: only peers
-    /// with a verified address are saved. The second connection is closed as idle.
+    /// Dials peers that have only inbound connections, to verify the addresses in their identify
+    /// messages: only peers with a verified address are saved. The second connection is closed as
+    /// idle.
     pub(in super::super) fn probe_addresses(&mut self, swarm: &mut NetSwarm) {
         if !self.saved_peers.needs_more() {
             return;

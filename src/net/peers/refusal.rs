@@ -1,4 +1,5 @@
-//! A TCP probe that detects a peer whose process has ended: its machine answers with "connection refused".
+//! A TCP probe that detects a peer whose process has ended: its machine answers with "connection
+//! refused".
 
 use std::{io, net::SocketAddr, time::Duration};
 
@@ -18,7 +19,8 @@ fn socket(address: &Multiaddr) -> Option<SocketAddr> {
 }
 
 impl Peers {
-    /// Whether connections to the peer's TCP addresses are refused. False if one accepts, or none answers within `limit`.
+    /// Whether connections to the peer's TCP addresses are refused. False if one accepts, or none
+    /// answers within `limit`.
     pub(crate) async fn refuses(&self, peer: &PeerId, limit: Duration) -> bool {
         let mut known = self.addresses_of(peer);
         let book = &self.dialer.book;

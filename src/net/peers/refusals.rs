@@ -1,4 +1,5 @@
-//! Warns when a limit of this node or of its system turns a peer away. The peer itself only sees its connection end.
+//! Warns when a limit of this node or of its system turns a peer away. The peer itself only sees
+//! its connection end.
 
 use std::{
     io,

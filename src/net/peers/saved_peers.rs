@@ -1,5 +1,5 @@
-//! Sans-IO: selects DHT servers to save with the addresses that worked, and which of them to dial again after an
-//! outage or a restart.
+//! Sans-IO: selects DHT servers to save with the addresses that worked, and which of them to dial
+//! again after an outage or a restart.
 
 use std::{
     cmp::Reverse,
@@ -161,7 +161,8 @@ impl SavedPeers {
         }
     }
 
-    /// Records that the connection to the last DHT server is lost: those that closed before it count no longer either.
+    /// Records that the connection to the last DHT server is lost: those that closed before it
+    /// count no longer either.
     pub(super) fn mark_lost(&mut self, last: &PeerId, now: Instant, jitter: f64) {
         let lost = self
             .peers
@@ -227,7 +228,8 @@ impl SavedPeer {
         matches!(self.status, Status::Connected { .. })
     }
 
-    /// The eviction order, smallest first: peers with trusted addresses last, then by number of successes.
+    /// The eviction order, smallest first: peers with trusted addresses last, then by number of
+    /// successes.
     fn rank(&self) -> (bool, u32, u64) {
         (
             self.addrs.iter().any(|(_, trusted)| *trusted),

@@ -21,7 +21,8 @@ impl Peers {
         self.connect_all(addrs).await;
     }
 
-    /// As [`Peers::connect_peer`], for the addresses that name a peer. Returns the peers that are connected in time.
+    /// As [`Peers::connect_peer`], for the addresses that name a peer. Returns the peers that are
+    /// connected in time.
     pub(crate) async fn connect_all(&self, addrs: Vec<Multiaddr>) -> Vec<PeerId> {
         let mut peers: BTreeMap<PeerId, Vec<Multiaddr>> = BTreeMap::new();
         for (bare, peer) in addrs.iter().map(address::split) {

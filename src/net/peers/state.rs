@@ -1,4 +1,5 @@
-//! The shared state of connected peers and listen addresses: written by the swarm task, read by the handles.
+//! The shared state of connected peers and listen addresses: written by the swarm task, read by the
+//! handles.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -36,7 +37,8 @@ struct ConnectedPeer {
     observed: Option<IpAddr>,
 }
 
-/// Commands without a reply, for callers that cannot wait. Bounded: only the last command about each peer is kept.
+/// Commands without a reply, for callers that cannot wait. Bounded: only the last command about
+/// each peer is kept.
 #[derive(Debug, Default)]
 pub(in super::super) struct PendingCommands {
     /// Peers to disconnect.
@@ -303,7 +305,8 @@ impl SwarmState {
         self.inner().listen.clone()
     }
 
-    /// The addresses to send to other peers, without `/p2p/…`: external ones, then the listen addresses.
+    /// The addresses to send to other peers, without `/p2p/…`: external ones, then the listen
+    /// addresses.
     pub(in super::super) fn announce_addrs(&self) -> Vec<Multiaddr> {
         let inner = self.inner();
         let listen = inner
@@ -343,7 +346,8 @@ impl SwarmState {
         self.inner().external.retain(|other| other != address);
     }
 
-    /// IPv4 comes first: peers that truncate the list then keep the addresses that everyone can use.
+    /// IPv4 comes first: peers that truncate the list then keep the addresses that everyone can
+    /// use.
     pub(super) fn add_listen_addr(&self, address: Multiaddr) {
         let mut inner = self.inner();
         if !inner.listen.contains(&address) && !address::needs_interface(&address) {

@@ -1,4 +1,5 @@
-//! How others reach this node: confirmed addresses, the router's port mapping, relays, and hole punching.
+//! How others reach this node: confirmed addresses, the router's port mapping, relays, and hole
+//! punching.
 
 pub(super) mod autonat_client;
 pub(super) mod autonat_server;
@@ -64,7 +65,8 @@ pub struct Reachability {
     pub is_public: bool,
     /// Addresses that others have reached.
     pub reachable: Vec<Multiaddr>,
-    /// Whether a peer that this node had never dialled has reached it. Some routers let in only the others.
+    /// Whether a peer that this node had never dialled has reached it. Some routers let in only the
+    /// others.
     pub had_unsolicited_inbound: bool,
     /// Addresses that another peer could not reach.
     pub unreachable: Vec<Multiaddr>,
@@ -121,13 +123,14 @@ pub(super) struct Driver {
     started: Instant,
     /// Relays asked for a reservation, by the listener of their circuits.
     relays: HashMap<ListenerId, PeerId>,
-    /// Whether this node answers requests of the public DHT: others must reach it. `None` when it never does.
+    /// Whether this node answers requests of the public DHT: others must reach it. `None` when it
+    /// never does.
     serving: Option<watch::Sender<bool>>,
     book: Arc<AddressBook>,
     /// Addresses that the router has opened by PCP or NAT-PMP.
     opened: mpsc::Receiver<Multiaddr>,
-    /// A peer that this node had never dialled has connected directly. AutoNAT alone cannot tell: some routers let in
-    /// the peers that a node has dialled, and its tests come from those.
+    /// A peer that this node had never dialled has connected directly. AutoNAT alone cannot tell:
+    /// some routers let in the peers that a node has dialled, and its tests come from those.
     had_unsolicited_inbound: bool,
     /// Inbound connections through relays whose peer was not dialled back yet.
     relayed_in: HashSet<ConnectionId>,
@@ -190,7 +193,8 @@ impl Driver {
                     && address::is_public(address)
                     && !address::is_relayed(address) =>
             {
-                // A server's public address needs no test: the first node of a network has no peer for it.
+                // A server's public address needs no test: the first node of a network has no peer
+                // for it.
                 swarm.add_external_address(address::split(address).0);
                 self.state.add_external_addr(address::split(address).0);
                 self.update();
@@ -243,8 +247,9 @@ impl Driver {
         }
     }
 
-    /// Dials the public addresses of a peer that has come through a relay, once. Hole punching over TCP fails where that
-    /// peer's router lets this node in, but not the reverse: both ends then wait as listeners.
+    /// Dials the public addresses of a peer that has come through a relay, once. Hole punching over
+    /// TCP fails where that peer's router lets this node in, but not the reverse: both ends then
+    /// wait as listeners.
     fn dial_back(
         &mut self,
         swarm: &mut NetSwarm,
@@ -333,8 +338,8 @@ impl Driver {
         }
     }
 
-    /// Passes on connections for others while this node is reachable. libp2p would do so by itself, also when it is
-    /// reached through a relay only.
+    /// Passes on connections for others while this node is reachable. libp2p would do so by itself,
+    /// also when it is reached through a relay only.
     fn relay_for_others(&self, swarm: &mut NetSwarm) {
         if let Some(server) = swarm.behaviour_mut().relay_server.as_mut() {
             let is_relay = self.is_reachable() && self.had_unsolicited_inbound;

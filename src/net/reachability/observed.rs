@@ -1,7 +1,8 @@
-//! The addresses at which peers see this node: candidates for AutoNAT to test, and for hole punching.
+//! The addresses at which peers see this node: candidates for AutoNAT to test, and for hole
+//! punching.
 //!
-//! libp2p's identify replaces the port that a peer saw by the listen port. Behind a router that chooses ports, only the
-//! port that was seen lets others in.
+//! libp2p's identify replaces the port that a peer saw by the listen port. Behind a router that
+//! chooses ports, only the port that was seen lets others in.
 
 use std::{
     collections::VecDeque,
@@ -15,7 +16,8 @@ use lru::LruCache;
 
 use crate::base::{Multiaddr, PeerId};
 
-/// Addresses taken until they are forgotten. A router that chooses another port for each peer gives many, all useless.
+/// Addresses taken until they are forgotten. A router that chooses another port for each peer gives
+/// many, all useless.
 const MAX_ADDRESSES: NonZeroUsize = NonZeroUsize::new(16).expect("it is not zero");
 
 /// Tells the other behaviours about observed addresses.
@@ -36,7 +38,8 @@ impl Default for Behaviour {
 }
 
 impl Behaviour {
-    /// Takes the address at which a peer sees a connection that this node dialled from its listen port.
+    /// Takes the address at which a peer sees a connection that this node dialled from its listen
+    /// port.
     pub(in crate::net) fn add(&mut self, address: Multiaddr) {
         if self.seen.get(&address).is_none() && self.seen.len() >= MAX_ADDRESSES.get() {
             return;

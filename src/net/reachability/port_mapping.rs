@@ -1,4 +1,5 @@
-//! Opens ports on the router by PCP (RFC 6887) or NAT-PMP (RFC 6886). UPnP runs beside it, in libp2p's behaviour.
+//! Opens ports on the router by PCP (RFC 6887) or NAT-PMP (RFC 6886). UPnP runs beside it, in
+//! libp2p's behaviour.
 
 use std::{
     io,
@@ -167,7 +168,8 @@ fn external_address(listen: &Multiaddr, external: SocketAddr) -> Multiaddr {
     listen.iter().map(part).collect()
 }
 
-/// Keeps the ports of the listen addresses open; sends their external addresses to `opened`, for AutoNAT to test.
+/// Keeps the ports of the listen addresses open; sends their external addresses to `opened`, for
+/// AutoNAT to test.
 pub(in crate::net) async fn run(
     listen_addrs: impl Fn() -> Vec<Multiaddr>,
     opened: mpsc::Sender<Multiaddr>,
@@ -234,7 +236,8 @@ pub(in crate::net) fn fuzz(answer: &[u8]) {
 mod tests {
     use super::*;
 
-    /// A router on loopback that speaks both protocols, or the older one only, which answers PCP with a refusal.
+    /// A router on loopback that speaks both protocols, or the older one only, which answers PCP
+    /// with a refusal.
     async fn mock(pcp: bool) -> SocketAddr {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();

@@ -1,4 +1,5 @@
-//! The client of circuit relay v2: libp2p's, with this node's reservations and guards against relays that misbehave.
+//! The client of circuit relay v2: libp2p's, with this node's reservations and guards against
+//! relays that misbehave.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -17,10 +18,11 @@ use libp2p::{
 
 use crate::base::{Multiaddr, PeerId, time};
 
-/// How long a relay is not asked again after a reservation has ended. Longer than the minute that libp2p waits for a
-/// response, so that a late one arrives within it.
+/// How long a relay is not asked again after a reservation has ended. Longer than the minute that
+/// libp2p waits for a response, so that a late one arrives within it.
 const BACKOFF: Duration = Duration::from_secs(120);
-/// A reservation ends at more addresses than this. Each renewal may add some, and none expires before the end.
+/// A reservation ends at more addresses than this. Each renewal may add some, and none expires
+/// before the end.
 const MAX_ADDRESSES: usize = 128;
 
 struct Reservation {
@@ -105,8 +107,8 @@ impl NetworkBehaviour for Behaviour {
         id: ConnectionId,
         event: THandlerOutEvent<Self>,
     ) {
-        // libp2p-relay 0.22 panics when a reservation is granted or renewed after its listener has closed. The handler's
-        // other events are only notices.
+        // libp2p-relay 0.22 panics when a reservation is granted or renewed after its listener has
+        // closed. The handler's other events are only notices.
         if !self.is_backed_off(&peer) {
             self.inner.on_connection_handler_event(peer, id, event);
         }

@@ -1,7 +1,8 @@
 //! The server of circuit relay v2: libp2p's, with two corrections to its list of connections.
 //!
-//! libp2p-relay 0.22 forgets a connection whose reservation expires, and panics if a renewal is under way. It also lists
-//! relayed connections, whose tasks panic when it sends them its new status.
+//! libp2p-relay 0.22 forgets a connection whose reservation expires, and panics if a renewal is
+//! under way. It also lists relayed connections, whose tasks panic when it sends them its new
+//! status.
 
 use std::{
     collections::VecDeque,
@@ -21,8 +22,8 @@ use crate::base::{Multiaddr, PeerId};
 
 const CIRCUITS_PER_PEER: usize = 16;
 
-/// Kubo's numbers of reservations and circuits. libp2p counts a peer's circuits only when that peer opens one, so its limits
-/// on the rate of new circuits stay.
+/// Kubo's numbers of reservations and circuits. libp2p counts a peer's circuits only when that peer
+/// opens one, so its limits on the rate of new circuits stay.
 pub(in crate::net) fn config() -> relay::Config {
     let default = relay::Config::default();
     // libp2p allows a peer one more than it is told.

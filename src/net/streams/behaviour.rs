@@ -35,7 +35,8 @@ pub(crate) struct Behaviour {
     shared: Arc<SharedState>,
     fresh: HashMap<ConnectionId, Arc<Connection>>,
     pub(in crate::net) protected: super::ProtectedPeers,
-    /// The relays that this node has asked for a reservation. Their connections look idle, but are not trimmed.
+    /// The relays that this node has asked for a reservation. Their connections look idle, but are
+    /// not trimmed.
     pub(in crate::net) relays: HashSet<PeerId>,
     /// The most inbound connections of one [`address::origin`].
     per_address: usize,

@@ -1,4 +1,5 @@
-//! The `ConnectionHandler` of raw streams: negotiates outbound streams and queues inbound ones for their receivers.
+//! The `ConnectionHandler` of raw streams: negotiates outbound streams and queues inbound ones for
+//! their receivers.
 
 use std::{
     convert::Infallible,

@@ -1,10 +1,10 @@
 //! Raw negotiated substreams, whose data bypasses the swarm task.
 //!
-//! `table.rs` selects the connection for a stream class, `behaviour.rs` maintains that table, `trim.rs` selects the
-//! connections to close near the limit, `handler.rs` opens and accepts streams on one connection, `proposal.rs`
-//! opens them without waiting for the peer, this file has the handle.
-//! Invariants: an inbound stream whose queue is full is reset and counted; nothing here waits for a slow
-//! receiver.
+//! `table.rs` selects the connection for a stream class, `behaviour.rs` maintains that table,
+//! `trim.rs` selects the connections to close near the limit, `handler.rs` opens and accepts
+//! streams on one connection, `proposal.rs` opens them without waiting for the peer, this file has
+//! the handle. Invariants: an inbound stream whose queue is full is reset and counted; nothing here
+//! waits for a slow receiver.
 
 mod behaviour;
 mod handler;
@@ -131,12 +131,13 @@ impl Streams {
         self.shared.rates.set(rates);
     }
 
-    /// Opens a stream to `peer` with the first of `protocols` that the peer supports; returns its name. Uses the
-    /// connection of the class, or dials one when addresses are known; falls back to any connection to the peer.
+    /// Opens a stream to `peer` with the first of `protocols` that the peer supports; returns its
+    /// name. Uses the connection of the class, or dials one when addresses are known; falls back to
+    /// any connection to the peer.
     ///
     /// # Errors
-    /// [`NetError::NoAddress`], [`NetError::Unreachable`], [`NetError::Unsupported`], [`NetError::Timeout`],
-    /// [`NetError::Closed`], [`NetError::Stopped`].
+    /// [`NetError::NoAddress`], [`NetError::Unreachable`], [`NetError::Unsupported`],
+    /// [`NetError::Timeout`], [`NetError::Closed`], [`NetError::Stopped`].
     pub async fn open(
         &self,
         peer: PeerId,
@@ -256,7 +257,8 @@ impl Streams {
         }
     }
 
-    /// Waits for a direct connection to a peer that is connected through a relay; false when there is none in time.
+    /// Waits for a direct connection to a peer that is connected through a relay; false when there
+    /// is none in time.
     async fn becomes_direct(&self, peer: &PeerId, relayed: &Connection) -> bool {
         let until = relayed.times().0 + PUNCHING;
         loop {
@@ -298,8 +300,9 @@ impl Streams {
         dial_lock
     }
 
-    /// Accepts streams of `protocols` from now on, on all connections. The queue holds `bound` streams; further ones
-    /// are reset. Dropping the receiver stops accepting; accepting a protocol again replaces its former receiver.
+    /// Accepts streams of `protocols` from now on, on all connections. The queue holds `bound`
+    /// streams; further ones are reset. Dropping the receiver stops accepting; accepting a protocol
+    /// again replaces its former receiver.
     pub fn accept(
         &self,
         protocols: &[&'static str],
@@ -330,7 +333,8 @@ impl Streams {
         receiver
     }
 
-    /// Tells connected peers at once that protocols whose receiver was dropped are not accepted any more.
+    /// Tells connected peers at once that protocols whose receiver was dropped are not accepted any
+    /// more.
     pub(super) fn forget_closed(&self) {
         self.shared.remove_closed();
         self.shared.refresh_all();
@@ -351,13 +355,14 @@ impl Streams {
         self.shared.table().classes(peer)
     }
 
-    /// The latest connection of a class. Streams on an earlier one may lead to a process that has been killed, which QUIC
-    /// notices only after seconds.
+    /// The latest connection of a class. Streams on an earlier one may lead to a process that has
+    /// been killed, which QUIC notices only after seconds.
     pub(crate) fn latest(&self, peer: &PeerId, class: Class) -> Option<ConnectionId> {
         self.shared.table().latest(peer, class).map(|(id, _)| id)
     }
 
-    /// Whether a stream is on an earlier connection than the [latest](Streams::latest) of its class.
+    /// Whether a stream is on an earlier connection than the [latest](Streams::latest) of its
+    /// class.
     pub(crate) fn is_superseded(&self, peer: &PeerId, class: Class, stream: &Stream) -> bool {
         self.shared
             .table()

@@ -1,9 +1,9 @@
-//! Optimistic protocol negotiation: a stream's first message follows its multistream-select proposal at once, which saves
-//! a round trip.
+//! Optimistic protocol negotiation: a stream's first message follows its multistream-select
+//! proposal at once, which saves a round trip.
 //!
-//! libp2p offers that only for all protocols of a swarm, and gossipsub would then take every peer for one of its own. So
-//! the handler asks for the pseudo-protocol [`RAW`], which [`RawStreams`] confirms locally without sending a byte, and
-//! [`Streams::propose`] writes the real proposal.
+//! libp2p offers that only for all protocols of a swarm, and gossipsub would then take every peer
+//! for one of its own. So the handler asks for the pseudo-protocol [`RAW`], which [`RawStreams`]
+//! confirms locally without sending a byte, and [`Streams::propose`] writes the real proposal.
 
 use std::{
     io,
@@ -35,11 +35,12 @@ pub(in crate::net) fn proposal(protocol: &str) -> Vec<u8> {
 }
 
 impl Streams {
-    /// As [`Streams::open_on`] with one protocol, without waiting for the peer. The caller writes its first message, and
-    /// then calls [`Stream::confirm`]. If either fails, it sends the message again on a stream from [`Streams::open`],
-    /// which tells a refusal from a failure.
+    /// As [`Streams::open_on`] with one protocol, without waiting for the peer. The caller writes
+    /// its first message, and then calls [`Stream::confirm`]. If either fails, it sends the message
+    /// again on a stream from [`Streams::open`], which tells a refusal from a failure.
     ///
-    /// A peer that refuses reads the message as another proposal: after its length it must not begin with `/`.
+    /// A peer that refuses reads the message as another proposal: after its length it must not
+    /// begin with `/`.
     pub(crate) async fn propose(
         &self,
         peer: PeerId,
@@ -75,7 +76,8 @@ impl Stream {
         self
     }
 
-    /// Waits until the peer has accepted the protocol of [`Streams::propose`]; returns at once if it already has.
+    /// Waits until the peer has accepted the protocol of [`Streams::propose`]; returns at once if
+    /// it already has.
     pub(crate) async fn confirm(&mut self) -> io::Result<()> {
         let Some(protocol) = self.proposed else {
             return Ok(());

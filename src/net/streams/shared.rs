@@ -64,7 +64,8 @@ pub(super) struct Connection {
     pub(super) tunnel: bool,
     /// It was selected by `trim.rs` and is closing.
     pub(super) closing: AtomicBool,
-    /// When it was opened, and when a stream on it last opened or closed, in milliseconds since boot.
+    /// When it was opened, and when a stream on it last opened or closed, in milliseconds since
+    /// boot.
     opened_ms: u64,
     used_ms: AtomicU64,
 }
@@ -155,7 +156,8 @@ impl SharedState {
         self.accepted.read().clone()
     }
 
-    /// Adds accepted protocols, replaces former receivers of the same ones, and wakes all connection handlers.
+    /// Adds accepted protocols, replaces former receivers of the same ones, and wakes all
+    /// connection handlers.
     pub(super) fn accept(&self, more: Vec<AcceptedProtocol>) {
         {
             let mut accepted = self.accepted.write();

@@ -1,8 +1,9 @@
 //! Sans-IO: assigns stream classes to the connections with a peer.
 //!
-//! A connection belongs to no class until the first stream of a classed protocol is opened or accepted on it; both
-//! sides see the same first stream and so agree. When both open streams of different classes at the same time, the
-//! dialling side wins: the other adopts the class of the first inbound stream.
+//! A connection belongs to no class until the first stream of a classed protocol is opened or
+//! accepted on it; both sides see the same first stream and so agree. When both open streams of
+//! different classes at the same time, the dialling side wins: the other adopts the class of the
+//! first inbound stream.
 
 use std::collections::HashMap;
 
@@ -46,7 +47,8 @@ impl<K, C> Default for ConnectionTable<K, C> {
 }
 
 impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
-    /// Adds a connection; `dialled` means that this node opened it, `relayed` that it runs through a relay.
+    /// Adds a connection; `dialled` means that this node opened it, `relayed` that it runs through
+    /// a relay.
     pub(super) fn insert(&mut self, peer: PeerId, id: K, dialled: bool, relayed: bool, conn: C) {
         let entry = Entry {
             id,
@@ -84,8 +86,9 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
         entry.seen_inbound = true;
     }
 
-    /// Selects the connection for a new stream of `class` and assigns the class to it; `None` takes any connection and
-    /// assigns none. Prefers the latest connection: older ones may be dead without having timed out.
+    /// Selects the connection for a new stream of `class` and assigns the class to it; `None` takes
+    /// any connection and assigns none. Prefers the latest connection: older ones may be dead
+    /// without having timed out.
     pub(super) fn pick(&mut self, peer: &PeerId, class: Option<Class>) -> Pick<C> {
         let Some(entries) = self.peers.get_mut(peer) else {
             return Pick::Dial;

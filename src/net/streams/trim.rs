@@ -2,7 +2,8 @@
 
 use std::{collections::HashMap, net::IpAddr, time::Duration};
 
-/// The grace period of new idle connections: they are closed last, so that a new peer can open its first stream.
+/// The grace period of new idle connections: they are closed last, so that a new peer can open its
+/// first stream.
 const GRACE: Duration = Duration::from_secs(10);
 
 /// An open connection with the properties that decide its value.
@@ -29,7 +30,8 @@ pub(super) struct TrimCandidate<K> {
 pub(super) struct TrimTarget {
     all: usize,
     inbound: usize,
-    /// The low water mark: a trim continues down to this number, as far as there are idle connections.
+    /// The low water mark: a trim continues down to this number, as far as there are idle
+    /// connections.
     low: usize,
 }
 

@@ -1,6 +1,7 @@
 //! Keeps the `ConnectionHandler` of a `NetworkBehaviour` on the heap.
 //!
-//! libp2p's task of a connection reserves memory for three copies of the handler, which takes 7 KiB with all protocols.
+//! libp2p's task of a connection reserves memory for three copies of the handler, which takes 7 KiB
+//! with all protocols.
 
 use std::{
     ops::{Deref, DerefMut},

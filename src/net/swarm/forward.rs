@@ -1,7 +1,7 @@
 //! For a `NetworkBehaviour` that takes its connection handlers from another.
 
-/// Implements both methods for established connections. The first closure picks the other behaviour from `self` and the
-/// peer; a second may wrap its handler.
+/// Implements both methods for established connections. The first closure picks the other behaviour
+/// from `self` and the peer; a second may wrap its handler.
 macro_rules! forward_connections {
     (|$this:pat_param, $peer:pat_param| $inner:expr $(, $wrap:expr)?) => {
         fn handle_established_inbound_connection(

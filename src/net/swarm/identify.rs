@@ -1,5 +1,5 @@
-//! libp2p's identify, which tells each peer only the addresses of its scope: a public peer learns no private address, and
-//! only a peer on loopback learns the loopback ones.
+//! libp2p's identify, which tells each peer only the addresses of its scope: a public peer learns
+//! no private address, and only a peer on loopback learns the loopback ones.
 
 use std::{
     cmp::Reverse,
@@ -20,7 +20,8 @@ use libp2p::{
 use super::super::{Profile, address};
 use crate::base::{Multiaddr, PeerId};
 
-/// The bytes of all addresses in a message. libp2p reads none above 4 KiB, and the key and the protocols need the rest.
+/// The bytes of all addresses in a message. libp2p reads none above 4 KiB, and the key and the
+/// protocols need the rest.
 const ADDRESS_BYTES: usize = 2_048;
 
 type HandlerEvent = THandlerInEvent<identify::Behaviour>;
@@ -34,7 +35,8 @@ enum Distance {
 }
 
 impl Distance {
-    /// Of a peer at this address. A DNS name does not show it; it counts as far as the profile reaches.
+    /// Of a peer at this address. A DNS name does not show it; it counts as far as the profile
+    /// reaches.
     fn of_peer(address: &Multiaddr, profile: Profile) -> Distance {
         match address::ip(address) {
             _ if address::is_relayed(address) => Distance::Internet,
@@ -74,7 +76,8 @@ impl Behaviour {
         }
     }
 
-    /// As many addresses as fit: confirmed ones first, then direct ones by their reach, then relayed ones.
+    /// As many addresses as fit: confirmed ones first, then direct ones by their reach, then
+    /// relayed ones.
     fn advertised(&self, peer: Distance) -> HashSet<Multiaddr> {
         let mut listening: Vec<_> = self.listening.iter().collect();
         listening.sort_by_cached_key(|own| {

@@ -31,8 +31,9 @@ use crate::base::Tasks;
 /// The swarm of this node.
 pub(super) type NetSwarm = Swarm<BoxedHandlers<Behaviour>>;
 
-/// The protocols of the swarm. Those that deny connections come first, up to `streams`: the others keep state for
-/// every connection that they have seen until it is closed, which a denied one never is.
+/// The protocols of the swarm. Those that deny connections come first, up to `streams`: the others
+/// keep state for every connection that they have seen until it is closed, which a denied one never
+/// is.
 #[derive(NetworkBehaviour)]
 pub(super) struct Behaviour {
     pub(super) block_list: allow_block_list::Behaviour<allow_block_list::BlockedPeers>,
@@ -67,7 +68,8 @@ pub(super) fn build(
         .with_max_pending_incoming(Some(limits.pending_connections))
         .with_max_pending_outgoing(Some(limits.pending_connections))
         .with_max_established(Some(limits.connections))
-        // Reserves an eighth for outbound connections: inbound ones must not prevent dialling providers.
+        // Reserves an eighth for outbound connections: inbound ones must not prevent dialling
+        // providers.
         .with_max_established_incoming(Some(limits.connections - limits.connections / 8))
         .with_max_established_per_peer(Some(limits.connections_per_peer));
     let identify = libp2p::identify::Config::new("ipfs/0.1.0".into(), options.keypair.public())

@@ -1,4 +1,5 @@
-//! libp2p's ping, with a longer interval on the connections of a node that has many: pings are most of an idle node's work.
+//! libp2p's ping, with a longer interval on the connections of a node that has many: pings are most
+//! of an idle node's work.
 
 use std::{
     task::{Context, Poll},

@@ -16,7 +16,8 @@ const TOPIC: &str = "news";
 /// Their ids take more than 16 KiB.
 const MANY: usize = 400;
 
-/// A subscriber that stays out of every mesh, so that it exchanges the messages of others by IHAVE and IWANT only.
+/// A subscriber that stays out of every mesh, so that it exchanges the messages of others by IHAVE
+/// and IWANT only.
 struct Outsider(Swarm<Behaviour>);
 
 impl Outsider {

@@ -450,7 +450,8 @@ async fn stream_classes_share_a_connection_without_a_dialable_address() {
     assert_eq!(b.net.peers().connected()[0].connections, 1);
 }
 
-/// A peer without protocols that never closes a connection. (A [`Node`] keeps its gossip streams open.)
+/// A peer without protocols that never closes a connection. (A [`Node`] keeps its gossip streams
+/// open.)
 async fn bare_peer(tasks: &Tasks) -> Multiaddr {
     use futures::StreamExt;
     use libp2p::{SwarmBuilder, noise, swarm::SwarmEvent, swarm::dummy, tcp, yamux};

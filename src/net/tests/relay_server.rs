@@ -129,7 +129,8 @@ async fn a_reservation_that_expires_during_its_renewal_is_granted_again() {
     let (mut server, _) = reserved(&client, config).await;
     let relay = *server.local_peer_id();
 
-    // The connection's task reads the request, and the swarm stands still until the reservation has expired.
+    // The connection's task reads the request, and the swarm stands still until the reservation has
+    // expired.
     let _renewal = reserve(&client, relay).await;
     tokio::time::sleep(3 * RESERVATION).await;
     assert!(!granted(&mut server).await);

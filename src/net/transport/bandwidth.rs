@@ -1,4 +1,5 @@
-//! Counts the bytes of all streams: in total, by peer and by protocol. Encryption and framing are not counted.
+//! Counts the bytes of all streams: in total, by peer and by protocol. Encryption and framing are
+//! not counted.
 
 use std::{
     collections::HashMap,
@@ -17,7 +18,8 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::PeerId;
 
-/// Whenever the number of peers reaches a multiple of this, those without a connection are forgotten.
+/// Whenever the number of peers reaches a multiple of this, those without a connection are
+/// forgotten.
 const PEERS_STEP: usize = 1024;
 /// A stream's protocol is looked for in so many bytes each way.
 const NEGOTIATION_BYTES: usize = 256;

@@ -3,18 +3,19 @@
 use futures_rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use libp2p::websocket::tls;
 
-/// A certificate chain with its private key. Peers still prove their identity by libp2p's own handshake.
+/// A certificate chain with its private key. Peers still prove their identity by libp2p's own
+/// handshake.
 #[derive(Clone, Debug)]
 pub struct WebSocketCertificate(tls::Config);
 
-// A `NodeBuilder` holds one, and was unwind-safe in 0.1.0. The trait objects of rustls are not marked so; all they change
-// is a cache of sessions, behind a lock.
+// A `NodeBuilder` holds one, and was unwind-safe in 0.1.0. The trait objects of rustls are not
+// marked so; all they change is a cache of sessions, behind a lock.
 impl std::panic::UnwindSafe for WebSocketCertificate {}
 impl std::panic::RefUnwindSafe for WebSocketCertificate {}
 
 impl WebSocketCertificate {
-    /// Reads both from PEM. The last certificate of the chain is also trusted in peers, beside the public roots, so that
-    /// nodes with certificates of one private authority reach each other.
+    /// Reads both from PEM. The last certificate of the chain is also trusted in peers, beside the
+    /// public roots, so that nodes with certificates of one private authority reach each other.
     ///
     /// # Errors
     /// The problem with the chain or the key.

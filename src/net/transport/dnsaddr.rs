@@ -1,7 +1,7 @@
 //! Dials `/dnsaddr/NAME`, which stands for the addresses in the TXT records of `_dnsaddr.NAME`.
 //!
-//! libp2p's DNS transport resolves these too, but it is layered below WebSocket, and it dials one address after another: one that
-//! a firewall drops takes the whole time of the dial.
+//! libp2p's DNS transport resolves these too, but it is layered below WebSocket, and it dials one
+//! address after another: one that a firewall drops takes the whole time of the dial.
 
 use std::{
     collections::VecDeque,
@@ -87,7 +87,8 @@ impl Dnsaddr {
     }
 }
 
-/// The addresses behind a name, at least one. What follows the name, usually a peer id, selects among the records.
+/// The addresses behind a name, at least one. What follows the name, usually a peer id, selects
+/// among the records.
 async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
     let (config, options) = system_settings().map_err(|error| {
         io::Error::other(format!(

@@ -1,7 +1,7 @@
 //! Decides which addresses are dialled and accepted, before any handshake.
 //!
-//! [`Gate`] wraps all transports. [`Resolved`] is layered below the DNS resolver, and applies the same rules to the IP address
-//! of a name.
+//! [`Gate`] wraps all transports. [`Resolved`] is layered below the DNS resolver, and applies the
+//! same rules to the IP address of a name.
 
 use std::{
     collections::HashMap,
@@ -30,7 +30,8 @@ use crate::{
     net::{address, options::Profile, peers::AddressBook},
 };
 
-/// One IP address may have this part of the pending inbound connections, but at least [`MIN_PENDING`].
+/// One IP address may have this part of the pending inbound connections, but at least
+/// [`MIN_PENDING`].
 const PENDING_SHARE: u32 = 4;
 const MIN_PENDING: u32 = 8;
 
@@ -69,20 +70,21 @@ fn check(
     )))
 }
 
-/// Turns a panic into an error: the swarm would otherwise count the connection as pending for ever. libp2p-dns 0.45 panics
-/// over a response whose addresses are outside the answer section.
+/// Turns a panic into an error: the swarm would otherwise count the connection as pending for ever.
+/// libp2p-dns 0.45 panics over a response whose addresses are outside the answer section.
 async fn catch_panic<T>(pending: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let caught = AssertUnwindSafe(pending).catch_unwind().await;
     let reason = "a response of the peer or the name server made libp2p panic; the daemon's standard error says where";
     caught.unwrap_or_else(|_| Err(io::Error::other(reason)))
 }
 
-/// Refuses this node's own addresses, those that a filter or the profile excludes, and too many handshakes of one address.
+/// Refuses this node's own addresses, those that a filter or the profile excludes, and too many
+/// handshakes of one address.
 pub(super) struct Gate {
     inner: Connections,
     book: Arc<AddressBook>,
-    /// Whether to dial public addresses from the listen port: the peer then sees the port at which a router lets others
-    /// in.
+    /// Whether to dial public addresses from the listen port: the peer then sees the port at which
+    /// a router lets others in.
     reuse_port: bool,
     /// Each pending inbound connection holds a reference to the entry of its origin.
     pending: HashMap<IpAddr, Weak<()>>,
@@ -158,8 +160,9 @@ impl Transport for Gate {
             autonat: opts.port_use == PortUse::New,
         };
         check(&self.book, &address, purpose)?;
-        // After a restart a node can reset its former QUIC connections only at the listen port. An introduced peer dials
-        // that port at the same time; over TCP both would begin the same handshake.
+        // After a restart a node can reset its former QUIC connections only at the listen port. An
+        // introduced peer dials that port at the same time; over TCP both would begin the same
+        // handshake.
         let reuse = address::is_quic(&address)
             || self.reuse_port
                 && address::is_public(&address)

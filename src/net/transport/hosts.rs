@@ -12,8 +12,8 @@ const MAX_ADDRESSES: usize = 64;
 /// Time limit of one query, after which the next name server is asked, and of the whole lookup.
 const LIMITS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(4));
 
-/// The addresses that `address` stands for, sorted; itself if it has no name. Nothing is cached. IPv6 counts only
-/// for a name without IPv4, so that a host with both appears once.
+/// The addresses that `address` stands for, sorted; itself if it has no name. Nothing is cached.
+/// IPv6 counts only for a name without IPv4, so that a host with both appears once.
 pub(crate) async fn resolve_host(address: &Multiaddr) -> Result<Vec<Multiaddr>, String> {
     let (name, strategy) = match address.iter().next() {
         Some(Protocol::Dns(name)) => (name, LookupIpStrategy::Ipv4thenIpv6),

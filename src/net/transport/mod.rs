@@ -1,4 +1,5 @@
-//! The transports: TCP, QUIC and WebSocket with DNS names, circuits through relays, and tunnels. With a swarm key TCP only.
+//! The transports: TCP, QUIC and WebSocket with DNS names, circuits through relays, and tunnels.
+//! With a swarm key TCP only.
 
 pub(super) mod bandwidth;
 pub(super) mod certificate;
@@ -125,8 +126,9 @@ fn tcp() -> Map<tcp::tokio::Transport, fn(TcpStream, ConnectedPoint) -> TcpStrea
     tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)).map(limit_retransmissions)
 }
 
-/// Makes the kernel end a connection whose data is not acknowledged for ten seconds, as QUIC does. Its own limit is a quarter
-/// of an hour, with pauses that double: a peer with a new address, or after an outage, would stay out of reach.
+/// Makes the kernel end a connection whose data is not acknowledged for ten seconds, as QUIC does.
+/// Its own limit is a quarter of an hour, with pauses that double: a peer with a new address, or
+/// after an outage, would stay out of reach.
 fn limit_retransmissions(socket: TcpStream, _: ConnectedPoint) -> TcpStream {
     let timeout = std::time::Duration::from_secs(10);
     if let Err(error) = crate::base::platform::limit_retransmissions((&socket.0).into(), timeout) {

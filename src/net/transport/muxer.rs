@@ -1,7 +1,9 @@
-//! Yamux with large frames, and receive windows for distant peers; libp2p's wrapper of the crate can set neither.
+//! Yamux with large frames, and receive windows for distant peers; libp2p's wrapper of the crate
+//! can set neither.
 //!
-//! js-libp2p sends a frame as large as the window it is given, and the yamux crate ends a connection over a frame of more
-//! than 1 MiB. [`SplitFrames`] cuts such frames up before the crate reads them.
+//! js-libp2p sends a frame as large as the window it is given, and the yamux crate ends a
+//! connection over a frame of more than 1 MiB. [`SplitFrames`] cuts such frames up before the crate
+//! reads them.
 
 use std::{
     collections::VecDeque,
@@ -32,9 +34,11 @@ use crate::base::time;
 const MAX_STREAMS: usize = 4032;
 /// By how many bytes the receive windows of a connection may grow in all.
 const WINDOW_GROWTH: usize = 16 << 20;
-/// Inbound streams that wait for the swarm; more are reset. A peer opens no more before it gets an answer.
+/// Inbound streams that wait for the swarm; more are reset. A peer opens no more before it gets an
+/// answer.
 const MAX_WAITING: usize = 256;
-/// The body of a frame that is sent: with its header it fills four TLS records, and takes one system call.
+/// The body of a frame that is sent: with its header it fills four TLS records, and takes one
+/// system call.
 const SENT_BODY: usize = (64 << 10) - HEADER_BYTES;
 /// The largest body of a frame that the crate reads, in bytes.
 const MAX_BODY: u32 = 1024 * 1024;
@@ -81,7 +85,8 @@ impl<C: AsyncRead + AsyncWrite + Unpin> OutboundConnectionUpgrade<C> for Yamux {
     }
 }
 
-/// A Yamux connection. Only [`StreamMuxer::poll`] reads and writes; the swarm calls it before each `poll_inbound`.
+/// A Yamux connection. Only [`StreamMuxer::poll`] reads and writes; the swarm calls it before each
+/// `poll_inbound`.
 pub(super) struct Muxer<C> {
     connection: Connection<SplitFrames<C>>,
     inbound: VecDeque<Stream>,
@@ -166,8 +171,9 @@ impl<C: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Muxer<C> {
     }
 }
 
-/// A stream that, on a relayed connection, is closed when it is dropped, not reset. libp2p's hole punching drops its stream
-/// after the last message, and go-libp2p discards a message that it has not read by the time of a reset.
+/// A stream that, on a relayed connection, is closed when it is dropped, not reset. libp2p's hole
+/// punching drops its stream after the last message, and go-libp2p discards a message that it has
+/// not read by the time of a reset.
 pub(super) struct Substream {
     stream: Stream,
     relayed: bool,
@@ -213,7 +219,8 @@ impl AsyncWrite for Substream {
 /// A connection whose inbound data frames have at most [`MAX_BODY`] bytes. It buffers headers only.
 pub(super) struct SplitFrames<C> {
     socket: C,
-    /// The header of the next frame or of the rest of a large one, and how many of its bytes have arrived.
+    /// The header of the next frame or of the rest of a large one, and how many of its bytes have
+    /// arrived.
     next: ([u8; HEADER_BYTES], usize),
     /// The header of the current piece, and the bytes of its body that are still to be read.
     header: io::Cursor<[u8; HEADER_BYTES]>,

@@ -1,7 +1,7 @@
 //! Resolves `/dns`, `/dns4` and `/dns6` for a transport, by the system's current settings.
 //!
-//! libp2p's DNS transport reads them once, but DHCP may write them after the daemon's start, and again in every other
-//! network. So it is replaced when they have changed.
+//! libp2p's DNS transport reads them once, but DHCP may write them after the daemon's start, and
+//! again in every other network. So it is replaced when they have changed.
 
 use std::{
     io,
@@ -54,8 +54,8 @@ pub(super) fn named<O: 'static>(book: &Arc<AddressBook>, below: Boxed<O>) -> Box
     .boxed()
 }
 
-/// The system's settings, with EDNS. Without it an answer over 512 bytes is asked for again by TCP, where a silent name
-/// server takes the whole time of a dial.
+/// The system's settings, with EDNS. Without it an answer over 512 bytes is asked for again by TCP,
+/// where a silent name server takes the whole time of a dial.
 pub(super) fn system_settings() -> io::Result<(dns::ResolverConfig, dns::ResolverOpts)> {
     let (config, mut options) =
         hickory_resolver::system_conf::read_system_conf().map_err(io::Error::other)?;

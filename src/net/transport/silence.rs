@@ -1,7 +1,9 @@
-//! Detects a Yamux connection whose peer has vanished or is frozen: streams are opened, and no byte comes back.
+//! Detects a Yamux connection whose peer has vanished or is frozen: streams are opened, and no byte
+//! comes back.
 //!
-//! Failed pings cannot tell this. On a slow link they time out too, behind data that still flows. But after a timeout
-//! libp2p's ping opens a stream every ten seconds, so an idle connection is tested as well.
+//! Failed pings cannot tell this. On a slow link they time out too, behind data that still flows.
+//! But after a timeout libp2p's ping opens a stream every ten seconds, so an idle connection is
+//! tested as well.
 
 use std::{
     sync::{

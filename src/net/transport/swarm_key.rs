@@ -1,4 +1,5 @@
-//! The key of a private network, in the format of Kubo's `swarm.key`: only nodes with the same key can connect.
+//! The key of a private network, in the format of Kubo's `swarm.key`: only nodes with the same key
+//! can connect.
 
 use std::{fmt, str::FromStr};
 

@@ -1,4 +1,5 @@
-//! Buffers around TLS that save system calls in a transfer, and take no memory on an idle connection.
+//! Buffers around TLS that save system calls in a transfer, and take no memory on an idle
+//! connection.
 
 use std::{
     io::{self, IoSlice},
@@ -13,7 +14,8 @@ const READ_BYTES: usize = 64 << 10;
 /// Writes up to this size wait for the next write or flush.
 const HELD_BYTES: usize = 32;
 
-/// Below TLS, which reads 4 KiB at a time: reads ahead from a read that fills the caller's buffer until the socket is empty.
+/// Below TLS, which reads 4 KiB at a time: reads ahead from a read that fills the caller's buffer
+/// until the socket is empty.
 pub(super) struct ReadAhead<C> {
     socket: C,
     /// Empty while reads go to the socket directly.
@@ -88,7 +90,8 @@ impl<C: AsyncWrite + Unpin> AsyncWrite for ReadAhead<C> {
     }
 }
 
-/// Above TLS, which sends each write by itself: sends the header of a Yamux frame with its body, without a copy of that.
+/// Above TLS, which sends each write by itself: sends the header of a Yamux frame with its body,
+/// without a copy of that.
 pub(super) struct HoldHeader<C> {
     tls: C,
     held: Vec<u8>,

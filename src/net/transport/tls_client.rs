@@ -1,7 +1,8 @@
 //! The dialling side of libp2p's TLS over TCP and in QUIC, with AES-GCM where the processor has it.
 //!
-//! The client's order decides the cipher, and libp2p's own client always puts ChaCha20 first. libp2p still makes and checks
-//! the certificates, and the swarm compares the peer id with the one that was dialled.
+//! The client's order decides the cipher, and libp2p's own client always puts ChaCha20 first.
+//! libp2p still makes and checks the certificates, and the swarm compares the peer id with the one
+//! that was dialled.
 
 use std::{io, net::Ipv4Addr, sync::Arc};
 
@@ -87,7 +88,8 @@ impl TlsClient {
     }
 }
 
-/// [`certificate::parse`] checks a certificate's validity, its own signature, and that by the peer's key.
+/// [`certificate::parse`] checks a certificate's validity, its own signature, and that by the
+/// peer's key.
 #[derive(Debug)]
 struct Verifier(Vec<SignatureScheme>);
 

@@ -1,6 +1,8 @@
-//! The transport of tunnels: connections inside a stream to a third peer, which passes their bytes on.
+//! The transport of tunnels: connections inside a stream to a third peer, which passes their bytes
+//! on.
 //!
-//! Both ends dial; one of them takes the listener's part in the handshake. The connection is encrypted from end to end.
+//! Both ends dial; one of them takes the listener's part in the handshake. The connection is
+//! encrypted from end to end.
 
 use std::{
     collections::HashMap,

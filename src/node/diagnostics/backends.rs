@@ -102,7 +102,8 @@ impl Node {
         Ok(join_all(checks).await)
     }
 
-    /// Makes a backend, or a single peer, start afresh instead of waiting for its next retry; says what was done.
+    /// Makes a backend, or a single peer, start afresh instead of waiting for its next retry; says
+    /// what was done.
     pub(crate) async fn restart_backend(&self, name: &str) -> Result<String, DiagnosisError> {
         let online = self.online().map_err(failed)?;
         let mut probed = Vec::new();

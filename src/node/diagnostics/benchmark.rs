@@ -1,5 +1,5 @@
-//! Measures how fast this machine hashes, adds, fetches and reads small files. Two temporary nodes on the repo's disk do the
-//! work, so that the repo and the network get none of its content.
+//! Measures how fast this machine hashes, adds, fetches and reads small files. Two temporary nodes
+//! on the repo's disk do the work, so that the repo and the network get none of its content.
 
 use std::{
     net::Ipv4Addr,

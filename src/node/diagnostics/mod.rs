@@ -1,4 +1,5 @@
-//! What operators ask a node about itself: whether its backends work, where content would come from, how fast its machine is.
+//! What operators ask a node about itself: whether its backends work, where content would come
+//! from, how fast its machine is.
 
 mod backends;
 mod benchmark;

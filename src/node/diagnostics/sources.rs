@@ -62,7 +62,8 @@ pub(crate) struct RouteStats {
 }
 
 impl Node {
-    /// Searches the sources of `cid` for up to `limit`, and fetches nothing. Those known to have it come before guesses.
+    /// Searches the sources of `cid` for up to `limit`, and fetches nothing. Those known to have it
+    /// come before guesses.
     pub(crate) async fn rank_sources(
         &self,
         cid: Cid,
@@ -136,7 +137,8 @@ async fn leads(online: &Online, cid: Cid) -> stream::BoxStream<'_, (PeerId, &'st
             CandidateSource::Hint => (candidate.peer, "was named as a holder"),
             CandidateSource::Connected => (candidate.peer, GUESS),
         });
-    // That search names each peer once, and so hides the records of those that have delivered before.
+    // That search names each peer once, and so hides the records of those that have delivered
+    // before.
     let records = online
         .net
         .dht()
@@ -161,7 +163,8 @@ async fn leads(online: &Online, cid: Cid) -> stream::BoxStream<'_, (PeerId, &'st
     .boxed()
 }
 
-/// The providers that routers name, and the operator's gateways. Those are not asked, since they would fetch the content.
+/// The providers that routers name, and the operator's gateways. Those are not asked, since they
+/// would fetch the content.
 fn over_http(online: &Online, cid: Cid) -> stream::BoxStream<'_, (PeerId, &'static str)> {
     let http = online.exchange.http();
     let gateways: Vec<_> = http

@@ -116,8 +116,9 @@ fn public(error: Error) -> JobError {
 }
 
 impl Node {
-    /// Runs a job and pins the folder with its results. Failed tasks are listed in the output, and no stage follows
-    /// theirs. Dropping the future, or stopping the node, cancels its tasks. A node that is in no cluster runs them itself.
+    /// Runs a job and pins the folder with its results. Failed tasks are listed in the output, and
+    /// no stage follows theirs. Dropping the future, or stopping the node, cancels its tasks. A
+    /// node that is in no cluster runs them itself.
     ///
     /// # Errors
     /// See [`JobError`].

@@ -54,8 +54,8 @@ async fn gated_job(folder: &tempfile::TempDir) -> (Node, Job, Attempts) {
     (node, Job::new("gated", list), attempts)
 }
 
-/// Runs a job of one task. While each of its tasks runs, the clock jumps to the next of `hours_ahead`; a further task
-/// completes. Returns the output and the tasks that ran.
+/// Runs a job of one task. While each of its tasks runs, the clock jumps to the next of
+/// `hours_ahead`; a further task completes. Returns the output and the tasks that ran.
 async fn run_with_jumps(hours_ahead: &[i64]) -> (JobOutput, Vec<TaskId>) {
     let folder = tempfile::tempdir().unwrap();
     let progress = watch::Sender::default();

@@ -33,7 +33,8 @@ impl Exporter {
         let parts = [
             ("the holds", self.holds().await),
             ("the datasets and models", self.registry().await),
-            // After the registry, which would take records without rows for the versions of other nodes.
+            // After the registry, which would take records without rows for the versions of other
+            // nodes.
             ("the metadata records", self.records().await),
             ("the pin requests", self.requests().await),
             ("the IPNS names", self.names().await),

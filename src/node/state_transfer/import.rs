@@ -1,8 +1,8 @@
 //! Imports a whole export: its blocks and pins, then its state.
 //!
-//! The export's list of pins has a *stand-in* for each hold, so that the content is kept also when the state is damaged or
-//! an older build imports it. Here a stand-in becomes a pin only if no owner has taken its root; otherwise removing a
-//! version or a request would free nothing.
+//! The export's list of pins has a *stand-in* for each hold, so that the content is kept also when
+//! the state is damaged or an older build imports it. Here a stand-in becomes a pin only if no
+//! owner has taken its root; otherwise removing a version or a request would free nothing.
 
 use std::{collections::HashSet, sync::Arc};
 

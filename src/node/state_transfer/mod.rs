@@ -1,9 +1,9 @@
-//! The part of a repo's export that `content` does not know: metadata records, datasets and models, pin requests, IPNS
-//! records and the owners of holds. It is one file of [`Item`]s.
+//! The part of a repo's export that `content` does not know: metadata records, datasets and models,
+//! pin requests, IPNS records and the owners of holds. It is one file of [`Item`]s.
 //!
-//! Invariants: the state is read before the blocks, so the content that it names is in the export unless it was removed
-//! meanwhile; what is not exported is named; an import can be repeated. A new kind of stored data gets an item, or a line
-//! in `omissions.rs`. Start with `export.rs`.
+//! Invariants: the state is read before the blocks, so the content that it names is in the export
+//! unless it was removed meanwhile; what is not exported is named; an import can be repeated. A new
+//! kind of stored data gets an item, or a line in `omissions.rs`. Start with `export.rs`.
 
 mod export;
 mod file;
@@ -44,7 +44,8 @@ enum Item {
 struct ExportedHold {
     owner: String,
     root: Cid,
-    /// Whether a user has pinned the root too. Otherwise the export's pin of it only stands in for this hold.
+    /// Whether a user has pinned the root too. Otherwise the export's pin of it only stands in for
+    /// this hold.
     is_pinned: bool,
 }
 

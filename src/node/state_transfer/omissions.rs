@@ -1,4 +1,5 @@
-//! Names what a node stores and its export leaves out: secrets, and what belongs to the machine or to the cluster.
+//! Names what a node stores and its export leaves out: secrets, and what belongs to the machine or
+//! to the cluster.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

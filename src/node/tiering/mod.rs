@@ -31,7 +31,8 @@ use crate::{
 
 /// The share of garbage at which a segment is compacted after archiving, in percent.
 const COMPACT_PERCENT: u8 = 25;
-/// How long archiving holds the list of pins back, which would copy blocks with links that are about to move.
+/// How long archiving holds the list of pins back, which would copy blocks with links that are
+/// about to move.
 const MAX_LIST_DELAY: Duration = Duration::from_secs(60);
 /// The most incomplete roots that an error names.
 const MAX_NAMED_ROOTS: usize = 100;
@@ -90,7 +91,8 @@ impl Tiering {
         }
     }
 
-    /// Only a daemon has `events`. A command without one archives only when its own blocks find no space.
+    /// Only a daemon has `events`. A command without one archives only when its own blocks find no
+    /// space.
     pub(super) fn start(
         &self,
         storage: watch::Receiver<Storage>,
@@ -152,7 +154,8 @@ impl Tiering {
         Ok(self.tiers.get(&name)?)
     }
 
-    /// Checks all tiers, and reads `percent` of their packs. Also returns the content that has blocks in damaged ones.
+    /// Checks all tiers, and reads `percent` of their packs. Also returns the content that has
+    /// blocks in damaged ones.
     pub async fn check(&self, percent: f64) -> Result<(Checked, Vec<Incomplete>), ContentError> {
         self.tiers.require(None)?;
         let mut checked = self.tiers.check(Depth::Requested(percent)).await;

@@ -1,4 +1,5 @@
-//! Archives cold content when the disk passes its watermark, and answers the puts that wait for space.
+//! Archives cold content when the disk passes its watermark, and answers the puts that wait for
+//! space.
 
 use std::{
     sync::Arc,
@@ -23,7 +24,8 @@ use crate::{
 const TARGET_PERCENT: u64 = 70;
 /// The share of garbage at which a segment is compacted when space is short, in percent.
 pub(super) const TIGHT_PERCENT: u8 = 5;
-/// Segments with this share of garbage are compacted between packs, when that copies next to nothing.
+/// Segments with this share of garbage are compacted between packs, when that copies next to
+/// nothing.
 const EMPTY_PERCENT: u8 = 90;
 /// Less than this, or a sixteenth of the watermark, is not worth a pack unless a put waits.
 const MIN_PACK_BYTES: u64 = 16 << 20;

@@ -1,5 +1,5 @@
-//! Keeps in the bucket what a recovery needs, and recovers from it: the list of pins, and the blocks that lead from
-//! their roots to archived data.
+//! Keeps in the bucket what a recovery needs, and recovers from it: the list of pins, and the
+//! blocks that lead from their roots to archived data.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -32,8 +32,8 @@ pub(crate) struct Recovered {
 }
 
 impl Tiering {
-    /// Saves the list of pins, and copies of the blocks with links of partly archived ones. Returns how long it took to
-    /// find both.
+    /// Saves the list of pins, and copies of the blocks with links of partly archived ones. Returns
+    /// how long it took to find both.
     pub(super) async fn publish(&self) -> Result<Duration, ContentError> {
         let mut settled = self.settled.lock().await;
         let began = time::now();
@@ -132,7 +132,8 @@ impl Tiering {
         })
     }
 
-    /// Pins a complete DAG; a pin of this node keeps its name. Otherwise holds the blocks that are there, and returns the pin.
+    /// Pins a complete DAG; a pin of this node keeps its name. Otherwise holds the blocks that are
+    /// there, and returns the pin.
     async fn pin_or_hold(&self, pin: &Pin) -> Result<Option<Pin>, ContentError> {
         let name = self
             .content

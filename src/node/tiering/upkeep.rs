@@ -1,4 +1,5 @@
-//! A daemon's routine for its tiers: checks them, reports their alerts, and keeps the list of pins in them current.
+//! A daemon's routine for its tiers: checks them, reports their alerts, and keeps the list of pins
+//! in them current.
 
 use std::time::Duration;
 
@@ -12,7 +13,8 @@ use crate::{
 };
 
 const ALERT_INTERVAL: Duration = Duration::from_millis(500);
-/// The least pause between two probes of a failing tier, and between two lists of pins if nothing was archived.
+/// The least pause between two probes of a failing tier, and between two lists of pins if nothing
+/// was archived.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 /// The list is compared this often without an event, which only pins and cluster copies have.
 const MAX_SAVE_INTERVAL: Duration = Duration::from_secs(300);
@@ -20,7 +22,8 @@ const MAX_SAVE_INTERVAL: Duration = Duration::from_secs(300);
 const SAVE_PACE: u32 = 10;
 /// How often the need for a list or a check is looked at.
 const TICK: Duration = Duration::from_millis(200);
-/// The first pause between two checks while packs are damaged or a check fails. It doubles up to `tier.check_interval`.
+/// The first pause between two checks while packs are damaged or a check fails. It doubles up to
+/// `tier.check_interval`.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Tiering {

@@ -1,4 +1,5 @@
-//! The earlier DAG of the same files. A member has reclaimed it, so it fetches what is unchanged from the holders.
+//! The earlier DAG of the same files. A member has reclaimed it, so it fetches what is unchanged
+//! from the holders.
 //!
 //! This only saves the client's reads: after any failure the client is asked.
 

@@ -1,4 +1,5 @@
-//! [`Filler`]: completes a held DAG on this node. A block is stored after its parent, so the hold keeps it.
+//! [`Filler`]: completes a held DAG on this node. A block is stored after its parent, so the hold
+//! keeps it.
 
 use std::{collections::HashMap, sync::Arc};
 
@@ -131,7 +132,8 @@ impl<'a> Filler<'a> {
         found.ok_or_else(|| not_supplied(&cid))
     }
 
-    /// Gets blocks from the client and stores them; others are ignored. Returns those that have links.
+    /// Gets blocks from the client and stores them; others are ignored. Returns those that have
+    /// links.
     async fn store_batch(&mut self, batch: Vec<Wanted>) -> Result<Vec<(Wanted, Block)>> {
         let cids = batch.iter().map(|wanted| wanted.cid).collect();
         let mut supplied = self

@@ -1,4 +1,5 @@
-//! [`Leases`]: the cluster's holds on the parts of an unfinished upload. They outlive an interruption for a day.
+//! [`Leases`]: the cluster's holds on the parts of an unfinished upload. They outlive an
+//! interruption for a day.
 
 use std::{
     collections::HashMap,

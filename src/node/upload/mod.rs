@@ -1,7 +1,9 @@
-//! Incremental uploads: a client names a root, and the node asks it for the blocks that it lacks, from the top down.
+//! Incremental uploads: a client names a root, and the node asks it for the blocks that it lacks,
+//! from the top down.
 //!
-//! Large content for the cluster passes through part by part. Invariants: the node believes the client nothing but
-//! blocks that match their CIDs, and asks for a block only after its parent. Start with [`Node::receive`].
+//! Large content for the cluster passes through part by part. Invariants: the node believes the
+//! client nothing but blocks that match their CIDs, and asks for a block only after its parent.
+//! Start with [`Node::receive`].
 
 mod base;
 mod fill;
@@ -81,7 +83,8 @@ pub(crate) enum Received {
 }
 
 impl Node {
-    /// `None` if this node takes `bytes` whole. It does so for its own pin whenever it has the space.
+    /// `None` if this node takes `bytes` whole. It does so for its own pin whenever it has the
+    /// space.
     pub(crate) async fn streaming(
         &self,
         bytes: u64,

@@ -1,5 +1,5 @@
-//! Connects the requests of a client with the task of its upload. Each request brings the blocks that the reply before
-//! it has asked for.
+//! Connects the requests of a client with the task of its upload. Each request brings the blocks
+//! that the reply before it has asked for.
 
 use std::{collections::HashMap, io, time::Duration};
 

@@ -1,4 +1,5 @@
-//! Passes a large DAG to the cluster part by part. A node is spread when all of its parts are leased.
+//! Passes a large DAG to the cluster part by part. A node is spread when all of its parts are
+//! leased.
 
 use super::{
     Received, Result, Upload, UploadError,
@@ -149,7 +150,8 @@ impl Streamer<'_> {
         Ok(lacking)
     }
 
-    /// Leases a part, or opens it if it has to be cut. `branch` is its root, unless the client has that.
+    /// Leases a part, or opens it if it has to be cut. `branch` is its root, unless the client has
+    /// that.
     async fn send(
         &mut self,
         wanted: Wanted,

@@ -1,4 +1,5 @@
-//! [`Window`]: the parts that this node holds until the cluster has copied them. It makes an upload wait for space.
+//! [`Window`]: the parts that this node holds until the cluster has copied them. It makes an upload
+//! wait for space.
 
 use std::{
     collections::VecDeque,
@@ -19,7 +20,8 @@ const MAX_BYTES: u64 = 16 << 30;
 const MAX_PARTS: usize = 256;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The time that the leader gets to choose a substitute: for a part with its minimum of copies, and for one without.
+/// The time that the leader gets to choose a substitute: for a part with its minimum of copies, and
+/// for one without.
 const SUBSTITUTE_WAIT: Duration = Duration::from_secs(3);
 const MINIMUM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Members that are copying get this long, and the time that the window takes at the lowest rate.
@@ -61,7 +63,8 @@ impl<'a> Window<'a> {
         });
     }
 
-    /// Waits until a part of this size may be stored. If nothing helps, storing it reports the lack of space.
+    /// Waits until a part of this size may be stored. If nothing helps, storing it reports the lack
+    /// of space.
     pub async fn admit(&mut self, bytes: u64) -> Result<()> {
         let capacity = self.node.repo().blocks().capacity().unwrap_or(u64::MAX);
         let limit = (capacity / CAPACITY_DIVISOR)

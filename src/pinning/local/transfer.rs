@@ -33,8 +33,9 @@ pub(crate) async fn export_requests(
     Ok(spawn_blocking(move || Catalog(&rows).entries_after(after.as_ref(), PAGE)).await??)
 }
 
-/// Adds the requests that this node lacks, with their ids and times, and holds their content. A request whose content is
-/// incomplete is `pinning` again. `running` is the service of a node with a network.
+/// Adds the requests that this node lacks, with their ids and times, and holds their content. A
+/// request whose content is incomplete is `pinning` again. `running` is the service of a node with
+/// a network.
 pub(crate) async fn import_requests(
     content: &Content,
     running: Option<&Pinning>,

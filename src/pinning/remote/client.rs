@@ -24,7 +24,8 @@ use crate::{
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
 const MAX_MESSAGE_CHARS: usize = 500;
-/// How often a throttled call is repeated, and the longest `Retry-After` that is waited for, in seconds.
+/// How often a throttled call is repeated, and the longest `Retry-After` that is waited for, in
+/// seconds.
 const RETRIES: u32 = 4;
 const MAX_RETRY_AFTER: u64 = 30;
 /// The pauses between two looks at a request grow from the first to the second.

@@ -1,4 +1,5 @@
-//! The client of remote pinning services. A key is sent to its own service only, and appears in no message.
+//! The client of remote pinning services. A key is sent to its own service only, and appears in no
+//! message.
 
 mod client;
 mod services;

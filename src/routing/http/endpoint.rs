@@ -97,7 +97,8 @@ impl Endpoint {
         Ok(Endpoint::new(without(&url, "/ipfs").unwrap_or(&url), false))
     }
 
-    /// A router's URL, with or without `/routing/v1`. With `/routing/v1/providers` it is asked for providers only.
+    /// A router's URL, with or without `/routing/v1`. With `/routing/v1/providers` it is asked for
+    /// providers only.
     pub(crate) fn router(text: &str) -> Result<Endpoint, String> {
         let url = normalize(text)?;
         let providers_only = without(&url, &format!("{ROUTING_PATH}/providers"));
@@ -110,7 +111,8 @@ impl Endpoint {
         ))
     }
 
-    /// The URL of `/HOST/tcp/PORT/tls/http` or `…/https`. Plain HTTP would let anyone aim requests at any server nearby.
+    /// The URL of `/HOST/tcp/PORT/tls/http` or `…/https`. Plain HTTP would let anyone aim requests
+    /// at any server nearby.
     pub(crate) fn provider(address: &Multiaddr) -> Option<Endpoint> {
         let parts: Vec<_> = address
             .iter()
@@ -138,7 +140,8 @@ impl Endpoint {
         Endpoint::gateway(&format!("https://{host}:{port}")).ok()
     }
 
-    /// The id of its reputation. It is not the peer id in a provider's record: anyone could have that peer banned.
+    /// The id of its reputation. It is not the peer id in a provider's record: anyone could have
+    /// that peer banned.
     pub(crate) fn id(&self) -> PeerId {
         self.id
     }

@@ -71,7 +71,8 @@ impl Failure {
         matches!(self, Failure::Status { status, .. } if matches!(status.as_u16(), 429 | 503))
     }
 
-    /// Whether other blocks may be there: a gateway answers 502 for a CID without providers, or redirects to another.
+    /// Whether other blocks may be there: a gateway answers 502 for a CID without providers, or
+    /// redirects to another.
     pub(crate) fn concerns_one_block(&self) -> bool {
         matches!(self, Failure::Status { status, .. } if status.is_redirection() || *status == StatusCode::BAD_GATEWAY)
     }

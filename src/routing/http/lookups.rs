@@ -86,7 +86,8 @@ impl HttpRouting {
     }
 }
 
-/// The first success, or else the DHT's error. The routers are not asked if the DHT has the result at once.
+/// The first success, or else the DHT's error. The routers are not asked if the DHT has the result
+/// at once.
 async fn first_success<T>(
     dht: BoxFuture<'_, Result<T, NetError>>,
     routers: BoxFuture<'_, Option<T>>,

@@ -1,8 +1,9 @@
-//! Services beside the DHT and Bitswap: delegated routers (`/routing/v1`), and the gateways and providers that serve
-//! blocks over HTTP.
+//! Services beside the DHT and Bitswap: delegated routers (`/routing/v1`), and the gateways and
+//! providers that serve blocks over HTTP.
 //!
-//! Invariants: each URL has a reputation like a peer, under an id that no peer can have ([`Endpoint::id`]); a URL that the
-//! operator did not name needs TLS and an address that the profile allows. Start reading at [`HttpRouting`].
+//! Invariants: each URL has a reputation like a peer, under an id that no peer can have
+//! ([`Endpoint::id`]); a URL that the operator did not name needs TLS and an address that the
+//! profile allows. Start reading at [`HttpRouting`].
 
 mod endpoint;
 mod failure;
@@ -85,7 +86,8 @@ struct Inner {
     options: HttpOptions,
     routers: Vec<Arc<Router>>,
     named: Client,
-    /// With a pool of its own, so that no provider's URL gets a connection that only a named one may have.
+    /// With a pool of its own, so that no provider's URL gets a connection that only a named one
+    /// may have.
     untrusted: Client,
     providers: Mutex<LruCache<PeerId, Endpoint>>,
 }
@@ -186,7 +188,8 @@ impl HttpRouting {
         self.options().gateways.contains(source)
     }
 
-    /// Sends `HEAD` or `GET` for a block, without a time limit; `None` if the source does not have it.
+    /// Sends `HEAD` or `GET` for a block, without a time limit; `None` if the source does not have
+    /// it.
     pub(crate) async fn block(
         &self,
         source: &Endpoint,
@@ -209,13 +212,15 @@ impl HttpRouting {
             200 => Ok(Some(response)),
             // Without HEAD, only GET can tell.
             405 | 501 if is_probe => Ok(Some(response)),
-            // These concern one block. A gateway that has searched in vain answers 504, an older one 500.
+            // These concern one block. A gateway that has searched in vain answers 504, an older
+            // one 500.
             400 | 403 | 404 | 410 | 412 | 451 | 500 | 504 => Ok(None),
             _ => Err(Failure::of_status(&response)),
         }
     }
 
-    /// Checks that a service answers as one of its kind, also during its backoff, which a success ends.
+    /// Checks that a service answers as one of its kind, also during its backoff, which a success
+    /// ends.
     pub(crate) async fn probe(&self, service: &Service) -> Result<Duration, Failure> {
         let began = time::now();
         let endpoint = &service.endpoint;

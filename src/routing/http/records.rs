@@ -1,4 +1,5 @@
-//! Sans-IO: the peer records of `/routing/v1`, as one JSON document or one record on each line, and their filters.
+//! Sans-IO: the peer records of `/routing/v1`, as one JSON document or one record on each line, and
+//! their filters.
 
 use serde::Deserialize;
 use serde_json::{Value, json};

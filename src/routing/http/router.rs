@@ -38,10 +38,11 @@ use crate::{
 const MAX_REQUESTS: usize = 64;
 /// For the head of a response, and again for its body. Routers search the DHT for up to 30 s.
 const TIMEOUT: Duration = Duration::from_secs(35);
-/// When a request has waited so long, a probe tells a router that searches from one that is silent. Callers give up
-/// before [`TIMEOUT`], which alone would never start a backoff.
+/// When a request has waited so long, a probe tells a router that searches from one that is silent.
+/// Callers give up before [`TIMEOUT`], which alone would never start a backoff.
 const PROBE_AFTER: Duration = Duration::from_secs(1);
-/// How long the result of a probe holds. It is the shortest backoff of a silent router, as each try costs seconds.
+/// How long the result of a probe holds. It is the shortest backoff of a silent router, as each try
+/// costs seconds.
 const PROBE_TTL: Duration = Duration::from_secs(30);
 const LIBP2P_KEY: u64 = 0x72;
 /// Keeps providers that speak neither from filling an answer.

@@ -1,7 +1,9 @@
-//! Archived blocks. Each has a stub in the log: its record, with a position in a pack in place of the data.
+//! Archived blocks. Each has a stub in the log: its record, with a position in a pack in place of
+//! the data.
 //!
-//! A stub is indexed, marked, claimed, listed, compacted and removed like any record, so only a read of the data needs
-//! the [`Archive`]. A block's later record counts; after a crash it has the old one or the new one.
+//! A stub is indexed, marked, claimed, listed, compacted and removed like any record, so only a
+//! read of the data needs the [`Archive`]. A block's later record counts; after a crash it has the
+//! old one or the new one.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -68,10 +70,12 @@ impl Amount {
 
 /// Holds the data of archived blocks.
 pub(crate) trait Archive: Send + Sync {
-    /// Reads a block. [`Kind::Corrupt`] means that the pack is missing or has other bytes; its stubs are broken then.
+    /// Reads a block. [`Kind::Corrupt`] means that the pack is missing or has other bytes; its
+    /// stubs are broken then.
     fn read(&self, cid: Cid, at: PackOffset, size: u32)
     -> BoxFuture<'_, Result<Block, StoreError>>;
-    /// Whether this repo owns a pack and can read it now, by a cheap request or a recent answer. A loss breaks its stubs.
+    /// Whether this repo owns a pack and can read it now, by a cheap request or a recent answer. A
+    /// loss breaks its stubs.
     fn has_pack(&self, pack: u64) -> BoxFuture<'_, bool>;
     /// Compares the archive with what it should hold, without reading intact packs.
     fn check(&self) -> BoxFuture<'_, Result<(), StoreError>>;
@@ -170,7 +174,8 @@ impl Blocks {
         })
     }
 
-    /// Reads and hashes a block wherever it is, under the CID of its put. No cache is used, and it counts as no read.
+    /// Reads and hashes a block wherever it is, under the CID of its put. No cache is used, and it
+    /// counts as no read.
     pub(crate) fn load<'a>(
         &'a self,
         cid: &'a Cid,
@@ -204,7 +209,8 @@ impl Blocks {
         })
     }
 
-    /// As [`Blocks::load`], but takes a block of a damaged pack from the caches; `None` if they lack it.
+    /// As [`Blocks::load`], but takes a block of a damaged pack from the caches; `None` if they
+    /// lack it.
     pub(crate) async fn load_or_cached(&self, cid: &Cid) -> Result<Option<NewBlock>, StoreError> {
         match self.load(cid).await {
             Err(error) if error.kind() == Kind::Corrupt => {}
@@ -287,8 +293,9 @@ impl Blocks {
         self.job(|reply| Job::Move(records, reply)).await
     }
 
-    /// Counts the stubs of every pack, and lists those of the packs in `listed`. A pack without any is not needed again,
-    /// also after a crash, provided that the caller writes no stub meanwhile. Fails if a stub may have been lost.
+    /// Counts the stubs of every pack, and lists those of the packs in `listed`. A pack without any
+    /// is not needed again, also after a crash, provided that the caller writes no stub meanwhile.
+    /// Fails if a stub may have been lost.
     pub(crate) async fn census(&self, listed: HashSet<u64>) -> Result<Census, StoreError> {
         // A cancelled caller may have left stubs in the queue.
         self.flush().await?;
@@ -314,7 +321,8 @@ impl Blocks {
         if is_exact { Ok(census) } else { Err(inexact()) }
     }
 
-    /// The readable stubs of as many of these packs as have [`MAX_LISTED_STUBS`] together, and of one at least, by their offsets.
+    /// The readable stubs of as many of these packs as have [`MAX_LISTED_STUBS`] together, and of
+    /// one at least, by their offsets.
     pub(crate) async fn stubs_of_some(
         &self,
         packs: HashSet<u64>,

@@ -1,5 +1,6 @@
-//! Broken stubs: those that point into a missing or damaged pack. Their blocks count as absent, so that a put stores
-//! them again. The stubs stay, as the pack may come back. The archive remembers the packs across restarts.
+//! Broken stubs: those that point into a missing or damaged pack. Their blocks count as absent, so
+//! that a put stores them again. The stubs stay, as the pack may come back. The archive remembers
+//! the packs across restarts.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -92,8 +93,8 @@ impl Blocks {
         broken.counts.retain(|pack, _| !packs.contains(pack));
     }
 
-    /// Whether the block is archived, and its pack is lost, out of reach or another repo's. A loss that this finds breaks the
-    /// stubs of the pack.
+    /// Whether the block is archived, and its pack is lost, out of reach or another repo's. A loss
+    /// that this finds breaks the stubs of the pack.
     pub(crate) async fn is_in_doubt(&self, cid: &Cid) -> Result<bool, StoreError> {
         let Some(archive) = self.archive() else {
             return Ok(false);
@@ -162,7 +163,8 @@ impl Core {
     fn mark_broken(&self, packs: &HashSet<u64>) {
         let mut has_new = false;
         for key in self.stub_keys() {
-            // Repeats if compaction moves the stub meanwhile. An unreadable stub is damage of the disk, which a read reports.
+            // Repeats if compaction moves the stub meanwhile. An unreadable stub is damage of the
+            // disk, which a read reports.
             while let Ok(Some((stub, location))) = self.stub(&key)
                 && packs.contains(&stub.at.pack)
             {

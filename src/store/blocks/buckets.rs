@@ -2,7 +2,8 @@
 
 use url::Url;
 
-/// `s3://BUCKET at HOST`, without the prefix. At Amazon, where all regions share the names, just `s3://BUCKET`.
+/// `s3://BUCKET at HOST`, without the prefix. At Amazon, where all regions share the names, just
+/// `s3://BUCKET`.
 pub(crate) fn bucket_name(url: &str, endpoint: Option<&str>) -> String {
     let bucket = url
         .trim_start_matches("s3://")

@@ -1,7 +1,9 @@
-//! Checkpoints: an index of each segment, in a file beside it, so that opening need not read the segment.
+//! Checkpoints: an index of each segment, in a file beside it, so that opening need not read the
+//! segment.
 //!
-//! The file holds a copy of the segment's head and chunks of entries, with checksums that include the segment's salt.
-//! It is never synced and never required: records that it lacks are read from the segment.
+//! The file holds a copy of the segment's head and chunks of entries, with checksums that include
+//! the segment's salt. It is never synced and never required: records that it lacks are read from
+//! the segment.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -19,7 +21,8 @@ use crate::{
     store::encoding::{salted_crc, u32_at},
 };
 
-/// Bytes of a chunk before its entries: magic, checksum, start and end of the covered range, length.
+/// Bytes of a chunk before its entries: magic, checksum, start and end of the covered range,
+/// length.
 const CHUNK_BYTES: usize = 4 + 4 + 4 + 4 + 4;
 const MAGIC: [u8; 4] = *b"IKX1";
 /// Bytes of an entry before its multihash.
@@ -212,7 +215,8 @@ impl Checkpoint {
         result
     }
 
-    /// Length of the next chunk's entries from `at` on, and the offset up to which they cover the segment.
+    /// Length of the next chunk's entries from `at` on, and the offset up to which they cover the
+    /// segment.
     fn next_chunk(&self, at: usize, synced: u32) -> (usize, u32) {
         let mut len = 0;
         let mut covered = self.covered;

@@ -1,7 +1,8 @@
 //! Garbage collection, mark and sweep: removes blocks that no root reaches and that are not new.
 //!
-//! Everything here blocks, in short steps that release the index and the writing thread in between. Marks are part of
-//! the index: a collection needs memory only for pending blocks and locations of unreachable ones.
+//! Everything here blocks, in short steps that release the index and the writing thread in between.
+//! Marks are part of the index: a collection needs memory only for pending blocks and locations of
+//! unreachable ones.
 
 use std::{
     collections::HashSet,
@@ -35,7 +36,8 @@ const READ_BYTES: usize = 16 << 10;
 /// Length of the meta part of a CIDv0 block without links: its record need not be read.
 const BARE_V0: u32 = 2 + 34 + 4;
 
-/// Protects blocks that are put or claimed from garbage collection until it is dropped. See [`Blocks::adding`].
+/// Protects blocks that are put or claimed from garbage collection until it is dropped. See
+/// [`Blocks::adding`].
 #[must_use]
 pub struct AddGuard {
     core: Arc<Core>,
@@ -68,16 +70,16 @@ pub enum MarkStep {
     End,
     /// More blocks are pending; call it again.
     More,
-    /// The caller has to decode this block's links and mark them: it is stored under another codec, or is an identity
-    /// CID.
+    /// The caller has to decode this block's links and mark them: it is stored under another codec,
+    /// or is an identity CID.
     Unread(Cid),
     /// This block, which may have links, is missing or damaged.
     Missing(Cid),
 }
 
 impl Blocks {
-    /// Protects blocks that are put or claimed from garbage collection while the guard is held. Hold it from before the
-    /// first block of a DAG until its root is pinned.
+    /// Protects blocks that are put or claimed from garbage collection while the guard is held.
+    /// Hold it from before the first block of a DAG until its root is pinned.
     pub fn adding(&self) -> AddGuard {
         let core = Arc::clone(&self.inner.core);
         let began = {
@@ -101,7 +103,8 @@ impl Blocks {
         self.inner.core.claim(&key).map(|location| location.size())
     }
 
-    /// As [`Blocks::claim`], for many blocks, and only for those that the index alone shows to have no links.
+    /// As [`Blocks::claim`], for many blocks, and only for those that the index alone shows to have
+    /// no links.
     pub fn claim_leaves<'a>(&self, cids: impl IntoIterator<Item = &'a Cid>) -> Vec<Option<u32>> {
         let index = self.inner.core.index();
         let keyed = cids.into_iter().map(|cid| {
@@ -122,7 +125,8 @@ impl Blocks {
         keyed.into_iter().map(claim).collect()
     }
 
-    /// Starts a collection; an error if one is running. Blocks that are put or claimed from now on are protected.
+    /// Starts a collection; an error if one is running. Blocks that are put or claimed from now on
+    /// are protected.
     pub fn collect(&self) -> Result<Collection, StoreError> {
         let core = Arc::clone(&self.inner.core);
         core.healthy()?;
@@ -152,8 +156,8 @@ impl Blocks {
         })
     }
 
-    /// A marker for a root that is added to existing blocks during a collection; `None` if none is running, or if it
-    /// has not read the roots yet. Store the root before calling this.
+    /// A marker for a root that is added to existing blocks during a collection; `None` if none is
+    /// running, or if it has not read the roots yet. Store the root before calling this.
     pub fn marker(&self) -> Option<Marker> {
         let core = &self.inner.core;
         let mut markers = core.markers.0.lock();
@@ -168,7 +172,9 @@ impl Core {
     /// Waits until all concurrent markers have ended.
     fn wait_for_markers(&self) -> MutexGuard<'_, ConcurrentMarkers> {
         let (markers, ended) = &self.markers;
-        ended.wait_while(markers.lock(), |markers| markers.count > 0)
+        let mut markers = markers.lock();
+        ended.wait_while(&mut markers, |markers| markers.count > 0);
+        markers
     }
 }
 
@@ -183,8 +189,9 @@ pub struct Marker {
     core: Arc<Core>,
     pending: Vec<PendingBlock>,
     reports: Vec<MarkStep>,
-    /// Walked blocks that marks cannot record: those stored under another codec or with [`LinkCodec::Other`], and all
-    /// blocks of a concurrent marker, on which no other may rely before its walk is complete.
+    /// Walked blocks that marks cannot record: those stored under another codec or with
+    /// [`LinkCodec::Other`], and all blocks of a concurrent marker, on which no other may rely
+    /// before its walk is complete.
     walked: HashSet<Cid>,
     /// Whether it runs beside the collection's own marker.
     concurrent: bool,
@@ -233,7 +240,8 @@ impl Marker {
             .is_some_and(|(_, marks)| marks::is_marked(marks))
     }
 
-    /// Whether a stored block is known to be marked with all that it links to. A hold on its raw CID marks it alone.
+    /// Whether a stored block is known to be marked with all that it links to. A hold on its raw
+    /// CID marks it alone.
     pub(crate) fn keeps_all_below(&self, cid: &Cid) -> bool {
         let index = self.core.index();
         let Some((location, marks)) = index.mark(&index.key(&cid.hash().to_bytes()), |old| old)
@@ -401,7 +409,8 @@ fn head(
     Ok(None)
 }
 
-/// A running collection: mark from all roots, then remove unreachable blocks. Dropping it ends the collection.
+/// A running collection: mark from all roots, then remove unreachable blocks. Dropping it ends the
+/// collection.
 pub struct Collection {
     core: Arc<Core>,
     jobs: mpsc::Sender<Job>,
@@ -439,14 +448,16 @@ impl Collection {
         out
     }
 
-    /// Removes the blocks at these locations, about [`SLICE`] of them, except those protected meanwhile. Returns the
-    /// removed ones as raw CIDs, because blocks are stored by multihash. Durable after [`Blocks::sync`].
+    /// Removes the blocks at these locations, about [`SLICE`] of them, except those protected
+    /// meanwhile. Returns the removed ones as raw CIDs, because blocks are stored by multihash.
+    /// Durable after [`Blocks::sync`].
     pub fn remove(&self, locations: &[u64]) -> Result<Vec<Cid>, StoreError> {
         self.remove_unreachable(self.read_at_locations(locations)?)
     }
 
-    /// Reachable and young blocks with about `bytes` of data on this disk, at most `count`, in file order, and their
-    /// bytes. Those without a recent read come first, the oldest of them first. Call it when all roots are walked.
+    /// Reachable and young blocks with about `bytes` of data on this disk, at most `count`, in file
+    /// order, and their bytes. Those without a recent read come first, the oldest of them first.
+    /// Call it when all roots are walked.
     pub(crate) fn coldest(&self, bytes: u64, count: usize) -> Result<(Vec<Cid>, u64), StoreError> {
         let mut all = Vec::new();
         let last_read = self.core.tiering.last_reads();
@@ -486,7 +497,8 @@ impl Collection {
     ) -> Result<Vec<Cid>, StoreError> {
         let mut found = Vec::new();
 
-        // Compaction may move blocks between the look at the index and the read, but not this often.
+        // Compaction may move blocks between the look at the index and the read, but not this
+        // often.
         for shard in 0..=u8::MAX {
             for _ in 0..8 {
                 let locations = self.unmarked_in(shard);
@@ -546,8 +558,8 @@ impl Collection {
         Ok(dead)
     }
 
-    /// As [`Collection::remove`], by CID: removes those of the blocks that are unreachable. Call it when all roots are
-    /// walked.
+    /// As [`Collection::remove`], by CID: removes those of the blocks that are unreachable. Call it
+    /// when all roots are walked.
     pub fn remove_these(&self, cids: &[Cid]) -> Result<Vec<Cid>, StoreError> {
         drop(self.core.wait_for_markers());
         let mut gone = Vec::new();
@@ -593,7 +605,8 @@ impl Collection {
         Ok(mem::take(&mut *gone.lock()))
     }
 
-    /// Reads the CIDs of the blocks at these locations of a segment. Moved and unreadable blocks are skipped.
+    /// Reads the CIDs of the blocks at these locations of a segment. Moved and unreadable blocks
+    /// are skipped.
     fn read_unreachable(
         &self,
         segment: u32,

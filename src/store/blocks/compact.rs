@@ -1,8 +1,9 @@
-//! Compaction: the live records of a segment with much garbage are appended to the log, and its file is removed.
+//! Compaction: the live records of a segment with much garbage are appended to the log, and its
+//! file is removed.
 //!
-//! It can be interrupted at any point: copies are appended, then synced, then the old file is unlinked. After a crash
-//! in between, blocks exist twice and the later copy counts. Tombstones are copied as long as an older segment may hold
-//! the removed block.
+//! It can be interrupted at any point: copies are appended, then synced, then the old file is
+//! unlinked. After a crash in between, blocks exist twice and the later copy counts. Tombstones are
+//! copied as long as an older segment may hold the removed block.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -25,8 +26,9 @@ use crate::store::{StoreError, files::sync_dir};
 
 /// Requests that may be queued; further callers wait.
 pub(super) const MAX_REQUESTS: usize = 4;
-/// Share of garbage at which a segment is compacted in the background, in percent. It bounds the disk space to twice
-/// that of live blocks, and the write amplification to one copied byte per removed byte.
+/// Share of garbage at which a segment is compacted in the background, in percent. It bounds the
+/// disk space to twice that of live blocks, and the write amplification to one copied byte per
+/// removed byte.
 pub const TIDY_PERCENT: u8 = 50;
 
 /// Bytes copied per job: a concurrent put waits for no more than that.
@@ -36,8 +38,8 @@ const SYNC_BYTES: u64 = 16 << 20;
 /// Read size, in bytes.
 const READ_BYTES: usize = 256 << 10;
 
-/// Bytes of a removed file that are freed at a time. On filesystems mounted with `discard`, concurrent syncs wait for
-/// it: a tenth of a second for a whole segment.
+/// Bytes of a removed file that are freed at a time. On filesystems mounted with `discard`,
+/// concurrent syncs wait for it: a tenth of a second for a whole segment.
 const FREED_BYTES: u64 = 4 << 20;
 
 /// Result of a compaction.
@@ -194,7 +196,8 @@ impl Compactor {
         done: &mut Compacted,
     ) -> Result<(), Stop> {
         let (moved_bytes, unreadable) = self.relocate(segment, info, request)?;
-        // Needed even if nothing was copied: copies of an earlier, failed attempt may not be durable.
+        // Needed even if nothing was copied: copies of an earlier, failed attempt may not be
+        // durable.
         self.sync()?;
         done.moved_bytes += moved_bytes;
         if unreadable && self.core.retain_unreadable(segment) {
@@ -212,7 +215,8 @@ impl Compactor {
         Ok(())
     }
 
-    /// Copies live records and needed tombstones; returns the bytes copied, and whether reads failed.
+    /// Copies live records and needed tombstones; returns the bytes copied, and whether reads
+    /// failed.
     fn relocate(
         &self,
         segment: u32,

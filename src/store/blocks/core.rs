@@ -36,8 +36,8 @@ use crate::{
 
 /// Segment files kept open for reading (LRU).
 const OPEN_FILES: NonZeroUsize = NonZeroUsize::new(128).expect("128 is not 0");
-/// Largest block in the block cache, in bytes: nodes and shards, which lead to all other blocks. Larger ones are as
-/// fast from the page cache, and would evict these.
+/// Largest block in the block cache, in bytes: nodes and shards, which lead to all other blocks.
+/// Larger ones are as fast from the page cache, and would evict these.
 pub(super) const CACHED_BYTES: u32 = 64 << 10;
 /// Most damaged blocks that are remembered.
 const MAX_LATER_DAMAGE: usize = 10_000;
@@ -79,8 +79,8 @@ pub(super) struct Core {
     poison: OnceLock<String>,
     /// Limit and watermark for the bytes of segment files; `u64::MAX` = none.
     pub limit: AtomicU64,
-    /// Removal jobs started, and those of them that have taken effect. Every job that removes blocks increments
-    /// `removing` first: exports rely on it.
+    /// Removal jobs started, and those of them that have taken effect. Every job that removes
+    /// blocks increments `removing` first: exports rely on it.
     pub removing: AtomicU64,
     pub removed: AtomicU64,
     pub watermark: AtomicU64,
@@ -271,7 +271,8 @@ impl Core {
         }
     }
 
-    /// Drops a removed segment from the index and the open files; true if a reader still has the file open.
+    /// Drops a removed segment from the index and the open files; true if a reader still has the
+    /// file open.
     pub(super) fn forget(&self, segment: u32) -> bool {
         self.index_mut().segments.remove(&segment);
         let file = self.files.lock().pop(&segment);
@@ -281,7 +282,8 @@ impl Core {
     /// Damage found at the opening that compaction has not removed.
     pub(super) fn damage_left(&self) -> Vec<Damage> {
         let index = self.index();
-        // `check_checkpoints` reports damaged heads of indexed segments; one without a usable head is not indexed.
+        // `check_checkpoints` reports damaged heads of indexed segments; one without a usable head
+        // is not indexed.
         let left = |d: &&Damage| match index.segments.contains_key(&d.segment) {
             true => d.offset > 0,
             false => segment_path(&self.dir, d.segment).exists(),
@@ -331,8 +333,8 @@ impl Core {
 
     /// Reads a block's record. A damaged one is dropped from the index and counts as missing.
     ///
-    /// Data in the page cache is read in place (about 30 µs for 256 KiB, less than a switch to another thread and
-    /// back); only reads that need the disk go to a blocking thread.
+    /// Data in the page cache is read in place (about 30 µs for 256 KiB, less than a switch to
+    /// another thread and back); only reads that need the disk go to a blocking thread.
     pub(super) async fn read(
         self: &Arc<Self>,
         hash: &[u8],
@@ -450,7 +452,8 @@ impl Core {
         }
     }
 
-    /// Retains a segment that the disk cannot read completely; false if it was abandoned and has no live blocks.
+    /// Retains a segment that the disk cannot read completely; false if it was abandoned and has no
+    /// live blocks.
     pub(super) fn retain_unreadable(&self, segment: u32) -> bool {
         let mut index = self.index_mut();
         let given_up =
@@ -504,8 +507,8 @@ impl Core {
         }
     }
 
-    /// Drops an unreadable block from the index, so that it can be fetched and stored again. `hash` is its multihash,
-    /// or empty if unknown.
+    /// Drops an unreadable block from the index, so that it can be fetched and stored again. `hash`
+    /// is its multihash, or empty if unknown.
     pub(super) fn drop_damaged(
         &self,
         key: &BlockKey,

@@ -23,12 +23,14 @@ impl DamageSignal {
 }
 
 impl Blocks {
-    /// Changes with each loss from now on. Unlike [`Blocks::found_damage`], it is for any number of callers.
+    /// Changes with each loss from now on. Unlike [`Blocks::found_damage`], it is for any number of
+    /// callers.
     pub(crate) fn watch_damage(&self) -> watch::Receiver<()> {
         self.inner.core.dropped.watchers.subscribe()
     }
 
-    /// Whether damage on the disk or a problem of the archive is known, also from before this start.
+    /// Whether damage on the disk or a problem of the archive is known, also from before this
+    /// start.
     pub(crate) async fn may_lack_blocks(&self) -> bool {
         let has_problem = self
             .archive()

@@ -114,8 +114,8 @@ fn memory(bytes: &[u8]) -> File {
     file
 }
 
-/// Decodes a checkpoint of valid chunks with arbitrary entries, and arbitrary bytes: the covered range only grows, and
-/// lies within the file.
+/// Decodes a checkpoint of valid chunks with arbitrary entries, and arbitrary bytes: the covered
+/// range only grows, and lies within the file.
 pub fn checkpoint(data: &[u8]) {
     let mut input = Input(data);
     let mut bytes = record::encode_head(SALT).to_vec();

@@ -14,7 +14,8 @@ use super::{
     record::HEAD_BYTES,
 };
 
-/// Shards of the index, by the first byte of a key: iterations over all blocks release the lock between shards.
+/// Shards of the index, by the first byte of a key: iterations over all blocks release the lock
+/// between shards.
 pub(super) const SHARDS: usize = 1 << u8::BITS;
 
 /// Sizes and state of a segment.
@@ -61,8 +62,8 @@ impl SegmentInfo {
     }
 }
 
-/// Share of tombstones in the whole store, in percent, above which the oldest segment with garbage is compacted
-/// whatever its share: tombstones are needed as long as that garbage exists.
+/// Share of tombstones in the whole store, in percent, above which the oldest segment with garbage
+/// is compacted whatever its share: tombstones are needed as long as that garbage exists.
 const TOMBSTONES_PERCENT: u64 = 12;
 
 pub(super) struct Index {
@@ -227,7 +228,8 @@ impl Index {
         dead
     }
 
-    /// Changes a block's marks; returns its location and previous marks, or `None` if it is missing.
+    /// Changes a block's marks; returns its location and previous marks, or `None` if it is
+    /// missing.
     pub(super) fn mark(&self, key: &BlockKey, change: impl Fn(u8) -> u8) -> Option<(Location, u8)> {
         let slot = self.slot(key)?;
         let before = slot.mark(change);
@@ -298,7 +300,8 @@ impl Index {
         }
     }
 
-    /// Whether tombstones in `segment` are needed: an older segment may still hold the removed blocks.
+    /// Whether tombstones in `segment` are needed: an older segment may still hold the removed
+    /// blocks.
     pub(super) fn tombstones_needed(&self, segment: u32) -> bool {
         self.segments
             .range(..segment)
@@ -317,8 +320,9 @@ impl Index {
         )
     }
 
-    /// The best segment before `active` to compact: the one with the largest share of garbage, if that is at least
-    /// `least` percent; otherwise the oldest one with garbage, if tombstones exceed [`TOMBSTONES_PERCENT`].
+    /// The best segment before `active` to compact: the one with the largest share of garbage, if
+    /// that is at least `least` percent; otherwise the oldest one with garbage, if tombstones
+    /// exceed [`TOMBSTONES_PERCENT`].
     pub(super) fn compaction_candidate(&self, active: u32, least: u8) -> Option<u32> {
         let mut tombstones_needed = false;
         let mut best = None;
@@ -485,7 +489,8 @@ mod tests {
         assert!(!index.tombstones_needed(2) && index.tombstones_needed(3));
         assert_eq!(index.compaction_candidate(9, 40), Some(2));
         assert_eq!(index.garbage(3, 1), (0, false));
-        // Tombstones exceed an eighth of the store: the garbage that requires them is compacted first.
+        // Tombstones exceed an eighth of the store: the garbage that requires them is compacted
+        // first.
         assert_eq!(index.compaction_candidate(9, 90), Some(2));
         index.segments.remove(&2);
         assert_eq!(index.compaction_candidate(9, 90), Some(3));

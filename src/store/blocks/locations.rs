@@ -1,16 +1,17 @@
 //! Sans-IO: a compact hash table from fingerprints of blocks to their locations.
 //!
-//! It uses linear hashing: buckets without free slots, added one at a time, so that growing never copies the whole
-//! table or holds two of them. It takes 27 to 29 bytes a block at any size; a `HashMap` takes 38 to 75, and half as
-//! much again while it grows.
+//! It uses linear hashing: buckets without free slots, added one at a time, so that growing never
+//! copies the whole table or holds two of them. It takes 27 to 29 bytes a block at any size; a
+//! `HashMap` takes 38 to 75, and half as much again while it grows.
 
 use std::sync::atomic::{AtomicU8, Ordering::Relaxed};
 
 use super::record::{self, MAX_RECORD_BYTES, RECORD_BYTES};
 use crate::store::encoding::u32_at;
 
-/// A keyed 96-bit fingerprint of a multihash: of a hundred billion stores with a billion blocks each, one has a
-/// collision. The hash keys are random at every start, so collisions cannot be prepared.
+/// A keyed 96-bit fingerprint of a multihash: of a hundred billion stores with a billion blocks
+/// each, one has a collision. The hash keys are random at every start, so collisions cannot be
+/// prepared.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct BlockKey {
     /// Shard of the index.
@@ -78,7 +79,8 @@ pub(super) const MAX_SEGMENT: u32 = U24::MAX;
 /// Both lengths of a record must fit in 24 bits.
 const _: () = assert!(MAX_RECORD_BYTES <= U24::MAX as usize);
 
-/// A table entry, made of single bytes to avoid padding. Marks are atomic: they change under a shared lock.
+/// A table entry, made of single bytes to avoid padding. Marks are atomic: they change under a
+/// shared lock.
 pub(super) struct Slot {
     pub fingerprint: Fingerprint,
     pub marks: AtomicU8,
@@ -210,7 +212,8 @@ impl LocationTable {
         }
     }
 
-    /// Adds a bucket and moves entries from the next bucket to split into it, by the next bit of their hash.
+    /// Adds a bucket and moves entries from the next bucket to split into it, by the next bit of
+    /// their hash.
     fn grow(&mut self) {
         let bit = 1 << self.bits;
         let old = std::mem::take(&mut self.buckets[self.split]);

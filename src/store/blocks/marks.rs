@@ -1,9 +1,10 @@
 //! Sans-IO: garbage-collection marks of a block, in eight bits of its index entry.
 //!
-//! A block is *marked* when a walk from a root has reached it, and *young* when it was put or claimed in a young
-//! generation. A new generation starts with every collection, and with an addition that follows many new blocks. A
-//! generation stays young while an addition that started in it is running. So blocks that an addition has put, or found
-//! and relies on, are protected until their root is pinned, and few others are.
+//! A block is *marked* when a walk from a root has reached it, and *young* when it was put or
+//! claimed in a young generation. A new generation starts with every collection, and with an
+//! addition that follows many new blocks. A generation stays young while an addition that started
+//! in it is running. So blocks that an addition has put, or found and relies on, are protected
+//! until their root is pinned, and few others are.
 
 use std::{collections::BTreeMap, mem};
 
@@ -19,7 +20,8 @@ const GENERATION_IDS: u64 = (1 << (u8::BITS - GENERATION_SHIFT)) - 1;
 const RESERVED_IDS: u64 = 8;
 /// Fewer new blocks than this do not start a generation.
 const MIN_BLOCKS: u64 = 1024;
-/// A generation also ends with this part of the storage limit, so that the put which finds the store full protects no more.
+/// A generation also ends with this part of the storage limit, so that the put which finds the
+/// store full protects no more.
 const GENERATIONS_PER_LIMIT: u64 = 12;
 /// So many generations after a collection may end because content was released.
 const EARLY_IDS: u64 = 6;
@@ -49,8 +51,8 @@ pub(super) fn was_walked(marks: u8, codec: LinkCodec) -> bool {
     codec != LinkCodec::Other && (marks & WALKED) >> WALKED_SHIFT == codec as u8
 }
 
-/// Marks of a DAG-PB block below which a concurrent marker has completed its walk. Only concurrent markers rely on it,
-/// because they skip missing blocks.
+/// Marks of a DAG-PB block below which a concurrent marker has completed its walk. Only concurrent
+/// markers rely on it, because they skip missing blocks.
 pub(super) fn walked_concurrently(marks: u8) -> u8 {
     if marks & WALKED == 0 {
         marks | WALKED
@@ -147,9 +149,10 @@ impl Generations {
         self.has_ended |= self.touched > 0 && self.now - self.first < EARLY_IDS;
     }
 
-    /// Starts an addition; returns its generation for [`Generations::leave`]. A new generation starts, so that earlier
-    /// blocks are not protected, unless fewer than a third of the blocks since the last collection are in the current
-    /// one: ids are few. None starts during a collection, which has fixed the young ones.
+    /// Starts an addition; returns its generation for [`Generations::leave`]. A new generation
+    /// starts, so that earlier blocks are not protected, unless fewer than a third of the blocks
+    /// since the last collection are in the current one: ids are few. None starts during a
+    /// collection, which has fixed the young ones.
     pub(super) fn enter(&mut self, collecting: bool) -> u64 {
         let many = self.has_ended || self.touched >= MIN_BLOCKS.max(self.before / 2);
         if many && !collecting && self.now + 1 - self.first < GENERATION_IDS - RESERVED_IDS {
@@ -172,8 +175,9 @@ impl Generations {
         }
     }
 
-    /// Starts a collection and a new generation; returns the young ones. While an addition outlasts more collections
-    /// than there are ids, the generation stays the same, and older blocks are protected too.
+    /// Starts a collection and a new generation; returns the young ones. While an addition outlasts
+    /// more collections than there are ids, the generation stays the same, and older blocks are
+    /// protected too.
     pub(super) fn advance(&mut self) -> YoungGenerations {
         let oldest = |this: &Self| this.adding.keys().next().copied().unwrap_or(this.now);
         if self.now + 1 - oldest(self) < GENERATION_IDS - 1 {
@@ -225,8 +229,8 @@ mod tests {
         );
     }
 
-    /// Additions and collections in random order: blocks touched by a running addition are protected, and other old
-    /// blocks are not.
+    /// Additions and collections in random order: blocks touched by a running addition are
+    /// protected, and other old blocks are not.
     #[test]
     fn blocks_of_running_additions_are_protected() {
         let seed = crate::base::random::u64();
@@ -239,7 +243,8 @@ mod tests {
             state % n
         };
         let mut all = Generations::default();
-        // Running additions, each with its generation and touched blocks; marks as an index holds them.
+        // Running additions, each with its generation and touched blocks; marks as an index holds
+        // them.
         let mut adding: Vec<(u64, Vec<usize>)> = Vec::new();
         let mut marks: Vec<u8> = Vec::new();
         let mut stuck = 0;

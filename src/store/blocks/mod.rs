@@ -153,7 +153,8 @@ impl Drop for Inner {
 }
 
 impl Blocks {
-    /// Opens or creates the store in `dir`, with segments of about `segment_bytes` and a block cache of `cache_bytes`.
+    /// Opens or creates the store in `dir`, with segments of about `segment_bytes` and a block
+    /// cache of `cache_bytes`.
     pub(crate) fn open(
         dir: &Path,
         segment_bytes: u32,
@@ -205,15 +206,16 @@ impl Blocks {
         Ok(blocks)
     }
 
-    /// Stores blocks: readable on return, durable only after [`Blocks::sync`]. Existing blocks cost an index look-up;
-    /// identity blocks are not stored. On a full disk some of the blocks may have been stored; beyond the storage
-    /// limit, none.
+    /// Stores blocks: readable on return, durable only after [`Blocks::sync`]. Existing blocks cost
+    /// an index look-up; identity blocks are not stored. On a full disk some of the blocks may have
+    /// been stored; beyond the storage limit, none.
     pub async fn put(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
         self.begin_put(blocks).await?.await
     }
 
-    /// As [`Blocks::put`], in two steps: the blocks are queued when this returns, and stored when the returned future
-    /// resolves. Do not delay the first step: a caller that waits for the queue blocks the callers behind it.
+    /// As [`Blocks::put`], in two steps: the blocks are queued when this returns, and stored when
+    /// the returned future resolves. Do not delay the first step: a caller that waits for the queue
+    /// blocks the callers behind it.
     pub async fn begin_put(
         &self,
         blocks: Vec<NewBlock>,
@@ -273,13 +275,15 @@ impl Blocks {
         Ok(blocks)
     }
 
-    /// As [`Blocks::put`], ignoring the storage limit: for the few blocks that removing others requires.
+    /// As [`Blocks::put`], ignoring the storage limit: for the few blocks that removing others
+    /// requires.
     pub async fn put_needed(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
         let blocks = self.inner.core.filter_missing(blocks);
         self.put_new(blocks, Job::Put).await
     }
 
-    /// As [`Blocks::put_needed`], also into the disk's reserved space: for directories that replace those with more entries.
+    /// As [`Blocks::put_needed`], also into the disk's reserved space: for directories that replace
+    /// those with more entries.
     pub(crate) async fn put_replacements(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
         self.put_new(self.inner.core.filter_missing(blocks), Job::Replacement)
             .await
@@ -307,7 +311,8 @@ impl Blocks {
         wait.await.map_err(|_| StoreError::Closed)?
     }
 
-    /// Starts a sync without waiting, to leave less to do for [`Blocks::sync`], which also reports its errors.
+    /// Starts a sync without waiting, to leave less to do for [`Blocks::sync`], which also reports
+    /// its errors.
     pub fn begin_sync(&self) {
         if let Some(syncs) = &self.inner.syncs {
             // A full queue means that enough syncs are pending.
@@ -315,8 +320,8 @@ impl Blocks {
         }
     }
 
-    /// The block's data, verified by checksum. A damaged block counts as missing. An archived block is downloaded and
-    /// hashed, and its damage is an error.
+    /// The block's data, verified by checksum. A damaged block counts as missing. An archived block
+    /// is downloaded and hashed, and its damage is an error.
     pub async fn get(&self, cid: &Cid) -> Result<Option<Bytes>, StoreError> {
         if let Some(data) = identity(cid) {
             return Ok(Some(Bytes::copy_from_slice(data)));
@@ -327,8 +332,8 @@ impl Blocks {
         }
     }
 
-    /// The block's data if it is in the page cache. For scans that read many blocks once: the block cache is left as it
-    /// is. `None` does not mean that the block is missing.
+    /// The block's data if it is in the page cache. For scans that read many blocks once: the block
+    /// cache is left as it is. `None` does not mean that the block is missing.
     pub fn at_hand(&self, cid: &Cid) -> Option<Bytes> {
         self.inner.core.at_hand(&cid.hash().to_bytes())
     }
@@ -359,8 +364,8 @@ impl Blocks {
             .map(|location| location.size()))
     }
 
-    /// The block's links, as passed to [`Blocks::put`]. `None` if the block is missing or was put under another codec:
-    /// the caller then has to decode its data. Raw blocks have no links.
+    /// The block's links, as passed to [`Blocks::put`]. `None` if the block is missing or was put
+    /// under another codec: the caller then has to decode its data. Raw blocks have no links.
     pub async fn links(&self, cid: &Cid) -> Result<Option<Vec<Cid>>, StoreError> {
         if Codec::from(cid.codec()) == Codec::Raw {
             return Ok(self.has(cid).await?.then(Vec::new));
@@ -391,8 +396,9 @@ impl Blocks {
         self.inner.core.removing.load(Ordering::Acquire) != generation.0
     }
 
-    /// Compacts segments with at least `least` percent garbage: their live records are copied and synced before the
-    /// file is removed. Reads and writes continue meanwhile; dropping the future cancels it.
+    /// Compacts segments with at least `least` percent garbage: their live records are copied and
+    /// synced before the file is removed. Reads and writes continue meanwhile; dropping the future
+    /// cancels it.
     pub async fn compact(&self, least: u8) -> Result<Compacted, StoreError> {
         let (reply, wait) = oneshot::channel();
         let compacts = self.inner.compacts.as_ref().ok_or(StoreError::Closed)?;
@@ -407,8 +413,8 @@ impl Blocks {
         wait.await.map_err(|_| StoreError::Closed)?
     }
 
-    /// Compacts segments with at least [`TIDY_PERCENT`] garbage in the background. Call it after removals; opening the
-    /// store does it too.
+    /// Compacts segments with at least [`TIDY_PERCENT`] garbage in the background. Call it after
+    /// removals; opening the store does it too.
     pub fn tidy(&self) {
         if self.inner.core.worth_tidying()
             && let Some(compacts) = &self.inner.compacts
@@ -431,8 +437,8 @@ impl Blocks {
         Some(self.inner.core.limit.load(Ordering::Relaxed)).filter(|limit| *limit < u64::MAX)
     }
 
-    /// Limits the bytes of the segment files: a put beyond the limit fails, and one beyond the watermark wakes
-    /// [`Blocks::crossed`]. `None` removes the limit.
+    /// Limits the bytes of the segment files: a put beyond the limit fails, and one beyond the
+    /// watermark wakes [`Blocks::crossed`]. `None` removes the limit.
     pub fn set_limit(&self, limit: Option<u64>, watermark_percent: u8) {
         let watermark =
             limit.map(|limit| (u128::from(limit) * u128::from(watermark_percent) / 100) as u64);
@@ -451,13 +457,15 @@ impl Blocks {
         self.inner.core.watermark.load(Ordering::Relaxed)
     }
 
-    /// Waits until a put exceeds the watermark, even if it is refused; returns the bytes that it would have led to.
+    /// Waits until a put exceeds the watermark, even if it is refused; returns the bytes that it
+    /// would have led to.
     pub async fn crossed(&self) -> u64 {
         self.inner.core.crossed.notified().await;
         self.inner.core.demand.load(Ordering::Relaxed)
     }
 
-    /// Waits until a block counts as missing because it is damaged. For one caller, which misses none between its calls.
+    /// Waits until a block counts as missing because it is damaged. For one caller, which misses
+    /// none between its calls.
     pub(crate) async fn found_damage(&self) {
         self.inner.core.dropped.notified().await;
     }
@@ -467,8 +475,8 @@ impl Blocks {
         self.inner.core.cache.stat()
     }
 
-    /// About `limit` CIDs from `from` on, and the cursor of the next page (`None` at the end). Pages before the end may
-    /// be empty; blocks put or removed meanwhile may or may not be listed.
+    /// About `limit` CIDs from `from` on, and the cursor of the next page (`None` at the end).
+    /// Pages before the end may be empty; blocks put or removed meanwhile may or may not be listed.
     pub async fn list(
         &self,
         from: Option<Cursor>,
@@ -493,12 +501,14 @@ impl Blocks {
         })
     }
 
-    /// CIDs of newly stored blocks, in batches. A receiver that lags loses the oldest batches and gets an error.
+    /// CIDs of newly stored blocks, in batches. A receiver that lags loses the oldest batches and
+    /// gets an error.
     pub fn subscribe(&self) -> broadcast::Receiver<Arc<[Cid]>> {
         self.inner.core.events.subscribe()
     }
 
-    /// Reads and hashes every block. Damaged blocks count as missing afterwards. Dropping the future stops the work.
+    /// Reads and hashes every block. Damaged blocks count as missing afterwards. Dropping the
+    /// future stops the work.
     pub async fn verify(&self) -> Result<VerifyReport, StoreError> {
         self.verify_counted(Arc::default()).await
     }
@@ -548,7 +558,8 @@ impl Blocks {
         self.tidy();
     }
 
-    /// Writes tombstones for blocks that are missing because of damage. Durable after [`Blocks::sync`].
+    /// Writes tombstones for blocks that are missing because of damage. Durable after
+    /// [`Blocks::sync`].
     pub async fn forget(&self, cids: Vec<Cid>) -> Result<(), StoreError> {
         let tombstones = cids
             .iter()
@@ -569,7 +580,8 @@ impl Blocks {
         self.inner.core.later_damage.lock().len()
     }
 
-    /// Blocks lost to damage, found at or after the opening; with their CIDs (as raw blocks) where these are known.
+    /// Blocks lost to damage, found at or after the opening; with their CIDs (as raw blocks) where
+    /// these are known.
     pub async fn lost(&self) -> Result<Vec<Damage>, StoreError> {
         let core = Arc::clone(&self.inner.core);
         crate::base::spawn_blocking(move || visit::lost(&core))

@@ -1,4 +1,5 @@
-//! Opening the block store: loads checkpoints, scans the rest of each segment, and prepares the active one.
+//! Opening the block store: loads checkpoints, scans the rest of each segment, and prepares the
+//! active one.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -111,7 +112,8 @@ pub(super) fn create(dir: &Path, segment: u32) -> io::Result<(u64, ActiveSegment
     ))
 }
 
-/// Numbers of the segments, ascending. Checkpoints without a segment are removed, because numbers can be reused.
+/// Numbers of the segments, ascending. Checkpoints without a segment are removed, because numbers
+/// can be reused.
 fn list(dir: &Path) -> io::Result<Vec<u32>> {
     let mut segments = Vec::new();
     let mut checkpoints = Vec::new();
@@ -141,8 +143,9 @@ fn list(dir: &Path) -> io::Result<Vec<u32>> {
     Ok(segments)
 }
 
-/// Loads one segment into the index. In the last one a torn write is cut off, and if it is usable it is returned as the
-/// active segment, with its checkpoint and the offset up to which it is durable.
+/// Loads one segment into the index. In the last one a torn write is cut off, and if it is usable
+/// it is returned as the active segment, with its checkpoint and the offset up to which it is
+/// durable.
 fn read(
     dir: &Path,
     segment: u32,
@@ -242,8 +245,9 @@ fn read(
                 "the segment ends in bytes that are no records",
             ));
         }
-        // Records found by the scan may not be durable yet. Only the newest segment is left to the next regular sync: a
-        // start should not wait for everything that the disk has to write after a crash.
+        // Records found by the scan may not be durable yet. Only the newest segment is left to the
+        // next regular sync: a start should not wait for everything that the disk has to write
+        // after a crash.
         if !goes_on {
             file.sync_all()?;
         }

@@ -8,8 +8,8 @@ use std::{
 use bytes::Bytes;
 use rustix::io::{Errno, pwritev};
 
-/// Bytes per `pwritev`. The page cache allocates folios of up to this size, and in fragmented memory the kernel would
-/// compact pages for larger ones.
+/// Bytes per `pwritev`. The page cache allocates folios of up to this size, and in fragmented
+/// memory the kernel would compact pages for larger ones.
 const CALL_BYTES: usize = 256 << 10;
 /// Buffers per `pwritev`.
 pub(super) const MAX_SLICES: usize = 1000;

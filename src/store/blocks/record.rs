@@ -19,15 +19,16 @@ pub(super) const MAX_META_BYTES: usize = 8 << 20;
 /// Longest record, in bytes.
 pub(super) const MAX_RECORD_BYTES: usize = RECORD_BYTES + MAX_META_BYTES + MAX_BLOCK_BYTES;
 
-/// This bit of a data length marks a stub, whose data is a [`PackOffset`]. The other bits are the size of its block.
+/// This bit of a data length marks a stub, whose data is a [`PackOffset`]. The other bits are the
+/// size of its block.
 const STUB: u32 = 1 << 23;
 const STUB_BYTES: u32 = 8 + 4;
 
 const FILE_MAGIC: [u8; 8] = *b"ipfskits";
 const FORMAT: u32 = 1;
 
-/// Encodes a segment's head. The random salt is part of every checksum, so that data inside a block never passes for a
-/// record.
+/// Encodes a segment's head. The random salt is part of every checksum, so that data inside a block
+/// never passes for a record.
 pub(super) fn encode_head(salt: u64) -> [u8; HEAD_BYTES] {
     let mut out = [0; HEAD_BYTES];
     out[..8].copy_from_slice(&FILE_MAGIC);
@@ -134,8 +135,8 @@ impl RecordHead {
     }
 }
 
-/// Appends a block's record without its data; returns the length of the meta part, or `None` if there are too many
-/// links.
+/// Appends a block's record without its data; returns the length of the meta part, or `None` if
+/// there are too many links.
 pub(super) fn push_put(
     out: &mut Vec<u8>,
     salt: u64,
@@ -202,7 +203,8 @@ fn push(
     Some(meta_len as u32)
 }
 
-/// Whether a meta part of this length belongs to a CIDv0 block (and so DAG-PB) without links: no other is as short.
+/// Whether a meta part of this length belongs to a CIDv0 block (and so DAG-PB) without links: no
+/// other is as short.
 pub(super) fn is_plain_leaf(meta_len: u32, hash_len: usize) -> bool {
     meta_len as usize == 2 + hash_len + 4
 }

@@ -11,7 +11,8 @@ use super::{
 
 /// Read size, in bytes.
 const READ_BYTES: usize = 4 << 20;
-/// Size of the pages that are skipped after an I/O error, and how many may be: beyond that the disk counts as failed.
+/// Size of the pages that are skipped after an I/O error, and how many may be: beyond that the disk
+/// counts as failed.
 const PAGE: u64 = 4096;
 const MAX_UNREADABLE: usize = 1024;
 
@@ -47,8 +48,8 @@ pub(super) struct SegmentScan {
     pub unreadable: bool,
 }
 
-/// A sliding read buffer over a file. Pages that the disk cannot read are zeros, so a bad sector damages only its own
-/// records.
+/// A sliding read buffer over a file. Pages that the disk cannot read are zeros, so a bad sector
+/// damages only its own records.
 pub(super) struct Window<'a> {
     file: &'a File,
     start: u64,
@@ -57,7 +58,8 @@ pub(super) struct Window<'a> {
     unreadable: UnreadablePages,
 }
 
-/// Pages that the disk could not read: their number, and the end of the last one, to count each once.
+/// Pages that the disk could not read: their number, and the end of the last one, to count each
+/// once.
 #[derive(Clone, Copy, Debug, Default)]
 struct UnreadablePages {
     pages: usize,

@@ -6,7 +6,8 @@ use super::{Blocks, Cursor, VerifyReport, visit};
 use crate::store::StoreError;
 
 impl Blocks {
-    /// As [`Blocks::verify`], for a page of [`Blocks::list`]. The block cache is neither read nor filled.
+    /// As [`Blocks::verify`], for a page of [`Blocks::list`]. The block cache is neither read nor
+    /// filled.
     pub(crate) async fn verify_page(
         &self,
         from: Cursor,

@@ -1,4 +1,5 @@
-//! The space within the storage limit, and the requests by which puts ask for released blocks to be reclaimed.
+//! The space within the storage limit, and the requests by which puts ask for released blocks to be
+//! reclaimed.
 
 use std::time::Duration;
 
@@ -31,7 +32,8 @@ impl Blocks {
             .saturating_sub(self.inner.core.index().disk_bytes())
     }
 
-    /// Keeps later additions from protecting the blocks that are stored now, if a generation can be spared for it.
+    /// Keeps later additions from protecting the blocks that are stored now, if a generation can be
+    /// spared for it.
     pub(crate) fn end_generation(&self) {
         self.inner.core.generations().end_early();
     }

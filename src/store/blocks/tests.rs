@@ -276,7 +276,8 @@ async fn the_store_matches_a_map_after_crashes() {
                         .map(|&n| block(n, 8 + (n * 37 % max) as usize))
                         .collect::<Vec<_>>();
                     for (n, new) in numbers.iter().zip(&new) {
-                        // The same number with another length is another block; the model keeps the first.
+                        // The same number with another length is another block; the model keeps the
+                        // first.
                         if model
                             .get(n)
                             .is_some_and(|old| old.block.cid() != new.block.cid())
@@ -304,8 +305,8 @@ async fn the_store_matches_a_map_after_crashes() {
                     synced = model.clone();
                 }
                 _ => {
-                    // A crash: whatever was appended after the last sync is cut at a random offset. Files are copied
-                    // one by one, so background compaction must have ended.
+                    // A crash: whatever was appended after the last sync is cut at a random offset.
+                    // Files are copied one by one, so background compaction must have ended.
                     blocks.compact(TIDY_PERCENT).await.unwrap();
                     let before = copy(dir.path());
                     blocks.sync().await.unwrap();

@@ -1,4 +1,5 @@
-//! Tests of markers that run beside a collection: the collection still marks everything reachable from its roots.
+//! Tests of markers that run beside a collection: the collection still marks everything reachable
+//! from its roots.
 
 use std::{sync::atomic::Ordering::SeqCst, thread};
 

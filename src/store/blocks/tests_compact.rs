@@ -1,4 +1,5 @@
-//! Tests of compaction: it frees the space of removed blocks and loses no live one, wherever it is interrupted.
+//! Tests of compaction: it frees the space of removed blocks and loses no live one, wherever it is
+//! interrupted.
 
 use std::{
     collections::BTreeMap,
@@ -147,8 +148,9 @@ async fn a_tombstone_is_kept_while_an_older_segment_holds_the_block() {
     assert!(stat.disk_bytes - stat.live_bytes < 500, "{stat:?}");
 }
 
-/// State after a crash during a compaction that removed the segments `order`: copies partly or fully written beside the
-/// old files, or some of the old files removed. `links` has the old files as they were when they were removed.
+/// State after a crash during a compaction that removed the segments `order`: copies partly or
+/// fully written beside the old files, or some of the old files removed. `links` has the old files
+/// as they were when they were removed.
 fn crashed(
     random: &mut Random,
     before: &Path,
@@ -172,7 +174,8 @@ fn crashed(
     }
     let old = segments(before);
     let name = |path: &PathBuf| path.file_name().unwrap().to_owned();
-    // If no file was removed, the last copies may be missing; everything before the compaction was synced.
+    // If no file was removed, the last copies may be missing; everything before the compaction was
+    // synced.
     let last = segments(image.path()).keys().next_back().unwrap().clone();
     let len = fs::metadata(&last).unwrap().len();
     let floor = old

@@ -1,4 +1,5 @@
-//! Connects the store to the disk cache and the archive: counts reads, and lets puts wait for space.
+//! Connects the store to the disk cache and the archive: counts reads, and lets puts wait for
+//! space.
 
 use std::{
     sync::{
@@ -19,7 +20,8 @@ use crate::{
     store::{DiskCache, StoreError, cache::Transit, encoding::u32_at},
 };
 
-/// Slots for the times of reads. Blocks share them, so that a cold block may pass for a warm one, but not the reverse.
+/// Slots for the times of reads. Blocks share them, so that a cold block may pass for a warm one,
+/// but not the reverse.
 const READ_SLOTS: usize = 1 << 20;
 /// A read counts for so long.
 const WARM_SECONDS: u32 = 24 * 3600;
@@ -55,7 +57,8 @@ pub(super) struct Tiering {
     /// The bytes of the largest put that waits.
     wanted: AtomicU64,
     relief: watch::Sender<Relief>,
-    /// A removal could not be written, so the next start may find stubs that the index does not have.
+    /// A removal could not be written, so the next start may find stubs that the index does not
+    /// have.
     pub lacks_tombstones: AtomicBool,
     pub disk_hits: AtomicU64,
     pub archive_hits: AtomicU64,
@@ -143,7 +146,8 @@ impl Blocks {
         &self.tiering().transit
     }
 
-    /// Whether the node collects garbage by itself, so that a cache in the store takes no space from others.
+    /// Whether the node collects garbage by itself, so that a cache in the store takes no space
+    /// from others.
     pub(crate) fn collects_garbage(&self) -> bool {
         self.tiering().collects_garbage.load(Relaxed)
     }
@@ -182,8 +186,8 @@ impl Blocks {
         }
     }
 
-    /// Waits until a put passes the watermark. Returns the bytes of the largest put that waits for [`Blocks::relieve`],
-    /// or 0.
+    /// Waits until a put passes the watermark. Returns the bytes of the largest put that waits for
+    /// [`Blocks::relieve`], or 0.
     pub(crate) async fn pressure(&self) -> u64 {
         self.tiering().pressure.notified().await;
         self.tiering().wanted.swap(0, Relaxed)

@@ -115,7 +115,8 @@ const CHUNK: usize = 256;
 /// Read size when blocks are hashed, in bytes.
 const HASHED_BYTES: usize = 1 << 20;
 
-/// Reads and hashes every block on all cores, and adds the number of checked blocks to `counted`; blocks.
+/// Reads and hashes every block on all cores, and adds the number of checked blocks to `counted`;
+/// blocks.
 pub(super) fn verify(
     core: &Core,
     counted: &AtomicU64,
@@ -196,7 +197,8 @@ fn verify_part(
             let found = record::check(&Bytes::copy_from_slice(bytes), info.salt, true).ok();
             found.is_some_and(|found| found.verify().is_ok())
         };
-        // After a failure the block is read alone, so that a bad sector affects only its own blocks.
+        // After a failure the block is read alone, so that a bad sector affects only its own
+        // blocks.
         let bytes = window.as_mut().and_then(|window| {
             window
                 .get(u64::from(location.offset), location.total() as usize)
@@ -267,7 +269,8 @@ pub(super) fn lost(core: &Core) -> Vec<Damage> {
     all
 }
 
-/// CIDs of a segment's blocks by offset, from its checkpoint. They are raw, because it holds multihashes only.
+/// CIDs of a segment's blocks by offset, from its checkpoint. They are raw, because it holds
+/// multihashes only.
 fn names(core: &Core, segment: u32) -> HashMap<u64, Cid> {
     let loaded = checkpoint::load(&checkpoint_path(&core.dir, segment), None);
     let puts = loaded
@@ -284,7 +287,8 @@ fn names(core: &Core, segment: u32) -> HashMap<u64, Cid> {
     named.collect()
 }
 
-/// The CID of the damaged block according to the checkpoint. It is raw, because the checkpoint holds multihashes only.
+/// The CID of the damaged block according to the checkpoint. It is raw, because the checkpoint
+/// holds multihashes only.
 fn named_by_checkpoint(core: &Core, damage: &Damage) -> Option<Cid> {
     let loaded = checkpoint::load(&checkpoint_path(&core.dir, damage.segment), None);
     let found = loaded
@@ -295,8 +299,8 @@ fn named_by_checkpoint(core: &Core, damage: &Damage) -> Option<Cid> {
     Some(Cid::new_v1(Codec::Raw.code(), hash))
 }
 
-/// Checks heads and checkpoints of all segments, and rewrites damaged or incomplete ones; blocks. The checkpoint of the
-/// active segment belongs to the writing thread.
+/// Checks heads and checkpoints of all segments, and rewrites damaged or incomplete ones; blocks.
+/// The checkpoint of the active segment belongs to the writing thread.
 pub(super) fn check_checkpoints(
     core: &Core,
 ) -> io::Result<Vec<(PathBuf, u64, &'static str, bool)>> {

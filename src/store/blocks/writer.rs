@@ -35,12 +35,13 @@ use crate::{
 
 /// Bytes gathered before they are written.
 const GROUP_BYTES: usize = 1 << 20;
-/// Blocks up to this size are copied into the scratch buffer; larger ones are written from their own memory.
+/// Blocks up to this size are copied into the scratch buffer; larger ones are written from their
+/// own memory.
 const COPY_BYTES: usize = 16 << 10;
 /// Bytes of pending checkpoint entries at which a chunk is written.
 const CHECKPOINT_BYTES: usize = 64 << 10;
-/// Durable bytes of a segment beyond its checkpoint at which a chunk is written: the next start after a crash has to
-/// read them. Needed for large blocks, which have few entries.
+/// Durable bytes of a segment beyond its checkpoint at which a chunk is written: the next start
+/// after a crash has to read them. Needed for large blocks, which have few entries.
 const UNCOVERED_BYTES: u64 = 8 << 20;
 /// Bytes of pending checkpoint entries at which a sync is made so that they can be written.
 const UNSYNCED_BYTES: usize = 512 << 10;
@@ -88,7 +89,8 @@ pub(super) enum MovedRecord {
         meta: Vec<u8>,
         data: Bytes,
     },
-    /// The stub or the data of a block. It is written if the block is stored, or with `is_new` if it is not.
+    /// The stub or the data of a block. It is written if the block is stored, or with `is_new` if
+    /// it is not.
     Other {
         cid: Box<Cid>,
         meta: Vec<u8>,
@@ -230,7 +232,8 @@ impl Writer {
             let mut next = Some(first);
             let mut result = Ok(());
             while let Some(job) = next {
-                // Jobs that share a write also share its failure, and a full disk refuses puts but not removals.
+                // Jobs that share a write also share its failure, and a full disk refuses puts but
+                // not removals.
                 if mem::discriminant(&job) != kind {
                     left = Some(job);
                     break;
@@ -364,7 +367,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Gathers copies of blocks that have not moved, and tombstones of blocks that are still missing.
+    /// Gathers copies of blocks that have not moved, and tombstones of blocks that are still
+    /// missing.
     fn relocate(&mut self, moved: Vec<MovedRecord>) -> Result<(), StoreError> {
         self.core.healthy()?;
         for record in moved {
@@ -437,8 +441,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Gathers tombstones. A block leaves the index before its tombstone is written: otherwise a concurrent put would
-    /// find and rely on a block that is being removed.
+    /// Gathers tombstones. A block leaves the index before its tombstone is written: otherwise a
+    /// concurrent put would find and rely on a block that is being removed.
     fn remove(&mut self, cids: &[Cid]) -> Result<(), StoreError> {
         self.core.healthy()?;
         for cid in cids {
@@ -482,7 +486,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Starts a new segment if this one is full. Only between writes: gathered records contain the segment's salt.
+    /// Starts a new segment if this one is full. Only between writes: gathered records contain the
+    /// segment's salt.
     fn rotate_if_full(&mut self, more: usize) -> Result<(), StoreError> {
         if self.bytes > 0 {
             return Ok(());

@@ -1,8 +1,9 @@
 //! Sans-IO: an adaptive replacement cache (ARC) with weights in bytes.
 //!
-//! Megiddo and Modha, "ARC: A Self-Tuning, Low Overhead Replacement Cache", FAST 2003: one LRU list for values used
-//! once, one for those used again, and for each a list of evicted keys, the ghosts. A hit on a ghost shows which list
-//! was too short, and moves the target size. So a scan over all blocks does not evict frequently used ones.
+//! Megiddo and Modha, "ARC: A Self-Tuning, Low Overhead Replacement Cache", FAST 2003: one LRU list
+//! for values used once, one for those used again, and for each a list of evicted keys, the ghosts.
+//! A hit on a ghost shows which list was too short, and moves the target size. So a scan over all
+//! blocks does not evict frequently used ones.
 
 use std::hash::Hash;
 
@@ -105,7 +106,8 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
         self.frequent.items.get(key).map(|(value, _)| value.clone())
     }
 
-    /// Inserts a value after a miss. An existing one stays, and a value that is too large is ignored.
+    /// Inserts a value after a miss. An existing one stays, and a value that is too large is
+    /// ignored.
     pub(super) fn put(&mut self, key: K, value: V, weight: u64) {
         self.put_evicting(key, value, weight, &mut |_| ());
     }
@@ -186,7 +188,8 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
         }
     }
 
-    /// Drops the oldest ghosts: `recent` and its ghosts have at most the capacity, all four lists twice as much.
+    /// Drops the oldest ghosts: `recent` and its ghosts have at most the capacity, all four lists
+    /// twice as much.
     fn trim_ghosts(&mut self) {
         while self.recent.bytes + self.recent_ghosts.bytes > self.capacity
             && self.recent_ghosts.oldest().is_some()
@@ -363,7 +366,8 @@ mod tests {
     #[test]
     fn ghost_hits_move_the_target() {
         let mut cache = AdaptiveCache::new(1000);
-        // A loop slightly larger than the cache, after other keys were used twice: `recent` has to grow.
+        // A loop slightly larger than the cache, after other keys were used twice: `recent` has to
+        // grow.
         for _ in 0..2 {
             for key in 0..90 {
                 ask(&mut cache, key, 10);

@@ -1,5 +1,5 @@
-//! The disk cache: a file for each block, evicted by ARC. Nothing relies on it, so no file is synced, every read is
-//! hashed, and every failure is a miss.
+//! The disk cache: a file for each block, evicted by ARC. Nothing relies on it, so no file is
+//! synced, every read is hashed, and every failure is a miss.
 
 use std::{
     collections::HashMap,
@@ -27,7 +27,8 @@ use crate::{
 
 /// A file takes whole pages of the disk.
 const PAGE_BYTES: u64 = 4096;
-/// An eighth of the cache, up to this, is kept for new blocks: those that are fetched ahead must last until their read.
+/// An eighth of the cache, up to this, is kept for new blocks: those that are fetched ahead must
+/// last until their read.
 const MAX_FLOOR_BYTES: u64 = 256 << 20;
 
 /// A multihash.
@@ -54,7 +55,8 @@ struct Shared {
     /// Read from the folder at the first use: most commands without a daemon have none.
     entries: OnceLock<Mutex<Entries>>,
     loaded: tokio::sync::OnceCell<()>,
-    /// Blocks that are being fetched for the cache, each with its first reader and the number of all.
+    /// Blocks that are being fetched for the cache, each with its first reader and the number of
+    /// all.
     expected: Mutex<HashMap<Key, (ReaderId, usize)>>,
     readers: AtomicU64,
     hits: AtomicU64,
@@ -109,7 +111,8 @@ impl DiskCache {
         ReaderId(self.0.readers.fetch_add(1, Relaxed))
     }
 
-    /// Sends a block that arrives from the network to the cache, in place of the store, while the guard is held.
+    /// Sends a block that arrives from the network to the cache, in place of the store, while the
+    /// guard is held.
     pub(crate) fn expect(&self, cid: &Cid, reader: ReaderId) -> Expected<'_> {
         self.0
             .expected

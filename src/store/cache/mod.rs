@@ -1,4 +1,5 @@
-//! An in-memory cache of recently read values: an adaptive replacement cache ([`arc`]) behind a lock, with statistics.
+//! An in-memory cache of recently read values: an adaptive replacement cache ([`arc`]) behind a
+//! lock, with statistics.
 //!
 //! Its values never exceed its capacity. Start with [`Cache::get`].
 

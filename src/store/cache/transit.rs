@@ -1,4 +1,5 @@
-//! Blocks that pass through this node: they are fetched for a reader, stay in memory for a short time, and are not stored.
+//! Blocks that pass through this node: they are fetched for a reader, stay in memory for a short
+//! time, and are not stored.
 //!
 //! Nothing relies on them. A reader whose block was evicted fetches it again.
 

@@ -1,5 +1,6 @@
-//! A journal beside a redb file: an immediate commit is one write and one sync here, instead of several page writes in
-//! redb. The journal restarts from its beginning whenever redb's own file has been synced.
+//! A journal beside a redb file: an immediate commit is one write and one sync here, instead of
+//! several page writes in redb. The journal restarts from its beginning whenever redb's own file
+//! has been synced.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -28,7 +29,8 @@ pub(super) const TABLE: &str = "journal";
 /// The key of its row.
 pub(super) const KEY: &[u8] = b"mark";
 
-/// The valid frames: those with this salt and consecutive numbers from `next` on, from the start of the file.
+/// The valid frames: those with this salt and consecutive numbers from `next` on, from the start of
+/// the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct JournalMark {
     salt: u64,
@@ -62,8 +64,8 @@ pub(super) struct Journal {
 }
 
 impl Journal {
-    /// Opens the journal of a redb file with this `mark`; returns the changes that redb lacks, in order. Without a mark
-    /// a new journal is created, unless one with data exists.
+    /// Opens the journal of a redb file with this `mark`; returns the changes that redb lacks, in
+    /// order. Without a mark a new journal is created, unless one with data exists.
     pub(super) fn open(
         path: &Path,
         mark: Option<JournalMark>,
@@ -143,7 +145,8 @@ impl Journal {
         })
     }
 
-    /// Writes the frame; durable on return. After an error the frame is void once redb has been synced.
+    /// Writes the frame; durable on return. After an error the frame is void once redb has been
+    /// synced.
     pub(super) fn append(&mut self) -> io::Result<()> {
         frames::seal(&mut self.frame, MAGIC, self.next, self.mark.salt);
         self.next += 1;
@@ -239,8 +242,9 @@ fn make(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), sync_dir)
 }
 
-/// Decodes the valid frames; returns their changes, the next sequence number, and their end. Each frame is synced
-/// before the next is written, so only the last can be torn: a bad one before a valid one is damage.
+/// Decodes the valid frames; returns their changes, the next sequence number, and their end. Each
+/// frame is synced before the next is written, so only the last can be torn: a bad one before a
+/// valid one is damage.
 fn replay(bytes: &[u8], mark: JournalMark) -> Result<(Vec<Op>, u64, usize), (usize, &'static str)> {
     let mut ops = Vec::new();
     let mut next = mark.next;
@@ -304,8 +308,8 @@ fn decode(mut body: &[u8], ops: &mut Vec<Op>) -> Option<()> {
     Some(())
 }
 
-/// Fuzz target: a damaged journal is refused or read up to the first bad frame, and returns only written changes, in
-/// order.
+/// Fuzz target: a damaged journal is refused or read up to the first bad frame, and returns only
+/// written changes, in order.
 #[cfg(any(fuzzing, test))]
 pub fn fuzz(data: &[u8]) {
     let mut input = crate::base::fuzz::Input(data);

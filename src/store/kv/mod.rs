@@ -1,4 +1,5 @@
-//! Sans-IO: the interface of key-value engines: tables with ordered byte keys, atomic batches, two durabilities.
+//! Sans-IO: the interface of key-value engines: tables with ordered byte keys, atomic batches, two
+//! durabilities.
 
 use std::ops::Bound;
 
@@ -27,7 +28,8 @@ pub const MAX_VALUE_BYTES: usize = 64 * 1024 * 1024;
 /// A key and its value.
 pub type KvPair = (Vec<u8>, Vec<u8>);
 
-/// A key-value engine. Calls block; callers on the async runtime use `spawn_blocking` for commits and long scans.
+/// A key-value engine. Calls block; callers on the async runtime use `spawn_blocking` for commits
+/// and long scans.
 pub trait Kv: Send + Sync + 'static {
     /// The value of `key`; missing tables are empty.
     fn get(&self, table: &str, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
@@ -41,10 +43,11 @@ pub trait Kv: Send + Sync + 'static {
     ) -> Result<Vec<KvPair>, StoreError>;
     /// The row with the greatest key.
     fn last(&self, table: &str) -> Result<Option<KvPair>, StoreError>;
-    /// Applies `batch` atomically and in order. Visible on return; `durability` says when it is durable.
+    /// Applies `batch` atomically and in order. Visible on return; `durability` says when it is
+    /// durable.
     fn commit(&self, batch: Batch, durability: Durability) -> Result<(), StoreError>;
-    /// Calls `row` with (table, key, value) for every row of `tables`, in this order and by ascending keys, from one
-    /// snapshot. Stops at the first error of `row`.
+    /// Calls `row` with (table, key, value) for every row of `tables`, in this order and by
+    /// ascending keys, from one snapshot. Stops at the first error of `row`.
     #[allow(clippy::type_complexity)]
     fn dump(
         &self,
@@ -57,7 +60,8 @@ pub trait Kv: Send + Sync + 'static {
     }
     /// Makes all earlier commits durable.
     fn sync(&self) -> Result<(), StoreError>;
-    /// Whether commits are dropped without an error now, which only an engine for data that can be relearnt does.
+    /// Whether commits are dropped without an error now, which only an engine for data that can be
+    /// relearnt does.
     fn drops_writes(&self) -> bool {
         false
     }
@@ -68,7 +72,8 @@ pub trait Kv: Send + Sync + 'static {
 pub enum Durability {
     /// On return.
     Immediate,
-    /// With the next sync or immediate commit; a crash before that may undo it, but only as a whole.
+    /// With the next sync or immediate commit; a crash before that may undo it, but only as a
+    /// whole.
     Lazy,
 }
 

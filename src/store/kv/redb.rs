@@ -37,7 +37,8 @@ struct View {
 
 /// A redb file, with or without a journal.
 pub(crate) struct RedbKv {
-    /// Shared by reads until the next commit: opening a table costs more than a lookup in it. Dropped before `db`.
+    /// Shared by reads until the next commit: opening a table costs more than a lookup in it.
+    /// Dropped before `db`.
     view: Mutex<Option<View>>,
     db: Database,
     path: PathBuf,
@@ -90,7 +91,8 @@ impl RedbKv {
         cache_bytes: usize,
         lock: Option<Arc<Lock>>,
     ) -> Result<Self, StoreError> {
-        // redb refuses a file whose creation was interrupted, so a new one is renamed when it is complete.
+        // redb refuses a file whose creation was interrupted, so a new one is renamed when it is
+        // complete.
         let fresh = fs::metadata(path).map_or(true, |found| found.len() == 0);
         let made = path.with_extension("redb.tmp");
         let _ = fs::remove_file(&made);
@@ -123,8 +125,9 @@ impl RedbKv {
         })
     }
 
-    /// As [`RedbKv::open`], with a journal: immediate commits are one write and one sync there, and reach redb when the
-    /// journal is full and at [`Kv::sync`]. A missing journal is created for an existing file.
+    /// As [`RedbKv::open`], with a journal: immediate commits are one write and one sync there, and
+    /// reach redb when the journal is full and at [`Kv::sync`]. A missing journal is created for an
+    /// existing file.
     pub(crate) fn journaled(
         path: &Path,
         cache_bytes: usize,
@@ -151,7 +154,8 @@ impl RedbKv {
         Some(self.journal.as_ref()?.lock())
     }
 
-    /// Checks the journal. A damaged one is replaced without loss, because this process has its content in memory.
+    /// Checks the journal. A damaged one is replaced without loss, because this process has its
+    /// content in memory.
     fn check_journal(&self) -> Result<(), StoreError> {
         let Some(mut journal) = self.journal() else {
             return Ok(());
@@ -235,7 +239,8 @@ impl RedbKv {
     fn begin(&self, durability: redb::Durability) -> Result<WriteTransaction, StoreError> {
         let mut txn = self.db.begin_write().map_err(failed)?;
         txn.set_durability(durability).map_err(failed)?;
-        // Saves the free pages: otherwise the next start after a crash reads the whole file three times.
+        // Saves the free pages: otherwise the next start after a crash reads the whole file three
+        // times.
         txn.set_quick_repair(matches!(durability, redb::Durability::Immediate));
         Ok(txn)
     }
@@ -248,7 +253,8 @@ impl RedbKv {
                 txn.delete_table(Table::new(table)).map_err(failed)?;
                 continue;
             }
-            // Opening a table costs more than a change, so consecutive changes of one table share it.
+            // Opening a table costs more than a change, so consecutive changes of one table share
+            // it.
             let name = op.table().to_owned();
             let mut rows = txn.open_table(Table::new(&name)).map_err(failed)?;
             let mut next = Some(op);
@@ -267,7 +273,8 @@ impl RedbKv {
     }
 
     fn finish(&self, txn: WriteTransaction) -> Result<(), StoreError> {
-        // Before, so that the view keeps no freed pages from being used again; after, because a read may have begun one.
+        // Before, so that the view keeps no freed pages from being used again; after, because a
+        // read may have begun one.
         *self.view() = None;
         let committed = txn.commit().map_err(failed);
         *self.view() = None;
@@ -405,7 +412,8 @@ impl Kv for RedbKv {
         let io = StoreError::io("copying a redb file to check it");
         let checked = || -> Result<(), StoreError> {
             {
-                // redb can check only a file that is not in use; this lock prevents commits during the copy.
+                // redb can check only a file that is not in use; this lock prevents commits during
+                // the copy.
                 let _still = self.db.begin_write().map_err(failed)?;
                 fs::copy(&self.path, &copy).map_err(&io)?;
             }

@@ -1,8 +1,9 @@
-//! The sled engine: data that can be relearnt. A damaged folder is moved aside and recreated; while that fails, as on a
-//! full disk, the store is empty and drops writes. Callers get no error in either case.
+//! The sled engine: data that can be relearnt. A damaged folder is moved aside and recreated; while
+//! that fails, as on a full disk, the store is empty and drops writes. Callers get no error in
+//! either case.
 //!
-//! sled's flush survives the end of the process, but not a power cut. So the only guarantee is that data read back was
-//! written.
+//! sled's flush survives the end of the process, but not a power cut. So the only guarantee is that
+//! data read back was written.
 
 use std::{
     fs, io,
@@ -86,7 +87,8 @@ fn suspicious(e: &io::Error) -> bool {
     )
 }
 
-/// Opens the database. sled releases the file lock of a closed one on another thread, so this retries.
+/// Opens the database. sled releases the file lock of a closed one on another thread, so this
+/// retries.
 fn open_db(dir: &Path, cache_bytes: u64) -> Result<sled::Db, SledError> {
     for _ in 0..LOCK_TRIES {
         match try_open(dir, cache_bytes) {
@@ -135,8 +137,8 @@ fn table_end(table: &str) -> Vec<u8> {
 }
 
 impl SledKv {
-    /// Opens or creates the folder `dir`. A damaged one is moved aside (replacing an earlier copy) and recreated; if
-    /// that fails too, it is retried later.
+    /// Opens or creates the folder `dir`. A damaged one is moved aside (replacing an earlier copy)
+    /// and recreated; if that fails too, it is retried later.
     pub(crate) fn open(dir: &Path, cache_bytes: u64, lock: Option<Arc<Lock>>) -> Self {
         // Left behind if opening crashed the process: the next start then moves the folder aside.
         let marker = dir.with_extension("opening");

@@ -1,4 +1,5 @@
-//! Tests of all engines: random operations against the in-memory model, and durability after crashes.
+//! Tests of all engines: random operations against the in-memory model, and durability after
+//! crashes.
 
 use std::fs;
 

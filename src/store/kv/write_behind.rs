@@ -1,7 +1,9 @@
-//! A write-behind buffer in front of redb: lazy commits gather in memory, and a thread writes them in key order.
+//! A write-behind buffer in front of redb: lazy commits gather in memory, and a thread writes them
+//! in key order.
 //!
-//! redb copies every page that a commit touches, so rows with random keys cost less the more of them share a commit.
-//! Buffers reach redb whole and in order: a crash undoes the last lazy commits, and no part of one.
+//! redb copies every page that a commit touches, so rows with random keys cost less the more of
+//! them share a commit. Buffers reach redb whole and in order: a crash undoes the last lazy
+//! commits, and no part of one.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +17,8 @@ use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use super::{Batch, Durability, Kv, KvPair, Op, RedbKv, is_empty_range};
 use crate::store::StoreError;
 
-/// A key in a [`Buffer`], ordered as its bytes. Most comparisons end with the inline prefix, without a cache miss.
+/// A key in a [`Buffer`], ordered as its bytes. Most comparisons end with the inline prefix,
+/// without a cache miss.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     /// The first bytes, padded with zeros, as big-endian numbers.

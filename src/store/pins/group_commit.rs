@@ -1,4 +1,5 @@
-//! Group commit: all changes that arrive during a sync share the next one. Start with [`GroupCommit::change`].
+//! Group commit: all changes that arrive during a sync share the next one. Start with
+//! [`GroupCommit::change`].
 
 use std::{
     collections::BTreeMap,
@@ -21,17 +22,19 @@ use crate::{
 
 /// Changes that may be queued; further callers wait.
 const MAX_WAITING: usize = 4096;
-/// If the last commit was faster than this, the next one runs on the caller's thread: switching threads would take as
-/// long.
+/// If the last commit was faster than this, the next one runs on the caller's thread: switching
+/// threads would take as long.
 const QUICK: Duration = Duration::from_millis(1);
-/// While changes come one by one, only one in so many yields to others first, which costs a twentieth of its time.
+/// While changes come one by one, only one in so many yields to others first, which costs a
+/// twentieth of its time.
 const YIELD_EVERY: usize = 16;
 
 type Row = (&'static str, Vec<u8>);
 type Completion = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 type Job = Box<dyn FnOnce(&mut Transaction<'_>) -> Completion + Send>;
 
-/// A write set over the committed rows: a change sees what earlier changes of its group have written.
+/// A write set over the committed rows: a change sees what earlier changes of its group have
+/// written.
 pub(super) struct Transaction<'a> {
     state: &'a dyn Kv,
     changed: BTreeMap<Row, Option<Vec<u8>>>,
@@ -146,7 +149,8 @@ impl GroupCommit {
         }
     }
 
-    /// Runs one change; durable on return. A change that fails must not have written to its transaction.
+    /// Runs one change; durable on return. A change that fails must not have written to its
+    /// transaction.
     pub(super) async fn change<T: Send + 'static>(
         self: &Arc<Self>,
         run: impl FnOnce(&mut Transaction<'_>) -> Result<T, StoreError> + Send + 'static,
@@ -156,7 +160,8 @@ impl GroupCommit {
             .acquire_owned()
             .await
             .map_err(|_| StoreError::Closed)?;
-        // At most one change runs here, and only if the runtime has another worker, in case the disk blocks.
+        // At most one change runs here, and only if the runtime has another worker, in case the
+        // disk blocks.
         let (quick, alone) = {
             let queue = self.lock();
             (
@@ -165,7 +170,8 @@ impl GroupCommit {
             )
         };
         if quick && alone.is_multiple_of(YIELD_EVERY) {
-            // Lets other changes that are ready take their permits; else each would get a commit of its own.
+            // Lets other changes that are ready take their permits; else each would get a commit of
+            // its own.
             tokio::task::yield_now().await;
         }
         let (reply, wait) = oneshot::channel();
@@ -185,7 +191,8 @@ impl GroupCommit {
         wait.await.map_err(|_| StoreError::Closed)?
     }
 
-    /// Commits all queued changes; returns whether more arrived meanwhile. Otherwise the writer has ended.
+    /// Commits all queued changes; returns whether more arrived meanwhile. Otherwise the writer has
+    /// ended.
     fn commit_group(&self, on_runtime: bool) -> bool {
         let mut idle = ResetOnPanic {
             group: self,
@@ -235,9 +242,9 @@ impl GroupCommit {
     }
 }
 
-/// Keeps the runtime going while this worker blocks. tokio lets a sleeping worker take over sockets and timers only when
-/// a task is queued, and a task stays in this worker's LIFO slot until the next one displaces it. `block_in_place` would
-/// panic in a `LocalSet`.
+/// Keeps the runtime going while this worker blocks. tokio lets a sleeping worker take over sockets
+/// and timers only when a task is queued, and a task stays in this worker's LIFO slot until the
+/// next one displaces it. `block_in_place` would panic in a `LocalSet`.
 fn wake_another_worker() {
     let runtime = Handle::current();
     for _ in 0..2 {

@@ -1,5 +1,5 @@
-//! Lists of roots that tell the cluster's garbage from users' unpinned content. They steer reclaiming, and keep nothing
-//! from garbage collection. Start with [`RootList`].
+//! Lists of roots that tell the cluster's garbage from users' unpinned content. They steer
+//! reclaiming, and keep nothing from garbage collection. Start with [`RootList`].
 
 use std::{
     collections::HashMap,
@@ -32,9 +32,11 @@ const HISTORY: (&str, &[u8]) = ("root_lists", b"history");
 pub(crate) enum RootList {
     /// Users added, fetched or unpinned these. Nothing below them is reclaimed.
     Own,
-    /// The cluster brought these or was given them. Their blocks are reclaimed once no hold keeps them.
+    /// The cluster brought these or was given them. Their blocks are reclaimed once no hold keeps
+    /// them.
     Released,
-    /// These came under another log, so the masters may have forgotten their pins. Nothing below them is reclaimed.
+    /// These came under another log, so the masters may have forgotten their pins. Nothing below
+    /// them is reclaimed.
     Inherited,
     /// Each of these has a hold of [`OwnerKind::Upload`].
     Uploads,
@@ -127,8 +129,9 @@ impl Pins {
         }
     }
 
-    /// Durably lists a root as released before its block is stored. After a crash, a block that no row leads to would
-    /// keep everything that it links to. The caller lists it again afterwards, as rows without a block are pruned.
+    /// Durably lists a root as released before its block is stored. After a crash, a block that no
+    /// row leads to would keep everything that it links to. The caller lists it again afterwards,
+    /// as rows without a block are pruned.
     pub(crate) async fn release_ahead(&self, root: Cid) -> Result<(), StoreError> {
         if self.is_listed(RootList::Released, &root)? {
             return Ok(());
@@ -279,7 +282,8 @@ impl Pins {
         .await
     }
 
-    /// Records that the cluster has the pins of these uploads. From now on they are not the user's own.
+    /// Records that the cluster has the pins of these uploads. From now on they are not the user's
+    /// own.
     pub(crate) async fn confirm_uploads(&self, rows: &[ListedRoot]) -> Result<(), StoreError> {
         self.change_unchanged(RootList::Uploads, rows, |tx, root| {
             hand_over_in(tx, root);
@@ -318,7 +322,8 @@ impl Pins {
         Ok(())
     }
 
-    /// The name of the cluster's log under which this node got its content; `None` outside a cluster.
+    /// The name of the cluster's log under which this node got its content; `None` outside a
+    /// cluster.
     pub(crate) fn history(&self) -> Result<Option<String>, StoreError> {
         let stored = self.state.get(HISTORY.0, HISTORY.1)?;
         stored
@@ -326,8 +331,8 @@ impl Pins {
             .transpose()
     }
 
-    /// Adopts a log. If it is another than before, all content of the cluster becomes [`RootList::Inherited`].
-    /// The name is written last, so that a crash repeats the work.
+    /// Adopts a log. If it is another than before, all content of the cluster becomes
+    /// [`RootList::Inherited`]. The name is written last, so that a crash repeats the work.
     pub(crate) async fn adopt_history(
         &self,
         history: Option<String>,

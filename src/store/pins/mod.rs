@@ -86,8 +86,8 @@ impl Pins {
         }
     }
 
-    /// Pins `cid`; false if nothing changed. A recursive pin replaces a direct one, but not the reverse. Pinning again
-    /// without a name keeps the name.
+    /// Pins `cid`; false if nothing changed. A recursive pin replaces a direct one, but not the
+    /// reverse. Pinning again without a name keeps the name.
     pub async fn add(
         &self,
         cid: &Cid,
@@ -123,8 +123,8 @@ impl Pins {
         .await
     }
 
-    /// Runs a change that makes `cid` a root. It holds a temporary pin until the change is durable, even if the caller
-    /// is dropped.
+    /// Runs a change that makes `cid` a root. It holds a temporary pin until the change is durable,
+    /// even if the caller is dropped.
     async fn add_root<T: Send + 'static>(
         &self,
         cid: &Cid,
@@ -174,8 +174,8 @@ impl Pins {
             .await
     }
 
-    /// Moves or copies (`unpin`: false) the recursive pin of `from`, with its name, to `to`, which must not be pinned
-    /// recursively. Nothing changes if both are the same.
+    /// Moves or copies (`unpin`: false) the recursive pin of `from`, with its name, to `to`, which
+    /// must not be pinned recursively. Nothing changes if both are the same.
     pub async fn update(&self, from: &Cid, to: &Cid, unpin: bool) -> Result<(), StoreError> {
         let from = *from;
         let to = *to;
@@ -213,8 +213,8 @@ impl Pins {
         .await
     }
 
-    /// Protects `cid` and everything below it from garbage collection while the guard is held. Not durable: for content
-    /// that is being fetched or added before it is pinned.
+    /// Protects `cid` and everything below it from garbage collection while the guard is held. Not
+    /// durable: for content that is being fetched or added before it is pinned.
     pub fn under_way(&self, cid: &Cid) -> TemporaryPin {
         self.under_way.enter(*cid)
     }
@@ -242,8 +242,8 @@ impl Pins {
             .collect()
     }
 
-    /// Protects `cid` and everything below it on behalf of `owner`, such as `task:<id>:<fence>`. An owner may hold
-    /// several roots.
+    /// Protects `cid` and everything below it on behalf of `owner`, such as `task:<id>:<fence>`. An
+    /// owner may hold several roots.
     pub async fn hold(&self, owner: &str, cid: &Cid) -> Result<(), StoreError> {
         self.hold_for(&Owner::from_key(owner), cid).await
     }
@@ -330,7 +330,8 @@ impl Pins {
         self.holds_after(Some(kind), None, usize::MAX)
     }
 
-    /// At most `limit` of those that follow the hold `after`; without a kind, of all stored holds but users' pins.
+    /// At most `limit` of those that follow the hold `after`; without a kind, of all stored holds
+    /// but users' pins.
     pub(crate) fn holds_after(
         &self,
         kind: Option<OwnerKind>,

@@ -12,7 +12,8 @@ pub(crate) enum OwnerKind {
     Pin,
     /// A lone node's requests of the Pinning Service API, by their CID.
     Request,
-    /// A version of a dataset or model: on a lone node, or on its pusher until the cluster has its copies.
+    /// A version of a dataset or model: on a lone node, or on its pusher until the cluster has its
+    /// copies.
     Version,
     /// The output of an attempt that the cluster has not accepted yet, by task and fence.
     Attempt,
@@ -89,7 +90,8 @@ impl OwnerKind {
         )
     }
 
-    /// Whether the node has promised to keep the whole DAG. Exports, tiers and `pin verify` cover these holds.
+    /// Whether the node has promised to keep the whole DAG. Exports, tiers and `pin verify` cover
+    /// these holds.
     pub(crate) fn is_promise(self) -> bool {
         self.is_complete() && !self.is_transient()
     }
@@ -146,8 +148,8 @@ impl Owner {
             .unwrap_or_else(|| Owner::new(OwnerKind::Library, key))
     }
 
-    /// The name of the pin that replaces this owner's hold where the owner is absent: in an export, in a tier's list of
-    /// pins, and after the node has left its cluster.
+    /// The name of the pin that replaces this owner's hold where the owner is absent: in an export,
+    /// in a tier's list of pins, and after the node has left its cluster.
     pub(crate) fn pin_name(&self) -> Option<String> {
         let name = match self.kind {
             OwnerKind::ClusterCopy | OwnerKind::TaskResult => "cluster",

@@ -26,7 +26,8 @@ impl TemporaryPins {
     }
 }
 
-/// A temporary pin: protects a DAG from garbage collection until it is dropped. See [`super::Pins::under_way`].
+/// A temporary pin: protects a DAG from garbage collection until it is dropped. See
+/// [`super::Pins::under_way`].
 #[must_use]
 pub struct TemporaryPin {
     roots: Arc<TemporaryPins>,

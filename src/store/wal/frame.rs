@@ -1,7 +1,7 @@
 //! Sans-IO: the file format of the log: a head, then frames of records.
 //!
-//! Each frame is one write and one sync, and the next one is written afterwards. So only the last frame can be torn; a
-//! bad one before a valid one is damage.
+//! Each frame is one write and one sync, and the next one is written afterwards. So only the last
+//! frame can be torn; a bad one before a valid one is damage.
 
 use bytes::Bytes;
 

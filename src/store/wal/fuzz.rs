@@ -8,7 +8,8 @@ use super::{
 };
 use crate::base::fuzz::Input;
 
-/// Replays two segments of arbitrary records with some bytes overwritten: every entry that is found can be read.
+/// Replays two segments of arbitrary records with some bytes overwritten: every entry that is found
+/// can be read.
 pub fn wal(data: &[u8]) {
     let _ = Replay::default().segment(1, data);
     let mut input = Input(data);

@@ -1,8 +1,9 @@
-//! The write-ahead log (WAL) under Raft: entries and votes are durable before this node replies. Start with [`Wal`].
+//! The write-ahead log (WAL) under Raft: entries and votes are durable before this node replies.
+//! Start with [`Wal`].
 //!
-//! One thread writes all queued records as one frame with one fdatasync. Segment files are filled with zeros before
-//! use, so that an append changes no metadata. After a failed write or sync the log accepts nothing until the next
-//! start, because the state of the disk is unknown.
+//! One thread writes all queued records as one frame with one fdatasync. Segment files are filled
+//! with zeros before use, so that an append changes no metadata. After a failed write or sync the
+//! log accepts nothing until the next start, because the state of the disk is unknown.
 
 use std::{
     io,
@@ -89,7 +90,8 @@ impl Drop for Inner {
     fn drop(&mut self) {
         self.shared.lock().closed = true;
         self.shared.wake.notify_all();
-        // An [`AppendDone`] may drop the last clone on the writing thread, which cannot join itself.
+        // An [`AppendDone`] may drop the last clone on the writing thread, which cannot join
+        // itself.
         if let Some(writer) = self.writer.take()
             && writer.thread().id() != thread::current().id()
         {
@@ -99,8 +101,8 @@ impl Drop for Inner {
 }
 
 impl Wal {
-    /// Opens or creates the log in `dir`. A torn tail is cut off; other damage is [`StoreError::Damaged`], and leaves
-    /// the files unchanged.
+    /// Opens or creates the log in `dir`. A torn tail is cut off; other damage is
+    /// [`StoreError::Damaged`], and leaves the files unchanged.
     pub(crate) fn open(
         dir: &Path,
         segment_bytes: u32,
@@ -142,13 +144,14 @@ impl Wal {
         WeakWal(Arc::downgrade(&self.inner))
     }
 
-    /// Appends entries with consecutive indexes, which can be read at once. `done` runs on the writing thread when they
-    /// are durable, so it must be short. Blocks while more than 64 MiB are queued.
+    /// Appends entries with consecutive indexes, which can be read at once. `done` runs on the
+    /// writing thread when they are durable, so it must be short. Blocks while more than 64 MiB are
+    /// queued.
     pub fn append(&self, entries: Vec<(u64, Bytes)>, done: AppendDone) {
         let shared = &self.inner.shared;
         let mut state = shared.lock();
         while state.queued_bytes > MAX_QUEUED_BYTES && state.poison.is_none() {
-            state = shared.not_full.wait(state);
+            shared.not_full.wait(&mut state);
         }
         let refused = match state.check(&entries) {
             Ok(()) => {
@@ -196,8 +199,8 @@ impl Wal {
         }
     }
 
-    /// Removes all entries up to `index`, which may be beyond the last one, and saves `meta`; durable on return. An
-    /// index below the previous purge is ignored.
+    /// Removes all entries up to `index`, which may be beyond the last one, and saves `meta`;
+    /// durable on return. An index below the previous purge is ignored.
     pub async fn purge_upto(&self, index: u64, meta: Vec<u8>) -> io::Result<()> {
         if self
             .inner

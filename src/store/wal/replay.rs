@@ -98,7 +98,8 @@ pub(super) struct Replay {
     pub entries: Entries,
     pub next_frame: Option<u64>,
     started: bool,
-    /// Whether the first segment follows purged entries: the last index of an empty log is then unknown.
+    /// Whether the first segment follows purged entries: the last index of an empty log is then
+    /// unknown.
     cut_off: bool,
 }
 

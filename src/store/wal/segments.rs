@@ -36,7 +36,8 @@ impl Spare {
             salt: random::u64(),
         };
         file.write_all(&head.encode())?;
-        // Written zeros instead of fallocate: the first write to unwritten extents would change metadata.
+        // Written zeros instead of fallocate: the first write to unwritten extents would change
+        // metadata.
         let zeros = vec![0; 1 << 20];
         let mut left = bytes.saturating_sub(HEAD_BYTES as u64);
         while left > 0 {

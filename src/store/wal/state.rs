@@ -1,4 +1,5 @@
-//! State shared by callers and the writing thread: the index of entries, recent entries, and the write queue.
+//! State shared by callers and the writing thread: the index of entries, recent entries, and the
+//! write queue.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -18,7 +19,8 @@ use super::{
     replay::{Entries, EntryLocation},
 };
 
-/// Bytes of recent entries kept in memory, so that followers and the state machine rarely read the disk.
+/// Bytes of recent entries kept in memory, so that followers and the state machine rarely read the
+/// disk.
 const RECENT_BYTES: usize = 4 << 20;
 
 /// An item of the write queue.

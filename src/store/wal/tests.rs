@@ -133,14 +133,16 @@ fn files(dir: &Path) -> BTreeMap<String, Vec<u8>> {
         .collect()
 }
 
-/// State of a disk that lost power between `before` and `after`: any subset of the changed sectors is written.
+/// State of a disk that lost power between `before` and `after`: any subset of the changed sectors
+/// is written.
 fn torn(
     before: &BTreeMap<String, Vec<u8>>,
     after: &BTreeMap<String, Vec<u8>>,
     random: &mut Random,
 ) -> BTreeMap<String, Vec<u8>> {
     let mut out = before.clone();
-    // The first frame of a new segment is durable before the next write, so only the newest segment can be torn.
+    // The first frame of a new segment is durable before the next write, so only the newest segment
+    // can be torn.
     let newest = after.keys().next_back();
     for (name, bytes) in after {
         let mut mixed = match before.get(name) {

@@ -70,7 +70,8 @@ pub(super) struct LogFiles {
 pub(super) fn read(dir: &Path) -> Result<LogFiles, StoreError> {
     let io = StoreError::io("reading the log");
     let (mut numbers, leftovers) = segments::list(dir).map_err(&io)?;
-    // A crash may interrupt the removal of old segments; the valid ones are consecutive up to the newest.
+    // A crash may interrupt the removal of old segments; the valid ones are consecutive up to the
+    // newest.
     let unbroken = numbers
         .windows(2)
         .rposition(|w| w[0] + 1 != w[1])
@@ -241,11 +242,11 @@ impl Writer {
                     return;
                 }
                 state.idle = waited;
-                (state, waited) = if waited {
-                    (shared.wake.wait(state), false)
+                waited = if waited {
+                    shared.wake.wait(&mut state);
+                    false
                 } else {
-                    let (state, late) = shared.wake.wait_timeout(state, COMMITTED_WAIT);
-                    (state, late.timed_out())
+                    shared.wake.wait_for(&mut state, COMMITTED_WAIT).timed_out()
                 };
                 state.idle = false;
             };
@@ -285,7 +286,8 @@ impl Writer {
         }
     }
 
-    /// Writes and syncs one frame; returns the index and location of each entry, with the `valid` of its queue item.
+    /// Writes and syncs one frame; returns the index and location of each entry, with the `valid`
+    /// of its queue item.
     fn write(
         &mut self,
         items: &[QueuedWrite],

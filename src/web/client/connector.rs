@@ -1,4 +1,5 @@
-//! Opens the client's connections: DNS, the address filter, TCP or a Unix socket, a proxy's tunnel, then TLS.
+//! Opens the client's connections: DNS, the address filter, TCP or a Unix socket, a proxy's tunnel,
+//! then TLS.
 
 use std::{
     future::ready,
@@ -29,7 +30,8 @@ use crate::{
     web::{WebError, error::root_cause},
 };
 
-/// Lookups at a time. Each blocks a thread until the name server answers, also after its request has timed out.
+/// Lookups at a time. Each blocks a thread until the name server answers, also after its request
+/// has timed out.
 const MAX_LOOKUPS: usize = 16;
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -136,7 +138,8 @@ impl Dialer {
                 return Err("the address filter refuses it".into());
             }
         }
-        // It gets the checked addresses and looks up none: a second answer of the name server could differ.
+        // It gets the checked addresses and looks up none: a second answer of the name server could
+        // differ.
         let checked = service_fn(move |_| ready(io::Result::Ok(addresses.clone().into_iter())));
         let mut tcp = HttpConnector::new_with_resolver(checked);
         tcp.enforce_http(false);

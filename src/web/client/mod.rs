@@ -18,7 +18,8 @@ use connector::Connector;
 
 /// Idle connections kept for each host.
 const MAX_IDLE: usize = 32;
-/// An HTTP/2 connection that is silent for this long is pinged, or else later requests would wait on a dead one.
+/// An HTTP/2 connection that is silent for this long is pinged, or else later requests would wait
+/// on a dead one.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Whether a connection to an address is allowed.
@@ -33,7 +34,8 @@ pub(crate) struct ClientOptions {
     pub filter: Option<IpFilter>,
     /// Connects to this socket, whatever host a request names.
     pub unix_socket: Option<PathBuf>,
-    /// Tunnels each connection through this HTTP proxy. The filter then sees only the proxy's address.
+    /// Tunnels each connection through this HTTP proxy. The filter then sees only the proxy's
+    /// address.
     pub proxy: Option<hyper::Uri>,
     /// Time limit for DNS, TCP and TLS together.
     pub connect_timeout: Duration,
@@ -56,7 +58,8 @@ impl Default for ClientOptions {
 pub(crate) struct Client(Arc<legacy::Client<Connector, Body>>);
 
 impl Client {
-    /// Reads the CA file, if there is one. The system's roots are read for the first TLS connection.
+    /// Reads the CA file, if there is one. The system's roots are read for the first TLS
+    /// connection.
     pub(crate) fn new(options: ClientOptions) -> Result<Client, WebError> {
         let client = legacy::Client::builder(TokioExecutor::new())
             .timer(TokioTimer::new())

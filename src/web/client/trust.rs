@@ -1,4 +1,5 @@
-//! Verifies servers' certificates: by the system's roots, by Mozilla's where the system has none, and by a CA file.
+//! Verifies servers' certificates: by the system's roots, by Mozilla's where the system has none,
+//! and by a CA file.
 
 use std::{
     path::Path,
@@ -64,8 +65,9 @@ impl Trust {
     }
 }
 
-/// `openssl req -x509` marks a self-signed certificate as an authority. webpki refuses that in a server's certificate,
-/// after it has checked the dates, with an error that rustls has no variant for.
+/// `openssl req -x509` marks a self-signed certificate as an authority. webpki refuses that in a
+/// server's certificate, after it has checked the dates, with an error that rustls has no variant
+/// for.
 fn is_authority_as_server(error: &Error) -> bool {
     matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if format!("{other:?}").contains("CaUsedAsEndEntity"))
 }

@@ -1,4 +1,5 @@
-//! Bodies that report when they wait for the client. The socket does not show that under HTTP/2's flow control.
+//! Bodies that report when they wait for the client. The socket does not show that under HTTP/2's
+//! flow control.
 
 use std::{
     pin::Pin,
@@ -70,7 +71,8 @@ pub(super) struct Sent {
     body: Metered<Body, Option<Result<Frame<Bytes>, axum::Error>>>,
     stall: Option<Stall>,
     request: InFlight,
-    /// An HTTP/1.0 stream ends with the connection, so only a reset tells the client that it is incomplete.
+    /// An HTTP/1.0 stream ends with the connection, so only a reset tells the client that it is
+    /// incomplete.
     ends_by_close: bool,
 }
 

@@ -226,7 +226,8 @@ impl Served {
         }
     }
 
-    /// Begins to close when the acceptor is drained or `tasks` are stopped; resolves after the grace of the latter.
+    /// Begins to close when the acceptor is drained or `tasks` are stopped; resolves after the
+    /// grace of the latter.
     async fn stopped(&self, tasks: &Tasks) {
         tokio::select! {
             () = self.draining.cancelled().then(|()| sleep(LAST_REQUEST)) => {}

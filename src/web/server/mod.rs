@@ -1,7 +1,7 @@
 //! Accepts connections and serves HTTP/1 and HTTP/2 on them.
 //!
-//! [`activity`] tracks which side each connection waits for. Timeouts ([`connection`]) and the choice of connections to
-//! close at the limit ([`table`]) both follow from that.
+//! [`activity`] tracks which side each connection waits for. Timeouts ([`connection`]) and the
+//! choice of connections to close at the limit ([`table`]) both follow from that.
 
 mod activity;
 mod bodies;
@@ -54,7 +54,8 @@ pub(crate) struct ServerOptions {
     pub idle_timeout: Duration,
     /// How long a client may neither read a response nor send a body.
     pub stall_timeout: Option<Duration>,
-    /// The most that is buffered in each direction, and so the limit of a request's head. At least 8 KiB.
+    /// The most that is buffered in each direction, and so the limit of a request's head. At least
+    /// 8 KiB.
     pub buffer_bytes: usize,
     /// How long requests may run on after the tasks were stopped.
     pub grace: Duration,
@@ -136,7 +137,8 @@ impl Acceptor {
         self.0.requests.load(Relaxed)
     }
 
-    /// Stops accepting for good and lets requests finish; false if connections had to be cut after `limit`.
+    /// Stops accepting for good and lets requests finish; false if connections had to be cut after
+    /// `limit`.
     pub(crate) async fn drain(&self, limit: Duration) -> bool {
         self.0.drain.cancel();
         self.0.connections.close();
@@ -201,7 +203,8 @@ impl Server {
         });
     }
 
-    /// Accepts until `acceptor` is drained or `tasks` are stopped. Each connection is one of `tasks`.
+    /// Accepts until `acceptor` is drained or `tasks` are stopped. Each connection is one of
+    /// `tasks`.
     pub(crate) async fn accept(&self, handler: Handler, acceptor: &Acceptor, tasks: &Tasks) {
         loop {
             let accepted = tokio::select! {

@@ -17,7 +17,8 @@ use tokio_util::either::Either;
 
 use super::{Remote, table::Slot};
 
-/// Connections that wait to be accepted. A client beyond them loses a second, and the default is 128.
+/// Connections that wait to be accepted. A client beyond them loses a second, and the default is
+/// 128.
 const BACKLOG: i32 = 4_096;
 /// Shorter writes are no progress: HTTP/2 answers the pings of a client that reads no response.
 const PROGRESS_BYTES: usize = 512;
@@ -85,8 +86,9 @@ impl Socket {
         }
     }
 
-    /// Whether a TCP client begins with the preface of HTTP/2. It only peeks: if hyper gets the first bytes apart from the
-    /// rest, as from hyper-util's detection, it doubles its buffer for the life of the connection.
+    /// Whether a TCP client begins with the preface of HTTP/2. It only peeks: if hyper gets the
+    /// first bytes apart from the rest, as from hyper-util's detection, it doubles its buffer for
+    /// the life of the connection.
     pub(super) async fn begins_http2(&self) -> io::Result<bool> {
         let mut method = [0; 4];
         if let Either::Left(stream) = &self.stream {
@@ -95,7 +97,8 @@ impl Socket {
         Ok(&method == b"PRI ")
     }
 
-    /// Called before each write, so that the kernel also resets the connection when this process is killed.
+    /// Called before each write, so that the kernel also resets the connection when this process is
+    /// killed.
     fn apply_reset(&mut self) {
         let wanted = self.slot.activity.reset_on_close.load(Relaxed);
         if std::mem::replace(&mut self.resets, wanted) != wanted

@@ -85,8 +85,8 @@ impl Table {
 }
 
 impl Open {
-    /// Closes the longest waiting connections of the origins that have most. Working ones come last, and only those of
-    /// an origin with over half of all, in favour of another origin.
+    /// Closes the longest waiting connections of the origins that have most. Working ones come
+    /// last, and only those of an origin with over half of all, in favour of another origin.
     fn shed(&mut self, admitting: Option<Remote>) {
         let now = time::now();
         let total = self.connections.len();

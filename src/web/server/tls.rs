@@ -24,7 +24,8 @@ use crate::web::{WebError, crypto, pem};
 pub(crate) struct Tls(pub(super) TlsAcceptor);
 
 impl Tls {
-    /// Reads a certificate chain and its key from PEM files. Each handshake uses the last usable pair in them.
+    /// Reads a certificate chain and its key from PEM files. Each handshake uses the last usable
+    /// pair in them.
     pub(crate) fn load(certificate: &Path, key: &Path) -> Result<Tls, WebError> {
         let files = Files {
             certificate: certificate.to_owned(),

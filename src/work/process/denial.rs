@@ -1,6 +1,7 @@
 //! Sans-IO: names the sandbox and the remedy when a program fails with the words of a denial.
 //!
-//! The kernel reports denials only to root's audit log, so the program's last output is the only evidence.
+//! The kernel reports denials only to root's audit log, so the program's last output is the only
+//! evidence.
 
 /// How C libraries, Python, Go and Node word the errors of the sandbox, in lower case.
 const PATHS: [&str; 3] = ["permission denied", "eacces", "outside the sandbox"];

@@ -13,7 +13,8 @@ struct Process {
     dead: bool,
 }
 
-/// Parses `/proc/PID/stat`. The name may hold spaces and parentheses, so the fields are counted from its end.
+/// Parses `/proc/PID/stat`. The name may hold spaces and parentheses, so the fields are counted
+/// from its end.
 fn parse(stat: &str) -> Option<Process> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     let state = fields.next()?;
@@ -55,7 +56,8 @@ impl Roots<'_> {
     }
 }
 
-/// The living roots and their descendants; with `stop` the roots are stopped as soon as they are found.
+/// The living roots and their descendants; with `stop` the roots are stopped as soon as they are
+/// found.
 fn living(roots: Roots<'_>, stop: bool) -> io::Result<Vec<Pid>> {
     let own = getpid().as_raw_nonzero().get();
     let mut all = HashMap::new();
@@ -68,7 +70,8 @@ fn living(roots: Roots<'_>, stop: bool) -> io::Result<Vec<Pid>> {
         else {
             continue;
         };
-        // It may have ended meanwhile. The kernel cuts its name at 15 bytes, also inside a character.
+        // It may have ended meanwhile. The kernel cuts its name at 15 bytes, also inside a
+        // character.
         let stat = fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
         if let Some(process) = parse(&String::from_utf8_lossy(&stat)) {
             if roots.include(pid, &process, own) {
@@ -117,8 +120,8 @@ pub fn siblings(name: &str) -> io::Result<Vec<Pid>> {
     Ok(of(parent)?.into_iter().filter(is_sibling).collect())
 }
 
-/// Sends SIGKILL to the roots and their descendants; returns how many they were. They are stopped first, so that none starts
-/// others meanwhile.
+/// Sends SIGKILL to the roots and their descendants; returns how many they were. They are stopped
+/// first, so that none starts others meanwhile.
 pub fn kill(roots: Roots<'_>) -> io::Result<usize> {
     let mut stopped = 0;
     loop {

@@ -18,7 +18,8 @@ use crate::{
 
 /// How often disk space is measured.
 const MEASURE_DISK: Duration = Duration::from_secs(1);
-/// How much of the task's ID is in the folder's name. The path of a Unix socket in `tmp` has 107 bytes at most.
+/// How much of the task's ID is in the folder's name. The path of a Unix socket in `tmp` has 107
+/// bytes at most.
 const ID_CHARS: usize = 17;
 /// The least disk space that a file or folder counts as, in bytes: empty ones use up inodes.
 const ENTRY_BYTES: u64 = 4096;
@@ -30,7 +31,8 @@ pub enum Output {
     Files(u64),
     /// A pipe, socket or device, by its path in the attempt's folder.
     Special(PathBuf),
-    /// A symbolic link that leads to a file of the attempt only while its folder exists, by its path there.
+    /// A symbolic link that leads to a file of the attempt only while its folder exists, by its
+    /// path there.
     Dangling(PathBuf),
     /// The folder is gone, or something else has its name.
     Replaced,
@@ -38,7 +40,8 @@ pub enum Output {
     Unreadable(std::io::Error),
 }
 
-/// The folder of an attempt. Removed when dropped, unless a supervisor has it: that one removes it then.
+/// The folder of an attempt. Removed when dropped, unless a supervisor has it: that one removes it
+/// then.
 pub struct Folder {
     path: PathBuf,
     lent: AtomicBool,
@@ -188,7 +191,8 @@ impl Drop for Folder {
     }
 }
 
-/// Whether `link` leads into the attempt's `folder` or the cache beside it, unless it is a relative link within the output.
+/// Whether `link` leads into the attempt's `folder` or the cache beside it, unless it is a relative
+/// link within the output.
 fn will_dangle(link: &Path, folder: &Path) -> std::io::Result<bool> {
     let (Ok(target), folder) = (link.canonicalize(), folder.canonicalize()?) else {
         return Ok(false);
@@ -206,7 +210,8 @@ pub fn remove(path: &Path) {
     }
 }
 
-/// The disk space of what is in `folder`, in bytes. What vanishes meanwhile or cannot be read is left out.
+/// The disk space of what is in `folder`, in bytes. What vanishes meanwhile or cannot be read is
+/// left out.
 pub fn disk_space(folder: &Path) -> u64 {
     let mut bytes = 0;
     let mut open = vec![folder.to_owned()];

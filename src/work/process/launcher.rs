@@ -1,7 +1,9 @@
-//! The launcher: a child of the supervisor that enters the sandbox, and runs the program once or for each file.
+//! The launcher: a child of the supervisor that enters the sandbox, and runs the program once or
+//! for each file.
 //!
-//! It is a process of its own, because a program can signal all that shares its sandbox. It opens the files of each run from
-//! within, because an earlier run may have left links there. Its answer on standard output is a [`Report`] in JSON.
+//! It is a process of its own, because a program can signal all that shares its sandbox. It opens
+//! the files of each run from within, because an earlier run may have left links there. Its answer
+//! on standard output is a [`Report`] in JSON.
 
 use std::{
     collections::BTreeMap,

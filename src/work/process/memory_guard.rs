@@ -1,7 +1,9 @@
-//! Keeps all attempts together below the memory limit of the daemon's cgroup. At that limit Kubernetes kills the daemon too.
+//! Keeps all attempts together below the memory limit of the daemon's cgroup. At that limit
+//! Kubernetes kills the daemon too.
 //!
-//! Each supervisor watches the cgroup's free memory, the more often the less there is. When only a reserve is left, it
-//! pauses its attempt. The largest attempt is killed, and the others continue once its memory is free.
+//! Each supervisor watches the cgroup's free memory, the more often the less there is. When only a
+//! reserve is left, it pauses its attempt. The largest attempt is killed, and the others continue
+//! once its memory is free.
 
 use std::{
     fs::File,
@@ -23,14 +25,16 @@ use crate::cluster::tasks::cgroup_memory;
 /// The bounds of the reserve, in bytes.
 const MIN_RESERVE: u64 = 96 << 20;
 const MAX_RESERVE: u64 = 1 << 30;
-/// An attempt with fewer bytes is left alone, so that scripts still run when something else fills the cgroup.
+/// An attempt with fewer bytes is left alone, so that scripts still run when something else fills
+/// the cgroup.
 const SMALL_ATTEMPT: u64 = 8 << 20;
 /// How fast programs are assumed to take memory, and the bounds of the pause between two checks.
 const BYTES_PER_MS: u64 = 16 << 20;
 const MIN_PAUSE_MS: u64 = 5;
 const MAX_PAUSE_MS: u64 = 200;
 
-/// The guard of this supervisor's attempt. It has a thread, because measuring disk space can take long.
+/// The guard of this supervisor's attempt. It has a thread, because measuring disk space can take
+/// long.
 pub struct MemoryGuard {
     stop: SyncSender<()>,
     thread: JoinHandle<io::Result<Option<End>>>,

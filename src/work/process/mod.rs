@@ -1,8 +1,9 @@
 //! Runs tasks by programs of the worker's operator: one supervised process for each attempt.
 //!
-//! An attempt has a folder of its own among the repo's temporary files, in which the program starts: `input` (read-only),
-//! `params.json` (the parameters), `output` (becomes the result) and `tmp`. The program runs below a
-//! [supervisor], which answers when nothing of the attempt runs any more, and below a [launcher] if it has a [sandbox].
+//! An attempt has a folder of its own among the repo's temporary files, in which the program
+//! starts: `input` (read-only), `params.json` (the parameters), `output` (becomes the result) and
+//! `tmp`. The program runs below a [supervisor], which answers when nothing of the attempt runs any
+//! more, and below a [launcher] if it has a [sandbox].
 
 mod cache;
 mod denial;
@@ -59,7 +60,8 @@ const GRACE: Duration = Duration::from_secs(5);
 pub(super) const SENT_PROGRAM: &str = "./program";
 /// The environment variables that name the folder `tmp` of an attempt.
 const TMP_VARIABLES: [&str; 2] = ["HOME", "TMPDIR"];
-/// How often, and with which pause, the processes of a killed supervisor are killed until none is left.
+/// How often, and with which pause, the processes of a killed supervisor are killed until none is
+/// left.
 const KILL_ROUNDS: u32 = 500;
 const KILL_PAUSE: Duration = Duration::from_millis(10);
 
@@ -76,7 +78,8 @@ pub struct ProcessLimits {
     pub disk: u64,
 }
 
-/// A [`TaskHandler`] that runs a program. The running binary must call [`run_supervisor`] first thing in `main`.
+/// A [`TaskHandler`] that runs a program. The running binary must call [`run_supervisor`] first
+/// thing in `main`.
 #[derive(Clone, Debug)]
 pub struct ProcessHandler {
     table: Arc<HandlerTable>,
@@ -207,8 +210,8 @@ impl ProcessHandler {
             .await
     }
 
-    /// Runs the program below a supervisor. When this future is dropped, the supervisor sees its standard input
-    /// end, kills all processes and removes the folder.
+    /// Runs the program below a supervisor. When this future is dropped, the supervisor sees its
+    /// standard input end, kills all processes and removes the folder.
     async fn supervise(
         &self,
         folder: &Folder,
@@ -301,7 +304,8 @@ impl TaskHandler for ProcessHandler {
     }
 }
 
-/// Supervises a program if a [`ProcessHandler`] started this process for that. `main` must then return the exit code.
+/// Supervises a program if a [`ProcessHandler`] started this process for that. `main` must then
+/// return the exit code.
 pub fn run_supervisor() -> Option<ExitCode> {
     supervisor::run_if_asked()
 }
@@ -321,7 +325,8 @@ fn task_env(here: &Path, context: &TaskContext) -> launcher::Environment {
         .collect()
 }
 
-/// Kills the processes of an attempt whose supervisor has died. Only their environment still tells them from others.
+/// Kills the processes of an attempt whose supervisor has died. Only their environment still tells
+/// them from others.
 async fn kill_orphans(here: &Path) -> Result<(), WorkError> {
     let marks = TMP_VARIABLES.map(|name| {
         [

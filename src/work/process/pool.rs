@@ -1,5 +1,5 @@
-//! The daemon's side of supervisors. One whose attempt has ended waits for the next attempt of its handler, because
-//! starting this binary takes longer than a small program does.
+//! The daemon's side of supervisors. One whose attempt has ended waits for the next attempt of its
+//! handler, because starting this binary takes longer than a small program does.
 
 use std::{
     io,
@@ -21,7 +21,8 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longest answer of a supervisor, in bytes.
 const MAX_VERDICT_BYTES: u64 = 64 * 1024;
 
-/// A supervisor's process. When this is dropped, it ends its attempt, removes that one's folder, and exits.
+/// A supervisor's process. When this is dropped, it ends its attempt, removes that one's folder,
+/// and exits.
 #[derive(Debug)]
 pub struct Supervisor {
     process: Child,

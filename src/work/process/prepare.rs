@@ -34,13 +34,15 @@ use crate::{
 
 /// The largest size of a sent program that is one file, in bytes.
 const MAX_SENT_BYTES: u64 = 256 << 20;
-/// In the attempt's folder: the virtual environment of a bundle, and the links to a handler's modules.
+/// In the attempt's folder: the virtual environment of a bundle, and the links to a handler's
+/// modules.
 const VENV: &str = ".venv";
 const MODULES: &str = ".modules";
 /// How often a tree is measured while its bytecode is written.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the supervisor starts. It is not a handler's table, whose arguments would permit the files that they name.
+/// What the supervisor starts. It is not a handler's table, whose arguments would permit the files
+/// that they name.
 #[derive(Default)]
 pub(super) struct Launch {
     /// The program's name in errors.
@@ -156,7 +158,8 @@ impl Preparation<'_> {
         Ok(())
     }
 
-    /// The entries of the input that come from the cache. A program without a sandbox could change them there.
+    /// The entries of the input that come from the cache. A program without a sandbox could change
+    /// them there.
     async fn shared_entries(&self, input: Cid) -> Result<Vec<DirEntry>, WorkError> {
         let names = &self.context.invocation.shared;
         if names.is_empty() || !self.handler.table.sandbox {
@@ -350,7 +353,8 @@ impl Preparation<'_> {
         Ok(())
     }
 
-    /// Lets a handler's script import the `files` beside it. Python would list their folder, which the sandbox denies.
+    /// Lets a handler's script import the `files` beside it. Python would list their folder, which
+    /// the sandbox denies.
     async fn link_modules(&mut self) -> Result<(), WorkError> {
         let table = &self.handler.table;
         let is_beside_script = |file: &&PathBuf| {

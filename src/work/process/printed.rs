@@ -1,7 +1,8 @@
 //! The logs of tasks, kept in the repo's folder `printed`, in files of half a MiB.
 //!
-//! A file is called `TASK.FENCE.OFFSET`; the offset is that of its first byte in what the attempt printed. Of each attempt
-//! the last two files are kept, and the files of the last attempts. The supervisor writes, the daemon reads.
+//! A file is called `TASK.FENCE.OFFSET`; the offset is that of its first byte in what the attempt
+//! printed. Of each attempt the last two files are kept, and the files of the last attempts. The
+//! supervisor writes, the daemon reads.
 
 use std::{
     fs::{self, File},

@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::platform;
 
-/// Programs and libraries are in these folders of each prefix. Other folders there may have settings or a repo.
+/// Programs and libraries are in these folders of each prefix. Other folders there may have
+/// settings or a repo.
 const PREFIXES: [&str; 3] = ["/", "/usr", "/usr/local"];
 const FOLDERS: [&str; 5] = ["bin", "sbin", "lib", "lib64", "libexec"];
 /// What else system libraries read.
@@ -34,7 +35,8 @@ const SYSTEM: &[&str] = &[
     "/proc/meminfo",
     "/sys/devices/system/cpu",
 ];
-/// What Python's libraries read besides. It slows other files down, so only programs with libraries get it.
+/// What Python's libraries read besides. It slows other files down, so only programs with libraries
+/// get it.
 pub const FOR_LIBRARIES: &str = "/proc/self/cgroup";
 const DEVICES: [&str; 2] = ["/dev/null", "/dev/zero"];
 
@@ -43,7 +45,8 @@ const DEVICES: [&str; 2] = ["/dev/null", "/dev/zero"];
 pub struct Sandbox {
     pub read: Vec<PathBuf>,
     pub write: Vec<PathBuf>,
-    /// The version of Landlock. It is chosen once, so that supervisor and launcher agree on the gaps to close.
+    /// The version of Landlock. It is chosen once, so that supervisor and launcher agree on the
+    /// gaps to close.
     landlock: u8,
 }
 

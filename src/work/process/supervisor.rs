@@ -1,8 +1,10 @@
-//! The supervisor of a task's program: a child process of the daemon, and the ancestor of everything the program starts.
+//! The supervisor of a task's program: a child process of the daemon, and the ancestor of
+//! everything the program starts.
 //!
-//! It adopts orphans, so that no process leaves the attempt by losing its parent. It ends them all when the program has
-//! ended, when a limit is exceeded, and when its standard input ends: then the attempt was cancelled or the daemon died.
-//! It runs one attempt at a time: it reads an [`Order`] and answers with a [`Verdict`], each a line of JSON.
+//! It adopts orphans, so that no process leaves the attempt by losing its parent. It ends them all
+//! when the program has ended, when a limit is exceeded, and when its standard input ends: then the
+//! attempt was cancelled or the daemon died. It runs one attempt at a time: it reads an [`Order`]
+//! and answers with a [`Verdict`], each a line of JSON.
 
 use std::{
     collections::VecDeque,
@@ -39,7 +41,8 @@ use crate::base::platform::{self, Broker};
 
 /// The argument of a supervisor.
 pub const ARGUMENT: &str = "supervise-task";
-/// The name of its process. Under the daemon's, `pkill -9 ipfs-kit` would kill both and leave the program running.
+/// The name of its process. Under the daemon's, `pkill -9 ipfs-kit` would kill both and leave the
+/// program running.
 pub const NAME: &str = "task-supervisor";
 /// How often memory and processes are measured, and every how many times the disk space.
 const MEASURE: Duration = Duration::from_millis(200);
@@ -57,7 +60,8 @@ pub struct Order {
     pub job: Job,
     pub folder: PathBuf,
     pub task_env: Environment,
-    /// These apply to the program alone. `LD_PRELOAD` would run code in the launcher before it enters the sandbox.
+    /// These apply to the program alone. `LD_PRELOAD` would run code in the launcher before it
+    /// enters the sandbox.
     pub handler_env: Environment,
 }
 
@@ -116,7 +120,8 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Whether the supervisor can take another attempt. After other ends it may have a child, or the memory guard's lock.
+    /// Whether the supervisor can take another attempt. After other ends it may have a child, or
+    /// the memory guard's lock.
     pub fn leaves_nothing(&self) -> bool {
         matches!(self.end, End::Exited(_)) && self.survivor.is_none()
     }
@@ -218,7 +223,8 @@ async fn next_order(events: &mut Events) -> std::io::Result<Option<Order>> {
         .transpose()?)
 }
 
-/// Runs the program; `None` when the attempt was cancelled. Afterwards none of its processes is left, nor its broker.
+/// Runs the program; `None` when the attempt was cancelled. Afterwards none of its processes is
+/// left, nor its broker.
 async fn supervise(order: &Order, events: &mut Events) -> std::io::Result<Option<Verdict>> {
     let Events {
         lifeline,
@@ -330,7 +336,8 @@ fn start(order: &Order, output: PipeWriter) -> std::io::Result<(Child, Option<Br
             .envs(handler_env)
             .stdout(output.try_clone()?);
     }
-    // The child inherits the score, so that the kernel kills it before the daemon or the supervisor.
+    // The child inherits the score, so that the kernel kills it before the daemon or the
+    // supervisor.
     let own =
         std::fs::read(OOM_SCORE).and_then(|own| std::fs::write(OOM_SCORE, "1000").map(|()| own));
     command.stderr(output);
@@ -355,7 +362,8 @@ async fn reap_all(child_ended: &mut Signal) {
     }
 }
 
-/// Waits for the end of `program`. Reaps its orphans meanwhile, which would stay zombies and use up process ids.
+/// Waits for the end of `program`. Reaps its orphans meanwhile, which would stay zombies and use up
+/// process ids.
 async fn reap_until(program: Pid, child_ended: &mut Signal) -> std::io::Result<End> {
     loop {
         match wait(WaitOptions::NOHANG) {
@@ -388,8 +396,8 @@ async fn exceeded(job: &Job, is_full: impl Fn(&[Pid]) -> bool) -> std::io::Resul
     std::future::pending().await
 }
 
-/// Kills until this process has no child. Orphans become its children, so that it has no other descendants then either.
-/// Gives up when only processes of other users are left, and returns one.
+/// Kills until this process has no child. Orphans become its children, so that it has no other
+/// descendants then either. Gives up when only processes of other users are left, and returns one.
 async fn kill_all() -> std::io::Result<Option<Pid>> {
     loop {
         match wait(WaitOptions::NOHANG) {

@@ -25,7 +25,8 @@ pub fn threads(processes: &[Pid]) -> u64 {
         .sum()
 }
 
-/// The bytes of memory of a supervisor's descendants, without mapped files on disks. Up to `limit` it may be overestimated.
+/// The bytes of memory of a supervisor's descendants, without mapped files on disks. Up to `limit`
+/// it may be overestimated.
 pub fn memory(supervisor: Pid, processes: &[Pid], limit: u64) -> u64 {
     // The supervisor holds the files of the sandbox's /dev/shm.
     let holders = [processes, &[supervisor]].concat();
@@ -41,7 +42,8 @@ pub fn memory(supervisor: Pid, processes: &[Pid], limit: u64) -> u64 {
         return estimate;
     }
 
-    // A forked process shares its parent's pages. The kernel has to walk all pages to give each process its share.
+    // A forked process shares its parent's pages. The kernel has to walk all pages to give each
+    // process its share.
     in_files
         + processes
             .iter()
@@ -75,7 +77,8 @@ pub fn unlinked_space(processes: &[Pid], folder: &Path) -> u64 {
     let folder = PathBuf::from(folder.to_string_lossy().as_ref());
     let was_inside = |path: &str| path.ends_with(UNLINKED) && Path::new(path).starts_with(&folder);
 
-    // Only root can ask for the size of a file that is mapped and closed, so the end of its mapping counts.
+    // Only root can ask for the size of a file that is mapped and closed, so the end of its mapping
+    // counts.
     let mut by_inode = HashMap::new();
     for pid in processes {
         let maps = read(*pid, "maps");

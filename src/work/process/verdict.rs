@@ -1,4 +1,5 @@
-//! Turns the supervisor's verdict into the result of an attempt, or into the error that its submitter reads.
+//! Turns the supervisor's verdict into the result of an attempt, or into the error that its
+//! submitter reads.
 
 use super::{
     ProcessHandler, add_output, denial,
@@ -11,7 +12,8 @@ use crate::{
     work::{TaskContext, TaskResult, WorkError},
 };
 
-/// The exit status by which a program says that another worker may succeed: `EX_TEMPFAIL` of sysexits.h.
+/// The exit status by which a program says that another worker may succeed: `EX_TEMPFAIL` of
+/// sysexits.h.
 const TRY_ELSEWHERE: i32 = 75;
 /// The signals by which a program's own fault ends it, and some that come from outside.
 const CRASHES: [(i32, &str); 8] = [
@@ -30,7 +32,8 @@ const KILLS: [(i32, &str); 4] = [
     (libc::SIGINT, "SIGINT"),
     (libc::SIGHUP, "SIGHUP"),
 ];
-/// Most bytes of a program's text before advice, which the limit of a task's error would cut off otherwise.
+/// Most bytes of a program's text before advice, which the limit of a task's error would cut off
+/// otherwise.
 const MAX_ADVISED_BYTES: usize = 500;
 
 impl ProcessHandler {

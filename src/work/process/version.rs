@@ -1,4 +1,5 @@
-//! The files of a handler's program, and its version: a hash of their content, its arguments and its environment.
+//! The files of a handler's program, and its version: a hash of their content, its arguments and
+//! its environment.
 
 use std::{
     collections::BTreeMap,

@@ -20,8 +20,9 @@ impl TaskRunner {
         self.content.repo().keypair().public().to_peer_id()
     }
 
-    /// A runner with the same slots for the user who owns the repo, and so could run a program without this node too.
-    /// It needs no entry in `tasks.program_authors`. The cluster's tasks never reach it.
+    /// A runner with the same slots for the user who owns the repo, and so could run a program
+    /// without this node too. It needs no entry in `tasks.program_authors`. The cluster's tasks
+    /// never reach it.
     pub(crate) fn for_owner(&self) -> Self {
         let mut runner = self.clone();
         Arc::make_mut(&mut runner.registry).is_for_owner = true;
@@ -37,7 +38,8 @@ impl TaskRunner {
         }
     }
 
-    /// Adopts changes of the handlers in the settings, and trims their cache and supervisors, until it is dropped.
+    /// Adopts changes of the handlers in the settings, and trims their cache and supervisors, until
+    /// it is dropped.
     pub(crate) async fn follow_settings(self) {
         while let Some(programs) = self.registry.programs() {
             tokio::time::sleep(CHECK).await;
@@ -115,7 +117,8 @@ impl TaskRunner {
             .collect()
     }
 
-    /// Fails unless this worker may and can do what a task asks. The leader's choice is not trusted.
+    /// Fails unless this worker may and can do what a task asks. The leader's choice is not
+    /// trusted.
     pub(super) async fn admit(
         &self,
         kind: &str,

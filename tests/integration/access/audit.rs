@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::{ABSENT, call, start, token};
 use crate::common::{Daemon, FORM, form, http};
 
-/// The last line so far. Lines of `admin` routes are written before their replies, with all earlier ones.
+/// The last line so far. Lines of `admin` routes are written before their replies, with all earlier
+/// ones.
 fn last_line(daemon: &Daemon) -> String {
     call(daemon, "", "POST /api/v2/cache/clear", "");
     let log = fs::read_to_string(daemon.repo.join("audit.log")).unwrap();

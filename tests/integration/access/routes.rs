@@ -5,7 +5,8 @@ use serde_json::{Value, json};
 use super::{ABSENT, REQUIRED, call, local, probes::PROBES, start, token};
 use crate::common::Daemon;
 
-/// Words in the paths of routes that touch the daemon's files, keys or settings, or dial a given address.
+/// Words in the paths of routes that touch the daemon's files, keys or settings, or dial a given
+/// address.
 const FOR_ADMINS: &[&str] = &[
     "/auth/",
     "/key/",
@@ -56,7 +57,8 @@ fn every_route_admits_its_scopes_and_no_other_caller() {
     let tokens =
         ["read", "write", "tasks", "pinning", "admin"].map(|scope| (scope, token(&daemon, scope)));
     let wrong = format!("ipka_{}", "0".repeat(48));
-    // The body limit is the last check: 413 shows that a request was admitted, and `shutdown` does not run.
+    // The body limit is the last check: 413 shows that a request was admitted, and `shutdown` does
+    // not run.
     let body = " ".repeat(201);
     for (request, scopes) in operations(&daemon, &tokens[0].1) {
         let check = |caller: &str, token: &str, expected: u16| {

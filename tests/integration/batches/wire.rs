@@ -1,4 +1,5 @@
-//! A libp2p client that makes its batches from `proto/task.cddl`, without the product's code for them.
+//! A libp2p client that makes its batches from `proto/task.cddl`, without the product's code for
+//! them.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -76,7 +76,8 @@ fn masters_start_in_any_order() {
 #[ignore = "slow; .ci/run daemons runs it"]
 #[allow(clippy::disallowed_methods)] // A step lasts milliseconds, and other processes send no events.
 fn a_master_may_be_killed_at_each_step() {
-    // A file of the repo or a line of the log, and how many masters have reached it before the one that is killed.
+    // A file of the repo or a line of the log, and how many masters have reached it before the one
+    // that is killed.
     let steps = [
         ("cluster/founding.cbor", 0),
         ("cluster/founding.cbor", 1),

@@ -1,4 +1,5 @@
-//! What the members say, and what an operator can do, after most or all masters have lost their disks.
+//! What the members say, and what an operator can do, after most or all masters have lost their
+//! disks.
 
 use super::*;
 

@@ -1,4 +1,5 @@
-//! Daemons that found and join a cluster by their settings alone. Partitions and DNS are in `tests/rigs/founding.sh`.
+//! Daemons that found and join a cluster by their settings alone. Partitions and DNS are in
+//! `tests/rigs/founding.sh`.
 
 mod faults;
 mod lost_masters;
@@ -17,7 +18,8 @@ use serde_json::Value;
 
 use crate::common::{Random, binary, eventually};
 
-/// The machines of one test. They must know each other's addresses before they start, so each has its own of loopback.
+/// The machines of one test. They must know each other's addresses before they start, so each has
+/// its own of loopback.
 struct Site {
     folder: tempfile::TempDir,
     network: String,
@@ -265,7 +267,8 @@ fn members(status: &Value) -> &[Value] {
     status["members"].as_array().unwrap()
 }
 
-/// Waits until exactly these are the members of one healthy cluster, with names, and all masters vote. Returns its ID.
+/// Waits until exactly these are the members of one healthy cluster, with names, and all masters
+/// vote. Returns its ID.
 fn one_cluster(all: &[Process]) -> String {
     let statuses: Vec<_> = all.iter().map(|one| one.status(|_| true)).collect();
     assert!(

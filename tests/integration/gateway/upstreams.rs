@@ -1,4 +1,5 @@
-//! A daemon whose fallback gateway or router is another daemon, behind a proxy that limits or fails.
+//! A daemon whose fallback gateway or router is another daemon, behind a proxy that limits or
+//! fails.
 
 use std::{
     io::{self, BufRead, BufReader, Write},

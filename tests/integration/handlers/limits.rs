@@ -109,7 +109,8 @@ fn the_largest_attempt_ends_before_the_cgroup_is_full() {
         assert_fails(&site.run(order(code)), "its cgroup's limit of 400 MiB");
     }
 
-    // Each fits into the cgroup, but not both. The first is the larger one by then, and its retry takes nothing.
+    // Each fits into the cgroup, but not both. The first is the larger one by then, and its retry
+    // takes nothing.
     let once = "if not mark('holds').exists():
         kept = b'a' * (200 << 20); mark('holds').touch(); wait_for('end')";
     let first = site.submit(order(once));

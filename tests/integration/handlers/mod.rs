@@ -1,4 +1,5 @@
-//! Handlers of the settings: their tables, sandbox and processes, and how their tasks are scheduled.
+//! Handlers of the settings: their tables, sandbox and processes, and how their tasks are
+//! scheduled.
 
 mod limits;
 mod processes;

@@ -52,7 +52,8 @@ fn attempts_share_no_memory_signals_or_sockets() {
     assert_eq!(site.result(&site.ended(&first), "passed"), "first_attempt");
 }
 
-/// The device that makes pseudoterminals stands in for a GPU: it is opened for writing, and driven by ioctls.
+/// The device that makes pseudoterminals stands in for a GPU: it is opened for writing, and driven
+/// by ioctls.
 #[test]
 fn a_device_works_once_it_is_granted() {
     for landlock in ["2", "6"] {

@@ -145,7 +145,8 @@ fn without_a_broker_the_sandbox_is_stricter() {
     if !has_sandbox() {
         return;
     }
-    // As under a container manager that intercepts calls. The daemon inherits the filter from the test's thread.
+    // As under a container manager that intercepts calls. The daemon inherits the filter from the
+    // test's thread.
     let allow = libc::sock_filter {
         code: libc::BPF_RET as u16,
         jt: 0,

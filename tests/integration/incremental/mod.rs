@@ -1,4 +1,5 @@
-//! Uploads that read and send only what has changed. Those through a small node are in `pinning/streaming.rs`.
+//! Uploads that read and send only what has changed. Those through a small node are in
+//! `pinning/streaming.rs`.
 #![cfg(target_os = "linux")]
 
 mod edits;

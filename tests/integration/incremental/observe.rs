@@ -103,7 +103,8 @@ impl Proxy {
         std::mem::take(&mut self.flow.0.lock().unwrap().sent)
     }
 
-    /// Starts a command, and returns when it has sent so many bytes. Further ones wait for [`Proxy::resume`].
+    /// Starts a command, and returns when it has sent so many bytes. Further ones wait for
+    /// [`Proxy::resume`].
     pub fn pause_after(&self, bytes: u64, mut command: Command) -> Child {
         *self.flow.0.lock().unwrap() = Flow {
             sent: 0,

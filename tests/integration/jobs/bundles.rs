@@ -31,7 +31,8 @@ pub fn run(world: &World, daemon: &Daemon, program: &str, more: &[&str]) -> Valu
     )
 }
 
-/// A node that runs sent programs, with these further settings of tasks; `None` if the machine cannot.
+/// A node that runs sent programs, with these further settings of tasks; `None` if the machine
+/// cannot.
 pub fn start(settings: &str) -> Option<(World, Daemon)> {
     let world = World::new();
     let settings = settings.replace("DIR/", &world.path(""));

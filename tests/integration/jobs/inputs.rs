@@ -1,4 +1,5 @@
-//! Every input of a job is processed or named, and the folder of `-o` has its results or says what else.
+//! Every input of a job is processed or named, and the folder of `-o` has its results or says what
+//! else.
 
 use std::{fs, os::unix::fs::symlink, path::Path};
 

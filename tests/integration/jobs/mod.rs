@@ -1,4 +1,5 @@
-//! Jobs on a cluster of processes: tasks run next to their entries, and outlive the leader and workers.
+//! Jobs on a cluster of processes: tasks run next to their entries, and outlive the leader and
+//! workers.
 
 mod alone;
 mod bundles;
@@ -237,7 +238,8 @@ fn a_task_runs_again_when_its_result_is_lost_with_its_worker() {
     assert_eq!(completed().len(), 2);
 }
 
-/// An announcement takes some forty requests in a large cluster, and a job's author knows where its results are.
+/// An announcement takes some forty requests in a large cluster, and a job's author knows where its
+/// results are.
 #[test]
 fn the_results_of_a_job_are_not_announced_but_can_be_read() {
     let cluster = Cluster::start(1, 1);

@@ -1,4 +1,5 @@
-//! A property over random trees with links, dot files and odd names: a job equals a plain local loop.
+//! A property over random trees with links, dot files and odd names: a job equals a plain local
+//! loop.
 //!
 //! `CRASH_SEED` repeats a run.
 

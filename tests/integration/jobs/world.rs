@@ -6,7 +6,8 @@ use serde_json::Value;
 
 use crate::common::{Daemon, Start};
 
-/// A file's first word steers `copy`: it fails or crashes until `fixed` exists, fails once, or waits until `open` exists.
+/// A file's first word steers `copy`: it fails or crashes until `fixed` exists, fails once, or
+/// waits until `open` exists.
 pub const PROGRAM: &str = r#"here=${0%/*}
 case $1 in
 copy | again)

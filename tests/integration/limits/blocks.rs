@@ -160,7 +160,8 @@ fn a_block_with_an_overlong_link_is_refused() {
 fn reading_a_dag_ends_when_the_client_leaves() {
     let daemon = Watched::start();
 
-    // Each node links a hundred times to the one below, so that a walk with repeats has no end in sight.
+    // Each node links a hundred times to the one below, so that a walk with repeats has no end in
+    // sight.
     let mut root = put(&daemon, "dag-json", json_list("0", 300_000));
     let leaf = root.clone();
     for _ in 0..5 {
@@ -177,7 +178,8 @@ fn reading_a_dag_ends_when_the_client_leaves() {
             "POST",
             &format!("/api/v0/refs?arg={root}&recursive=true&format=%3Clinkname%3E"),
         ),
-        // These send nothing before their end, so no failed write tells the daemon that the client has left.
+        // These send nothing before their end, so no failed write tells the daemon that the client
+        // has left.
         Request::api("POST", "/api/v0/refs").file(format!("{leaf}/0\n").repeat(10_000)),
         Request::api("POST", "/api/v0/ls").file(format!("{leaf}\n").repeat(10_000)),
     ] {

@@ -1,7 +1,9 @@
-//! No request freezes the daemon: each route and codec gets its largest input, within the caps of [`Watched`].
+//! No request freezes the daemon: each route and codec gets its largest input, within the caps of
+//! [`Watched`].
 //!
-//! The routes come from the daemon's OpenAPI document, so a new one needs no line here. The caps are in the daemon's
-//! processor time, which the load of the machine does not change. `--nocapture` prints what the costlier requests took.
+//! The routes come from the daemon's OpenAPI document, so a new one needs no line here. The caps
+//! are in the daemon's processor time, which the load of the machine does not change. `--nocapture`
+//! prints what the costlier requests took.
 #![cfg(target_os = "linux")]
 
 mod blocks;

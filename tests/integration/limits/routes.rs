@@ -1,6 +1,8 @@
-//! The largest inputs of every route: each parameter and JSON key in turn fills the URL or the body.
+//! The largest inputs of every route: each parameter and JSON key in turn fills the URL or the
+//! body.
 //!
-//! No value names a host, and routes without such input are not called, so the daemon dials nothing.
+//! No value names a host, and routes without such input are not called, so the daemon dials
+//! nothing.
 
 use serde_json::{Value, json};
 

@@ -139,7 +139,8 @@ impl Watched {
         let silent_dns = UdpSocket::bind("127.0.0.1:0").unwrap();
         let dns_address = silent_dns.local_addr().unwrap().to_string();
         let env = vec![
-            // A single request that keeps its thread then silences `/health`, on any number of cores.
+            // A single request that keeps its thread then silences `/health`, on any number of
+            // cores.
             ("TOKIO_WORKER_THREADS", "1"),
             ("IPFS_KIT_GATEWAY_ADDRESS", "127.0.0.1:0"),
             ("IPFS_KIT_NAMES_DNS_SERVERS", &dns_address),

@@ -134,7 +134,8 @@ fn chunks() -> Vec<u8> {
         .collect()
 }
 
-/// A cluster whose groups split when one more worker joins. Only the workers store the pins; the last runs `program`.
+/// A cluster whose groups split when one more worker joins. Only the workers store the pins; the
+/// last runs `program`.
 fn before_split(folder: &Path, program: &str) -> (Daemon, Vec<Daemon>) {
     let master = founder(&folder.join("master"), &[]);
     run(&master, "cluster config set pins.repair_delay 3600");

@@ -1,4 +1,5 @@
-//! `cluster pin import` of plain lists and of `cluster pin ls`, and what an add says about an expiry.
+//! `cluster pin import` of plain lists and of `cluster pin ls`, and what an add says about an
+//! expiry.
 
 use super::*;
 

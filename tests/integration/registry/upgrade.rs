@@ -1,4 +1,5 @@
-//! Versions that a released build has stored as metadata records. `tests/rigs/released.sh` runs these with its binary.
+//! Versions that a released build has stored as metadata records. `tests/rigs/released.sh` runs
+//! these with its binary.
 
 use serde_json::{Value, json};
 

@@ -1,5 +1,6 @@
-//! A cluster of a release is upgraded member by member, masters first. Users store pins, dataset versions and detached
-//! jobs through members of both builds, and after each step every member must show all of them.
+//! A cluster of a release is upgraded member by member, masters first. Users store pins, dataset
+//! versions and detached jobs through members of both builds, and after each step every member must
+//! show all of them.
 
 use std::{fs, process::Output};
 
@@ -142,7 +143,8 @@ impl Stored {
         self.finish(member, text(&job, "id"));
     }
 
-    /// Adds a folder whose file `note` has its name. It is not pinned, so that only the cluster keeps it.
+    /// Adds a folder whose file `note` has its name. It is not pinned, so that only the cluster
+    /// keeps it.
     fn add(&mut self, member: &Member, name: &str) -> String {
         let folder = member.daemon.repo.with_file_name(name);
         fs::create_dir(&folder).unwrap();
@@ -208,7 +210,8 @@ impl Stored {
         let mut keys = vec![
             "version", "id", "cid", "aliases", "message", "metrics", "author",
         ];
-        // 761b6a5 shows the time of a version's metadata record, which later builds write a moment after the version.
+        // 761b6a5 shows the time of a version's metadata record, which later builds write a moment
+        // after the version.
         if member.program != binary_path() {
             keys.push("created_ms");
         }

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Writes the folder `in`, and what the kind `head` makes of it as `expected`: 18 MiB, more than the master stores.
+/// Writes the folder `in`, and what the kind `head` makes of it as `expected`: 18 MiB, more than
+/// the master stores.
 fn write_files(rig: &Rig, bytes: u64) {
     for number in 0..96 {
         let name = format!("{}/{number}", number % 2);

@@ -13,14 +13,16 @@ const MIB: u64 = 1 << 20;
 /// Many daemons copy at once.
 const COPY_TIMEOUT: Duration = Duration::from_secs(180);
 
-/// Prints the start of its file. One that is named `wait` makes it wait until the file `open` exists.
+/// Prints the start of its file. One that is named `wait` makes it wait until the file `open`
+/// exists.
 const PROGRAM: &str = r#"here=${0%/*}
 case $1 in */wait) until [ -e "$here/open" ]; do sleep 0.1; done ;; esac
 head -c 200000 "$1"
 echo "$1" >>"$here/log"
 "#;
 
-/// A master of 16 MiB, and workers of 48 MiB: parts have up to 2 MiB, and pins of over 16 MiB are spread.
+/// A master of 16 MiB, and workers of 48 MiB: parts have up to 2 MiB, and pins of over 16 MiB are
+/// spread.
 struct Rig {
     master: Daemon,
     workers: Vec<Daemon>,

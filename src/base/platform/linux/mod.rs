@@ -36,7 +36,8 @@ pub(crate) fn drop_cached(file: &File, from: u64, length: Option<NonZeroU64>) {
     let _ = fadvise(file, from, length, Advice::DontNeed);
 }
 
-/// Allocates a range that is about to be written, where that speeds up the writes. On btrfs it would end compression.
+/// Allocates a range that is about to be written, where that speeds up the writes. On btrfs it
+/// would end compression.
 pub(crate) fn allocate_ahead(file: &File, from: u64, length: u64) {
     const EXT4: rustix::fs::FsWord = 0xef53;
     if fstatfs(file).is_ok_and(|system| system.f_type == EXT4) {
@@ -110,7 +111,8 @@ pub(crate) fn load() -> f64 {
         .unwrap_or_default()
 }
 
-/// The kernel's lists of this process's control groups and of its mounts, on a system with control groups.
+/// The kernel's lists of this process's control groups and of its mounts, on a system with control
+/// groups.
 pub(crate) fn control_groups() -> Option<(String, String)> {
     Some((read("/proc/self/cgroup"), read("/proc/self/mountinfo")))
 }
@@ -131,7 +133,8 @@ pub(crate) fn ignores_hangup() -> bool {
     ignored & 1 << (Signal::HUP.as_raw() - 1) != 0
 }
 
-/// Whether SIGINT, SIGTERM, SIGQUIT or a fatal signal is pending for a thread. Only `mount` asks, so macOS lacks it.
+/// Whether SIGINT, SIGTERM, SIGQUIT or a fatal signal is pending for a thread. Only `mount` asks,
+/// so macOS lacks it.
 #[cfg(not(fuzzing))]
 pub(crate) fn is_told_to_end(thread: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{thread}/status")).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Enforces the sandbox of a task's program. Landlock limits its files; [seccomp](super::syscalls) denies the rest, including
-//! what an older Landlock leaves open.
+//! Enforces the sandbox of a task's program. Landlock limits its files; [seccomp](super::syscalls)
+//! denies the rest, including what an older Landlock leaves open.
 
 use std::{
     error::Error,
@@ -32,7 +32,8 @@ fn ruleset(landlock: u8) -> Result<RulesetCreated, RulesetError> {
     }
 }
 
-/// The version of Landlock for a sandbox that also shows the paths `read`. Fails if the kernel cannot enforce it.
+/// The version of Landlock for a sandbox that also shows the paths `read`. Fails if the kernel
+/// cannot enforce it.
 pub(crate) fn check_sandbox(read: &[PathBuf]) -> Result<u8, String> {
     let tested = std::env::var(TESTED_VERSION)
         .ok()
@@ -77,8 +78,9 @@ pub(super) fn bind_only_in(folder: &Path) -> Result<(), RulesetError> {
         .map(drop)
 }
 
-/// Confines this process and those that it starts to these paths, for good. It must have one thread, and must have been
-/// started by [`spawn_brokered`](super::spawn_brokered) with the same version of Landlock.
+/// Confines this process and those that it starts to these paths, for good. It must have one
+/// thread, and must have been started by [`spawn_brokered`](super::spawn_brokered) with the same
+/// version of Landlock.
 pub(crate) fn enter_sandbox(
     landlock: u8,
     readable: impl Iterator<Item = PathBuf>,

@@ -1,5 +1,6 @@
-//! The seccomp filters of the sandbox: system calls that reach beyond it, and that neither Landlock nor the lack of
-//! capabilities denies. The [broker](super::broker) judges those that name a process or an address.
+//! The seccomp filters of the sandbox: system calls that reach beyond it, and that neither Landlock
+//! nor the lack of capabilities denies. The [broker](super::broker) judges those that name a
+//! process or an address.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,8 @@ use super::sandbox::{CONFINES_SIGNALS, CONFINES_TRUNCATION};
 /// Calls, each with rules of which one has to match. Without rules the call always matches.
 pub(super) type Rules = BTreeMap<i64, Vec<SeccompRule>>;
 
-/// `fchmodat2`, the last call that these lists have considered. It has this number on all architectures.
+/// `fchmodat2`, the last call that these lists have considered. It has this number on all
+/// architectures.
 const LAST_KNOWN: i64 = 452;
 
 const DENIED: &[i64] = &[
@@ -66,8 +68,8 @@ const F_SETOWN_EX: i32 = 15;
 const FIOSETOWN: i32 = 0x8901;
 const SIOCSPGRP: i32 = 0x8902;
 
-/// Landlock does not confine changes of attributes, and seccomp sees no paths. They succeed without effect, so that `tar`
-/// and `cp -p` work; results keep no attributes anyway.
+/// Landlock does not confine changes of attributes, and seccomp sees no paths. They succeed without
+/// effect, so that `tar` and `cp -p` work; results keep no attributes anyway.
 const IGNORED: &[i64] = &[
     libc::SYS_fchmod,
     libc::SYS_fchmodat,
@@ -93,10 +95,12 @@ const IGNORED_LEGACY: &[i64] = &[
 #[cfg(not(target_arch = "x86_64"))]
 const IGNORED_LEGACY: &[i64] = &[];
 
-/// The arguments with which `utimensat` sets the times of a path to now. The broker answers that call; others are ignored.
+/// The arguments with which `utimensat` sets the times of a path to now. The broker answers that
+/// call; others are ignored.
 pub(super) const TOUCHES_PATH: [(u8, i32); 2] = [(0, libc::AT_FDCWD), (2, 0)];
 
-/// The types of file systems' ioctls (generic, inode versions, XFS, Btrfs, F2FS). They change files that are open for reading.
+/// The types of file systems' ioctls (generic, inode versions, XFS, Btrfs, F2FS). They change files
+/// that are open for reading.
 const FILE_IOCTLS: [u8; 5] = [b'f', b'v', b'X', 0x94, 0xf5];
 
 fn condition(argument: u8, is: SeccompCmpOp, value: i32) -> Result<SeccompCondition, BackendError> {
@@ -218,8 +222,8 @@ pub(super) fn compile(rules: Rules, action: SeccompAction) -> Result<BpfProgram,
     SeccompFilter::new(rules, SeccompAction::Allow, action, architecture)?.try_into()
 }
 
-/// Answers `ENOSYS` to later calls, to those of x32, and to those whose flags or target a filter cannot read. Libraries then
-/// use the older calls. seccompiler has no ranges of calls.
+/// Answers `ENOSYS` to later calls, to those of x32, and to those whose flags or target a filter
+/// cannot read. Libraries then use the older calls. seccompiler has no ranges of calls.
 fn unknown(landlock: u8) -> BpfProgram {
     let opaque = [
         Some(libc::SYS_clone3),
@@ -259,7 +263,8 @@ pub(super) fn fail(rules: Rules, errno: i32) -> seccompiler::Result<()> {
     apply_filter(&compile(rules, SeccompAction::Errno(errno as u32))?)
 }
 
-/// Installs the filters that this version of Landlock needs, for this thread and the processes that it starts.
+/// Installs the filters that this version of Landlock needs, for this thread and the processes that
+/// it starts.
 pub fn restrict(landlock: u8) -> seccompiler::Result<()> {
     let denied = compile(denied(landlock)?, SeccompAction::Errno(libc::EPERM as u32))?;
     apply_filter(&[unknown(landlock), denied].concat())?;

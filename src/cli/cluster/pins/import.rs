@@ -32,7 +32,8 @@ pub struct ImportOutput {
     direct: u64,
     /// Of these, pins for every peer, which now follow the cluster's settings, or for more than 16
     fewer_copies: u64,
-    /// Of these, pins that had an owner or followed a name; they are now the user's pins of their CIDs
+    /// Of these, pins that had an owner or followed a name; they are now the user's pins of their
+    /// CIDs
     owned: u64,
     /// Pins that were left out because they have expired
     expired: u64,

@@ -34,7 +34,8 @@ use crate::{
     },
 };
 
-/// Longest wait of one request for copies, in milliseconds. The leader chooses substitutes for full members within it.
+/// Longest wait of one request for copies, in milliseconds. The leader chooses substitutes for full
+/// members within it.
 const WAIT_MS: u64 = 2_500;
 const SHOWN_PATHS: usize = 20;
 const CIDS_PER_REQUEST: usize = 500;
@@ -240,7 +241,8 @@ async fn change(
     Ok(changed)
 }
 
-/// Only a status without `wait_ms` has the buckets of the copies, for which their holders walk them.
+/// Only a status without `wait_ms` has the buckets of the copies, for which their holders walk
+/// them.
 async fn status(
     client: &Client,
     cid: &str,
@@ -252,7 +254,8 @@ async fn status(
     client.get_json("/api/v1/cluster/pins/status", &query).await
 }
 
-/// The status of the pin of this CID, or else of its version 0, which `--cid-base` prints as version 1.
+/// The status of the pin of this CID, or else of its version 0, which `--cid-base` prints as
+/// version 1.
 async fn find(
     client: &Client,
     cid: &str,
@@ -286,7 +289,8 @@ async fn find(
     }
 }
 
-/// Waits until a pin has its minimum of copies, at most until `--timeout` after the command `began`.
+/// Waits until a pin has its minimum of copies, at most until `--timeout` after the command
+/// `began`.
 async fn replicated(
     client: &Client,
     context: &Context,
@@ -339,7 +343,8 @@ fn full_holders(status: &ReplicasReply) -> Option<usize> {
     let mut full = 0;
     for copy in &status.copies {
         match (copy.state.as_str(), &copy.reason) {
-            // The reason is all that a status has, and members of every release name the setting in it.
+            // The reason is all that a status has, and members of every release name the setting in
+            // it.
             ("failed", Some(reason)) if reason.contains("storage.max") => full += 1,
             ("pinned", _) | ("away", None) => {}
             _ => return None,
@@ -464,7 +469,8 @@ pub async fn pin(
     }
 }
 
-/// Continues the first line of a status. If parts lack copies, the holders of the weakest one follow.
+/// Continues the first line of a status. If parts lack copies, the holders of the weakest one
+/// follow.
 fn parts_text(parts: &PartsReply) -> String {
     let mut out = format!(", in {} parts on {} members", parts.total, parts.members);
     if parts.lacking == 0 {

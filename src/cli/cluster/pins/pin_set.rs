@@ -1,4 +1,5 @@
-//! Reads a set of pins: the export of IPFS Cluster, the JSON of `cluster pin ls`, or a CID in each line.
+//! Reads a set of pins: the export of IPFS Cluster, the JSON of `cluster pin ls`, or a CID in each
+//! line.
 
 use std::io::{self, BufRead, Cursor, Read};
 
@@ -105,7 +106,8 @@ impl Exported {
 
 type Pins = Box<dyn Iterator<Item = io::Result<Exported>>>;
 
-/// The pins of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell redirects output.
+/// The pins of a file in UTF-8, or in UTF-16 with a byte order mark, as PowerShell redirects
+/// output.
 pub fn read(mut input: Box<dyn BufRead>) -> io::Result<Pins> {
     if let Some((encoding, mark)) = encoding_rs::Encoding::for_bom(input.fill_buf()?) {
         input.consume(mark);

@@ -36,7 +36,8 @@ pub struct RemoveArgs {
     /// Remove all pins of the owner
     #[arg(long, requires = "owner", conflicts_with = "cids")]
     all: bool,
-    /// Remove only the pin with this name, '' for the one without [default: all the owner's pins of the CID]
+    /// Remove only the pin with this name, '' for the one without [default: all the owner's pins of
+    /// the CID]
     #[arg(long, conflicts_with = "all")]
     name: Option<String>,
 }
@@ -47,7 +48,8 @@ pub struct RemoveOutput {
     removed: Vec<String>,
 }
 
-/// Removes pins, and fails afterwards if some were unknown. The route takes those silently, so that calls can be repeated.
+/// Removes pins, and fails afterwards if some were unknown. The route takes those silently, so that
+/// calls can be repeated.
 pub async fn run(
     RemoveArgs {
         cids: arguments,

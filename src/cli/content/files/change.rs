@@ -89,7 +89,8 @@ pub async fn cp(args: CpArgs, flush: bool, context: &Context) -> Result<(), Fail
     )
 }
 
-/// Moves a file or directory: into DEST if that is an existing directory, else to DEST, replacing a file.
+/// Moves a file or directory: into DEST if that is an existing directory, else to DEST, replacing a
+/// file.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<CopyOutput>("Examples:
   ipfs-kit files mv /drafts/letter /sent/letter
@@ -294,8 +295,8 @@ pub async fn touch(args: TouchArgs, flush: bool, context: &Context) -> Result<()
     context.show(&PathOutput { path: args.path }, String::new)
 }
 
-/// Replaces the root of the tree by an empty directory or one in the repo. Garbage collection may then remove content
-/// of the old root; pin that root first to keep it.
+/// Replaces the root of the tree by an empty directory or one in the repo. Garbage collection may
+/// then remove content of the old root; pin that root first to keep it.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<ChrootOutput>("Examples:
   ipfs-kit files chroot --confirm           begin anew with nothing in it

@@ -13,7 +13,8 @@ use crate::{
     http::client::FilesStyle,
 };
 
-/// Reads and changes the files tree (MFS), a mutable directory whose content garbage collection keeps.
+/// Reads and changes the files tree (MFS), a mutable directory whose content garbage collection
+/// keeps.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Changes are atomic, and durable when the command returns. With --flush=false, a change becomes durable

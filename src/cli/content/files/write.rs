@@ -10,7 +10,8 @@ use crate::{
     http::client::{FilesAttributes, FilesWrite},
 };
 
-/// Writes a local file or standard input into a file of the tree, which changes only when all data has arrived.
+/// Writes a local file or standard input into a file of the tree, which changes only when all data
+/// has arrived.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<PathOutput>("Examples:
   ipfs-kit files write --create --parents /notes/today.txt today.txt

@@ -95,7 +95,8 @@ Examples:
         #[arg(value_name = "CID")]
         cid: String,
     },
-    /// Compare the records with those of other members now, not within the next seconds; needs the daemon
+    /// Compare the records with those of other members now, not within the next seconds; needs the
+    /// daemon
     #[command(after_help = json_help::<MetaSynced>("Examples:
   ipfs-kit meta sync"))]
     Sync,

@@ -47,7 +47,8 @@ pub struct PutArgs {
     /// The CIDs of its sources; may be repeated
     #[arg(long, value_name = "CID")]
     derived_from: Vec<String>,
-    /// Where a copy is, as a peer ID or a URL; may be repeated [default: this node, if it pins the CID]
+    /// Where a copy is, as a peer ID or a URL; may be repeated [default: this node, if it pins the
+    /// CID]
     #[arg(long = "location", value_name = "WHERE")]
     locations: Vec<String>,
     /// Anything else, such as pages=12; may be repeated
@@ -157,7 +158,8 @@ pub async fn rm(cids: Vec<String>, client: &Client, context: &Context) -> Result
     })
 }
 
-/// Removes this node's records, in requests that fit. Each request removes all of its records or none.
+/// Removes this node's records, in requests that fit. Each request removes all of its records or
+/// none.
 async fn remove(client: &Client, cids: &[String]) -> Result<(), Failure> {
     let longest = cids
         .iter()

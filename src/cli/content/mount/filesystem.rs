@@ -1,4 +1,5 @@
-//! Answers the kernel. A request that waits for the node becomes a task, so that it delays no other.
+//! Answers the kernel. A request that waits for the node becomes a task, so that it delays no
+//! other.
 
 use std::{
     collections::HashMap,
@@ -35,7 +36,8 @@ use crate::{
 
 /// How long the kernel may keep an answer. None ever changes.
 const TTL: Duration = Duration::from_secs(365 * 24 * 3600);
-/// Most reads of the kernel's own read-ahead at a time. Those that wait for a missing block must not take all.
+/// Most reads of the kernel's own read-ahead at a time. Those that wait for a missing block must
+/// not take all.
 const MAX_BACKGROUND: u16 = 128;
 /// Most pieces of a reply that are written without joining them.
 const MAX_PIECES: usize = 64;
@@ -185,7 +187,8 @@ impl Mounted {
         FileHandle(self.next_handle.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Calls `reply` with the result of `work`. It begins on this thread, so the reader sees reads in their order.
+    /// Calls `reply` with the result of `work`. It begins on this thread, so the reader sees reads
+    /// in their order.
     fn answer<T: Send + 'static>(
         &self,
         request: &Request,
@@ -227,7 +230,8 @@ impl Filesystem for Mounted {
         added.map_err(|_| io::Error::other("the kernel's FUSE lacks READDIRPLUS"))
     }
 
-    /// Programs do not expect a timer or a child to interrupt a file operation, so only a signal to end does.
+    /// Programs do not expect a timer or a child to interrupt a file operation, so only a signal to
+    /// end does.
     fn interrupt(&self, _: &Request, id: RequestId) -> Result<(), Errno> {
         let waiting = self.shared.waiting.lock().get(&id).cloned();
         // After `EAGAIN`, fuser asks again.

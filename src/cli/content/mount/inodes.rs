@@ -32,7 +32,8 @@ pub struct Inode {
 pub struct Inodes {
     /// Each with the number of the kernel's references.
     known: HashMap<u64, (Arc<Inode>, u64)>,
-    /// For nodes without a time. With a constant, rsync and caches would take two versions of a file for one.
+    /// For nodes without a time. With a constant, rsync and caches would take two versions of a
+    /// file for one.
     mounted_at: SystemTime,
     user: u32,
     group: u32,
@@ -77,7 +78,8 @@ impl Inodes {
             .ok_or(Errno::ESTALE)
     }
 
-    /// Counts a reference to an entry. Its number is a hash of its path, so it is the same after it was forgotten.
+    /// Counts a reference to an entry. Its number is a hash of its path, so it is the same after it
+    /// was forgotten.
     pub fn remember(&mut self, parent: &Inode, node: &EntryReply) -> FileAttr {
         let mut hasher = DefaultHasher::new();
         (parent.number, &node.name).hash(&mut hasher);

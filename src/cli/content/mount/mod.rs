@@ -1,7 +1,8 @@
 //! `mount`: shows content as a read-only folder, by FUSE (ADR 56).
 //!
-//! `session` mounts and unmounts, `filesystem` answers the kernel from `inodes` and `reader`, and `remote` calls the API.
-//! Invariant: a read returns all of its bytes or an error, since the kernel takes a short one for the end of the file.
+//! `session` mounts and unmounts, `filesystem` answers the kernel from `inodes` and `reader`, and
+//! `remote` calls the API. Invariant: a read returns all of its bytes or an error, since the kernel
+//! takes a short one for the end of the file.
 
 #[cfg(target_os = "linux")]
 mod filesystem;

@@ -1,5 +1,6 @@
-//! Reads files in segments, one request each. A read that continues a segment starts a larger one, and the next ahead
-//! of it; any other fetches only its own bytes. The kernel caches what was read, so a passed segment is dropped.
+//! Reads files in segments, one request each. A read that continues a segment starts a larger one,
+//! and the next ahead of it; any other fetches only its own bytes. The kernel caches what was read,
+//! so a passed segment is dropped.
 
 use std::{
     ops::Range,
@@ -237,8 +238,8 @@ fn touch(segments: &mut [Segment], handle: u64, offset: u64) -> Option<Segment> 
     Some(segment.clone())
 }
 
-/// The size of the segment after one of `previous` bytes. It takes a quarter of the free memory at most, so that many
-/// readers get small segments and do not evict each other's.
+/// The size of the segment after one of `previous` bytes. It takes a quarter of the free memory at
+/// most, so that many readers get small segments and do not evict each other's.
 fn next_bytes(segments: &mut Vec<Segment>, previous: u64) -> u64 {
     if total_bytes(segments) > MAX_BYTES / 2 {
         segments.retain(|segment| segment.used_at.elapsed() < IDLE_TIME);

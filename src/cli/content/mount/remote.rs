@@ -85,7 +85,8 @@ impl Remote {
     ) -> Result<(), Errno> {
         let patience = match error.kind() {
             Kind::Offline | Kind::Busy => self.timeout,
-            // An error within a stream has no kind. A stopping daemon sends it at once, a missing block after the timeout.
+            // An error within a stream has no kind. A stopping daemon sends it at once, a missing
+            // block after the timeout.
             Kind::Bug => self.timeout / 2,
             _ => Duration::ZERO,
         };

@@ -1,4 +1,5 @@
-//! The bytes of an update's files: comparing them with a CID, and fetching the chunks that no local file has.
+//! The bytes of an update's files: comparing them with a CID, and fetching the chunks that no local
+//! file has.
 
 use std::{cell::Cell, fs::File, io, ops::Range, os::unix::fs::FileExt, path::PathBuf};
 
@@ -20,7 +21,8 @@ use crate::{
     },
 };
 
-/// Whether a file of the item's size has its bytes. The node is asked only if hashing does not prove it.
+/// Whether a file of the item's size has its bytes. The node is asked only if hashing does not
+/// prove it.
 pub async fn has_content(
     client: &Client,
     address: &str,

@@ -1,5 +1,5 @@
-//! The folder of an update. Changes are made relative to descriptors opened with `O_NOFOLLOW`, so that none goes
-//! through a symbolic link.
+//! The folder of an update. Changes are made relative to descriptors opened with `O_NOFOLLOW`, so
+//! that none goes through a symbolic link.
 
 use std::{
     collections::BTreeMap,
@@ -24,7 +24,8 @@ use crate::{
     store::remove_tree,
 };
 
-/// Has the new files until all are complete. It is inside the folder, which may be a file system of its own.
+/// Has the new files until all are complete. It is inside the folder, which may be a file system of
+/// its own.
 pub const STAGING: &[u8] = b".ipfs-kit-update.part";
 const NO_LINK: OFlags = OFlags::NOFOLLOW
     .union(OFlags::CLOEXEC)
@@ -197,8 +198,8 @@ impl Folder {
         Ok(at)
     }
 
-    /// Calls `change` with the parent and the name of a path. A read-only parent is writable meanwhile, as the version
-    /// may have given it that mode.
+    /// Calls `change` with the parent and the name of a path. A read-only parent is writable
+    /// meanwhile, as the version may have given it that mode.
     fn at<T>(
         &self,
         path: &[u8],

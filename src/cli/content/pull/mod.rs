@@ -1,7 +1,8 @@
 //! `dataset pull` and `model pull` (ADR 56).
 //!
-//! Every pull leaves a [`record`] of what it wrote. An update reads the version's [`listing`], makes a [`plan`] from
-//! both and the disk, gets the changed [`files`] into a staging folder, and only then changes the [`folder`].
+//! Every pull leaves a [`record`] of what it wrote. An update reads the version's [`listing`],
+//! makes a [`plan`] from both and the disk, gets the changed [`files`] into a staging folder, and
+//! only then changes the [`folder`].
 
 mod files;
 mod folder;

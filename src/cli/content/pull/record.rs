@@ -1,4 +1,5 @@
-//! What pulls have put into a folder. The record is in the user's cache, so that the folder has only the version.
+//! What pulls have put into a folder. The record is in the user's cache, so that the folder has
+//! only the version.
 
 use std::{
     collections::BTreeMap,

@@ -49,7 +49,8 @@ pub struct DaemonArgs {
     /// Time between heartbeats of event streams: seconds, or 500ms, 2m [default: 15s]
     #[arg(long, value_name = "TIME")]
     pub heartbeat_interval: Option<String>,
-    /// Time for requests in flight when workers stop or restart [default: 30s; at a stop, only while they move data]
+    /// Time for requests in flight when workers stop or restart [default: 30s; at a stop, only
+    /// while they move data]
     #[arg(long, value_name = "TIME")]
     pub worker_restart_timeout: Option<String>,
     /// error, warn, info, debug or trace [default: info]
@@ -61,7 +62,8 @@ pub struct DaemonArgs {
     /// Start nothing; the same as 'ipfs-kit status'
     #[arg(long)]
     pub status: bool,
-    /// Listen address of the gateway, as for --api, or 'off' [default: 127.0.0.1:8080, if that port is free]
+    /// Listen address of the gateway, as for --api, or 'off' [default: 127.0.0.1:8080, if that port
+    /// is free]
     #[arg(long, value_name = "ADDR")]
     pub gateway: Option<String>,
     /// Listen address of the swarm; may be repeated [default: port 4001 over TCP and QUIC]
@@ -76,10 +78,12 @@ pub struct DaemonArgs {
     /// Join a cluster through this member, a multiaddress or HOST:PORT; may be repeated
     #[arg(long, value_name = "ADDR", visible_alias = "master")]
     pub join: Vec<String>,
-    /// The join token, made by 'ipfs-kit cluster token create'; without --join, masters are searched by mDNS and the DHT
+    /// The join token, made by 'ipfs-kit cluster token create'; without --join, masters are
+    /// searched by mDNS and the DHT
     #[arg(long, value_name = "TOKEN")]
     pub token: Option<String>,
-    /// Collect garbage when the blocks get near their size limit: see storage.max and storage.gc_watermark
+    /// Collect garbage when the blocks get near their size limit: see storage.max and
+    /// storage.gc_watermark
     #[arg(long)]
     pub enable_gc: bool,
     /// Exit with the process of this ID, and remove the repo if it is a demo's

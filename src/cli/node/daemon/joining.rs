@@ -1,4 +1,5 @@
-//! Joins the cluster that flags or settings name. A master or token file that is not there yet is waited for; a refusal is final.
+//! Joins the cluster that flags or settings name. A master or token file that is not there yet is
+//! waited for; a refusal is final.
 
 use std::{
     io,
@@ -65,7 +66,8 @@ impl Joiner {
         }))
     }
 
-    /// The request as far as it is known, from which a starting node takes the defaults of its role.
+    /// The request as far as it is known, from which a starting node takes the defaults of its
+    /// role.
     pub(super) fn expected(&self) -> Join {
         self.request(self.token().unwrap_or_default())
     }
@@ -151,7 +153,8 @@ impl Joiner {
             failures = failures.saturating_add(1);
             tokio::time::sleep(RETRY.wait(failures, random::fraction())).await;
             match node.online()?.cluster.membership() {
-                // Machines may share their settings, and the operator has founded the cluster on this one.
+                // Machines may share their settings, and the operator has founded the cluster on
+                // this one.
                 Some(_) => self.state = State::Joined,
                 None => self.attempt(node).await?,
             }

@@ -6,7 +6,8 @@ use crate::{
     config::{Config, keys, launch::Launch},
 };
 
-/// The repo must be locked. A failed write is a warning, because a daemon has to start on a full disk.
+/// The repo must be locked. A failed write is a warning, because a daemon has to start on a full
+/// disk.
 pub(super) fn record(args: &DaemonArgs, config: &Config, context: &Context) -> Result<(), Failure> {
     // These flags change only `config`.
     let flags = [

@@ -20,7 +20,8 @@ use crate::{
     http::log::{Levels, LogControl, level_named},
 };
 
-/// Sends the log where the settings say. Its level is that of the flags, else of `RUST_LOG`, else of the settings.
+/// Sends the log where the settings say. Its level is that of the flags, else of `RUST_LOG`, else
+/// of the settings.
 pub(super) fn start(
     args: &DaemonArgs,
     config: &Config,

@@ -1,4 +1,5 @@
-//! The log file, rotated by size. The newest lines are always at the configured path, older ones in `PATH.1`, `PATH.2` and so on.
+//! The log file, rotated by size. The newest lines are always at the configured path, older ones in
+//! `PATH.1`, `PATH.2` and so on.
 
 use std::{
     fs::{self, File},
@@ -40,7 +41,8 @@ impl LogFile {
     }
 
     fn rotate(&mut self, keep: u64) -> io::Result<()> {
-        // Only up to the first gap, so that a rotation that fails again and again deletes no further file.
+        // Only up to the first gap, so that a rotation that fails again and again deletes no
+        // further file.
         let free = (0..keep)
             .find(|number| !self.numbered(*number).exists())
             .unwrap_or(keep);

@@ -1,4 +1,5 @@
-//! Makes the daemon a member of its cluster, by a token or by a secret, and starts what keeps it one.
+//! Makes the daemon a member of its cluster, by a token or by a secret, and starts what keeps it
+//! one.
 
 use std::time::Duration;
 
@@ -26,7 +27,8 @@ pub(super) struct Membership {
 }
 
 impl Membership {
-    /// Also notes the coming join in `config`, from which a starting node takes the defaults of its role.
+    /// Also notes the coming join in `config`, from which a starting node takes the defaults of its
+    /// role.
     pub(super) fn new(
         args: &DaemonArgs,
         config: &mut Config,
@@ -89,7 +91,8 @@ impl Membership {
             }
             self.enrolment = Some(cluster.enrolment(options)?);
         }
-        // Requests wait for the first attempt, instead of being told that the node is in no cluster.
+        // Requests wait for the first attempt, instead of being told that the node is in no
+        // cluster.
         if let Some(joiner) = self
             .joiner
             .as_mut()

@@ -147,7 +147,8 @@ async fn become_ready(
     Ok(())
 }
 
-/// Waits for a signal. Fails when the network has ended, so that a service manager starts the daemon again.
+/// Waits for a signal. Fails when the network has ended, so that a service manager starts the
+/// daemon again.
 async fn serve(node: &Node, stop: &mut Stop) -> Result<(), Failure> {
     loop {
         tokio::select! {

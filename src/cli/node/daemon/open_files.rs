@@ -1,11 +1,13 @@
-//! Raises the daemon's limit of open files. The usual soft limit of 1,024 is less than its connections alone may need.
+//! Raises the daemon's limit of open files. The usual soft limit of 1,024 is less than its
+//! connections alone may need.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{base::platform, config::Config};
 
-/// Enough for the highest `swarm.connections`, which a cluster can set while the daemon runs. Not the hard limit, which may be a
-/// billion: the programs of tasks inherit it, and some close every possible descriptor.
+/// Enough for the highest `swarm.connections`, which a cluster can set while the daemon runs. Not
+/// the hard limit, which may be a billion: the programs of tasks inherit it, and some close every
+/// possible descriptor.
 const WANTED: u64 = 128 * 1024;
 /// Descriptors for the repo, the API's clients and tasks.
 const RESERVE: u64 = 512;

@@ -1,4 +1,5 @@
-//! Reports the daemon's state to a service manager: systemd's notifications, and the listener for probes.
+//! Reports the daemon's state to a service manager: systemd's notifications, and the listener for
+//! probes.
 
 use std::sync::Arc;
 
@@ -28,7 +29,8 @@ pub(super) async fn listen(node: &Node, serving: &Arc<Serving>) -> Result<(), Fa
     Ok(())
 }
 
-/// The API answers. systemd must not wait for the cluster: the other masters may be started only after this one.
+/// The API answers. systemd must not wait for the cluster: the other masters may be started only
+/// after this one.
 pub(super) fn api_is_up() {
     notify(&[
         NotifyState::Ready,

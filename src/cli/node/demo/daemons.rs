@@ -140,7 +140,8 @@ impl Daemons {
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .kill_on_drop(true);
-        // A process group of its own: Ctrl-C reaches only the demo, which stops the daemons in order.
+        // A process group of its own: Ctrl-C reaches only the demo, which stops the daemons in
+        // order.
         command.process_group(0);
         let mut child = command
             .spawn()
@@ -236,7 +237,8 @@ impl Daemons {
         ask(&self.binary, &self.named(name)?.api, args).await
     }
 
-    /// As [`Daemons::ask`], for a command that is safe to repeat. On a loaded machine, calls between members time out.
+    /// As [`Daemons::ask`], for a command that is safe to repeat. On a loaded machine, calls
+    /// between members time out.
     pub async fn ask_with_retries(&self, name: &str, args: &[&str]) -> Result<Value, String> {
         for _ in 0..RETRIES {
             match self.ask(name, args).await {
@@ -280,7 +282,8 @@ impl Daemons {
         run(&self.binary, &self.named(name)?.api, args).await
     }
 
-    /// Reads a daemon's events from now on. It keeps them for its dashboard only while they have a reader.
+    /// Reads a daemon's events from now on. It keeps them for its dashboard only while they have a
+    /// reader.
     pub async fn follow_events(&mut self, name: &str) -> Result<(), String> {
         self.reporter
             .progress

@@ -1,8 +1,8 @@
 //! `demo`: runs a whole cluster on this machine, step by step.
 //!
-//! It starts six daemons as processes of this binary, with temporary repos, free loopback ports and a DHT of their own.
-//! Invariant: however the demo ends (Ctrl-C, SIGTERM and a crash included), the daemons end, too, and their folders are
-//! removed. Start with `steps.rs`.
+//! It starts six daemons as processes of this binary, with temporary repos, free loopback ports and
+//! a DHT of their own. Invariant: however the demo ends (Ctrl-C, SIGTERM and a crash included), the
+//! daemons end, too, and their folders are removed. Start with `steps.rs`.
 
 mod daemons;
 mod input;
@@ -41,7 +41,8 @@ Examples:
   ipfs-kit demo ~/notes         work on another folder, which is only read
   ipfs-kit demo --exit          end after the last step; the exit code says whether all went well"))]
 pub struct DemoArgs {
-    /// The folder or file to work on [default: docs, or the help of all commands if there is no such folder]
+    /// The folder or file to work on [default: docs, or the help of all commands if there is no
+    /// such folder]
     pub path: Option<PathBuf>,
     /// End after the last step, with a verdict and an exit code
     #[arg(long)]
@@ -50,7 +51,8 @@ pub struct DemoArgs {
 
 /// Runs the demo; the exit code is 0 only when every step went well.
 pub fn run(args: DemoArgs, common: &Common) -> ExitCode {
-    // One thread: a daemon ends with the thread that started it, and this one lasts as long as the process.
+    // One thread: a daemon ends with the thread that started it, and this one lasts as long as the
+    // process.
     let runtime = match tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()

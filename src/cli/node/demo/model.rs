@@ -1,4 +1,5 @@
-//! The model that the demo trains: a bigram model, which predicts each byte of a text from the one before.
+//! The model that the demo trains: a bigram model, which predicts each byte of a text from the one
+//! before.
 
 use std::{
     collections::BTreeMap,

@@ -1,4 +1,5 @@
-//! The demo's progress: on standard output for people, on standard error when the output is JSON, YAML or a table.
+//! The demo's progress: on standard output for people, on standard error when the output is JSON,
+//! YAML or a table.
 
 use std::{sync::Arc, time::Instant};
 
@@ -12,7 +13,8 @@ use crate::{
     cli::{Context, args::Format, output},
 };
 
-/// Prints the demo's steps and collects them for the output. Cheap to clone; clones share the steps.
+/// Prints the demo's steps and collects them for the output. Cheap to clone; clones share the
+/// steps.
 #[derive(Clone)]
 pub struct Reporter {
     /// Advances with each line of a step.
@@ -54,7 +56,8 @@ impl Reporter {
         }
     }
 
-    /// Prints a line of progress. A closed pipe is ignored, so that the daemons are removed in any case.
+    /// Prints a line of progress. A closed pipe is ignored, so that the daemons are removed in any
+    /// case.
     pub fn line(&self, text: &str) {
         match self.format {
             Format::Text => {

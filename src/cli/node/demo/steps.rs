@@ -1,4 +1,5 @@
-//! The demo's steps, each shown as it happens. Those that put the finished cluster to use are in `workload.rs`.
+//! The demo's steps, each shown as it happens. Those that put the finished cluster to use are in
+//! `workload.rs`.
 
 use std::path::Path;
 
@@ -18,7 +19,8 @@ pub const LEECHER: &str = "leecher-1";
 
 const STATUS: &[&str] = &["cluster", "status"];
 
-/// Runs every step, and returns what to try with the running cluster. The error says why a step failed.
+/// Runs every step, and returns what to try with the running cluster. The error says why a step
+/// failed.
 pub async fn run(daemons: &mut Daemons, input: &Input) -> Result<String, String> {
     let first = create(daemons).await?;
     assemble(daemons, &first).await?;
@@ -345,7 +347,8 @@ fn is_complete(status: &Value) -> bool {
         && voters == MASTERS.len()
 }
 
-/// Compares the fetched files with the originals, without hidden ones, which are not added; returns files and bytes.
+/// Compares the fetched files with the originals, without hidden ones, which are not added; returns
+/// files and bytes.
 fn compare(original: &Path, fetched: &Path) -> Result<(u64, u64), String> {
     let fail = |e: std::io::Error| {
         format!(

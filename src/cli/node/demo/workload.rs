@@ -1,4 +1,5 @@
-//! The demo's later steps, which put the cluster to use: a pin, a search, a setting, a dataset, a model and two jobs.
+//! The demo's later steps, which put the cluster to use: a pin, a search, a setting, a dataset, a
+//! model and two jobs.
 
 use std::fs;
 
@@ -138,7 +139,8 @@ impl Workload<'_> {
         Ok(())
     }
 
-    /// Changes one file of a copy in the files tree. Returns the CIDs of its folder before and after that.
+    /// Changes one file of a copy in the files tree. Returns the CIDs of its folder before and
+    /// after that.
     async fn edit(&self, cid: &str) -> Result<[String; 2], String> {
         let title = format!(
             "{} copies the content into its files tree, and changes one file there",

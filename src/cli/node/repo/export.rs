@@ -19,7 +19,8 @@ use crate::{
     node::state_transfer::{Omission, StateCounts},
 };
 
-/// Writes the whole repo into a new folder: blocks, pins, files tree, metadata, datasets, models, pin requests, names.
+/// Writes the whole repo into a new folder: blocks, pins, files tree, metadata, datasets, models,
+/// pin requests, names.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<ExportOutput>(
     "The folder appears when it is complete and durable. The repo can be used and changed during the export.

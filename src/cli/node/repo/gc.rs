@@ -12,8 +12,9 @@ use crate::{
     http::model::repo::GcLine,
 };
 
-/// Collects garbage: removes all unreferenced blocks and frees their disk space. Blocks of pins, tasks and the files
-/// tree stay, as do blocks that are being added or pinned. The daemon keeps serving.
+/// Collects garbage: removes all unreferenced blocks and frees their disk space. Blocks of pins,
+/// tasks and the files tree stay, as do blocks that are being added or pinned. The daemon keeps
+/// serving.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<Listing<RemovedBlock>>(
     "The CIDs have the codec raw (bafk…), as blocks are stored by their hash. --quiet prints only CIDs.

@@ -56,7 +56,8 @@ pub struct ImportArgs {
     /// Import the node's private key too and take over its identity; only into a new repo
     #[arg(long)]
     pub with_identity: bool,
-    /// Import the files tree as this new directory [default: as the root of the tree, which must be empty]
+    /// Import the files tree as this new directory [default: as the root of the tree, which must be
+    /// empty]
     #[arg(long, value_name = "/DIR", conflicts_with = "without_files")]
     pub files_to: Option<String>,
     /// Do not import the files tree
@@ -245,7 +246,8 @@ fn source(args: &ImportArgs) -> Result<ImportFrom, Failure> {
         )?));
     };
     if kubo.is_dir() {
-        // Kubo's references begin at the folder that the repo lies in by its name, which may be that of a link.
+        // Kubo's references begin at the folder that the repo lies in by its name, which may be
+        // that of a link.
         let named = !kubo.components().any(|part| part == Component::ParentDir);
         let absolute = std::path::absolute(kubo).ok().filter(|_| named);
         return Ok(ImportFrom::KuboFolder(

@@ -10,8 +10,8 @@ use crate::{
     http::model::repo::{FaultReply, VerifyLine},
 };
 
-/// Checks the repo for damage: hashes every block, and checks the files of pins, keys, cluster and log. Files that can
-/// be rebuilt are repaired.
+/// Checks the repo for damage: hashes every block, and checks the files of pins, keys, cluster and
+/// log. Files that can be rebuilt are repaired.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<Listing<FaultReply>>(
     "The exit code is 1 when damage remains. Damaged blocks then count as missing; --drop removes them, and --heal

@@ -1,4 +1,5 @@
-//! `top`: health, members, tasks and traffic in the terminal. `sample` reads the API, `screen` draws.
+//! `top`: health, members, tasks and traffic in the terminal. `sample` reads the API, `screen`
+//! draws.
 
 mod sample;
 mod screen;

@@ -1,4 +1,5 @@
-//! Reads what `top` shows. Node and cluster are read apart, so that traffic stays live while there is no leader.
+//! Reads what `top` shows. Node and cluster are read apart, so that traffic stays live while there
+//! is no leader.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! `job list`, `status`, `wait`, `logs`, `cancel`, `retry` and `rm`: follow and control detached jobs.
+//! `job list`, `status`, `wait`, `logs`, `cancel`, `retry` and `rm`: follow and control detached
+//! jobs.
 
 use std::time::Duration;
 
@@ -57,7 +58,8 @@ Examples:
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Print what a job's programs have printed, each line after its stage and its task's first entry
+    /// Print what a job's programs have printed, each line after its stage and its task's first
+    /// entry
     #[command(after_help = "Examples:
   ipfs-kit job logs JOB --follow
   ipfs-kit job logs JOB --failed")]

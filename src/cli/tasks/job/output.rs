@@ -1,4 +1,5 @@
-//! The folder of `-o`. Results never replace the job's inputs, and other files there are named, or deleted on request.
+//! The folder of `-o`. Results never replace the job's inputs, and other files there are named, or
+//! deleted on request.
 
 use std::{
     fs, io,
@@ -41,7 +42,8 @@ struct Merge {
 }
 
 impl OutputArgs {
-    /// Fails before the work if its results cannot go there. `inputs` are canonical paths; the job runs over `over`.
+    /// Fails before the work if its results cannot go there. `inputs` are canonical paths; the job
+    /// runs over `over`.
     pub fn check(&self, over: &[PathBuf], inputs: &[PathBuf]) -> Result<(), Failure> {
         let Some(folder) = &self.output else {
             return Ok(());
@@ -273,7 +275,8 @@ impl Merge {
         Ok(self.others)
     }
 
-    /// Deletes an entry, except the repos and what is hidden in it, such as `.git`. Follows no links.
+    /// Deletes an entry, except the repos and what is hidden in it, such as `.git`. Follows no
+    /// links.
     fn delete(&self, below: &Path, kept: &mut Vec<PathBuf>) -> io::Result<()> {
         let path = self.into.join(below);
         if below.file_name().is_some_and(is_hidden) || is_repo(&path) {

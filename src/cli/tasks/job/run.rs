@@ -48,7 +48,8 @@ pub struct RunArgs {
     /// The kind of task
     #[arg(required_unless_present_any = ["program", "file"], conflicts_with_all = ["program", "file"])]
     kind: Option<String>,
-    /// Send this program with the job; workers run it in a sandbox if their setting tasks.program_authors allows it
+    /// Send this program with the job; workers run it in a sandbox if their setting
+    /// tasks.program_authors allows it
     #[arg(long, value_name = "FILE|DIR", conflicts_with = "file")]
     program: Option<String>,
     #[command(flatten)]
@@ -56,7 +57,8 @@ pub struct RunArgs {
     /// Read the job from a file in YAML or JSON; options override its settings for the whole job
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// A folder or a list: a local path, a CID, `dataset:NAME[@VERSION]` or `model:NAME[@VERSION]`, or a path below one
+    /// A folder or a list: a local path, a CID, `dataset:NAME[@VERSION]` or `model:NAME[@VERSION]`,
+    /// or a path below one
     #[arg(long, value_name = "PATH|CID", required_unless_present = "file")]
     over: Option<String>,
     /// Include local files whose names begin with a dot; those of Zarr always are
@@ -76,13 +78,15 @@ pub struct RunArgs {
     /// Its name in 'job list' and 'pin ls', and the message of the version that it pushes
     #[arg(long)]
     name: Option<String>,
-    /// Take earlier results of the same handler, parameters and input [default: if the handler is deterministic]
+    /// Take earlier results of the same handler, parameters and input [default: if the handler is
+    /// deterministic]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     reuse: Option<bool>,
     /// Run every task again, and replace the results that --reuse takes
     #[arg(long)]
     refresh: bool,
-    /// Only the files, at any depth, that match a pattern such as '*.jpg' or '2026/**'; may be repeated
+    /// Only the files, at any depth, that match a pattern such as '*.jpg' or '2026/**'; may be
+    /// repeated
     #[arg(long, value_name = "PATTERN")]
     glob: Vec<String>,
     /// Run the first stage's program once for each file, with its standard output as the result
@@ -91,13 +95,16 @@ pub struct RunArgs {
     /// Something that every task needs, as a further entry of its input; may be repeated
     #[arg(long, value_name = "NAME=PATH|CID", value_parser = pair)]
     with: Vec<(String, String)>,
-    /// Entries for each task, with subfolders kept whole [default: as many as make about 100 tasks, fewer if they are large]
+    /// Entries for each task, with subfolders kept whole [default: as many as make about 100 tasks,
+    /// fewer if they are large]
     #[arg(long, value_name = "N")]
     chunk: Option<NonZeroUsize>,
-    /// Most tasks at a time; 0 runs them on this node alone, without a cluster [default: 256, more while tasks are short]
+    /// Most tasks at a time; 0 runs them on this node alone, without a cluster [default: 256, more
+    /// while tasks are short]
     #[arg(long, value_name = "N")]
     parallel: Option<usize>,
-    /// Run this kind, or a program such as ./next.sh, over the results then, again in many tasks; may be repeated
+    /// Run this kind, or a program such as ./next.sh, over the results then, again in many tasks;
+    /// may be repeated
     #[arg(long, value_name = "KIND|PATH")]
     then: Vec<String>,
     /// Run this kind, or a program such as ./sum.sh, last, in one task that gets all results
@@ -109,7 +116,8 @@ pub struct RunArgs {
     /// A parameter of every task; may be repeated
     #[arg(long = "param", value_name = "KEY=VALUE", value_parser = pair)]
     params: Vec<(String, String)>,
-    /// A requirement for the machines that run its tasks: a label, cores=N or memory=SIZE; may be repeated
+    /// A requirement for the machines that run its tasks: a label, cores=N or memory=SIZE; may be
+    /// repeated
     #[arg(long, value_name = "NEED", value_parser = need)]
     needs: Vec<String>,
     /// Priority of its tasks, as in `task submit` [default: 0]
@@ -178,7 +186,8 @@ impl RunArgs {
     }
 }
 
-/// The jobs of a member are meant for its cluster, so they do not run here merely because its daemon is down.
+/// The jobs of a member are meant for its cluster, so they do not run here merely because its
+/// daemon is down.
 fn node_needed(job: &Job, detach: bool, context: &Context) -> Need {
     let is_lone = context
         .repo()

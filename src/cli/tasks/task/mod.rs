@@ -79,7 +79,8 @@ Examples:
         /// A parameter of the task; may be repeated
         #[arg(long = "param", value_name = "KEY=VALUE", value_parser = pair)]
         params: Vec<(String, String)>,
-        /// A requirement for the machine that runs it: a label, cores=N or memory=SIZE; may be repeated
+        /// A requirement for the machine that runs it: a label, cores=N or memory=SIZE; may be
+        /// repeated
         #[arg(long, value_name = "NEED", value_parser = need)]
         needs: Vec<String>,
         /// Priority: with each step it overtakes ten waiting tasks of each node

@@ -89,7 +89,8 @@ fn reload(progress: &Progress, raft: &Raft) -> Result<(), StateError> {
     Ok(())
 }
 
-/// Whether a pin, which may be removed by now, is that of a task's result. The ids of other pins follow from their CIDs.
+/// Whether a pin, which may be removed by now, is that of a task's result. The ids of other pins
+/// follow from their CIDs.
 fn is_result(state: &State, id: &PinId, cid: &Cid) -> Result<bool, StateError> {
     // The events of parts name no CID.
     if *cid == Cid::default() {
@@ -102,7 +103,8 @@ fn is_result(state: &State, id: &PinId, cid: &Cid) -> Result<bool, StateError> {
         && state.pin(id)?.is_none_or(|pin| pin.task.is_some()))
 }
 
-/// Takes events that belong together; returns whether one of them needs the whole state to be read again.
+/// Takes events that belong together; returns whether one of them needs the whole state to be read
+/// again.
 fn follow(
     progress: &Progress,
     state: &State,
@@ -127,7 +129,8 @@ fn follow(
         }
 
         match event {
-            // Uncopied results are skipped: a new version makes every holder read the whole group again.
+            // Uncopied results are skipped: a new version makes every holder read the whole group
+            // again.
             Event::PinChanged { id, cid } if !results && is_result(state, &id, &cid)? => {}
             Event::PinChanged { id, .. } => {
                 used = used

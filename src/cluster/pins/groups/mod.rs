@@ -1,4 +1,5 @@
-//! A master's view of the placement groups, which follows the log: their holders, and when their pins last changed.
+//! A master's view of the placement groups, which follows the log: their holders, and when their
+//! pins last changed.
 
 pub mod follower;
 
@@ -27,7 +28,8 @@ struct SubgroupState {
     revision: u64,
     /// The log index of the last change of its pins or holders.
     version: u64,
-    /// Each with the log index since which it has these pins; its reports from before tell of copies that it may have dropped.
+    /// Each with the log index since which it has these pins; its reports from before tell of
+    /// copies that it may have dropped.
     holders: Vec<(NodeId, u64)>,
 }
 
@@ -45,7 +47,8 @@ impl SubgroupState {
 struct GroupState {
     /// In their order; at least one.
     subgroups: Vec<SubgroupState>,
-    /// The group's version for each holder: the log index of the last change of that member's share.
+    /// The group's version for each holder: the log index of the last change of that member's
+    /// share.
     versions: BTreeMap<NodeId, u64>,
     /// The log index of the last change of its pins.
     pins_version: u64,
@@ -99,7 +102,8 @@ impl GroupState {
                 continue;
             }
 
-            // New holders outdate the reports too: one of them may have dropped the pins since its last.
+            // New holders outdate the reports too: one of them may have dropped the pins since its
+            // last.
             let changed = index.max(new.revision);
             let version = old.version.max(changed);
             for node in old.nodes().chain(new.holders.iter().copied()) {
@@ -136,7 +140,8 @@ impl GroupState {
     }
 }
 
-/// The placement groups, as the log has them: all of the default pool, and of other pools those with pins or holders.
+/// The placement groups, as the log has them: all of the default pool, and of other pools those
+/// with pins or holders.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Groups {
     /// Shared, so that a copy of the view is cheap.
@@ -248,7 +253,8 @@ impl Groups {
             .map_or(0, |state| state.revision)
     }
 
-    /// Whether a member holds a subgroup, and knows all its pins if it has read the group at `version`.
+    /// Whether a member holds a subgroup, and knows all its pins if it has read the group at
+    /// `version`.
     pub fn is_newest(&self, subgroup: Subgroup, node: NodeId, version: u64) -> bool {
         let Some(state) = self
             .get(subgroup)
@@ -269,7 +275,8 @@ impl Groups {
             .collect()
     }
 
-    /// The members that hold a subgroup, each with the oldest version of the group that its report may name.
+    /// The members that hold a subgroup, each with the oldest version of the group that its report
+    /// may name.
     pub fn holders_since(&self, subgroup: Subgroup) -> &[(NodeId, u64)] {
         self.get(subgroup).map_or(&[], |state| &state.holders)
     }
@@ -297,7 +304,8 @@ impl Groups {
         }
     }
 
-    /// Whether the groups with this first byte are as in the replicated state, which this view follows with a delay.
+    /// Whether the groups with this first byte are as in the replicated state, which this view
+    /// follows with a delay.
     pub fn is_current(&self, state: &State, byte: u8) -> Result<bool, StateError> {
         let mut logged = state.placement_with(byte)?;
         for (group, seen) in self.groups.range(Group::all_with(byte)) {
@@ -324,7 +332,8 @@ impl Groups {
         )
     }
 
-    /// Takes the placement of the groups with this first byte, as it is at the log index `index` or later.
+    /// Takes the placement of the groups with this first byte, as it is at the log index `index` or
+    /// later.
     pub(super) fn place(
         &mut self,
         byte: u8,

@@ -1,4 +1,5 @@
-//! A holder's work on one pin: it makes a whole copy, or cuts the pin into parts. Start with [`copy`].
+//! A holder's work on one pin: it makes a whole copy, or cuts the pin into parts. Start with
+//! [`copy`].
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +16,8 @@ use crate::cluster::pins::server::NO_ID;
 use crate::cluster::state::{PinId, catalog::Change};
 use crate::dag::parts;
 
-/// A holder waits so many times for the leader to take a spread pin from it. Then it makes way for other copies.
+/// A holder waits so many times for the leader to take a spread pin from it. Then it makes way for
+/// other copies.
 const WAITS: u32 = 15;
 const WAIT: Duration = Duration::from_secs(2);
 
@@ -61,7 +63,8 @@ pub async fn copy(wanted: Wanted) -> Result<(), CopyError> {
     Box::pin(wanted.handle_too_large(plan.await, measured, error)).await
 }
 
-/// Without an answer there is no limit: the leader measures requests too, and a copy that does not fit is tried again.
+/// Without an answer there is no limit: the leader measures requests too, and a copy that does not
+/// fit is tried again.
 async fn ask_for_plan(link: Arc<Link>, pin: PinId) -> CopyPlan {
     match super::ask(&link, PartsRequest::Plan(pin), REQUEST_TIMEOUT).await {
         Ok(PartsResponse::Plan(plan)) => *plan,
@@ -136,7 +139,8 @@ impl Wanted {
             return Err(error);
         }
 
-        // Parts of a pin that cannot fit would fill every disk. A whole copy fails at once, and with the reason.
+        // Parts of a pin that cannot fit would fill every disk. A whole copy fails at once, and
+        // with the reason.
         if is_repair || self.is_larger_than(quota.min(cut.limits.room)).await {
             return self
                 .data

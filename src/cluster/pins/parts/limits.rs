@@ -15,7 +15,8 @@ const MIN_PART_BYTES: u64 = 2 << 20;
 const MAX_PART_BYTES: u64 = 512 << 20;
 /// The smallest member has room for at least so many parts.
 const PARTS_PER_MEMBER: u64 = 32;
-/// A member that is this many times smaller than the median makes the parts no smaller. It gets few of them.
+/// A member that is this many times smaller than the median makes the parts no smaller. It gets few
+/// of them.
 const OUTLIER_FACTOR: u64 = 8;
 /// The capacities of more members are read only once in [`CACHE_MS`].
 const MANY_MEMBERS: usize = 16;
@@ -56,7 +57,8 @@ impl Capacities {
         })
     }
 
-    /// No member keeps more than one copy, so the others have to keep the rest, however large the largest ones are.
+    /// No member keeps more than one copy, so the others have to keep the rest, however large the
+    /// largest ones are.
     fn room(&self, copies: usize) -> u64 {
         let copies = copies.min(self.all.len());
         let without_largest = |largest: usize| {

@@ -62,7 +62,8 @@ impl PinTracker {
         Ok(cid)
     }
 
-    /// The members to ask for the block of a root, and whether they have only that block because the root is spread.
+    /// The members to ask for the block of a root, and whether they have only that block because
+    /// the root is spread.
     fn members_with(
         &self,
         reports: &RootCopies<'_>,
@@ -135,7 +136,8 @@ impl PinTracker {
         Ok(above)
     }
 
-    /// The block that shows whether a member has content of a root. The source of a part lacks its manifest.
+    /// The block that shows whether a member has content of a root. The source of a part lacks its
+    /// manifest.
     pub(in crate::cluster::pins) fn telling_block(&self, root: Cid) -> Cid {
         if !is_manifest(&root) {
             return root;

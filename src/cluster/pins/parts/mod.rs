@@ -1,8 +1,9 @@
 //! Pins that are spread over members in parts (ADR 54).
 //!
-//! A holder asks the leader for a [`plan`] before it copies a DAG, and cuts one that is too large ([`copying`]). The log
-//! then holds the parts as it holds pins, so placement and repair know nothing of them. [`survey`] joins their states
-//! into that of one pin, [`location`] tells readers where they are, and [`upkeep`] is the leader's duty.
+//! A holder asks the leader for a [`plan`] before it copies a DAG, and cuts one that is too large
+//! ([`copying`]). The log then holds the parts as it holds pins, so placement and repair know
+//! nothing of them. [`survey`] joins their states into that of one pin, [`location`] tells readers
+//! where they are, and [`upkeep`] is the leader's duty.
 
 pub mod copying;
 pub mod limits;
@@ -23,7 +24,8 @@ use crate::cluster::link::{
 };
 use crate::cluster::model::{ClusterError, storage};
 
-/// Parts are not cut again below so many levels. A chain of blocks would otherwise get a row for each block.
+/// Parts are not cut again below so many levels. A chain of blocks would otherwise get a row for
+/// each block.
 const MAX_DEPTH: usize = 48;
 
 pub(super) async fn answer(

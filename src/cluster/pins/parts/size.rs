@@ -1,4 +1,5 @@
-//! Measures a spread pin for a quota. The holders count the blocks of their parts, since declared sizes can lie.
+//! Measures a spread pin for a quota. The holders count the blocks of their parts, since declared
+//! sizes can lie.
 
 use std::collections::BTreeMap;
 

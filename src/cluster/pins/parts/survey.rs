@@ -60,8 +60,8 @@ impl<'a> PartWalk<'a> {
 
 /// The parts that count in place of a record's own copies.
 ///
-/// Holders report what they lack, so a record that they are not given looks pinned. Its status must therefore be read
-/// before this call, never after it.
+/// Holders report what they lack, so a record that they are not given looks pinned. Its status must
+/// therefore be read before this call, never after it.
 pub fn parts_in_place_of(
     tracker: &PinTracker,
     status: &PinStatus,
@@ -75,7 +75,8 @@ pub fn parts_in_place_of(
     Ok(spread.filter(|spread| !spread.keeps_whole || status.complete() == 0))
 }
 
-/// Gives the status of a spread pin's record the copies of its weakest part. Returns `None` for a whole pin.
+/// Gives the status of a spread pin's record the copies of its weakest part. Returns `None` for a
+/// whole pin.
 pub async fn survey(
     tracker: &PinTracker,
     status: &mut PinStatus,

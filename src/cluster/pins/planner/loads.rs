@@ -6,7 +6,8 @@ use super::{Conditions, Room};
 use crate::base::NodeId;
 use crate::cluster::pins::{placement::Fitness, sites::rank};
 
-/// Orders members by their need for more: room, load for the capacity, and a hash that varies the pairs of holders.
+/// Orders members by their need for more: room, load for the capacity, and a hash that varies the
+/// pairs of holders.
 pub type Need = (Room, u64, u64);
 
 /// Members that can stand in for each other: whether they are masters, and their zone.
@@ -16,7 +17,8 @@ type Class = (bool, Option<usize>);
 pub struct Loads<'a> {
     conditions: &'a Conditions,
     loads: HashMap<NodeId, u64>,
-    /// The size of a typical subgroup. Members are ordered as if they had taken one, so small ones come later.
+    /// The size of a typical subgroup. Members are ordered as if they had taken one, so small ones
+    /// come later.
     unit: u64,
     /// The fit members.
     by_need: BTreeMap<Class, BTreeSet<(Need, NodeId)>>,

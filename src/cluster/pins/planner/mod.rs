@@ -1,7 +1,9 @@
-//! Sans-IO: one turn of the placement: repairs, then splits, then moves that even the members' loads.
+//! Sans-IO: one turn of the placement: repairs, then splits, then moves that even the members'
+//! loads.
 //!
-//! Holders stay until there is a reason to change them, and new copies go to the members that hold least. Whether a
-//! copy may be given up is decided by [`next_holders_by`] alone. Start with [`Planner::plan`].
+//! Holders stay until there is a reason to change them, and new copies go to the members that hold
+//! least. Whether a copy may be given up is decided by [`next_holders_by`] alone. Start with
+//! [`Planner::plan`].
 
 mod loads;
 mod pool;
@@ -116,7 +118,8 @@ pub type Changes = BTreeMap<Subgroup, Change>;
 /// Plans the turns of one leadership.
 #[derive(Default)]
 pub struct Planner {
-    /// The holders that are passing a subgroup on. A new leader knows none, and cancels the unfinished moves.
+    /// The holders that are passing a subgroup on. A new leader knows none, and cancels the
+    /// unfinished moves.
     donors: HashMap<Subgroup, NodeId>,
 }
 

@@ -7,7 +7,8 @@ use crate::base::NodeId;
 use crate::cluster::pins::placement::{Copies, Fitness, next_holders_by, next_holders_with};
 use crate::cluster::state::subgroup::Subgroup;
 
-/// So many times a group's target of holders get substitutes when they are full, since substitutes fill up too.
+/// So many times a group's target of holders get substitutes when they are full, since substitutes
+/// fill up too.
 const FULL_TARGETS: usize = 3;
 /// A subgroup moves only from a member that holds this many times as much as the other,
 const TOLERANCE: f64 = 1.04;
@@ -246,7 +247,8 @@ impl<'a> PoolPlan<'a> {
             lacks_space(node) || is_available && self.reported.has_failed(subgroup, *node)
         };
 
-        // The limits keep a group from spreading to all members; beyond them only masters substitute.
+        // The limits keep a group from spreading to all members; beyond them only masters
+        // substitute.
         let is_full = holders.iter().any(lacks_space);
         let failing = holders
             .iter()
@@ -327,7 +329,8 @@ impl<'a> PoolPlan<'a> {
                 ..*held
             };
 
-            // It stays if it would be chosen again, as the only member of a zone or in place of a master.
+            // It stays if it would be chosen again, as the only member of a zone or in place of a
+            // master.
             members.insert(*node, Fitness::Fit);
             let stays =
                 rest.holders.contains(node) || self.step(&rest, &members, None).contains(node);

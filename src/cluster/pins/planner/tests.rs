@@ -126,7 +126,8 @@ impl World {
         }
     }
 
-    /// Applies one plan, and checks that it gives up no needed copy. Returns whether anything has changed.
+    /// Applies one plan, and checks that it gives up no needed copy. Returns whether anything has
+    /// changed.
     fn turn(&mut self) -> bool {
         let held = |(subgroup, holders)| Held {
             subgroup,

@@ -1,4 +1,5 @@
-//! Tests of the leader's view of the copies, and a seeded simulation: no change of members costs a needed copy.
+//! Tests of the leader's view of the copies, and a seeded simulation: no change of members costs a
+//! needed copy.
 
 use std::collections::BTreeMap;
 
@@ -82,7 +83,8 @@ fn a_holder_that_was_taken_back_is_not_shown_as_pinned_by_its_old_report() {
     );
 }
 
-/// Otherwise new holders would count as complete without the pin, and the old one release what is left of it.
+/// Otherwise new holders would count as complete without the pin, and the old one release what is
+/// left of it.
 #[test]
 fn a_pin_whose_only_copy_is_damaged_keeps_its_group_from_moving() {
     use crate::cluster::{local::options::CopyError, pins::replicas::Replicas};
@@ -204,7 +206,8 @@ impl Worker {
     }
 }
 
-/// Members join, fall silent, fill up, are drained, come back and switch roles. None loses its disk.
+/// Members join, fall silent, fill up, are drained, come back and switch roles. None loses its
+/// disk.
 #[test]
 fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_could_hold_it() {
     use Fitness::{Away, Failing, Fit, Leaving, Lost};
@@ -227,7 +230,8 @@ fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_coul
             .collect();
         let count =
             |nodes: &[(NodeId, Worker)]| nodes.iter().filter(|(_, node)| node.has_copy).count();
-        // The copies that must stay: fewer than the target only once the leader has had too few members for it.
+        // The copies that must stay: fewer than the target only once the leader has had too few
+        // members for it.
         let mut floor = target;
         for index in 10..1_500 {
             let size = nodes.len();
@@ -314,7 +318,8 @@ fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_coul
     assert!(given_up > 200, "only {given_up} copies were given up");
 }
 
-/// One group, with pins added, subgroups split and holders changed while members read, copy and report at any time.
+/// One group, with pins added, subgroups split and holders changed while members read, copy and
+/// report at any time.
 #[test]
 fn a_report_of_a_split_group_never_counts_for_a_pin_that_the_member_lacks() {
     use crate::cluster::pins::status::state_of;

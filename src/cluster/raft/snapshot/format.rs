@@ -1,9 +1,10 @@
 //! The file format of snapshots: checksummed frames, written from one read view of the state.
 //!
-//! A file is the magic, then frames of (u32 length, u32 CRC-32, body), big-endian. The first body is the metadata, the
-//! last the SHA2-256 of all tables; between them rows of (u8 length, table, u32 length, u32 length, key, value).
-//! `IPKSNAP1` has a fixed list of tables, `IPKSNAP2` names its own in the metadata, so that a later table changes
-//! neither the hash of an older file nor what can be read of it.
+//! A file is the magic, then frames of (u32 length, u32 CRC-32, body), big-endian. The first body
+//! is the metadata, the last the SHA2-256 of all tables; between them rows of (u8 length, table,
+//! u32 length, u32 length, key, value). `IPKSNAP1` has a fixed list of tables, `IPKSNAP2` names its
+//! own in the metadata, so that a later table changes neither the hash of an older file nor what
+//! can be read of it.
 
 use std::{
     fs::File,
@@ -106,7 +107,8 @@ impl<'t, T: AsRef<str>> StateHash<'t, T> {
         }
     }
 
-    /// Adds a row and returns its table's index; none if the table is unknown or precedes that of the last row.
+    /// Adds a row and returns its table's index; none if the table is unknown or precedes that of
+    /// the last row.
     pub(super) fn row(&mut self, table: &[u8], key: &[u8], value: &[u8]) -> Option<usize> {
         while self.begun == 0 || self.tables[self.begun - 1].as_ref().as_bytes() != table {
             let next = self.tables.get(self.begun)?;
@@ -162,7 +164,8 @@ pub(super) fn write_row(rows: &mut Vec<u8>, table: &str, key: &[u8], value: &[u8
     rows.extend_from_slice(value);
 }
 
-/// Writes the state of `kv` durably to `path`, calling `check_space` regularly to check the free disk space. Blocks.
+/// Writes the state of `kv` durably to `path`, calling `check_space` regularly to check the free
+/// disk space. Blocks.
 ///
 /// At feature level 0 some masters read `IPKSNAP1` only, and later tables are empty.
 pub(super) fn write(
@@ -180,7 +183,8 @@ pub(super) fn write(
         .ok_or_else(|| bad("the store gave its tables out of order"))
 }
 
-/// [`write()`] in one format; `None` if that format lacks a table with rows. `live` are the tables of the state.
+/// [`write()`] in one format; `None` if that format lacks a table with rows. `live` are the tables
+/// of the state.
 pub(super) fn write_as(
     format: Format,
     live: &[&str],

@@ -20,8 +20,8 @@ fn read(bytes: &[u8], each: impl FnMut(&'static str, &[u8], &[u8])) -> io::Resul
     read_from(&mut &bytes[..], &STATE_TABLES, each)
 }
 
-/// Entry point of the fuzz target: reading any file of frames terminates, and a valid file returns the rows that were
-/// written.
+/// Entry point of the fuzz target: reading any file of frames terminates, and a valid file returns
+/// the rows that were written.
 pub(crate) fn fuzz(data: &[u8]) {
     let frame = |kind, body: &[u8]| {
         let mut out = Vec::new();

@@ -1,8 +1,10 @@
-//! Raft snapshots: the file format, the folder, the transfer to other masters, and the purging of the log.
+//! Raft snapshots: the file format, the folder, the transfer to other masters, and the purging of
+//! the log.
 //!
-//! Used by [`state_machine`](super::state_machine), `network.rs` and `server.rs`. Invariants: a damaged snapshot or a
-//! full disk stops neither Raft nor the start of a master whose state and log are complete; a snapshot changes no state
-//! before all of it is checked. Start reading at `store.rs`.
+//! Used by [`state_machine`](super::state_machine), `network.rs` and `server.rs`. Invariants: a
+//! damaged snapshot or a full disk stops neither Raft nor the start of a master whose state and log
+//! are complete; a snapshot changes no state before all of it is checked. Start reading at
+//! `store.rs`.
 
 mod format;
 #[cfg(any(fuzzing, test))]

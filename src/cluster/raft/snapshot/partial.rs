@@ -36,8 +36,9 @@ impl PartialSnapshots {
         }
     }
 
-    /// Acquires the right to receive a snapshot. The newest stream gets it, because an older one may be broken without
-    /// an error yet; the older stream must release it when [`ReceivePermit::newer`] resolves.
+    /// Acquires the right to receive a snapshot. The newest stream gets it, because an older one
+    /// may be broken without an error yet; the older stream must release it when
+    /// [`ReceivePermit::newer`] resolves.
     pub async fn receiving(&self, response_limit: Duration) -> Option<ReceivePermit<'_>> {
         let mut number = 0;
         self.newest.send_modify(|newest| {
@@ -55,8 +56,8 @@ impl PartialSnapshots {
         })
     }
 
-    /// Opens the partial file of the snapshot `name` for appending and returns its length. Removes other partial files
-    /// when they are too many or too old. Blocks.
+    /// Opens the partial file of the snapshot `name` for appending and returns its length. Removes
+    /// other partial files when they are too many or too old. Blocks.
     pub fn open(&self, name: &str) -> io::Result<(PathBuf, File, u64)> {
         let path = self.folder.join(format!("{PREFIX}{name}"));
         let mut others = self.list()?;

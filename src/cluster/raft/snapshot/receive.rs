@@ -124,7 +124,8 @@ impl RaftServer {
         with_progress(writer, self.install(offered.vote, path, meta, batch)).await?
     }
 
-    /// Validates the offer. Returns this node's vote if it is newer than the sender's, so that nothing is transferred.
+    /// Validates the offer. Returns this node's vote if it is newer than the sender's, so that
+    /// nothing is transferred.
     fn validate(&self, offered: &Offered) -> Result<Option<VoteOf>, String> {
         if offered.bytes > MAX_SNAPSHOT_BYTES {
             return Err(format!(
@@ -151,8 +152,8 @@ impl RaftServer {
         done
     }
 
-    /// Receives and checks the file; returns the batch that replaces the state. With a `writer` it resumes an earlier
-    /// transfer.
+    /// Receives and checks the file; returns the batch that replaces the state. With a `writer` it
+    /// resumes an earlier transfer.
     async fn receive(
         &self,
         offered: &Offered,
@@ -231,7 +232,8 @@ impl RaftServer {
         batch: Batch,
     ) -> Result<VoteOf, String> {
         let vote = self.offer(vote, meta, Some((path, batch))).await;
-        // The file still has this name only if openraft did not need it. Other transfers will not be resumed.
+        // The file still has this name only if openraft did not need it. Other transfers will not
+        // be resumed.
         if let Err(error) = self.machine.snapshots().partial.clear() {
             tracing::warn!(%error, "partly received snapshots cannot be removed");
         }

@@ -109,13 +109,15 @@ fn purge_upto(sizes: &LogSizes, log: RetentionState) -> u64 {
     }
 }
 
-/// Whether the log since a snapshot of `state_bytes` is worth another, which writes the whole state: at fixed intervals an
-/// entry would cost more the larger the state is. A receiver of the snapshot has to apply that log.
+/// Whether the log since a snapshot of `state_bytes` is worth another, which writes the whole
+/// state: at fixed intervals an entry would cost more the larger the state is. A receiver of the
+/// snapshot has to apply that log.
 fn is_worth_a_snapshot(state_bytes: u64, intervals: u64, log_bytes: u64) -> bool {
     intervals >= state_bytes / STATE_BYTES || log_bytes >= state_bytes / 2
 }
 
-/// Syncs the state, triggers snapshots, also after failed ones, and purges the log, until Raft stops.
+/// Syncs the state, triggers snapshots, also after failed ones, and purges the log, until Raft
+/// stops.
 pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: SnapshotPolicy) {
     let snapshots = machine.snapshots().clone();
     let mut metrics = raft.metrics();
@@ -177,7 +179,8 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
         let just_asked = asked_at
             .is_some_and(|(after, at)| after == log.snapshot && time::now() < at + CHECK_INTERVAL);
         if (retry || interval_ended) && applied > 0 && !just_asked {
-            // A sync limits the entries to apply after a crash. If it fails, the snapshot reports the error.
+            // A sync limits the entries to apply after a crash. If it fails, the snapshot reports
+            // the error.
             if retry
                 || is_worth_a_snapshot(snapshots.current_bytes(), intervals(log.snapshot), unsaved)
                 || machine.sync().await.is_err()
@@ -200,8 +203,8 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
 }
 
 impl Raft {
-    /// Why the last snapshot of this node could not be written, if it failed. Raft continues, but its log grows until a
-    /// retry succeeds.
+    /// Why the last snapshot of this node could not be written, if it failed. Raft continues, but
+    /// its log grows until a retry succeeds.
     pub fn postponed_snapshot(&self) -> Option<String> {
         self.inner.machine.snapshots().postponed()
     }

@@ -25,14 +25,15 @@ use super::{SnapshotContent, SnapshotStore, format};
 
 /// Time limit for writing a chunk, and for the next message of a receiver of version 1.1.
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time limit for a receiver of version 1.0 to check and install the snapshot, without any progress message.
+/// Time limit for a receiver of version 1.0 to check and install the snapshot, without any progress
+/// message.
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 /// Time limit for the receiver's reason after a failed write.
 const REASON_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl NetworkClient {
-    /// Sends a snapshot and returns the receiver's vote. The transfer has no total time limit, whatever openraft's is:
-    /// it continues while it makes progress.
+    /// Sends a snapshot and returns the receiver's vote. The transfer has no total time limit,
+    /// whatever openraft's is: it continues while it makes progress.
     pub(in crate::cluster::raft) async fn send_snapshot(
         &self,
         vote: VoteOf,
@@ -175,9 +176,10 @@ fn replies(reader: ReadHalf<BoxDuplex>, resumable: bool) -> impl Stream<Item = R
     })
 }
 
-/// Reads the file from byte `from` on into `to`. A transfer from the start checks the file, and holds back the last
-/// chunk until all of it is valid, because a damaged snapshot stops receivers of version 1.0. A receiver that resumes
-/// checks the file itself. Errors are about the file. Blocks.
+/// Reads the file from byte `from` on into `to`. A transfer from the start checks the file, and
+/// holds back the last chunk until all of it is valid, because a damaged snapshot stops receivers
+/// of version 1.0. A receiver that resumes checks the file itself. Errors are about the file.
+/// Blocks.
 fn read(
     content: &SnapshotContent,
     meta: &SnapshotMetaOf,

@@ -40,7 +40,8 @@ const BUILD_RETRY: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: Duration::from_secs(60),
 };
-/// Of so many attempts one begins although a file of the last one's size would not fit: the state may have shrunk.
+/// Of so many attempts one begins although a file of the last one's size would not fit: the state
+/// may have shrunk.
 const PROBE_EVERY: u32 = 8;
 
 /// An open snapshot file; it stays readable after it is replaced.
@@ -107,8 +108,8 @@ impl Status {
     }
 }
 
-/// A snapshot in transfer. Its receivers continue with it even if there is a newer one, so that their partial files
-/// stay useful.
+/// A snapshot in transfer. Its receivers continue with it even if there is a newer one, so that
+/// their partial files stay useful.
 struct Outgoing {
     meta: SnapshotMetaOf,
     content: SnapshotContent,
@@ -137,8 +138,9 @@ fn text(e: &io::Error) -> String {
 }
 
 impl SnapshotStore {
-    /// Opens or creates the folder. A snapshot that is newer than the state (`applied`) is installed, because a crash
-    /// has interrupted its installation; a damaged one is left to [`SnapshotStore::check_recoverable`].
+    /// Opens or creates the folder. A snapshot that is newer than the state (`applied`) is
+    /// installed, because a crash has interrupted its installation; a damaged one is left to
+    /// [`SnapshotStore::check_recoverable`].
     pub fn open(kv: Arc<dyn Kv>, folder: &Path, applied: Option<LogIdOf>) -> io::Result<Self> {
         fs::create_dir_all(folder)?;
         for entry in fs::read_dir(folder)? {
@@ -184,8 +186,8 @@ impl SnapshotStore {
         self.status.lock()
     }
 
-    /// Errors when the snapshot is damaged but needed, because entries are missing between the state (`applied`) and
-    /// the log (after `purged`, up to `last`).
+    /// Errors when the snapshot is damaged but needed, because entries are missing between the
+    /// state (`applied`) and the log (after `purged`, up to `last`).
     pub fn check_recoverable(
         &self,
         applied: Option<LogIdOf>,
@@ -215,7 +217,8 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Marks the current snapshot as older than the log: its receiver could not continue with the log.
+    /// Marks the current snapshot as older than the log: its receiver could not continue with the
+    /// log.
     pub fn mark_outdated(&self) {
         let mut status = self.status();
         status.current = None;
@@ -235,8 +238,8 @@ impl SnapshotStore {
             .and_then(|meta| meta.last_log_id)
     }
 
-    /// Builds a snapshot of the state and replaces the current one. After a failure, such as a full disk, the current
-    /// one stays. Blocks.
+    /// Builds a snapshot of the state and replaces the current one. After a failure, such as a full
+    /// disk, the current one stays. Blocks.
     pub fn build(&self) -> io::Result<(SnapshotMetaOf, SnapshotContent)> {
         let _one = self.building.lock();
         let path = self.folder.join(format!("building-{:016x}", random::u64()));
@@ -300,8 +303,8 @@ impl SnapshotStore {
         fs::metadata(self.folder.join(CURRENT)).map_or(0, |found| found.len())
     }
 
-    /// Errors when `more` bytes would leave too little disk space to the log. A failed write to the log stops Raft on
-    /// this master, a snapshot can wait.
+    /// Errors when `more` bytes would leave too little disk space to the log. A failed write to the
+    /// log stops Raft on this master, a snapshot can wait.
     pub fn check_free_space(&self, more: u64) -> io::Result<()> {
         let disk = rustix::fs::statvfs(&self.folder)?;
         let total = disk.f_blocks.saturating_mul(disk.f_frsize);
@@ -341,7 +344,8 @@ impl SnapshotStore {
         Ok(())
     }
 
-    /// Copies the snapshot of another state; returns the file and the batch that replaces the state. Blocks.
+    /// Copies the snapshot of another state; returns the file and the batch that replaces the
+    /// state. Blocks.
     pub fn copy(&self, content: Option<&SnapshotContent>) -> io::Result<(PathBuf, Batch)> {
         let content = content.ok_or_else(|| format::bad("there is no file"))?;
         let path = self.folder.join(format!("copied-{:016x}", random::u64()));
@@ -386,7 +390,8 @@ impl SnapshotStore {
         }
     }
 
-    /// Builds a snapshot if there is no usable one; returns the error message of the interrupted transfer. Blocks.
+    /// Builds a snapshot if there is no usable one; returns the error message of the interrupted
+    /// transfer. Blocks.
     pub fn repair(&self) -> String {
         {
             let status = self.status();
@@ -471,7 +476,8 @@ impl SnapshotStore {
         outgoing.into_iter().chain(arrived).min()
     }
 
-    /// Ends the transfers of snapshots and of entries whose receivers could not continue with the log after `upto`.
+    /// Ends the transfers of snapshots and of entries whose receivers could not continue with the
+    /// log after `upto`.
     pub fn log_purged(&self, upto: u64) {
         self.purging.store(upto, Ordering::Relaxed);
         let mut status = self.status();
@@ -481,7 +487,8 @@ impl SnapshotStore {
             .filter(|outgoing| index(&outgoing.meta) >= upto);
     }
 
-    /// Logs why a snapshot of another master is refused, once for each reason; `None` after one was accepted.
+    /// Logs why a snapshot of another master is refused, once for each reason; `None` after one was
+    /// accepted.
     pub fn refused(&self, why: Option<&str>) {
         let mut status = self.status();
         if let Some(reason) = why

@@ -45,7 +45,8 @@ async fn a_killed_leader_is_replaced_and_comes_back_from_its_disk() {
     masters.start(first).await;
     masters.agree().await;
     assert_eq!(masters.raft(first).state().settings().unwrap().len(), 41);
-    // Restart all at once: acknowledged writes are durable, and no master leads without an election.
+    // Restart all at once: acknowledged writes are durable, and no master leads without an
+    // election.
     let term = masters.raft(first).status().term;
     for n in [1, 2, 3] {
         masters.stop(n).await;
@@ -167,7 +168,8 @@ async fn a_master_that_joins_after_20000_commands_and_a_purge_catches_up_from_a_
             },
         });
         let requests: Vec<Request> = requests.collect();
-        // On a busy machine a proposal may time out; repeating it with the same sequence numbers is safe.
+        // On a busy machine a proposal may time out; repeating it with the same sequence numbers is
+        // safe.
         under_way.push(async move {
             for _ in 0..6 {
                 if raft.propose(requests.clone()).await.is_ok() {

@@ -322,7 +322,8 @@ async fn a_master_whose_log_cannot_be_written_stops_leading_and_reports_why() {
     assert!(tasks.shutdown(PATIENCE).await);
 }
 
-/// openraft stops with the first error that reaches it: that of the append, or of the entries to apply that wait for it.
+/// openraft stops with the first error that reaches it: that of the append, or of the entries to
+/// apply that wait for it.
 #[tokio::test]
 async fn entries_that_wait_for_a_failed_write_report_why_it_failed() {
     let dir = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! Compares the encoding of every small record and message with that of the first release; `golden.txt` only grows.
+//! Compares the encoding of every small record and message with that of the first release;
+//! `golden.txt` only grows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

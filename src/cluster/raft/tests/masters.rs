@@ -1,4 +1,5 @@
-//! A cluster of masters in one process, each with its own folder, that can be stopped, restarted and partitioned.
+//! A cluster of masters in one process, each with its own folder, that can be stopped, restarted
+//! and partitioned.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -157,7 +158,8 @@ impl Masters {
         }
     }
 
-    /// Writes through the leader and retries when it changes, which may happen at any time on a busy machine.
+    /// Writes through the leader and retries when it changes, which may happen at any time on a
+    /// busy machine.
     pub async fn write(&self, key: &str, value: &str) -> u64 {
         let writing = async {
             loop {

@@ -1,4 +1,5 @@
-//! Tests of Raft on real logs and state files, with several masters in one process over a [`test_network`].
+//! Tests of Raft on real logs and state files, with several masters in one process over a
+//! [`test_network`].
 
 mod cluster;
 mod disk;
@@ -105,8 +106,8 @@ async fn start(
 }
 
 impl Raft {
-    /// Starts a change of the voters and stops it halfway: commits the joint membership, but does not propose the one
-    /// with `voters` alone.
+    /// Starts a change of the voters and stops it halfway: commits the joint membership, but does
+    /// not propose the one with `voters` alone.
     pub(crate) async fn change_halfway(&self, voters: impl IntoIterator<Item = NodeId>) {
         let known = self
             .inner

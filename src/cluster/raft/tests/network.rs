@@ -132,7 +132,8 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
     assert_eq!(link.opened.load(Ordering::SeqCst), 2);
 }
 
-/// openraft repeats a failed append at once, and waits for its backoff only when the requests are read.
+/// openraft repeats a failed append at once, and waits for its backoff only when the requests are
+/// read.
 #[tokio::test(start_paused = true)]
 async fn a_master_that_refuses_connections_is_not_dialled_without_a_pause() {
     let mut factory = NetworkFactory {
@@ -159,7 +160,8 @@ async fn a_master_that_refuses_connections_is_not_dialled_without_a_pause() {
     assert_eq!((time::timer_now() - began).as_secs(), 1);
 }
 
-/// Appends 1 MiB to a master that reads 16 KiB after each `pause`. Returns whether it succeeded, and its seconds.
+/// Appends 1 MiB to a master that reads 16 KiB after each `pause`. Returns whether it succeeded,
+/// and its seconds.
 async fn append_slowly(pause: Duration) -> (bool, u64) {
     let (far, mut streams) = mpsc::channel(1);
     let mut factory = NetworkFactory {
@@ -207,14 +209,16 @@ async fn append_slowly(pause: Duration) -> (bool, u64) {
     (appended.is_ok(), (time::timer_now() - began).as_secs())
 }
 
-/// openraft repeats a failed append with the same entries, so a fixed limit would stall the master for good.
+/// openraft repeats a failed append with the same entries, so a fixed limit would stall the master
+/// for good.
 #[tokio::test(start_paused = true)]
 async fn a_large_append_gets_the_time_that_a_slow_link_needs() {
     assert_eq!(append_slowly(Duration::from_millis(250)).await, (true, 16));
     assert_eq!(append_slowly(Duration::from_secs(3_600)).await, (false, 33));
 }
 
-/// A leader that wakes from a pause would take a response from before it as proof that it still leads, and read stale state.
+/// A leader that wakes from a pause would take a response from before it as proof that it still
+/// leads, and read stale state.
 #[tokio::test]
 async fn a_response_does_not_confirm_a_later_append_with_the_same_log_id() {
     for deposed in [true, false] {

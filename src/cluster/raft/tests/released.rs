@@ -1,4 +1,5 @@
-//! Reads logs, states and snapshots of the first release: every record is decoded and encoded to the same bytes.
+//! Reads logs, states and snapshots of the first release: every record is decoded and encoded to
+//! the same bytes.
 
 use std::process::Command;
 

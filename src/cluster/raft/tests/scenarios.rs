@@ -15,7 +15,8 @@ async fn five() -> (Masters, [u8; 5]) {
     (masters, order)
 }
 
-/// openraft#2080: its heartbeats would keep the one follower that it reaches from voting for another.
+/// openraft#2080: its heartbeats would keep the one follower that it reaches from voting for
+/// another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_without_a_majority_lets_its_last_follower_elect_another() {
     let (mut masters, [leader, bridge, one, other, dead]) = five().await;
@@ -30,7 +31,8 @@ async fn a_leader_without_a_majority_lets_its_last_follower_elect_another() {
     masters.end().await;
 }
 
-/// openraft#2091: the master with the newest log is no voter by that log, and the other needs its vote.
+/// openraft#2091: the master with the newest log is no voter by that log, and the other needs its
+/// vote.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_leader_that_restarts_during_its_own_removal_completes_it() {

@@ -1,4 +1,5 @@
-//! `kill -9` at each step of building, receiving and installing a snapshot. The test starts itself as the process to kill.
+//! `kill -9` at each step of building, receiving and installing a snapshot. The test starts itself
+//! as the process to kill.
 
 use std::{
     env,
@@ -28,14 +29,16 @@ impl<S: tracing::Subscriber> tracing_subscriber::Layer<S> for Killer {
         if event.fields().any(|field| field.name() == "snapshot_step")
             && self.0.fetch_sub(1, Ordering::Relaxed) == 0
         {
-            // A slow step: writes that ought to wait for it, such as a purge of the log, get their chance not to.
+            // A slow step: writes that ought to wait for it, such as a purge of the log, get their
+            // chance not to.
             std::thread::park_timeout(Duration::from_millis(100));
             kill_process(getpid(), Signal::KILL).unwrap();
         }
     }
 }
 
-/// Starts a learner, which can get the state only from a snapshot, and stops both masters when it has it.
+/// Starts a learner, which can get the state only from a snapshot, and stops both masters when it
+/// has it.
 async fn catch_up(dir: &Path, leader: &Raft, network: &TestNetwork, tasks: &Tasks) {
     let learner = start(&dir.join("two"), 2, network, BY_HAND, Timing::LAN, tasks)
         .await

@@ -1,4 +1,5 @@
-//! A dead leader is replaced before its lease has expired; one that a single follower cannot reach stays.
+//! A dead leader is replaced before its lease has expired; one that a single follower cannot reach
+//! stays.
 
 use super::{masters::Masters, *};
 
@@ -11,7 +12,8 @@ const PATIENT: Timing = Timing {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_dead_leader_is_replaced_before_its_lease_is_over() {
-    // Of more than two followers, some may grant a new lease to a leader that another one replaces at once.
+    // Of more than two followers, some may grant a new lease to a leader that another one replaces
+    // at once.
     let mut masters = Masters::timed(3, SnapshotPolicy::default(), PATIENT).await;
     for _ in 0..2 {
         let dead = masters.leader(&masters.running()).await;

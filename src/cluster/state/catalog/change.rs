@@ -15,13 +15,14 @@ use crate::dag::parts::Part;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Change {
-    /// Adds entries. An existing one keeps the name and the labels that are not given; empty ones are removed. With a
-    /// `pool`, they get its numbers of copies.
+    /// Adds entries. An existing one keeps the name and the labels that are not given; empty ones
+    /// are removed. With a `pool`, they get its numbers of copies.
     Put {
         entries: Vec<Entry>,
         pool: Option<Pool>,
     },
-    /// Removes entries, with their owners' further pins of the same CIDs; unknown ones are no error.
+    /// Removes entries, with their owners' further pins of the same CIDs; unknown ones are no
+    /// error.
     Remove(Vec<EntryId>),
     /// Removes an owner's pins of these CIDs, plain ones too: all, or those with this name.
     Unpin {
@@ -50,7 +51,8 @@ pub enum Change {
         replaces: Option<String>,
         max_pins: u64,
     },
-    /// Ends the wait of an entry that is still at `cid`. A request fails unless it is complete and within its quota.
+    /// Ends the wait of an entry that is still at `cid`. A request fails unless it is complete and
+    /// within its quota.
     Settle {
         id: EntryId,
         cid: Cid,
@@ -58,7 +60,8 @@ pub enum Change {
     },
     /// Removes some of the entries that have expired by the proposer's clock and by the log's.
     Expire { now_ms: u64 },
-    /// Derives the numbers of copies of these roots again, after the cluster's settings have changed.
+    /// Derives the numbers of copies of these roots again, after the cluster's settings have
+    /// changed.
     Derive(Vec<Cid>),
     /// Keeps a held root in parts, unless it has some already. `hold` is added first, as by `Put`.
     Spread {
@@ -67,7 +70,8 @@ pub enum Change {
         source: Option<PeerId>,
         hold: Option<Box<(Entry, Option<Pool>)>>,
     },
-    /// Ends the whole copies of those of these spread roots whose newest record still has this log index.
+    /// Ends the whole copies of those of these spread roots whose newest record still has this log
+    /// index.
     DropWhole(Vec<(Cid, u64)>),
 }
 

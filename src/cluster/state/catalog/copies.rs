@@ -13,14 +13,16 @@ use crate::cluster::state::{
     settings::Settings,
 };
 
-/// The index of holds by root and pool. With it, a change costs the same however many holds its root has.
+/// The index of holds by root and pool. With it, a change costs the same however many holds its
+/// root has.
 const BY_POOL: &[u8] = b"pin/k";
 /// For each pool but the default one, the number of holds that ask for it.
 const POOL_COUNTS: &[u8] = b"pin/q";
 /// Index rows that are read at once.
 const PAGE: usize = 1_000;
 
-/// Orders pools. Of two with equal numbers the explicit one is stronger, because the settings may fall.
+/// Orders pools. Of two with equal numbers the explicit one is stronger, because the settings may
+/// fall.
 pub(super) fn strength(pool: Pool, settings: Copies) -> (usize, usize, Pool) {
     let copies = pool.copies(settings);
     (copies.target, copies.min, pool)
@@ -73,7 +75,8 @@ impl Catalog<'_> {
             .copies())
     }
 
-    /// The pools that holds ask for, beside the default one. Some have no record while a stronger hold lasts.
+    /// The pools that holds ask for, beside the default one. Some have no record while a stronger
+    /// hold lasts.
     pub fn pools(self) -> Result<BTreeSet<Pool>, StateError> {
         let rows = self
             .0
@@ -116,8 +119,8 @@ impl Catalog<'_> {
         Ok(wanted.filter(|_| wanted != current))
     }
 
-    /// One page of the search for roots whose strongest hold has changed with the settings. It advances `cursor`,
-    /// which starts empty, and returns `None` at the end.
+    /// One page of the search for roots whose strongest hold has changed with the settings. It
+    /// advances `cursor`, which starts empty, and returns `None` at the end.
     pub fn misplaced_roots(self, cursor: &mut Vec<u8>) -> Result<Option<Vec<Cid>>, StateError> {
         let rows = self.0.range(
             META,
@@ -148,7 +151,8 @@ impl Catalog<'_> {
 }
 
 impl Writer<'_, '_> {
-    /// Gives `pool` to the holds of a root, if they have none yet. So either all holds of a root have one, or none.
+    /// Gives `pool` to the holds of a root, if they have none yet. So either all holds of a root
+    /// have one, or none.
     pub(super) fn assign_pool(&mut self, root: &Cid, pool: Pool) -> Result<(), StateError> {
         if !self.catalog().pools_of_root(root)?.is_empty() {
             return Ok(());

@@ -16,7 +16,8 @@ pub const FOLLOWED: &str = "follow";
 /// The start of the owners of pin requests; the name of a token follows.
 pub const REQUESTS: &str = "pinning:";
 
-/// The longest name, in characters as the Pinning Service API counts it; and the longest owner, in bytes.
+/// The longest name, in characters as the Pinning Service API counts it; and the longest owner, in
+/// bytes.
 const MAX_NAME: usize = 255;
 const MAX_KEY_BYTES: usize = 1_024;
 const MAX_LABELS: usize = 32;
@@ -55,10 +56,12 @@ pub struct Entry {
     pub labels: Labels,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_ms: Option<u64>,
-    /// Its own numbers of copies. An entry of feature level 5 gets those of its root before that root's holds change.
+    /// Its own numbers of copies. An entry of feature level 5 gets those of its root before that
+    /// root's holds change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Pool>,
-    /// The holds that it replaces, the oldest first. They keep their roots until `cid` has its copies.
+    /// The holds that it replaces, the oldest first. They keep their roots until `cid` has its
+    /// copies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<Entry>,
     /// What feature level 5 has in place of `replaced`: the root before an update.

@@ -1,6 +1,7 @@
 //! Sans-IO: the keys of entries and their indexes, and reads by them.
 //!
-//! All are in [`META`] under `pin/` and a letter. Every key ends with NUL, the owner, NUL and the entry's key.
+//! All are in [`META`] under `pin/` and a letter. Every key ends with NUL, the owner, NUL and the
+//! entry's key.
 
 use super::{Entry, EntryId, Owner, USER, copies, requests};
 use crate::base::Cid;
@@ -124,7 +125,8 @@ impl Catalog<'_> {
             .collect()
     }
 
-    /// As [`Catalog::keeping`], with the entries of jobs and of parts last: a pinned root may have any number of those.
+    /// As [`Catalog::keeping`], with the entries of jobs and of parts last: a pinned root may have
+    /// any number of those.
     pub fn keeping_jobs_last(self, root: &Cid, limit: usize) -> Result<Vec<Entry>, StateError> {
         let mut ids = self.under(&root_prefix(root), usize::MAX)?;
         ids.sort_by_cached_key(|id| {

@@ -1,6 +1,8 @@
-//! Sans-IO: the catalog's rules and entries at feature level 5, where numbers of copies belong to the CID.
+//! Sans-IO: the catalog's rules and entries at feature level 5, where numbers of copies belong to
+//! the CID.
 //!
-//! A master applies these rules to the log entries from before level 6, as masters of that level do. They must not change.
+//! A master applies these rules to the log entries from before level 6, as masters of that level
+//! do. They must not change.
 
 use std::collections::BTreeSet;
 
@@ -249,8 +251,9 @@ impl EntryContext<'_, '_> {
         Ok(self.done())
     }
 
-    /// Carries a batch of plain pins over to the user's entries, for the CIDs that have entries. Returns the roots to
-    /// [release](Self::release) after the batch, which itself must not remove their records.
+    /// Carries a batch of plain pins over to the user's entries, for the CIDs that have entries.
+    /// Returns the roots to [release](Self::release) after the batch, which itself must not remove
+    /// their records.
     pub(in crate::cluster::state) fn mirror_batch(
         &mut self,
         changes: &[PinChange],

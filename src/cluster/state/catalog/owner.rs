@@ -25,7 +25,8 @@ pub enum Owner {
     Requests(String),
     /// The inputs and the result of the detached job with this id.
     Job(String),
-    /// A job's checkpoint. Slots 0 and 1 take turns, so that one checkpoint is held while the next is copied.
+    /// A job's checkpoint. Slots 0 and 1 take turns, so that one checkpoint is held while the next
+    /// is copied.
     Checkpoint { job: String, slot: u8 },
     /// The versions of `dataset:NAME` or `model:NAME`.
     Versions(String),

@@ -1,7 +1,7 @@
 //! Sans-IO: adds and removes pins.
 //!
-//! An owner's first pin of a CID has the CID as its key. An add under another name that would weaken that pin makes a
-//! further one, whose key also has a hash of its name.
+//! An owner's first pin of a CID has the CID as its key. An add under another name that would
+//! weaken that pin makes a further one, whose key also has a hash of its name.
 
 use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
@@ -47,7 +47,8 @@ impl Entry {
         self.name() != old.name() && (ends_sooner || lowers_copies)
     }
 
-    /// An add without any option asks for the default pool. That does not lower the copies of a pin with a name.
+    /// An add without any option asks for the default pool. That does not lower the copies of a pin
+    /// with a name.
     fn pool_after_adding(&self, asked: Option<Pool>, settings: Copies) -> Pool {
         let current = self.pool.unwrap_or_default();
         match asked {
@@ -65,7 +66,8 @@ impl Entry {
 }
 
 impl Catalog<'_> {
-    /// The entry with this id and its owner's further pins of the same CID: all, or those with this name.
+    /// The entry with this id and its owner's further pins of the same CID: all, or those with this
+    /// name.
     pub fn pins_at(self, id: &EntryId, name: Option<&str>) -> Result<Vec<Entry>, StateError> {
         let mut pins = Vec::from_iter(self.get(id)?);
 
@@ -90,7 +92,8 @@ impl Writer<'_, '_> {
     ) -> Result<Verdict, StateError> {
         let settings = self.catalog().default_copies()?;
 
-        // Each entry has to see the earlier ones, and a refusal has to leave nothing, so they go into a draft first.
+        // Each entry has to see the earlier ones, and a refusal has to leave nothing, so they go
+        // into a draft first.
         let mut draft_view = Overlay::new(&*self.view);
         let mut draft = Writer::new(&mut draft_view, self.now_ms);
         for entry in entries {
@@ -118,7 +121,8 @@ impl Writer<'_, '_> {
         Ok(Ok(()))
     }
 
-    /// The hold that results from adding `entry`: a new one, or the changed one that the entry addresses.
+    /// The hold that results from adding `entry`: a new one, or the changed one that the entry
+    /// addresses.
     pub(super) fn merged(
         &self,
         entry: &Entry,

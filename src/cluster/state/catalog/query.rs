@@ -11,7 +11,8 @@ use crate::cluster::state::{StateError, reader::next_key, records::META};
 /// The most index rows that one page reads.
 const MAX_SCANNED: usize = 10_000;
 
-/// Conditions on entries. A name, owner or label value that ends with `*` matches all that begin so.
+/// Conditions on entries. A name, owner or label value that ends with `*` matches all that begin
+/// so.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filter {
     pub name: Option<String>,
@@ -78,8 +79,8 @@ impl Filter {
 }
 
 impl Catalog<'_> {
-    /// Passes the matches after the cursor to `take` until that returns false, which it does after about `expected`.
-    /// Returns the next cursor unless the list has ended.
+    /// Passes the matches after the cursor to `take` until that returns false, which it does after
+    /// about `expected`. Returns the next cursor unless the list has ended.
     pub fn search(
         self,
         filter: &Filter,

@@ -161,8 +161,8 @@ impl EntryContext<'_, '_> {
         self.put_pin(id, record)
     }
 
-    /// Applies a change of a user's plain pin if its CID has entries, so that it weakens no hold. Returns false
-    /// for a change that concerns one record only.
+    /// Applies a change of a user's plain pin if its CID has entries, so that it weakens no hold.
+    /// Returns false for a change that concerns one record only.
     pub(in crate::cluster::state) fn change_plain_pin(
         &mut self,
         change: &PinChange,
@@ -210,7 +210,8 @@ impl EntryContext<'_, '_> {
         Ok(true)
     }
 
-    /// Gives a plain pin its entry, so that it outlasts those of other owners. Returns the CID's newest record.
+    /// Gives a plain pin its entry, so that it outlasts those of other owners. Returns the CID's
+    /// newest record.
     pub(super) fn adopt(&mut self, cid: &Cid) -> Result<Option<PinId>, StateError> {
         let Some((id, pin)) = self.records_of(cid)?.pop() else {
             return Ok(None);

@@ -1,7 +1,8 @@
-//! Sans-IO: replaces one hold by another: `pin update`, a followed name that moves, a replaced pin request.
+//! Sans-IO: replaces one hold by another: `pin update`, a followed name that moves, a replaced pin
+//! request.
 //!
-//! The new hold carries the old one, which keeps its root. The old one goes when the new root has its copies, and comes
-//! back when the new hold fails or is withdrawn.
+//! The new hold carries the old one, which keeps its root. The old one goes when the new root has
+//! its copies, and comes back when the new hold fails or is withdrawn.
 
 use std::mem;
 
@@ -11,7 +12,8 @@ use super::{Entry, EntryId, FOLLOWED, Progress, RequestState, Writer, change::Ve
 use crate::base::{Cid, Kind};
 use crate::cluster::state::StateError;
 
-/// The most holds that one replacement carries: the last that is known to be complete, and the newest ones.
+/// The most holds that one replacement carries: the last that is known to be complete, and the
+/// newest ones.
 const MAX_REPLACED: usize = 8;
 
 impl Entry {
@@ -26,7 +28,8 @@ impl Entry {
     pub(super) fn replace(&mut self, old: &Entry) {
         self.replaced = old.history();
 
-        // A name may move faster than its content is copied, and no command has acknowledged the roots in between.
+        // A name may move faster than its content is copied, and no command has acknowledged the
+        // roots in between.
         if self.id.owner == FOLLOWED {
             self.replaced.truncate(1);
         }
@@ -37,7 +40,8 @@ impl Entry {
         }
     }
 
-    /// Of a series of requests only the oldest can have been `pinned`, and only it counts for the quota.
+    /// Of a series of requests only the oldest can have been `pinned`, and only it counts for the
+    /// quota.
     pub(super) fn replace_request(&mut self, old: &Entry) {
         self.replaced = old.history();
         self.replaced.truncate(1);
@@ -134,7 +138,8 @@ impl Writer<'_, '_> {
         self.insert(&new)
     }
 
-    /// Ends the wait of an entry: it releases the holds that it replaces, or gives them back if it has failed.
+    /// Ends the wait of an entry: it releases the holds that it replaces, or gives them back if it
+    /// has failed.
     pub(super) fn settle(
         &mut self,
         id: &EntryId,
@@ -186,7 +191,8 @@ impl Writer<'_, '_> {
     fn restore(&mut self, mut holds: Vec<Entry>) -> Result<(), StateError> {
         while let Some(mut hold) = holds.pop() {
             if hold.request.is_none() {
-                // Its owner may have pinned the CID again meanwhile. Under the same name, the later add counts.
+                // Its owner may have pinned the CID again meanwhile. Under the same name, the later
+                // add counts.
                 let first_id = EntryId::new(&hold.id.owner, hold.cid);
                 if !self
                     .catalog()

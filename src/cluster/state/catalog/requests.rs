@@ -1,4 +1,5 @@
-//! Sans-IO: the requests of the Pinning Service API: their states, their owners' quotas, and lists of them.
+//! Sans-IO: the requests of the Pinning Service API: their states, their owners' quotas, and lists
+//! of them.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,8 +12,8 @@ use crate::cluster::state::{
     records::{self, META},
 };
 
-/// An owner's requests, the newest first. A list has to count all matches, so the rows have what most filters need: the
-/// state, a checksum of the CID, and the name.
+/// An owner's requests, the newest first. A list has to count all matches, so the rows have what
+/// most filters need: the state, a checksum of the CID, and the name.
 const BY_AGE: &[u8] = b"pin/t";
 const USAGE: &[u8] = b"pin/u";
 /// Index rows that are read at once.
@@ -35,7 +36,8 @@ pub struct PinRequest {
     pub state: RequestState,
     /// Peers that have the content.
     pub origins: Vec<Multiaddr>,
-    /// What it uses of the quota: the size of its DAG, and until that is known, of the one that it replaces.
+    /// What it uses of the quota: the size of its DAG, and until that is known, of the one that it
+    /// replaces.
     pub bytes: u64,
     /// The owner's quota when it was made.
     pub max_bytes: Option<u64>,
@@ -249,7 +251,8 @@ impl Writer<'_, '_> {
         replaces: Option<&str>,
         max_pins: u64,
     ) -> Result<Verdict, StateError> {
-        // A failed replacement is listed beside the request that it gives back, so replacements can add to the count.
+        // A failed replacement is listed beside the request that it gives back, so replacements can
+        // add to the count.
         let usage = self.catalog().usage(&entry.id.owner)?;
         if usage.pins > max_pins && self.catalog().get(&entry.id)?.is_none() {
             return Ok(usage.refusal());
@@ -271,7 +274,8 @@ impl Writer<'_, '_> {
                 && entry.cid == *root
             {
                 request.state = RequestState::Pinning;
-                // It has passed its quota once, and a failure would release the rest of its content.
+                // It has passed its quota once, and a failure would release the rest of its
+                // content.
                 request.max_bytes = None;
             }
         };

@@ -1,7 +1,9 @@
-//! Sans-IO: roots that are kept in parts. Each part is a hold that its root owns, with the root's numbers of copies.
+//! Sans-IO: roots that are kept in parts. Each part is a hold that its root owns, with the root's
+//! numbers of copies.
 //!
-//! A part may be spread in turn, and several roots may hold one part. When a spread root's record moves or goes, its
-//! parts follow. One log entry does that for a limited number of parts, and the leader has the rest done.
+//! A part may be spread in turn, and several roots may hold one part. When a spread root's record
+//! moves or goes, its parts follow. One log entry does that for a limited number of parts, and the
+//! leader has the rest done.
 
 use std::collections::BTreeSet;
 
@@ -35,7 +37,8 @@ pub struct Spread {
     pub parts: Vec<Part>,
     /// The member that probably has the content of parts without a copy.
     pub source: Option<PeerId>,
-    /// Whether members may have whole copies from before. They keep those until the parts are copied.
+    /// Whether members may have whole copies from before. They keep those until the parts are
+    /// copied.
     pub keeps_whole: bool,
 }
 
@@ -226,7 +229,8 @@ impl EntryContext<'_, '_> {
         Ok(())
     }
 
-    /// Holds the parts of a root in the pool of its record, or releases them if it has none. Returns their number.
+    /// Holds the parts of a root in the pool of its record, or releases them if it has none.
+    /// Returns their number.
     fn update_parts(&mut self, root: Cid) -> Result<usize, StateError> {
         let Some(Spread { parts, .. }) = Catalog(self.view).spread(&root)? else {
             return Ok(0);
@@ -267,7 +271,8 @@ impl EntryContext<'_, '_> {
     }
 }
 
-/// The spread root whose holds on its parts a change would alter. Only the state machine may do that.
+/// The spread root whose holds on its parts a change would alter. Only the state machine may do
+/// that.
 pub(super) fn touched_whole(change: &Change) -> Option<Cid> {
     let owners: Vec<&String> = match change {
         Change::Put { entries, .. } => entries.iter().map(|entry| &entry.id.owner).collect(),

@@ -1,4 +1,5 @@
-//! Formats of log entries and records: compatible with the first release, unknown fields refused, the feature level.
+//! Formats of log entries and records: compatible with the first release, unknown fields refused,
+//! the feature level.
 
 use std::fmt::Write;
 
@@ -227,7 +228,8 @@ fn the_log_and_the_tables_have_the_bytes_of_the_first_release() {
     );
 }
 
-/// Copies of `value`, each with one unknown field in one of its maps or one more element in one of its lists.
+/// Copies of `value`, each with one unknown field in one of its maps or one more element in one of
+/// its lists.
 fn with_unknown_fields(value: &Value) -> Vec<Value> {
     let mut out = Vec::new();
     match value {
@@ -285,7 +287,8 @@ fn records_with_an_unknown_field_are_refused() {
     check_unknown_fields_refused(&task_row());
     check_unknown_fields_refused(&pin());
     check_unknown_fields_refused(&reply());
-    // Inside an entry an unknown command keeps its bytes: the leader does not log it, and a node that applies it stops.
+    // Inside an entry an unknown command keeps its bytes: the leader does not log it, and a node
+    // that applies it stops.
     let Value::Map(mut kind) = Value::serialized(&Command::Drain { node: FOUNDER }).unwrap() else {
         panic!()
     };
@@ -348,7 +351,8 @@ fn the_feature_level_rises_by_one_unless_a_member_was_admitted_meanwhile() {
         [2, 0, 0, 0, 1],
         "builds without levels refuse a record of version 2"
     );
-    // A repeated command, as after a lost reply, changes nothing, and later commands work as before.
+    // A repeated command, as after a lost reply, changes nothing, and later commands work as
+    // before.
     assert!(matches!(world.one(raise(1, seen)), Reply::Done { .. }));
     world.submit(1);
     assert_eq!(

@@ -1,4 +1,5 @@
-//! Property tests: random sequences of commands keep the state machine's invariants after every entry.
+//! Property tests: random sequences of commands keep the state machine's invariants after every
+//! entry.
 
 use std::collections::BTreeSet;
 
@@ -6,8 +7,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// Random commands over few ids, so that they interact. Node numbers and fences come from a small range that has
-/// current, old and wrong ones.
+/// Random commands over few ids, so that they interact. Node numbers and fences come from a small
+/// range that has current, old and wrong ones.
 fn any_command() -> impl Strategy<Value = Command> {
     let node = || (2u64..40).prop_map(|i| NodeId::new(FIRST_EPOCH, i));
     let task = || (0u8..6).prop_map(|n| spec(n, START_MS + 40_000 + u64::from(n) * 10_000).id());
@@ -70,7 +71,8 @@ fn any_command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// A test step. Random commands rarely assign or complete a task, so two variants read the current state to do it.
+/// A test step. Random commands rarely assign or complete a task, so two variants read the current
+/// state to do it.
 #[derive(Clone, Debug)]
 enum Step {
     Random(Vec<(Option<(u8, u8)>, Command)>),
@@ -235,8 +237,8 @@ proptest! {
                 {
                     prop_assert!(given.insert(*node), "{node} was given twice");
                 }
-                // Replies are kept for an hour, longer than this test's time: a repeated request always gets the same
-                // one.
+                // Replies are kept for an hour, longer than this test's time: a repeated request
+                // always gets the same one.
                 if request.client != [0; 16] && !matches!(reply, Reply::Refused { .. }) {
                     let first = answered.entry((request.client, request.sequence)).or_insert_with(|| reply.clone());
                     prop_assert_eq!(first, reply);

@@ -353,7 +353,8 @@ fn a_completion_and_its_pin_are_one_step_and_a_late_one_is_stale() {
         (pins[0].1.holders.as_slice(), pins[0].1.index),
         (&[b][..], index)
     );
-    // A repeated report, as after a lost acknowledgement, gets the same reply. A different one is stale.
+    // A repeated report, as after a lost acknowledgement, gets the same reply. A different one is
+    // stale.
     assert_eq!(machine.one(complete(second, b, success(2))), done);
     assert_eq!(machine.one(complete(second, b, success(3))), Reply::Stale);
     assert_eq!(machine.one(Command::Cancel { task }), done);
@@ -417,7 +418,8 @@ fn one_entry_may_accept_and_assign_a_task_but_assigns_it_once() {
         (Some(Kind::Conflict), Some(Kind::Conflict))
     );
     assert!(done.events.is_empty());
-    // With a draining worker the task is accepted and stays pending; a refused spec is not assigned.
+    // With a draining worker the task is accepted and stays pending; a refused spec is not
+    // assigned.
     machine.one(Command::Drain { node: w2 });
     let (task, commands) = both(2, w2);
     let done = machine.entry(once(commands));
@@ -549,7 +551,8 @@ fn specs_expire_by_the_entrys_time_and_their_records_an_hour_later() {
         ..spec(4, START_MS + 1_000)
     };
     assert_eq!(kind(&machine.one(submit(&foreign))), Some(Kind::Invalid));
-    // After its deadline the task ends; an hour later its record may be removed, and the spec is refused as expired.
+    // After its deadline the task ends; an hour later its record may be removed, and the spec is
+    // refused as expired.
     machine.time_ms = START_MS + 1_000;
     machine.one(Command::Expire {
         leases: vec![],
@@ -742,7 +745,8 @@ fn a_pin_is_superseded_only_by_one_that_is_still_newer() {
         cid: cid(1),
         holders: Vec::new(),
     };
-    // The changes that users make between the leader's decision and its log entry, and the pins that remain.
+    // The changes that users make between the leader's decision and its log entry, and the pins
+    // that remain.
     for (meanwhile, left) in [
         (vec![], vec![new]),
         (vec![put(old)], vec![old, new]),

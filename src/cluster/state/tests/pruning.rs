@@ -21,7 +21,8 @@ impl TestMachine {
         machine
     }
 
-    /// Submits a task and, if it is new, ends it with `outcome`. Returns the reply to the submission.
+    /// Submits a task and, if it is new, ends it with `outcome`. Returns the reply to the
+    /// submission.
     fn run(&mut self, spec: &TaskSpec, outcome: Outcome) -> Reply {
         let reply = self.one(Command::Submit {
             task: spec.id(),

@@ -12,8 +12,8 @@ use crate::cluster::raft::ProposeError;
 use crate::cluster::state::{Command, Reply};
 
 impl Leader {
-    /// Proposes a spec. When a worker is free for a task without input, the same entry assigns it, which saves one
-    /// round of disk writes.
+    /// Proposes a spec. When a worker is free for a task without input, the same entry assigns it,
+    /// which saves one round of disk writes.
     pub(super) fn submit(&mut self, task: TaskId, spec: TaskSpec, answer: Option<SubmitReply>) {
         if spec.params.contains_key(BULK) {
             self.prefetch.bulk_submitted(boot_ms());
@@ -54,8 +54,8 @@ impl Leader {
         self.choose_at_once(Demand::of(spec), boot_ms())
     }
 
-    /// A spec's proposal ended: a submitter by RPC gets the reply, one by gossip a receipt. If the assignment failed,
-    /// the task is queued.
+    /// A spec's proposal ended: a submitter by RPC gets the reply, one by gossip a receipt. If the
+    /// assignment failed, the task is queued.
     pub(super) fn submitted(
         &mut self,
         submission: Submission,
@@ -130,7 +130,8 @@ impl Leader {
         self.start(async move { Completion::Assigned(tasks, proposal.await) });
     }
 
-    /// A proposal of assignments ended. Log events announce those that succeeded; the other tasks are queued again.
+    /// A proposal of assignments ended. Log events announce those that succeeded; the other tasks
+    /// are queued again.
     pub(super) fn assigned(
         &mut self,
         tasks: Vec<TaskId>,

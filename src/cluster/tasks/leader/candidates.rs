@@ -1,4 +1,5 @@
-//! Candidates for a task: workers, or masters while no worker can run it. Fails tasks whose kind no member runs.
+//! Candidates for a task: workers, or masters while no worker can run it. Fails tasks whose kind no
+//! member runs.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -37,7 +38,8 @@ impl Leader {
             .any(|node| !self.draining.contains(&node))
     }
 
-    /// The role that gets tasks of this kind: masters only while no worker runs it and none is returning.
+    /// The role that gets tasks of this kind: masters only while no worker runs it and none is
+    /// returning.
     pub(super) fn role_for(&self, kind: &str, now: u64) -> Role {
         let on_masters = !self.runs_on_workers(kind)
             && self.view.is_offered_by(Role::Master, kind)
@@ -111,8 +113,9 @@ impl Leader {
         names.into_iter().map(str::to_owned).collect()
     }
 
-    /// The error when no member runs this kind. `None` when one may: a worker that has not reported its kinds yet or,
-    /// in a cluster without workers, the first to join, unless the kind looks like a misspelling.
+    /// The error when no member runs this kind. `None` when one may: a worker that has not reported
+    /// its kinds yet or, in a cluster without workers, the first to join, unless the kind looks
+    /// like a misspelling.
     pub(super) fn refusal(&self, kind: &str) -> Option<String> {
         if !self.ready || self.runs(kind) {
             return None;
@@ -125,8 +128,8 @@ impl Leader {
         (sure && !known.iter().any(|k| k == kind)).then(|| kinds::unknown(kind, &known))
     }
 
-    /// Fails an accepted task that no member runs: this master assigns it to itself, so that the log records the
-    /// reason.
+    /// Fails an accepted task that no member runs: this master assigns it to itself, so that the
+    /// log records the reason.
     pub(super) fn refuse(&mut self, record: &TaskRecord, why: String) -> bool {
         let Some(node) = self.link.node.filter(|node| !self.draining.contains(node)) else {
             return false;

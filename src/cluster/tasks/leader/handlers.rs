@@ -1,4 +1,5 @@
-//! What the leader knows of members' handlers: which would run a task, which version is gone, which kind is suspended.
+//! What the leader knows of members' handlers: which would run a task, which version is gone, which
+//! kind is suspended.
 
 use super::{
     candidates::AbsentWorkers,
@@ -14,7 +15,8 @@ use crate::cluster::model::{
     refused,
 };
 
-/// A member announces a new version with its next heartbeat; a task may name it this much earlier, in milliseconds.
+/// A member announces a new version with its next heartbeat; a task may name it this much earlier,
+/// in milliseconds.
 const ANNOUNCE_MS: u64 = 4_000;
 
 impl Leader {

@@ -1,4 +1,5 @@
-//! The leases of one leadership. Sessions renew them without the leader task, so a busy scheduler loses no worker.
+//! The leases of one leadership. Sessions renew them without the leader task, so a busy scheduler
+//! loses no worker.
 
 use std::sync::Arc;
 
@@ -11,10 +12,12 @@ use crate::cluster::model::{Fence, TaskId};
 use crate::cluster::raft::Raft;
 use crate::cluster::tasks::plan::lease::{Leases, Reconciled};
 
-/// An assignment sent this long ago that the worker does not list as running is sent again, in milliseconds.
+/// An assignment sent this long ago that the worker does not list as running is sent again, in
+/// milliseconds.
 pub(super) const RESEND_MS: u64 = 3_000;
-/// Heartbeats are acknowledged this long after a majority confirmed the leader, in milliseconds. With the worker's 7.5
-/// s it stays below the lease, so a replaced leader cannot renew a worker's leases.
+/// Heartbeats are acknowledged this long after a majority confirmed the leader, in milliseconds.
+/// With the worker's 7.5 s it stays below the lease, so a replaced leader cannot renew a worker's
+/// leases.
 const CONFIRMED_MS: u64 = 2_000;
 
 #[derive(Debug, Default)]

@@ -1,4 +1,5 @@
-//! Finds the members that store a task's input, by asking a few likely ones. Start with [`Leader::review`].
+//! Finds the members that store a task's input, by asking a few likely ones. Start with
+//! [`Leader::review`].
 
 use std::{collections::BTreeSet, hash::Hash, mem, num::NonZeroUsize, sync::Arc};
 
@@ -19,10 +20,12 @@ use crate::cluster::tasks::plan::{prefetch::MAX_WINDOW, scheduler::PATIENCE_MS};
 
 /// Most members that are asked for one input. If no more can run the task, all are.
 pub(super) const MAX_ASKED: usize = 8;
-/// How long a task without a known holder waits for a likely one's answer, in milliseconds. Only busy machines need that
-/// long, and waiting costs less than moving the input. No task waits for a member that has answered nothing for so long.
+/// How long a task without a known holder waits for a likely one's answer, in milliseconds. Only
+/// busy machines need that long, and waiting costs less than moving the input. No task waits for a
+/// member that has answered nothing for so long.
 const ANSWER_TIMEOUT_MS: u64 = 1_000;
-/// How long it waits for other answers: of a less loaded member once a holder is known, or of one asked by chance.
+/// How long it waits for other answers: of a less loaded member once a holder is known, or of one
+/// asked by chance.
 const GRACE_MS: u64 = 50;
 /// Slots of a session's queue that holder queries leave free for other messages.
 const RESERVED_SLOTS: usize = 3 * MAX_WINDOW;
@@ -55,12 +58,14 @@ impl<K: Hash + Eq> RecentHolders<K> {
     }
 }
 
-/// The question which members store a task's input. Answers count for as long as the task is queued.
+/// The question which members store a task's input. Answers count for as long as the task is
+/// queued.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Query {
     pub id: u64,
     asked_ms: u64,
-    /// The likely holders, connected or not; `None` if all members that can run the task were asked.
+    /// The likely holders, connected or not; `None` if all members that can run the task were
+    /// asked.
     likely: Option<Vec<NodeId>>,
     unanswered: Vec<NodeId>,
     /// The workers that would have been asked, and are about to connect.
@@ -76,7 +81,8 @@ impl Query {
 }
 
 impl Leader {
-    /// Decides what a queued task waits for: its next attempt, answers, a holder's slot or any slot.
+    /// Decides what a queued task waits for: its next attempt, answers, a holder's slot or any
+    /// slot.
     pub(super) fn review(&mut self, key: QueueKey, now: u64) -> Option<Wait> {
         let task = self.pending.queue.get(&key)?;
         if task.not_before_ms > 0
@@ -272,8 +278,8 @@ impl Leader {
         likely.extend(self.view.nodes.get(&author));
         likely.extend(self.input_holders.of(cid));
 
-        // The log does not name what is inside a pin. But the inputs of one job tend to have the same holders, and asking
-        // all members in turn finds those.
+        // The log does not name what is inside a pin. But the inputs of one job tend to have the
+        // same holders, and asking all members in turn finds those.
         let mut guessed = Vec::new();
         if !is_recorded {
             guessed.extend(self.author_holders.of(&author));
@@ -341,7 +347,8 @@ impl Leader {
         self.pending.review_now(key);
     }
 
-    /// Repeats the queries that the members with a new session would have got, in one pass over the queue.
+    /// Repeats the queries that the members with a new session would have got, in one pass over the
+    /// queue.
     pub(super) fn ask_new_sessions(&mut self) {
         let new: BTreeSet<NodeId> = mem::take(&mut self.new_sessions);
         if new.is_empty() {

@@ -1,6 +1,8 @@
-//! Sans-IO: the queued tasks by what they wait for, so that a round reads only the first tasks of a few lanes.
+//! Sans-IO: the queued tasks by what they wait for, so that a round reads only the first tasks of a
+//! few lanes.
 //!
-//! A lane has the tasks of one class that wait for the same members. If its first task finds no slot, neither do the others.
+//! A lane has the tasks of one class that wait for the same members. If its first task finds no
+//! slot, neither do the others.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -249,8 +249,8 @@ impl Leader {
         self.heartbeats.leases()
     }
 
-    /// Rebuilds everything from the replicated state, at the start and after missed events. Leases start anew. After an
-    /// error it is read again when the leadership is next confirmed.
+    /// Rebuilds everything from the replicated state, at the start and after missed events. Leases
+    /// start anew. After an error it is read again when the leadership is next confirmed.
     pub fn reload(&mut self) {
         if let Err(e) = self.read_state() {
             tracing::error!("the cluster's state cannot be read and is read again later: {e}");
@@ -551,7 +551,8 @@ impl Leader {
             Ok(Some(mut record))
                 if record.fence == Some(fence) && record.state == TaskState::Assigned =>
             {
-                // Workers of the first release, which do not prefetch, would pass it to the handler.
+                // Workers of the first release, which do not prefetch, would pass it to the
+                // handler.
                 if record.attempts > 1
                     && self
                         .sessions
@@ -638,7 +639,8 @@ impl Leader {
                                 self.input_holders.note(input, node);
                             }
                         }
-                        // Submitters by RPC ask for the outcome by RPC. Of an earlier leader's tasks only jobs are known to.
+                        // Submitters by RPC ask for the outcome by RPC. Of an earlier leader's
+                        // tasks only jobs are known to.
                         let in_job = record.spec.params.contains_key(IN_JOB);
                         if self
                             .submitted_via

@@ -1,6 +1,8 @@
-//! Sans-IO: the scheduler's view of the members: which workers the log has, which are absent, and what each offers.
+//! Sans-IO: the scheduler's view of the members: which workers the log has, which are absent, and
+//! what each offers.
 //!
-//! Log events and sessions change one member at a time, so no question about a task reads the member table.
+//! Log events and sessions change one member at a time, so no question about a task reads the
+//! member table.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -22,7 +24,8 @@ pub(super) struct MemberView {
     pub expected: BTreeSet<NodeId>,
     /// The workers that never had a session with this leader.
     pub unreported: BTreeSet<NodeId>,
-    /// The kinds and features of every member that had a session with this leader, until its removal.
+    /// The kinds and features of every member that had a session with this leader, until its
+    /// removal.
     pub reported: BTreeMap<NodeId, Vec<String>>,
     /// How many members have reported each kind.
     pub kinds: BTreeMap<String, usize>,

@@ -1,9 +1,10 @@
 //! The leader task, which schedules tasks. Runs on every master, acts on the leader only.
 //!
-//! Sessions, leases and input holders live in memory only: a new leader gathers them anew and first renews every lease.
-//! Start with [`leader_core`]. [`member_view`], [`slots`], [`holders`] and [`lanes`] are the views that spare it all scans.
-//! [`quota`], [`turns`], [`queue`], [`candidates`], [`round`] and [`assignment`] schedule, [`periodic`]
-//! and [`retention`] are timed work, [`receipts`], [`pending_reason`] and [`explanation`] answer submitters.
+//! Sessions, leases and input holders live in memory only: a new leader gathers them anew and first
+//! renews every lease. Start with [`leader_core`]. [`member_view`], [`slots`], [`holders`] and
+//! [`lanes`] are the views that spare it all scans. [`quota`], [`turns`], [`queue`],
+//! [`candidates`], [`round`] and [`assignment`] schedule, [`periodic`] and [`retention`] are timed
+//! work, [`receipts`], [`pending_reason`] and [`explanation`] answer submitters.
 
 mod assignment;
 mod candidates;
@@ -129,10 +130,12 @@ pub enum LeaderMsg {
         task: TaskId,
         /// The spec.
         signed: Box<SignedSpec>,
-        /// Whether it was published for the masters alone, so that only its author gets the receipts.
+        /// Whether it was published for the masters alone, so that only its author gets the
+        /// receipts.
         masters_only: bool,
     },
-    /// A verified spec submitted by RPC. The submitter waits for `answer`; a master that does not lead drops it.
+    /// A verified spec submitted by RPC. The submitter waits for `answer`; a master that does not
+    /// lead drops it.
     Submit {
         /// The task's id.
         task: TaskId,
@@ -173,7 +176,8 @@ pub async fn run(
                 msg = inbox.recv() => match msg {
                     // A follower sends no receipt; it keeps the spec in case it becomes the leader.
                     Some(LeaderMsg::Spec { task, signed, .. }) => unaccepted.remember(task, *signed, boot_ms()),
-                    // Dropping a session or an answer makes the worker or submitter look for the leader.
+                    // Dropping a session or an answer makes the worker or submitter look for the
+                    // leader.
                     Some(_) => {}
                     None => return,
                 },
@@ -270,7 +274,8 @@ async fn run_as_leader(
             }
         }
 
-        // Events come first, so that the views have every change that the sender of a message has seen.
+        // Events come first, so that the views have every change that the sender of a message has
+        // seen.
         let messages = inbox.len();
         for _ in 0..events.len() {
             match events.try_recv() {

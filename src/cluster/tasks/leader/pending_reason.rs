@@ -13,7 +13,8 @@ const ADD_WORKER: &str = "to let a worker in: 'ipfs-kit cluster token create --r
 const MAX_NAMED: usize = 3;
 
 impl Leader {
-    /// Why a task has not ended, or why its published spec was refused; `None` when it simply runs or is about to.
+    /// Why a task has not ended, or why its published spec was refused; `None` when it simply runs
+    /// or is about to.
     pub(super) fn pending_reason(&mut self, task: &TaskId) -> Option<String> {
         let Some(record) = self.raft.state().task(task).ok().filter(|_| self.ready)? else {
             return self.refused_specs.peek(task).cloned();

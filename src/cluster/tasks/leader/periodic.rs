@@ -21,7 +21,8 @@ pub(super) const TICK: Duration = Duration::from_millis(100);
 const FORGET_MS: u64 = 60_000;
 /// The ticks between checks whether the holders that tasks wait for have fallen silent.
 const HOLDER_TICKS: u64 = 10;
-/// The ticks after which the indexes of free slots are dropped: their classes may be unused, and failures forgotten.
+/// The ticks after which the indexes of free slots are dropped: their classes may be unused, and
+/// failures forgotten.
 const INDEX_TICKS: u64 = 100;
 /// Most tasks or leases expired by one command.
 const MAX_EXPIRE: usize = 500;
@@ -96,7 +97,8 @@ impl Leader {
         });
     }
 
-    /// The attempts of a member that another can repeat. A task's last attempt waits for the member, or for its lease.
+    /// The attempts of a member that another can repeat. A task's last attempt waits for the
+    /// member, or for its lease.
     fn returnable(&self, node: NodeId) -> Vec<(TaskId, Fence)> {
         let mut leases = self.leases().of(node);
         leases
@@ -104,7 +106,8 @@ impl Leader {
         leases
     }
 
-    /// The command that returns attempts; until the feature level allows it, their leases expire early.
+    /// The command that returns attempts; until the feature level allows it, their leases expire
+    /// early.
     fn return_command(&self, attempts: &[(TaskId, Fence)]) -> Command {
         let command = Command::Return {
             attempts: attempts.to_vec(),
@@ -136,7 +139,8 @@ impl Leader {
             .flat_map(|node| self.returnable(*node))
             .take(MAX_EXPIRE)
             .collect();
-        // The log's time, which the entry will carry: by a clock ahead of it, tasks would expire too early.
+        // The log's time, which the entry will carry: by a clock ahead of it, tasks would expire
+        // too early.
         let overdue = self
             .deadlines
             .range(..=(self.raft.now_ms(), TaskId([0xff; 32])));

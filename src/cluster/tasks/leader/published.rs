@@ -13,7 +13,8 @@ use crate::cluster::model::{
 };
 use crate::cluster::tasks::topics::Audience;
 
-/// What a refusal takes from its author's bucket: ten a second, 40 at once. All authors together get twenty times that.
+/// What a refusal takes from its author's bucket: ten a second, 40 at once. All authors together
+/// get twenty times that.
 const REFUSAL_COST: f64 = 20.0;
 /// Longest reason of a refusal, in characters.
 const MAX_REASON: usize = 512;

@@ -1,5 +1,5 @@
-//! The leader's queue: a bounded part of the pending tasks of the replicated state, in the order of their turns. Start with
-//! [`Leader::enqueue`] and [`Leader::refill`].
+//! The leader's queue: a bounded part of the pending tasks of the replicated state, in the order of
+//! their turns. Start with [`Leader::enqueue`] and [`Leader::refill`].
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -21,12 +21,13 @@ use crate::cluster::model::{TaskId, TaskRecord, TaskState, handlers::BYTES};
 use crate::cluster::state::StateError;
 use crate::cluster::tasks::plan::prefetch::RETURNED;
 
-/// Most new tasks in the queue; more stay in the replicated state. A refill may add as many again, so that new tasks do
-/// not always come first.
+/// Most new tasks in the queue; more stay in the replicated state. A refill may add as many again,
+/// so that new tasks do not always come first.
 const MAX_QUEUE: usize = 2_000;
 /// Most queued tasks that no connected member can run, so that they do not block the others.
 const MAX_IDLE: usize = MAX_QUEUE / 2;
-/// So many tasks of each class get into a full queue, since other workers may run them than its backlog.
+/// So many tasks of each class get into a full queue, since other workers may run them than its
+/// backlog.
 const CLASS_SHARE: usize = 256;
 /// The interval between refills of the queue from the replicated state.
 pub(super) const REFILL: Duration = Duration::from_secs(5);
@@ -129,8 +130,8 @@ impl PendingTasks {
             .rfind(|(_, waiting)| self.large_classes == 0 || is_large(waiting))
     }
 
-    /// Whether a task gets into a full queue: its class has less than its share and another has more, or its turn is before
-    /// that of the task that it displaces.
+    /// Whether a task gets into a full queue: its class has less than its share and another has
+    /// more, or its turn is before that of the task that it displaces.
     fn displaces(&self, record: &TaskRecord) -> bool {
         let turn = self.turns.next(record);
         self.large_classes > 0 && self.turns.waiting(turn.class) < CLASS_SHARE
@@ -165,8 +166,8 @@ impl PendingTasks {
         self.in_flight.contains_key(task)
     }
 
-    /// Whether the member held the input to which the task was assigned; `None` without an input, and if an earlier
-    /// leader assigned it.
+    /// Whether the member held the input to which the task was assigned; `None` without an input,
+    /// and if an earlier leader assigned it.
     pub fn was_held(&self, task: &TaskId) -> Option<bool> {
         self.held.get(task).copied()
     }
@@ -176,7 +177,8 @@ impl PendingTasks {
         self.forget(task);
     }
 
-    /// After missed events: drops the assignments of tasks that are neither `pending` nor being submitted.
+    /// After missed events: drops the assignments of tasks that are neither `pending` nor being
+    /// submitted.
     pub fn settle(&mut self, pending: impl Fn(&TaskId) -> bool) {
         self.in_flight.retain(|task, _| pending(task));
         self.held.clear();
@@ -288,7 +290,8 @@ impl Leader {
         self.pending.len() < if runs { most } else { MAX_IDLE }
     }
 
-    /// Fills the queue with pending tasks of the replicated state; the next call continues where this one stopped.
+    /// Fills the queue with pending tasks of the replicated state; the next call continues where
+    /// this one stopped.
     pub fn refill(&mut self) {
         self.last_refill_ms = boot_ms();
         self.pending.turns.tidy();
@@ -373,7 +376,8 @@ impl Leader {
         Ok(full)
     }
 
-    /// Reads a page behind a full queue for the tasks of other authors and classes, which a new leader has never enqueued.
+    /// Reads a page behind a full queue for the tasks of other authors and classes, which a new
+    /// leader has never enqueued.
     fn search_backlog(&mut self, classes: &mut HashMap<TaskClass, bool>) -> Result<(), StateError> {
         let after = self.pending.search_cursor.or(self.pending.cursor);
         let page = self
@@ -442,7 +446,8 @@ mod tests {
         specs.iter().map(TaskSpec::id).collect()
     }
 
-    /// A second leader on the state of `master`, with a worker that only it knows and that runs `slow` and `quick`.
+    /// A second leader on the state of `master`, with a worker that only it knows and that runs
+    /// `slow` and `quick`.
     async fn leader_beside(master: &Node) -> Leader {
         master.cluster.init().await.unwrap();
         let mut leader = Leader::new(&master.services().tasks, tokio::sync::mpsc::channel(1).0);

@@ -1,4 +1,5 @@
-//! A quota of unfinished tasks for each author (`tasks.per_author`), so that one author cannot fill the cluster.
+//! A quota of unfinished tasks for each author (`tasks.per_author`), so that one author cannot fill
+//! the cluster.
 
 use std::collections::HashMap;
 
@@ -11,8 +12,9 @@ const COUNT_MS: u64 = 2_000;
 /// Records read at once.
 const PAGE: usize = 1_000;
 
-/// The unfinished tasks of each author. Every admission and end changes the numbers, so a batch cannot pass the limit.
-/// They are corrected from the state only while all together are as many as one may have.
+/// The unfinished tasks of each author. Every admission and end changes the numbers, so a batch
+/// cannot pass the limit. They are corrected from the state only while all together are as many as
+/// one may have.
 #[derive(Debug, Default)]
 pub(super) struct Quota {
     live: HashMap<PeerId, u64>,

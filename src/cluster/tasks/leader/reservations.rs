@@ -1,4 +1,5 @@
-//! Sans-IO: what assigned tasks have reserved on each member: the numbers of their needs, and a slot of their handler.
+//! Sans-IO: what assigned tasks have reserved on each member: the numbers of their needs, and a
+//! slot of their handler.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -23,7 +24,8 @@ struct Account {
     tasks: Amounts,
     /// Its tasks that name no cores. Each counts as one beside those that do.
     unsized_tasks: u64,
-    /// What an earlier task of this round lacks here. Later ones must not take it as it becomes free.
+    /// What an earlier task of this round lacks here. Later ones must not take it as it becomes
+    /// free.
     earmarked: Vec<String>,
 }
 
@@ -156,8 +158,9 @@ impl Reservations {
         }
     }
 
-    /// Keeps what a task lacks on a member for it until [`Reservations::end_round`], so that it does not starve. Returns
-    /// false if it lacks nothing there, or if the member is kept for another task.
+    /// Keeps what a task lacks on a member for it until [`Reservations::end_round`], so that it
+    /// does not starve. Returns false if it lacks nothing there, or if the member is kept for
+    /// another task.
     pub fn earmark(&mut self, node: NodeId, needs: &Needs) -> bool {
         let Some(account) = self.members.get_mut(&node) else {
             return false;

@@ -1,5 +1,6 @@
-//! Retention of task records: prunes the transient tasks of the authors that have many records. At [`MAX_TASKS`] it
-//! refuses these authors, so that the reserve beyond that limit is left to the others.
+//! Retention of task records: prunes the transient tasks of the authors that have many records. At
+//! [`MAX_TASKS`] it refuses these authors, so that the reserve beyond that limit is left to the
+//! others.
 
 use std::collections::HashMap;
 
@@ -53,7 +54,8 @@ impl Retention {
     }
 }
 
-/// The authors with many records, the one with the most first. Ids are hashes, so neighbours are a random sample.
+/// The authors with many records, the one with the most first. Ids are hashes, so neighbours are a
+/// random sample.
 fn main_authors(state: &State) -> Result<Vec<PeerId>, StateError> {
     let start = TaskId(random::bytes());
     let mut sample = state.tasks(None, Some(&start), SAMPLE)?;

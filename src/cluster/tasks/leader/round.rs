@@ -1,4 +1,5 @@
-//! One round of the scheduler: merges the lanes in the order of their turns, and chooses among a few members for each task.
+//! One round of the scheduler: merges the lanes in the order of their turns, and chooses among a
+//! few members for each task.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -22,7 +23,8 @@ use crate::cluster::tasks::plan::{
 
 /// Most assignments in one round, and so in one proposal.
 const MAX_ASSIGN: usize = MAX_WINDOW;
-/// Most members that are compared for a task beside its holders, and that are kept free for one class of large tasks.
+/// Most members that are compared for a task beside its holders, and that are kept free for one
+/// class of large tasks.
 pub(super) const SHORTLIST: usize = 8;
 
 /// A task, its member and the number of the attempt.
@@ -175,7 +177,8 @@ impl Leader {
         true
     }
 
-    /// Keeps later tasks from starving one that has found no slot; returns whether the next one of its lane is tried.
+    /// Keeps later tasks from starving one that has found no slot; returns whether the next one of
+    /// its lane is tried.
     fn keep_waiting(&mut self, round: &mut Round, task: &Seeker) -> bool {
         let Seeker { demand, target, .. } = task;
         if matches!(target, Target::Holder(_)) {
@@ -314,8 +317,9 @@ impl Leader {
         })
     }
 
-    /// Only a first attempt is prefetched, so that a task loses at most one without having started. A member that an
-    /// earlier task waits for prefetches nothing, or short tasks would keep its slots for ever.
+    /// Only a first attempt is prefetched, so that a task loses at most one without having started.
+    /// A member that an earlier task waits for prefetches nothing, or short tasks would keep its
+    /// slots for ever.
     fn may_prefetch(&self, round: &Round, task: &Seeker, worker: &WorkerView<'_>) -> bool {
         task.attempts == 0
             && self.earlier_at(worker.node, task).is_empty()
@@ -325,7 +329,8 @@ impl Leader {
                 .any(|demand| demand.is_met_by(worker.kinds))
     }
 
-    /// Shows an open member to the scheduler; as full, if other tasks have reserved what this one needs.
+    /// Shows an open member to the scheduler; as full, if other tasks have reserved what this one
+    /// needs.
     fn worker_view(&self, node: NodeId, demand: &Demand) -> Option<WorkerView<'_>> {
         let session = self.sessions.get(&node)?;
         let has_obstacle = self

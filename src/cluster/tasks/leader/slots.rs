@@ -1,6 +1,8 @@
-//! Free slots by kind: for each class of tasks, the members that can run it, and those with capacity in order of choice.
+//! Free slots by kind: for each class of tasks, the members that can run it, and those with
+//! capacity in order of choice.
 //!
-//! A member is ranked again when its tasks or its session change. What time alone changes is checked when it is chosen.
+//! A member is ranked again when its tasks or its session change. What time alone changes is
+//! checked when it is chosen.
 
 use std::{
     cmp::Reverse,
@@ -14,7 +16,8 @@ use super::{leader_core::Leader, turns::TaskClass};
 use crate::base::{NodeId, Role};
 use crate::cluster::model::{Needs, TaskSpec};
 
-/// Most indexes that are kept. Another one replaces one of them, and costs a pass over the members that run its kind.
+/// Most indexes that are kept. Another one replaces one of them, and costs a pass over the members
+/// that run its kind.
 const MAX_INDEXES: usize = 128;
 
 /// What the tasks of a class ask of a member.
@@ -84,7 +87,8 @@ impl SlotIndex {
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     indexes: HashMap<(TaskClass, Role), SlotIndex>,
-    /// Members that were silent when they were ranked. The scheduler does not see their next heartbeat.
+    /// Members that were silent when they were ranked. The scheduler does not see their next
+    /// heartbeat.
     silent: BTreeSet<NodeId>,
 }
 
@@ -135,7 +139,8 @@ impl Leader {
         self.slots.indexes.entry(key).or_insert(new)
     }
 
-    /// Up to `most` members that meet a demand and may get tasks, full or not, in a circle that begins at `first`.
+    /// Up to `most` members that meet a demand and may get tasks, full or not, in a circle that
+    /// begins at `first`.
     pub(super) fn open_members(
         &mut self,
         demand: &Arc<Demand>,
@@ -202,7 +207,8 @@ impl Leader {
         self.slots.indexes = indexes;
     }
 
-    /// Ranks the members that have changed, and lets the next round try the tasks that wait for them.
+    /// Ranks the members that have changed, and lets the next round try the tasks that wait for
+    /// them.
     pub(super) fn update_slots(&mut self, now: u64) {
         while let Some(node) = self.reservations.changed.pop_first() {
             self.rank_again(node, now);

@@ -1,7 +1,7 @@
 //! Weighs the transfer of an input against the wait for a worker that stores it.
 //!
-//! The leader cannot know when a slot becomes free. A task therefore waits as long as the transfer would take, which is at
-//! worst twice as slow as the best choice.
+//! The leader cannot know when a slot becomes free. A task therefore waits as long as the transfer
+//! would take, which is at worst twice as slow as the best choice.
 
 use std::collections::BTreeMap;
 

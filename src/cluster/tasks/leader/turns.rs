@@ -1,9 +1,11 @@
-//! Sans-IO: fair queueing of pending tasks between authors. A turn is a virtual time; a priority makes it earlier.
+//! Sans-IO: fair queueing of pending tasks between authors. A turn is a virtual time; a priority
+//! makes it earlier.
 //!
-//! A task gets the turn after its author's last one, but none that has passed. So an author with one task waits for one
-//! task of each other author, however many these have queued; and as turns pass, every task comes to the front. An author has
-//! turns for each kind, and a turn has not passed while a task of the same [`TaskClass`] waits with it: other classes may run
-//! ahead on other workers.
+//! A task gets the turn after its author's last one, but none that has passed. So an author with
+//! one task waits for one task of each other author, however many these have queued; and as turns
+//! pass, every task comes to the front. An author has turns for each kind, and a turn has not
+//! passed while a task of the same [`TaskClass`] waits with it: other classes may run ahead on
+//! other workers.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -63,8 +65,9 @@ impl Turns {
             .map_or(self.now, |(first, _)| self.now.min(*first))
     }
 
-    /// The first turn after `number` that has not passed, or that a task of the class still waits with. A class gets no new
-    /// turn in the past, where its later tasks would come before those of all other classes.
+    /// The first turn after `number` that has not passed, or that a task of the class still waits
+    /// with. A class gets no new turn in the past, where its later tasks would come before those of
+    /// all other classes.
     fn after(&self, class: TaskClass, number: i64) -> i64 {
         let waiting = self
             .waiting

@@ -1,8 +1,9 @@
 //! Sans-IO: leases on attempts, on the leader's side and on the worker's.
 //!
-//! A worker owns an attempt until its lease expires. Leases make stale attempts rare; fences make them harmless. The
-//! worker counts from when it *sent* the acknowledged heartbeat, the leader from when it received it, and the worker
-//! stops 2.5 seconds before the lease ends: always before the leader assigns the task again.
+//! A worker owns an attempt until its lease expires. Leases make stale attempts rare; fences make
+//! them harmless. The worker counts from when it *sent* the acknowledged heartbeat, the leader from
+//! when it received it, and the worker stops 2.5 seconds before the lease ends: always before the
+//! leader assigns the task again.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,8 +17,8 @@ pub const SELF_STOP_MS: u64 = 7_500;
 /// The most by which both are longer, see [`extension_ms`].
 const MAX_EXTENSION_MS: u64 = 10_000;
 
-/// By how much leases are longer with this election timeout. Attempts have to outlast an election, which begins up to two
-/// timeouts after the leader has vanished, and may be repeated.
+/// By how much leases are longer with this election timeout. Attempts have to outlast an election,
+/// which begins up to two timeouts after the leader has vanished, and may be repeated.
 pub(crate) fn extension_ms(election_max_ms: u64) -> u64 {
     election_max_ms
         .saturating_sub(1_000)
@@ -61,8 +62,8 @@ impl Leases {
         }
     }
 
-    /// Grants a lease for a new attempt, or for one that a new leader found in the log. A later fence replaces an
-    /// earlier.
+    /// Grants a lease for a new attempt, or for one that a new leader found in the log. A later
+    /// fence replaces an earlier.
     pub fn grant(&mut self, task: TaskId, fence: Fence, node: NodeId, now_ms: u64) {
         let ends_ms = now_ms.saturating_add(LEASE_MS + self.extension_ms);
         let lease = Lease {
@@ -84,8 +85,8 @@ impl Leases {
         self.tasks.entry(node).or_default().insert(task);
     }
 
-    /// Renews the leases that a heartbeat of `node` lists as running. An assignment sent less than `grace_ms` ago may
-    /// not have arrived yet and is not repeated.
+    /// Renews the leases that a heartbeat of `node` lists as running. An assignment sent less than
+    /// `grace_ms` ago may not have arrived yet and is not repeated.
     pub fn reconcile(
         &mut self,
         node: NodeId,
@@ -120,8 +121,9 @@ impl Leases {
         out
     }
 
-    /// Lets the leases of attempts expire that `node` has started and no longer runs: it has crashed. Assigned again with
-    /// the same fence they would not be counted, and a task that kills its worker would never end.
+    /// Lets the leases of attempts expire that `node` has started and no longer runs: it has
+    /// crashed. Assigned again with the same fence they would not be counted, and a task that kills
+    /// its worker would never end.
     pub(crate) fn expire_lost(&mut self, node: NodeId, running: &[(TaskId, Fence)]) {
         let running = BTreeSet::from_iter(running.iter().copied());
         for task in self.tasks.get(&node).into_iter().flatten() {
@@ -148,7 +150,8 @@ impl Leases {
         }
     }
 
-    /// Attempts whose lease has expired. They stay until [`Leases::end`] or a new [`Leases::grant`].
+    /// Attempts whose lease has expired. They stay until [`Leases::end`] or a new
+    /// [`Leases::grant`].
     pub fn expired(&self, now_ms: u64) -> Vec<(TaskId, Fence)> {
         self.leases
             .iter()

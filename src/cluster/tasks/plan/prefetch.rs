@@ -1,7 +1,9 @@
-//! Sans-IO: prefetching: a worker that completes tasks quickly gets further ones before it has a free slot.
+//! Sans-IO: prefetching: a worker that completes tasks quickly gets further ones before it has a
+//! free slot.
 //!
-//! Its window for a kind is about as many tasks as it completed in the last second and in the time that a task spends in
-//! the network, so long tasks are never prefetched. If tasks become slow, the worker returns those that it could not start.
+//! Its window for a kind is about as many tasks as it completed in the last second and in the time
+//! that a task spends in the network, so long tasks are never prefetched. If tasks become slow, the
+//! worker returns those that it could not start.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -10,7 +12,8 @@ use std::{
 
 use crate::base::NodeId;
 
-/// The feature of a worker that queues the attempts beyond its capacity. Others would start them at once.
+/// The feature of a worker that queues the attempts beyond its capacity. Others would start them at
+/// once.
 pub const PREFETCHES: &str = "#ipfs-kit.prefetch";
 /// How long an attempt waits for a slot before the worker returns it.
 pub const RETURN_AFTER: Duration = Duration::from_secs(3);
@@ -20,7 +23,8 @@ pub const RETURNED: &str = "the worker had no free slot in time and returned the
 pub const MAX_WINDOW: usize = 512;
 /// How long a completion counts, in milliseconds.
 const RECENT_MS: u64 = 1_000;
-/// Round trips added to [`RECENT_MS`]: committing the assignment and the completion, sending them, fetching the input.
+/// Round trips added to [`RECENT_MS`]: committing the assignment and the completion, sending them,
+/// fetching the input.
 const ROUND_TRIPS: u32 = 4;
 /// Longer round trips count as this, so that a full window is started within [`RETURN_AFTER`].
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
@@ -115,8 +119,8 @@ impl Prefetch {
             .map_or(u64::MAX, |last| now_ms.saturating_sub(*last))
     }
 
-    /// The interval between log entries about tasks while `live` tasks have not ended: workers with prefetched tasks
-    /// stay busy while commands are batched.
+    /// The interval between log entries about tasks while `live` tasks have not ended: workers with
+    /// prefetched tasks stay busy while commands are batched.
     pub fn linger(&self, live: usize) -> Duration {
         // The author of bulk tasks has more of them at hand.
         let live = if live == 0 {

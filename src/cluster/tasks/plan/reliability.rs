@@ -1,4 +1,5 @@
-//! Sans-IO: members whose last attempts all failed; they get tasks only when no other member can take them.
+//! Sans-IO: members whose last attempts all failed; they get tasks only when no other member can
+//! take them.
 
 use std::collections::BTreeMap;
 
@@ -34,7 +35,8 @@ impl Reliability {
         self.failed.remove(&node);
     }
 
-    /// As [`scheduler::choose`](choose), but an unreliable member is chosen only when no other can take the task.
+    /// As [`scheduler::choose`](choose), but an unreliable member is chosen only when no other can
+    /// take the task.
     pub fn choose(
         &self,
         task: &TaskRequirements<'_>,

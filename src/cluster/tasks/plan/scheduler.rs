@@ -1,4 +1,5 @@
-//! Sans-IO: the scheduler: prefers workers that hold the input, then the least loaded that runs the kind.
+//! Sans-IO: the scheduler: prefers workers that hold the input, then the least loaded that runs the
+//! kind.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,8 @@ use crate::base::NodeId;
 
 /// How long a task waits for a full worker that holds its input before another may run it.
 pub const PATIENCE_MS: u64 = 10_000;
-/// How long a task waits for a worker that runs its kind while all workers are connected and none does.
+/// How long a task waits for a worker that runs its kind while all workers are connected and none
+/// does.
 pub const KIND_PATIENCE_MS: u64 = 3_000;
 
 /// A worker with a session.
@@ -48,7 +50,8 @@ pub enum Placement {
     Wait,
 }
 
-/// Chooses a worker; among equal ones that with the lowest number, so that the result is deterministic.
+/// Chooses a worker; among equal ones that with the lowest number, so that the result is
+/// deterministic.
 pub fn choose(want: &TaskRequirements<'_>, workers: &[WorkerView<'_>]) -> Placement {
     let runs = |w: &&WorkerView<'_>| w.kinds.iter().any(|k| k == want.kind);
     if want.all_here && want.waited_ms >= KIND_PATIENCE_MS && !workers.iter().any(|w| runs(&w)) {

@@ -1,5 +1,5 @@
-//! The worker's side of a session: finds the leader, sends heartbeats and outcomes, runs the assigned tasks, and
-//! connects to another master when the leader stops responding or is replaced.
+//! The worker's side of a session: finds the leader, sends heartbeats and outcomes, runs the
+//! assigned tasks, and connects to another master when the leader stops responding or is replaced.
 
 use std::{sync::Arc, time::Duration};
 
@@ -35,17 +35,21 @@ use crate::store::Kv;
 
 /// Time limit for opening a session.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time without an acknowledged heartbeat after which the session ends: two heartbeats and a margin.
+/// Time without an acknowledged heartbeat after which the session ends: two heartbeats and a
+/// margin.
 const ACK_TIMEOUT_MS: u64 = 2 * BEAT_MS + 500;
-/// It is a millisecond longer for each member, up to this. The bursts of a large cluster delay its leader's answers, and
-/// thousands of new sessions would delay them more. A new leader ends the session at once all the same.
+/// It is a millisecond longer for each member, up to this. The bursts of a large cluster delay its
+/// leader's answers, and thousands of new sessions would delay them more. A new leader ends the
+/// session at once all the same.
 const MAX_ACK_TIMEOUT_MS: u64 = 7_000;
-/// Between attempts on all masters. Short: a hand-over takes milliseconds, and tasks wait for the session.
+/// Between attempts on all masters. Short: a hand-over takes milliseconds, and tasks wait for the
+/// session.
 const RETRY: Backoff = Backoff {
     base: Duration::from_millis(40),
     max: Duration::from_millis(500),
 };
-/// The same while a connected master keeps failing to answer: it may be overloaded, and new sessions add to that.
+/// The same while a connected master keeps failing to answer: it may be overloaded, and new
+/// sessions add to that.
 const OVERLOAD_RETRY: Backoff = Backoff {
     base: Duration::from_millis(250),
     max: Duration::from_secs(4),
@@ -59,11 +63,13 @@ const STORAGE_RETRY: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: Duration::from_secs(60),
 };
-/// After a refusal: leaders of older versions accept no sessions of masters, but the next leader may.
+/// After a refusal: leaders of older versions accept no sessions of masters, but the next leader
+/// may.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
 /// How long a node that stops lets its attempts end. Tasks assigned to it meanwhile wait as long.
 const STOP_GRACE: Duration = Duration::from_millis(100);
-/// So many sessions in a row, each opened so soon after the last, mean that another process takes them over.
+/// So many sessions in a row, each opened so soon after the last, mean that another process takes
+/// them over.
 const MAX_SHORT_SESSIONS: u32 = 5;
 const SHORT_SESSION_MS: u64 = 3_000;
 
@@ -120,7 +126,8 @@ impl Overload {
     }
 }
 
-/// Keeps a session with the leader until the node stops: on workers, and on masters, which run tasks if no worker can.
+/// Keeps a session with the leader until the node stops: on workers, and on masters, which run
+/// tasks if no worker can.
 pub async fn run(worker: Arc<Worker>) {
     let kv = worker.link.repo.state().clone();
     run_on(worker, kv, STALL_TIMEOUT).await;
@@ -186,8 +193,8 @@ async fn keep_session(
     let mut failures = 0u32;
     let mut hint = None;
     let mut elections = worker.link.elections();
-    // The masters whose last session had no acknowledgement, the latest last. A deposed leader that is cut off from the
-    // majority still opens sessions, and followers on its side still name it.
+    // The masters whose last session had no acknowledgement, the latest last. A deposed leader that
+    // is cut off from the majority still opens sessions, and followers on its side still name it.
     let mut silent = Vec::new();
     let mut churn = Churn::default();
     let mut overload = Overload::default();
@@ -283,7 +290,8 @@ async fn open_outbox(worker: &Worker, kv: Arc<dyn Kv>) -> Outbox {
     }
 }
 
-/// The masters to open a session with. A master knows the leader from its own Raft status; it may be itself.
+/// The masters to open a session with. A master knows the leader from its own Raft status; it may
+/// be itself.
 fn leaders(link: &Link, hint: Option<PeerId>, silent: &[PeerId]) -> Vec<PeerId> {
     let Some(side) = &link.master else {
         let mut masters = link.candidates(hint);
@@ -330,7 +338,8 @@ async fn pause(runner: &mut Runner, ends: &mut mpsc::Receiver<PendingOutcome>, w
     }
 }
 
-/// How many tasks this member runs at once. One of several masters leaves half of its capacity to the cluster's log.
+/// How many tasks this member runs at once. One of several masters leaves half of its capacity to
+/// the cluster's log.
 fn capacity(worker: &Worker) -> u32 {
     let has_other_masters = worker.link.master.as_ref().is_some_and(|side| {
         side.raft
@@ -525,7 +534,8 @@ async fn write(
     }
 }
 
-/// Runs one session until it is lost, or until the kinds of tasks change that this node runs: the next session has them.
+/// Runs one session until it is lost, or until the kinds of tasks change that this node runs: the
+/// next session has them.
 async fn serve(
     worker: &Arc<Worker>,
     kinds: &[String],

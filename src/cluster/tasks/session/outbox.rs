@@ -1,10 +1,12 @@
 //! The outbox of a worker: outcomes that the leader has neither accepted nor refused yet.
 //!
-//! An outcome with an output is saved before it is sent, because its blocks are pinned here. Any other is sent at once
-//! and saved only if it has to wait: losing it costs a lease and another attempt, nothing else.
+//! An outcome with an output is saved before it is sent, because its blocks are pinned here. Any
+//! other is sent at once and saved only if it has to wait: losing it costs a lease and another
+//! attempt, nothing else.
 //!
-//! An accepted output stays pinned as long as the cluster has its task. When the task should have been deleted, the
-//! outcome is sent again: the response is accepted if the task still exists, and stale if the output may be unpinned.
+//! An accepted output stays pinned as long as the cluster has its task. When the task should have
+//! been deleted, the outcome is sent again: the response is accepted if the task still exists, and
+//! stale if the output may be unpinned.
 //!
 //! Changes are staged in memory and written together, so that another thread can wait for the disk.
 
@@ -27,7 +29,8 @@ const ACCEPTED: &str = "cluster_accepted";
 const MAX_BYTES: usize = 16 * 1024;
 /// The most pending outcomes; at this number the worker takes no new tasks.
 pub const MAX_WAITING: usize = 1_024;
-/// Accepted outcomes sent again at once: a quarter of those that a leader takes before it stops reading heartbeats.
+/// Accepted outcomes sent again at once: a quarter of those that a leader takes before it stops
+/// reading heartbeats.
 const MAX_RESENT: usize = 256;
 /// Accepted outcomes read at once.
 const PAGE: usize = 1_024;
@@ -165,7 +168,8 @@ impl Outbox {
         })
     }
 
-    /// Adds an outcome and returns its sequence number. One with an output is withheld until the next write ends.
+    /// Adds an outcome and returns its sequence number. One with an output is withheld until the
+    /// next write ends.
     pub(super) fn stage(&mut self, entry: PendingOutcome) -> u64 {
         let seq = self.next;
         let has_output = entry.has_output();
@@ -196,8 +200,8 @@ impl Outbox {
         self.last_next = self.next;
     }
 
-    /// Removes a decided outcome; an accepted output is recorded to be sent again later. The write can wait, because
-    /// sending an outcome twice is harmless.
+    /// Removes a decided outcome; an accepted output is recorded to be sent again later. The write
+    /// can wait, because sending an outcome twice is harmless.
     pub(super) fn stage_decision(&mut self, seq: u64, accepted: bool, now_ms: u64) {
         let entry = if let Some(entry) = self.again.remove(&seq) {
             self.changes.insert((ACCEPTED, entry.accepted_key()), None);
@@ -229,7 +233,8 @@ impl Outbox {
         !self.withheld.is_empty()
     }
 
-    /// Whether the outcomes that were sent again are all decided, and the next ones wait until that is written.
+    /// Whether the outcomes that were sent again are all decided, and the next ones wait until that
+    /// is written.
     pub(super) fn resend_awaits_write(&self) -> bool {
         self.again.is_empty() && !self.removed.is_empty()
     }
@@ -246,8 +251,8 @@ impl Outbox {
         })
     }
 
-    /// Returns the outcomes that are no longer withheld, and the write's error. After an error they have become
-    /// failures that another worker may retry, and the next write repeats the changes.
+    /// Returns the outcomes that are no longer withheld, and the write's error. After an error they
+    /// have become failures that another worker may retry, and the next write repeats the changes.
     pub(super) fn end_write(
         &mut self,
         write: OutboxWrite,
@@ -294,7 +299,8 @@ impl Outbox {
             .map_or(Ok(()), |write| self.end_write(write.commit()).1)
     }
 
-    /// Adds an outcome and returns its sequence number. One with an output is saved first, and not added if that fails.
+    /// Adds an outcome and returns its sequence number. One with an output is saved first, and not
+    /// added if that fails.
     pub fn put(&mut self, entry: PendingOutcome) -> Result<u64, ClusterError> {
         let seq = self.stage(entry);
         if self.withholds() {
@@ -316,8 +322,8 @@ impl Outbox {
         self.write_now()
     }
 
-    /// Returns accepted outcomes to send again, whose tasks should have been deleted by `now_ms`. The next ones follow
-    /// when these are decided, and that is saved.
+    /// Returns accepted outcomes to send again, whose tasks should have been deleted by `now_ms`.
+    /// The next ones follow when these are decided, and that is saved.
     pub fn due_for_resend(
         &mut self,
         now_ms: u64,

@@ -1,7 +1,8 @@
-//! The attempts that run on a worker, the lease guard that stops them, and their outcomes until the leader has them.
+//! The attempts that run on a worker, the lease guard that stops them, and their outcomes until the
+//! leader has them.
 //!
-//! The session's loop must never wait for the disk: a slow sync would delay its heartbeats, and cost every attempt its
-//! lease.
+//! The session's loop must never wait for the disk: a slow sync would delay its heartbeats, and
+//! cost every attempt its lease.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -32,7 +33,8 @@ use crate::cluster::tasks::plan::{
 
 /// When a write takes longer, the worker ends its session, so that its attempts lose their leases.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// While attempts run, the outbox is written at least this often within that limit: they may hang on the same disk.
+/// While attempts run, the outbox is written at least this often within that limit: they may hang
+/// on the same disk.
 const PROBES: u32 = 6;
 
 struct Running {
@@ -108,7 +110,8 @@ impl Runner {
         )
     }
 
-    /// Sets how many attempts run at once, and how long a write may take; call it before the first attempt.
+    /// Sets how many attempts run at once, and how long a write may take; call it before the first
+    /// attempt.
     pub(super) fn set_limits(&mut self, capacity: u32, stall_limit: Duration) {
         self.stall_limit = stall_limit;
         self.capacity = capacity as usize;
@@ -146,14 +149,16 @@ impl Runner {
         &mut self.guard
     }
 
-    /// The running attempts and those in the outbox: the leader renews their leases and does not assign them again.
+    /// The running attempts and those in the outbox: the leader renews their leases and does not
+    /// assign them again.
     pub fn list(&self) -> Vec<(TaskId, Fence)> {
         let running = self.running.iter().map(|(task, r)| (*task, r.fence));
         let waiting = self.outbox.iter().map(|w| (w.task, w.fence));
         running.chain(waiting).take(MAX_RUNNING).collect()
     }
 
-    /// Starts an attempt, unless it is running or has ended. Cancels an older attempt at the same task.
+    /// Starts an attempt, unless it is running or has ended. Cancels an older attempt at the same
+    /// task.
     pub fn assign(&mut self, task: TaskId, fence: Fence, mut spec: TaskSpec) {
         let is_retry = spec.params.remove(RETRY).is_some();
         if self
@@ -228,14 +233,15 @@ impl Runner {
         self.running.is_empty() && self.outbox.is_empty()
     }
 
-    /// Cancels all attempts when their leases may have expired, and saves outcomes that wait; blocks meanwhile.
+    /// Cancels all attempts when their leases may have expired, and saves outcomes that wait;
+    /// blocks meanwhile.
     pub fn look(&mut self) -> Result<(), ClusterError> {
         self.stop_untrusted();
         self.outbox.keep_overdue()
     }
 
-    /// To be called a few times a second: cancels all attempts when their leases may have expired, and begins to save
-    /// outcomes that wait.
+    /// To be called a few times a second: cancels all attempts when their leases may have expired,
+    /// and begins to save outcomes that wait.
     pub(super) fn tick(&mut self) {
         self.stop_untrusted();
         self.outbox.stage_overdue();
@@ -287,8 +293,9 @@ impl Runner {
         }
     }
 
-    /// Waits until an attempt ends, a write of the outbox ends, or a verdict is applied, and returns the messages for
-    /// the leader that this has made. Writes run on another thread; it may be cancelled.
+    /// Waits until an attempt ends, a write of the outbox ends, or a verdict is applied, and
+    /// returns the messages for the leader that this has made. Writes run on another thread; it may
+    /// be cancelled.
     pub(in crate::cluster) async fn advance(
         &mut self,
         ends: &mut mpsc::Receiver<PendingOutcome>,
@@ -308,8 +315,8 @@ impl Runner {
                 if has_output { BTreeSet::new() } else { [seq].into() }
             }
         };
-        // Outputs have to be released as fast as they were made, so the next ones wait for no timer. The next heartbeat
-        // reads them again after an error.
+        // Outputs have to be released as fast as they were made, so the next ones wait for no
+        // timer. The next heartbeat reads them again after an error.
         let again = if resending {
             self.due_for_resend().unwrap_or_default()
         } else {
@@ -382,8 +389,9 @@ impl Runner {
         }
     }
 
-    /// Puts the outcome of an attempt into the outbox and returns the message for the leader; blocks while an output is
-    /// saved. If that fails, the outcome becomes a failure that another worker may retry.
+    /// Puts the outcome of an attempt into the outbox and returns the message for the leader;
+    /// blocks while an output is saved. If that fails, the outcome becomes a failure that another
+    /// worker may retry.
     pub fn ended(&mut self, ended: PendingOutcome) -> Result<ToLeader, ClusterError> {
         let seq = self.stage(ended.clone());
         if self.outbox.withholds() {
@@ -407,8 +415,8 @@ impl Runner {
         Ok(again.into_iter().map(|(seq, w)| complete(seq, w)).collect())
     }
 
-    /// Begins to apply the leader's decision on an outcome: first in the data plane, then in the outbox, so that a
-    /// crash in between repeats it.
+    /// Begins to apply the leader's decision on an outcome: first in the data plane, then in the
+    /// outbox, so that a crash in between repeats it.
     pub(in crate::cluster) fn settle(&mut self, seq: u64, verdict: Verdict) {
         // A new session sends the outcome again meanwhile.
         if self.settling.contains(&seq) {

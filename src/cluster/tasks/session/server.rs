@@ -1,5 +1,5 @@
-//! The leader's side of sessions: authenticates workers and masters, answers their heartbeats and commits outcomes.
-//! The leader has a session with itself too, without a stream.
+//! The leader's side of sessions: authenticates workers and masters, answers their heartbeats and
+//! commits outcomes. The leader has a session with itself too, without a stream.
 
 use std::{
     collections::VecDeque,
@@ -312,7 +312,8 @@ async fn forward(
     };
     let renewal = Fuse::terminated();
     tokio::pin!(silence, renewal);
-    // Messages wait here while the leader task is busy, so that heartbeats pass them. It copes with the loss of any.
+    // Messages wait here while the leader task is busy, so that heartbeats pass them. It copes with
+    // the loss of any.
     let mut for_scheduler = VecDeque::new();
 
     loop {
@@ -382,7 +383,8 @@ async fn write(out: &mpsc::Sender<ToWorker>, down: ToWorker) -> Result<(), Clust
     })
 }
 
-/// Tells the failure detector of a heartbeat. Only workers count: masters send `Hello` as long as their Raft runs.
+/// Tells the failure detector of a heartbeat. Only workers count: masters send `Hello` as long as
+/// their Raft runs.
 fn heard(server: &TaskServer, node: NodeId, role: Role) {
     if role == Role::Worker {
         server.members.heard().detector.heard(node, boot_ms());

@@ -1,4 +1,5 @@
-//! Sans-IO: recovery of the client from lost, late and duplicate messages; one honest peer is enough.
+//! Sans-IO: recovery of the client from lost, late and duplicate messages; one honest peer is
+//! enough.
 
 use super::*;
 
@@ -239,7 +240,8 @@ proptest! {
     }
 }
 
-/// Found by the test above: entries repeated on a new stream may cause duplicates, which are not charged.
+/// Found by the test above: entries repeated on a new stream may cause duplicates, which are not
+/// charged.
 #[test]
 fn copies_after_a_broken_stream_are_not_charged() {
     let mut sim = Sim::new(&[Behavior::Honest], 60);

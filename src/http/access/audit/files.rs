@@ -1,5 +1,6 @@
-//! The audit log's files. All tokens share `audit.log` and its rotated files. The lines that leave those move to a file
-//! for each token, which is rotated on its own, so only a token's own lines can displace its earlier ones.
+//! The audit log's files. All tokens share `audit.log` and its rotated files. The lines that leave
+//! those move to a file for each token, which is rotated on its own, so only a token's own lines
+//! can displace its earlier ones.
 
 use std::{
     collections::BTreeMap,

@@ -1,6 +1,8 @@
-//! The audit log: a JSON line for each request that may have changed something, and each that lacked its scope.
+//! The audit log: a JSON line for each request that may have changed something, and each that
+//! lacked its scope.
 //!
-//! Lines are written in batches on a blocking thread, because an append can wait for the block store's syncs.
+//! Lines are written in batches on a blocking thread, because an append can wait for the block
+//! store's syncs.
 
 mod files;
 mod subject;
@@ -141,7 +143,8 @@ impl AuditLog {
     }
 }
 
-/// A request in progress. It is logged when dropped, so that a caller cannot avoid the log by disconnecting.
+/// A request in progress. It is logged when dropped, so that a caller cannot avoid the log by
+/// disconnecting.
 pub(super) struct Entry {
     log: Arc<AuditLog>,
     route: &'static Route,

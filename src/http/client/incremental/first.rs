@@ -1,5 +1,5 @@
-//! The first upload to a node on this machine is a plain add, which reads and hashes each byte once. The cache learns
-//! the CIDs from its events.
+//! The first upload to a node on this machine is a plain add, which reads and hashes each byte
+//! once. The cache learns the CIDs from its events.
 
 use std::collections::HashMap;
 

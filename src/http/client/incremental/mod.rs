@@ -1,5 +1,5 @@
-//! Adds local files without reading the unchanged ones, and sends the node only what it lacks. Start with
-//! [`Client::add_incremental`].
+//! Adds local files without reading the unchanged ones, and sends the node only what it lacks.
+//! Start with [`Client::add_incremental`].
 
 mod blocks;
 mod first;
@@ -47,7 +47,8 @@ pub(crate) struct Incremental {
 
 pub(crate) struct Uploaded {
     pub added: Added,
-    /// Set if only the cluster has the content. The caller pins it, and then removes the pins of this owner.
+    /// Set if only the cluster has the content. The caller pins it, and then removes the pins of
+    /// this owner.
     pub lease_owner: Option<String>,
     pub warnings: Vec<String>,
 }
@@ -62,7 +63,8 @@ impl From<Added> for Uploaded {
     }
 }
 
-/// Shared with the threads that read files. Hashing and sending each count as half of a byte's progress.
+/// Shared with the threads that read files. Hashing and sending each count as half of a byte's
+/// progress.
 #[derive(Default)]
 struct Meter {
     total: AtomicU64,
@@ -104,7 +106,8 @@ struct Run<'a> {
 }
 
 impl Client {
-    /// Adds one path, or several with [`AddOptions::wrap`]. `scan` is their walk, if the caller has made it already.
+    /// Adds one path, or several with [`AddOptions::wrap`]. `scan` is their walk, if the caller has
+    /// made it already.
     pub(crate) async fn add_incremental(
         &self,
         paths: &[PathBuf],

@@ -1,5 +1,6 @@
-//! Response lines that the client does not take yet. An upload must never wait for them: many clients read only when they
-//! have sent everything, and nginx stops sending at the first byte of the response.
+//! Response lines that the client does not take yet. An upload must never wait for them: many
+//! clients read only when they have sent everything, and nginx stops sending at the first byte of
+//! the response.
 
 use std::{fs::File, io, os::unix::fs::FileExt, pin::pin, sync::Arc};
 
@@ -19,7 +20,8 @@ const MEMORY_BYTES: usize = 256 * 1024;
 /// The limit of that file: the lines of some 30 million files.
 const MAX_BYTES: u64 = 4 << 30;
 
-/// Whether the response may begin during the upload. That is safe only without an HTTP/1 proxy, so the answer is no in doubt.
+/// Whether the response may begin during the upload. That is safe only without an HTTP/1 proxy, so
+/// the answer is no in doubt.
 pub(super) fn may_respond_early(version: Version, headers: &HeaderMap) -> bool {
     if version != Version::HTTP_11 {
         return version > Version::HTTP_11;
@@ -27,7 +29,8 @@ pub(super) fn may_respond_early(version: Version, headers: &HeaderMap) -> bool {
     let is_proxied = ["via", "forwarded", "x-forwarded-for", "x-real-ip"]
         .iter()
         .any(|name| headers.contains_key(*name));
-    // nginx adds no header by default. But it drops `TE`, and puts its own framing before the headers of the client.
+    // nginx adds no header by default. But it drops `TE`, and puts its own framing before the
+    // headers of the client.
     let telling = [
         header::USER_AGENT,
         header::CONTENT_LENGTH,
@@ -59,7 +62,8 @@ impl Backlog {
         }
     }
 
-    /// Takes `lines` as they come, until they end or the client goes. With `early`, the client gets what it takes meanwhile.
+    /// Takes `lines` as they come, until they end or the client goes. With `early`, the client gets
+    /// what it takes meanwhile.
     pub(super) async fn fill(
         &mut self,
         lines: impl Stream<Item = Result<Bytes, HttpError>>,

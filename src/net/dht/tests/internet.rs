@@ -1,5 +1,6 @@
-//! One node in a model of the public DHT, on a paused clock: answers take 100 ms, 15 % of the named servers are dead, and
-//! records lack addresses or have stale ones. The servers check records as go-libp2p-kad-dht does.
+//! One node in a model of the public DHT, on a paused clock: answers take 100 ms, 15 % of the named
+//! servers are dead, and records lack addresses or have stale ones. The servers check records as
+//! go-libp2p-kad-dht does.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -343,7 +344,8 @@ async fn after_a_refresh_no_dead_server_is_named() {
     );
 }
 
-/// Announces so many keys, and checks where their records are. Returns the number of lookups, and the time.
+/// Announces so many keys, and checks where their records are. Returns the number of lookups, and
+/// the time.
 async fn sweep(servers: usize, count: u64) -> (usize, Duration) {
     let (node, _) = joined(servers).await;
     let dir = tempfile::tempdir().unwrap();

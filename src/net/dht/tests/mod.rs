@@ -18,8 +18,8 @@ use crate::{
     net::{Class, NetOptions},
 };
 
-/// The responses of the mock server by request type and key; of other requests it answers `FIND_NODE` only, and names no
-/// peer.
+/// The responses of the mock server by request type and key; of other requests it answers
+/// `FIND_NODE` only, and names no peer.
 type Answers = HashMap<(MessageType, Vec<u8>), Message>;
 
 /// A mock DHT server. Returns the streams of requests without a response.

@@ -182,7 +182,8 @@ impl Network {
         network
     }
 
-    /// Removes a part of the nodes, and adds as many, but at most 50; new ones know one other when they start.
+    /// Removes a part of the nodes, and adds as many, but at most 50; new ones know one other when
+    /// they start.
     async fn churn(self: &Arc<Self>, part: f64, stays: &PeerId, rng: &mut StdRng) {
         let peers = self.peers();
         let count = (peers.len() as f64 * part) as usize;

@@ -1,5 +1,6 @@
-//! Lets the `ConnectionHandler` of libp2p's AutoNAT client tell a new client that its peer is a server. It does so only when
-//! the peer's protocols change, so this one reports the protocol as removed and added.
+//! Lets the `ConnectionHandler` of libp2p's AutoNAT client tell a new client that its peer is a
+//! server. It does so only when the peer's protocols change, so this one reports the protocol as
+//! removed and added.
 
 use std::{
     collections::HashSet,
@@ -24,7 +25,8 @@ pub(in crate::net) enum HandlerCommand<T> {
 pub(in crate::net) struct Handler<H> {
     inner: H,
     is_server: bool,
-    /// No test is requested through a relay: its dial data, up to 100 kB, would use up the bytes of the circuit.
+    /// No test is requested through a relay: its dial data, up to 100 kB, would use up the bytes of
+    /// the circuit.
     is_relayed: bool,
     /// The next one is last.
     reports: Vec<ProtocolSupport>,

@@ -1,5 +1,5 @@
-//! The AutoNAT v2 client. libp2p's client tests each address only once, so every round of tests creates a new client.
-//! [`rounds`] decides when a round begins and which addresses expire.
+//! The AutoNAT v2 client. libp2p's client tests each address only once, so every round of tests
+//! creates a new client. [`rounds`] decides when a round begins and which addresses expire.
 
 mod handler;
 mod rounds;

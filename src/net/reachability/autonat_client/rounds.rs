@@ -1,4 +1,5 @@
-//! Sans-IO: when this node's addresses are tested again, which ones, and when a confirmed one expires. Times are since boot.
+//! Sans-IO: when this node's addresses are tested again, which ones, and when a confirmed one
+//! expires. Times are since boot.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,9 +16,11 @@ const PAUSES: Backoff = Backoff {
     base: Duration::from_secs(20),
     max: Duration::from_secs(900),
 };
-/// A confirmed address expires after so many rounds in a row that it has not passed, since a server may be at fault.
+/// A confirmed address expires after so many rounds in a row that it has not passed, since a server
+/// may be at fault.
 const MAX_FAILURES: u32 = 3;
-/// The most observed addresses that are remembered, and for how long. Peers and routers repeat theirs sooner.
+/// The most observed addresses that are remembered, and for how long. Peers and routers repeat
+/// theirs sooner.
 const MAX_OBSERVED: NonZeroUsize = NonZeroUsize::new(32).expect("it is not zero");
 const OBSERVED_FOR: Duration = Duration::from_secs(3600);
 
@@ -35,9 +38,11 @@ pub(super) struct Rounds {
     unchanged: u32,
     /// Unconfirmed addresses, and when each was last observed.
     observed: LruCache<Multiaddr, Duration>,
-    /// The addresses that a test has confirmed, with the rounds since then in which any test had a result.
+    /// The addresses that a test has confirmed, with the rounds since then in which any test had a
+    /// result.
     confirmed: BTreeMap<Multiaddr, u32>,
-    /// Whether a test of this round had one. That of a vanished address often has none: it times out.
+    /// Whether a test of this round had one. That of a vanished address often has none: it times
+    /// out.
     has_result: bool,
     /// The external addresses of the operator, UPnP and relays, which no test takes away.
     given: BTreeSet<Multiaddr>,

@@ -1,5 +1,5 @@
-//! Dials clients outside the swarm and under another identity, as go-libp2p does: the swarm's limits fail no test, and no
-//! other protocol uses the connection.
+//! Dials clients outside the swarm and under another identity, as go-libp2p does: the swarm's
+//! limits fail no test, and no other protocol uses the connection.
 
 use std::{
     future::poll_fn,
@@ -68,8 +68,8 @@ impl DialBack {
     }
 }
 
-/// Whether it is a public address of one host, with a transport of this node. Names and certificates may fail for reasons
-/// of this node, so addresses with either are not.
+/// Whether it is a public address of one host, with a transport of this node. Names and
+/// certificates may fail for reasons of this node, so addresses with either are not.
 pub(super) fn is_testable(address: &Multiaddr, has_swarm_key: bool) -> bool {
     let has_transport = match address.iter().collect::<Vec<_>>()[..] {
         [Ip4(_) | Ip6(_), Tcp(1..)] => true,
@@ -81,7 +81,8 @@ pub(super) fn is_testable(address: &Multiaddr, has_swarm_key: bool) -> bool {
     has_transport && address::is_public(address) && address::ip(address).is_some_and(is_host)
 }
 
-/// Whether this machine has a route to another one, for IPv6 from a public address. No packet is sent.
+/// Whether this machine has a route to another one, for IPv6 from a public address. No packet is
+/// sent.
 fn has_route(to: IpAddr) -> bool {
     let any: IpAddr = if to.is_ipv4() {
         Ipv4Addr::UNSPECIFIED.into()
@@ -140,8 +141,9 @@ async fn deliver(muxer: &mut StreamMuxerBox, nonce: u64) -> io::Result<()> {
         let proposal = proposal(v2::DIAL_BACK);
         stream.write_all(&proposal).await?;
         wire::write(&mut stream, &v2::DialBack { nonce }).await?;
-        // The client confirms the protocol, and answers when it has the nonce. go-libp2p then resets the stream, which may
-        // discard both; the client knows by itself whether the nonce has come.
+        // The client confirms the protocol, and answers when it has the nonce. go-libp2p then
+        // resets the stream, which may discard both; the client knows by itself whether the nonce
+        // has come.
         let mut received = Vec::new();
         let _ = stream
             .take(proposal.len() as u64 + 1)

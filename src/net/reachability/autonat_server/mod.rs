@@ -1,7 +1,8 @@
 //! The AutoNAT server, versions 1 and 2 (specs/autonat): tells peers whether others reach them.
 //!
-//! libp2p's server tests the last address of a request instead of the first, and reports a transport that it lacks as
-//! unreachable. `requests.rs` has the protocols, `dial_back.rs` the test; this file decides which clients are served.
+//! libp2p's server tests the last address of a request instead of the first, and reports a
+//! transport that it lacks as unreachable. `requests.rs` has the protocols, `dial_back.rs` the
+//! test; this file decides which clients are served.
 
 mod dial_back;
 #[cfg(any(fuzzing, test))]

@@ -1,5 +1,5 @@
-//! Answers one request. An address that this node cannot test is refused: reported as unreachable, its owner would
-//! withdraw it.
+//! Answers one request. An address that this node cannot test is refused: reported as unreachable,
+//! its owner would withdraw it.
 
 use std::{io, net::IpAddr};
 
@@ -16,7 +16,8 @@ use crate::{
 /// The addresses of a request that are looked at, and those that version 1 dials.
 const MAX_ADDRESSES: usize = 50;
 const MAX_DIALS: usize = 8;
-/// What a client sends before another IP address than its own is dialled: more than a handshake sends there.
+/// What a client sends before another IP address than its own is dialled: more than a handshake
+/// sends there.
 const DIAL_DATA_BYTES: usize = 30_000;
 
 /// How a dial has ended.
@@ -131,7 +132,8 @@ async fn receive_dial_data(
     Ok(())
 }
 
-/// Version 1: tests whether any port of the client is reached. Only the IP address of its connection is dialled.
+/// Version 1: tests whether any port of the client is reached. Only the IP address of its
+/// connection is dialled.
 pub(super) async fn answer_v1(
     io: &mut (impl AsyncRead + AsyncWrite + Unpin),
     client: Client,

@@ -1,4 +1,5 @@
-//! The protobuf messages of AutoNAT (specs/autonat), with the fields that a server uses. Each follows its length.
+//! The protobuf messages of AutoNAT (specs/autonat), with the fields that a server uses. Each
+//! follows its length.
 
 use std::io;
 

@@ -1,7 +1,8 @@
 //! Congestion control: the larger window of Cubic and of the Reno that go-libp2p uses.
 //!
-//! Cubic refills a wide path soon after a loss. Where packets are lost at random, as on radio links, the window stays small,
-//! and there Cubic widens it by half a packet in a round trip, Reno by a whole one.
+//! Cubic refills a wide path soon after a loss. Where packets are lost at random, as on radio
+//! links, the window stays small, and there Cubic widens it by half a packet in a round trip, Reno
+//! by a whole one.
 
 use std::{any::Any, sync::Arc, time::Instant};
 

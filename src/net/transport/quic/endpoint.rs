@@ -13,7 +13,8 @@ use socket2::{Domain, Socket, Type};
 
 use crate::base::Keypair;
 
-/// The buffer size that go-libp2p asks for. Linux's default of 208 KiB overflows in a transfer, and the sender takes that for congestion.
+/// The buffer size that go-libp2p asks for. Linux's default of 208 KiB overflows in a transfer, and
+/// the sender takes that for congestion.
 const BUFFER_BYTES: usize = 7 << 20;
 
 pub(super) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
@@ -49,8 +50,9 @@ pub(super) fn dialling(ip: IpAddr) -> io::Result<Endpoint> {
 
 /// An endpoint that accepts connections, and its address.
 ///
-/// Its keys are the same after a restart, so that it can end the connections of the killed process by a stateless reset.
-/// They differ between addresses: one endpoint must not answer for another's connections (RFC 9000, 21.11).
+/// Its keys are the same after a restart, so that it can end the connections of the killed process
+/// by a stateless reset. They differ between addresses: one endpoint must not answer for another's
+/// connections (RFC 9000, 21.11).
 pub(super) fn listening(
     address: SocketAddr,
     keypair: &Keypair,

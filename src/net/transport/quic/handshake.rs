@@ -20,10 +20,11 @@ use crate::{
 };
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// Inbound handshakes beyond which a peer must first prove its address: anybody can forge the sender of a datagram.
+/// Inbound handshakes beyond which a peer must first prove its address: anybody can forge the
+/// sender of a datagram.
 pub(super) const UNPROVEN: usize = 32;
-/// Connections with a short idle timeout, which soon shows that a peer is gone. Its keep-alives would be nearly all the
-/// work of an idle node with hundreds of peers.
+/// Connections with a short idle timeout, which soon shows that a peer is gone. Its keep-alives
+/// would be nearly all the work of an idle node with hundreds of peers.
 const FEW: usize = 32;
 
 pub(super) type Handshake = BoxFuture<'static, io::Result<(PeerId, Muxer)>>;
@@ -127,7 +128,8 @@ impl Handshakes {
         })
     }
 
-    /// `None` when the peer is asked to prove its address. A handshake that the swarm drops unpolled costs no key exchange.
+    /// `None` when the peer is asked to prove its address. A handshake that the swarm drops
+    /// unpolled costs no key exchange.
     pub(super) fn accept(&self, incoming: Incoming) -> Option<Handshake> {
         if Arc::strong_count(&self.0.inbound) > UNPROVEN && !incoming.remote_address_validated() {
             let _ = incoming.retry();

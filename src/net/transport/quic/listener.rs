@@ -1,4 +1,5 @@
-//! Turns a QUIC endpoint into the events of a libp2p listener: its addresses, inbound connections, and its end.
+//! Turns a QUIC endpoint into the events of a libp2p listener: its addresses, inbound connections,
+//! and its end.
 
 use std::{io, net::SocketAddr};
 

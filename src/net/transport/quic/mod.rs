@@ -1,5 +1,5 @@
-//! libp2p's QUIC transport, on the quinn crate. libp2p's own wrapper of the crate cannot set the buffers of its sockets,
-//! the order of ciphers, or any limit for one connection (ADR 24).
+//! libp2p's QUIC transport, on the quinn crate. libp2p's own wrapper of the crate cannot set the
+//! buffers of its sockets, the order of ciphers, or any limit for one connection (ADR 24).
 //!
 //! A hole is punched by both peers dialling from their listen ports.
 
@@ -43,7 +43,8 @@ pub(super) struct Quic {
     events: SelectAll<Events>,
     /// Wakes the swarm when a listener is added.
     waker: Waker,
-    /// Endpoints to dial from when no listener fits, by the unspecified address of their IP version.
+    /// Endpoints to dial from when no listener fits, by the unspecified address of their IP
+    /// version.
     dialers: HashMap<IpAddr, Endpoint>,
 }
 

@@ -14,7 +14,8 @@ use futures::{
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent};
 use quinn::{Connection, ConnectionError, RecvStream, SendStream};
 
-/// The stream limit until the peer has opened half as many: quinn takes memory for every stream that it allows.
+/// The stream limit until the peer has opened half as many: quinn takes memory for every stream
+/// that it allows.
 pub(super) const FIRST_STREAMS: u32 = 32;
 
 type Streams = BoxStream<'static, Result<(SendStream, RecvStream), ConnectionError>>;

@@ -1,8 +1,8 @@
 //! The unpacked programs, environments and shared inputs that a worker's attempts have in common.
 //!
-//! Invariants: a [`Tree`] is unpacked once, however many attempts ask; no attempt sees it before it is complete; it stays
-//! while it has a [`Lease`]. The index is in memory and the files are among the repo's temporary ones, so nothing needs a
-//! sync, and nothing from before a crash is trusted.
+//! Invariants: a [`Tree`] is unpacked once, however many attempts ask; no attempt sees it before it
+//! is complete; it stays while it has a [`Lease`]. The index is in memory and the files are among
+//! the repo's temporary ones, so nothing needs a sync, and nothing from before a crash is trusted.
 
 mod tree;
 
@@ -27,7 +27,8 @@ use crate::{
     work::WorkError,
 };
 
-/// Unused trees go while less than this is free beyond the disk's reserve, so that they keep no block from being stored.
+/// Unused trees go while less than this is free beyond the disk's reserve, so that they keep no
+/// block from being stored.
 const SPARE_BYTES: u64 = 256 << 20;
 
 /// What a tree is unpacked for.
@@ -87,7 +88,8 @@ impl Cache {
         self.slots.lock()
     }
 
-    /// The tree of `cid`. If the caller that unpacks it fails or is cancelled, the next one takes over.
+    /// The tree of `cid`. If the caller that unpacks it fails or is cancelled, the next one takes
+    /// over.
     pub(super) async fn lease(
         &self,
         cid: Cid,

@@ -1,4 +1,5 @@
-//! One file or folder of the cache: unpacks it within limits, makes it read-only, and links it into an attempt's folder.
+//! One file or folder of the cache: unpacks it within limits, makes it read-only, and links it into
+//! an attempt's folder.
 
 use std::{
     fs::{self, File, Permissions},
@@ -135,7 +136,8 @@ impl Tree {
         )))
     }
 
-    /// Takes away the right to write its files. In the sandbox that holds also for root, and cannot be undone.
+    /// Takes away the right to write its files. In the sandbox that holds also for root, and cannot
+    /// be undone.
     pub(in crate::work::process) async fn seal(&self, usage: Usage) -> Result<(), WorkError> {
         let seal = move |path: &Path| {
             folder::entries(path, &mut |entry, found| {
@@ -151,7 +153,8 @@ impl Tree {
         blocking(&self.path(), seal).await
     }
 
-    /// Repeats it at `target` by hard links: `find`, `os.walk` and `cp -r` would not follow a symbolic one. It blocks.
+    /// Repeats it at `target` by hard links: `find`, `os.walk` and `cp -r` would not follow a
+    /// symbolic one. It blocks.
     pub fn link_to(&self, target: &Path) -> std::io::Result<()> {
         let source = self.path();
         let depth = source.components().count();
@@ -174,7 +177,8 @@ impl Tree {
         })
     }
 
-    /// The folder around [`Tree::path`]. The sandbox permits this one, because the content may be a symbolic link.
+    /// The folder around [`Tree::path`]. The sandbox permits this one, because the content may be a
+    /// symbolic link.
     pub fn folder(&self) -> &Path {
         &self.folder
     }

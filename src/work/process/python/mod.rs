@@ -56,8 +56,8 @@ impl Interpreter {
         .into()
     }
 
-    /// Makes `venv` a virtual environment with `libraries`. Unlike `PYTHONPATH`, that hides the worker's own packages and
-    /// applies `.pth` files. It blocks.
+    /// Makes `venv` a virtual environment with `libraries`. Unlike `PYTHONPATH`, that hides the
+    /// worker's own packages and applies `.pth` files. It blocks.
     pub fn create_venv(&self, venv: &Path, libraries: &Path) -> io::Result<()> {
         let [major, minor, _] = self.python.version;
         let versioned = format!("python{major}.{minor}");
@@ -94,7 +94,8 @@ impl Finder {
         self.found.lock().clone()
     }
 
-    /// Looks into the folders of `search`, and starts a Python only if they have changed. It blocks.
+    /// Looks into the folders of `search`, and starts a Python only if they have changed. It
+    /// blocks.
     pub fn refresh(&self, search: &OsStr, sandbox: Option<&Sandbox>) {
         let readable: Vec<PathBuf> = match sandbox {
             Some(sandbox) => sandbox

@@ -1,7 +1,8 @@
 //! Files that Landlock cannot grant without granting those of other processes.
 //!
-//! The C library keeps named semaphores and shared memory in `/dev/shm`. An attempt's are memory files of the broker, which
-//! end with it. An attempt that may use a device also gets the part of `/proc/self` that GPU drivers open.
+//! The C library keeps named semaphores and shared memory in `/dev/shm`. An attempt's are memory
+//! files of the broker, which end with it. An attempt that may use a device also gets the part of
+//! `/proc/self` that GPU drivers open.
 
 use std::{
     collections::HashMap,
@@ -35,7 +36,8 @@ const SHARED_MEMORY: &str = "/dev/shm";
 const MAX_NAMES: usize = 512;
 /// The files of `/proc/self` that a program with a device may read.
 const OWN_PROCESS: [&str; 4] = ["cmdline", "maps", "statm", "status"];
-/// DuckDB fails if it cannot open this. Where it is granted, it is empty, so that the program looks for no further files.
+/// DuckDB fails if it cannot open this. Where it is granted, it is empty, so that the program looks
+/// for no further files.
 const OWN_CGROUP: &str = "/proc/self/cgroup";
 
 pub(super) struct Files {

@@ -1,9 +1,11 @@
-//! The broker: a thread outside the sandbox that answers the system calls which a seccomp filter cannot judge by itself.
+//! The broker: a thread outside the sandbox that answers the system calls which a seccomp filter
+//! cannot judge by itself.
 //!
-//! [`processes`] keeps signals and [`sockets`] connections within the attempt, and [`files`] gives it a `/dev/shm` of its own.
+//! [`processes`] keeps signals and [`sockets`] connections within the attempt, and [`files`] gives
+//! it a `/dev/shm` of its own.
 //!
-//! A program can change its memory after the broker has read it. So a call is permitted only on the strength of its
-//! registers, or is passed on to Landlock, or the broker does the work itself.
+//! A program can change its memory after the broker has read it. So a call is permitted only on the
+//! strength of its registers, or is passed on to Landlock, or the broker does the work itself.
 
 mod files;
 mod processes;
@@ -118,9 +120,9 @@ impl Drop for Broker {
     }
 }
 
-/// Starts the process that will enter a sandbox with these further paths, and its broker. All descendants of this process
-/// count as the attempt's, and so does its working folder. Where [`check_broker`] fails, the sandbox denies what the broker
-/// would permit.
+/// Starts the process that will enter a sandbox with these further paths, and its broker. All
+/// descendants of this process count as the attempt's, and so does its working folder. Where
+/// [`check_broker`] fails, the sandbox denies what the broker would permit.
 pub(crate) fn spawn_brokered(
     mut command: Command,
     landlock: u8,
@@ -150,7 +152,8 @@ pub(crate) fn spawn_brokered(
         command.spawn()
     };
 
-    // This thread keeps the filter. Without a user of it, the broker would spin on newer kernels and hang on older ones.
+    // This thread keeps the filter. Without a user of it, the broker would spin on newer kernels
+    // and hang on older ones.
     let (report, started) = sync_channel(1);
     let stopped = broker.stopped.clone();
     broker.threads.push(thread::Builder::new().spawn(move || {
@@ -184,12 +187,14 @@ fn assisted(landlock: u8, files: &Files) -> Result<Rules, BackendError> {
     Ok(rules)
 }
 
-/// Fails if no broker can run. A process has one at most, and some container managers bring their own.
+/// Fails if no broker can run. A process has one at most, and some container managers bring their
+/// own.
 pub(crate) fn check_broker() -> io::Result<()> {
     on_own_thread(|| listen([(libc::SYS_kill, Vec::new())].into()).map(drop))
 }
 
-/// A filter or a ruleset stays on the thread that installs it, and on the processes which that thread starts.
+/// A filter or a ruleset stays on the thread that installs it, and on the processes which that
+/// thread starts.
 fn on_own_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| {
         let ended = thread::Builder::new().spawn_scoped(scope, work)?.join();

@@ -12,7 +12,8 @@ use crate::base::platform::linux::{
     syscalls::{Rules, when},
 };
 
-/// The first argument of these is their target. With 0 it is the caller, or for `kill` its process group.
+/// The first argument of these is their target. With 0 it is the caller, or for `kill` its process
+/// group.
 const SIGNALS: [i64; 5] = [
     libc::SYS_kill,
     libc::SYS_tkill,

@@ -1,7 +1,8 @@
 //! Makes the system calls of small shells restart after SIGCHLD, as those of bash do.
 //!
-//! A signal interrupts a call that waits for the broker, unless its handler has `SA_RESTART`. In dash's `kill $a $b`, the end
-//! of the first process would often save the second. Other programs may rely on interruptions, and are left alone.
+//! A signal interrupts a call that waits for the broker, unless its handler has `SA_RESTART`. In
+//! dash's `kill $a $b`, the end of the first process would often save the second. Other programs
+//! may rely on interruptions, and are left alone.
 
 use std::{fs, os::unix::fs::FileExt};
 
@@ -11,7 +12,8 @@ const SHELLS: [&str; 2] = ["dash", "busybox"];
 /// The flags follow the handler in the kernel's `sigaction`.
 const FLAGS_OFFSET: u64 = 8;
 
-/// Adds the flag to the argument of a shell's `rt_sigaction`, which is the C library's temporary copy.
+/// Adds the flag to the argument of a shell's `rt_sigaction`, which is the C library's temporary
+/// copy.
 pub(super) fn add_restart(call: &Call<'_>) -> Option<()> {
     fs::read_link(call.proc_path("exe"))
         .ok()

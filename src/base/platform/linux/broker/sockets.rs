@@ -1,7 +1,8 @@
-//! Unix sockets in the attempt's folder, which Python's `multiprocessing` needs for its fork server and its managers.
+//! Unix sockets in the attempt's folder, which Python's `multiprocessing` needs for its fork server
+//! and its managers.
 //!
-//! Landlock does not confine `connect`, so the program's own call never runs. The broker binds or connects a new socket,
-//! and puts it in the place of the program's.
+//! Landlock does not confine `connect`, so the program's own call never runs. The broker binds or
+//! connects a new socket, and puts it in the place of the program's.
 
 use std::{
     ffi::OsStr,
@@ -22,7 +23,8 @@ use super::{Call, Reply, on_own_thread};
 use crate::base::platform::linux::{sandbox, short_path};
 
 pub(super) const CALLS: [i64; 2] = [libc::SYS_bind, libc::SYS_connect];
-/// How long the broker waits for a listener whose queue is full. It answers no other call meanwhile.
+/// How long the broker waits for a listener whose queue is full. It answers no other call
+/// meanwhile.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn answer(call: &Call<'_>) -> Result<Reply, Errno> {
@@ -71,7 +73,8 @@ fn connect(socket: &Socket, path: &Path) -> io::Result<()> {
     socket.set_write_timeout(None)
 }
 
-/// The path in the call's address. Abstract addresses have none; every process of the machine could reach them.
+/// The path in the call's address. Abstract addresses have none; every process of the machine could
+/// reach them.
 fn address(call: &Call<'_>) -> Option<PathBuf> {
     let mut buffer = [0; size_of::<libc::sockaddr_un>()];
     let bytes = buffer.get_mut(..usize::try_from(call.int(2)).ok()?)?;

@@ -1,4 +1,5 @@
-//! The environments of a bundle. Their CIDs are remembered, so that the next job neither resolves nor adds them.
+//! The environments of a bundle. Their CIDs are remembered, so that the next job neither resolves
+//! nor adds them.
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
@@ -6,7 +7,8 @@ use super::{Packer, requirements::Requirements, temporary_folder, uv};
 use crate::{base::cid, cli::Failure, cluster::model::bundle::Python};
 
 impl Packer<'_> {
-    /// The CIDs of the environments, by their names. A Python that cannot have one is left out with a note.
+    /// The CIDs of the environments, by their names. A Python that cannot have one is left out with
+    /// a note.
     pub(super) async fn environments(
         &self,
         requirements: &Requirements,

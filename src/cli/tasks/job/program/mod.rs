@@ -1,4 +1,5 @@
-//! `job pack`, and the same step of `job run`: makes a bundle of a program, its arguments and its libraries.
+//! `job pack`, and the same step of `job run`: makes a bundle of a program, its arguments and its
+//! libraries.
 
 mod environment;
 mod requirements;
@@ -100,7 +101,8 @@ pub(super) struct Packer<'a> {
 }
 
 impl Packer<'_> {
-    /// Replaces those of a job's local programs that need a bundle by its CID. `options` are those of the first.
+    /// Replaces those of a job's local programs that need a bundle by its CID. `options` are those
+    /// of the first.
     pub async fn pack_job(&self, job: &mut Job, options: &ProgramArgs) -> Result<(), Failure> {
         let is_local = job.parallel == Some(0);
         let is_path =
@@ -128,7 +130,8 @@ impl Packer<'_> {
             }
 
             match self.pythons(is_local).await {
-                // The workers or the daemon are of an earlier release, where the script may find its libraries installed.
+                // The workers or the daemon are of an earlier release, where the script may find
+                // its libraries installed.
                 Err(error)
                     if source.is_plain
                         && matches!(error.kind(), Kind::Invalid | Kind::NotFound) =>

@@ -1,5 +1,5 @@
-//! What a program requires: its inline metadata (PEP 723), and a requirements file. uv reads both itself, but ignores
-//! `requires-python`.
+//! What a program requires: its inline metadata (PEP 723), and a requirements file. uv reads both
+//! itself, but ignores `requires-python`.
 
 use std::{
     fs,

@@ -141,7 +141,8 @@ fn default_entry(folder: &Path) -> Result<String, Failure> {
     }
 }
 
-/// Repeats the folders of `root` in `staged`, with links to its files. Returns the paths that are left out, sorted.
+/// Repeats the folders of `root` in `staged`, with links to its files. Returns the paths that are
+/// left out, sorted.
 fn link_files(root: &Path, staged: &Path) -> Result<Vec<String>, Failure> {
     let mut left_out = Vec::new();
     let mut folders = vec![PathBuf::new()];

@@ -1,4 +1,5 @@
-//! Lets uv install wheels for another machine, and removes what would differ between two such installations.
+//! Lets uv install wheels for another machine, and removes what would differ between two such
+//! installations.
 
 use std::{
     fs, io,

@@ -1,7 +1,9 @@
-//! A simulation of five masters in one process. A seed decides the faults: masters stop and start again, are cut off whole or in one
-//! direction, pass the leadership on and build snapshots, while clients write and read. Each [`Invariant`] has a file of its own.
+//! A simulation of five masters in one process. A seed decides the faults: masters stop and start
+//! again, are cut off whole or in one direction, pass the leadership on and build snapshots, while
+//! clients write and read. Each [`Invariant`] has a file of its own.
 //!
-//! `SIMULATION_SEED` repeats the faults of a run; how threads take turns differs. `SIMULATION_FAULTS` sets their number.
+//! `SIMULATION_SEED` repeats the faults of a run; how threads take turns differs.
+//! `SIMULATION_FAULTS` sets their number.
 
 mod current_reads;
 mod equal_logs;
@@ -39,7 +41,8 @@ enum Observation {
         value: String,
         revision: u64,
     },
-    /// A read found `found` as the revision of a key, and the latest write acknowledged before it began had `known`.
+    /// A read found `found` as the revision of a key, and the latest write acknowledged before it
+    /// began had `known`.
     Read { key: String, known: u64, found: u64 },
 }
 

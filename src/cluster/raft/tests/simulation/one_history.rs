@@ -1,5 +1,5 @@
-//! No two leaders acknowledge different writes at one index. A term may have several leaders here, one after another: openraft
-//! orders them by term and node.
+//! No two leaders acknowledge different writes at one index. A term may have several leaders here,
+//! one after another: openraft orders them by term and node.
 
 use std::collections::HashMap;
 
