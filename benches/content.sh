@@ -106,19 +106,13 @@ for ((round = 1; round <= ROUNDS; round++)); do
   for part in "${PARTS[@]}"; do $part $round; done
 done
 
-# The goals, as multiples of Kubo's speed and as a share of the limit's; `add 1 file` has to reach any one of its three.
-GOAL=(
-  [add 1 file/default]=2.5 [add 1 file/sync]=3 [add 1 file/limit]=0.8 [cat 1 file/default]=2.5 [add many files/default]=10
-  [get into tmpfs/default]=4 [get onto the disk/limit]=0.8 [dag export/default]=5 [dag import/default]=15 [repo verify/default]=1
-  [repo gc/default]=10 [pin one after another/default]=5 [pin ls/default]=5 [ls of one folder/default]=5
-)
 echo "<!-- $(machine); $(have_kubo && "$IPFS_BIN" version; have_kubo && echo flatfs + leveldb); $ROUNDS rounds -->"
 echo "| ms, median (range) of $ROUNDS | ipfs-kit, synced | Kubo, default | Kubo, sync: true | the bare limit | times Kubo's default | times Kubo's sync | of the limit |"
 echo "|---|---|---|---|---|---|---|---|"
 for row in 'add 1 file' 'cat 1 file' 'add many files' 'get into tmpfs' 'get onto the disk' 'dag export' 'dag import' 'repo verify' 'repo gc' 'pin one after another' 'pin ls' 'ls of one folder'; do
   [ -n "${TIMES[$row/kit]:-}" ] || continue
   ours=$(shown "$row/kit") default=$(shown "$row/kubo-default") synced=$(shown "$row/kubo-sync") limit=$(shown "$row/limit")
-  echo "| $row | $ours | $default | $synced | $limit | $(reached "$row" default "$(times "$ours" "$default")") | $(reached "$row" sync "$(times "$ours" "$synced")") | $(reached "$row" limit "$(times "$ours" "$limit")") |"
+  echo "| $row | $ours | $default | $synced | $limit | $(times "$ours" "$default") | $(times "$ours" "$synced") | $(times "$ours" "$limit") |"
 done
 echo
 echo "One file: $((BYTES / 1048576)) MiB. Many files: $COUNT of 1 KiB in $FOLDERS folders. Pins timed: $PINS; listed: $LISTED."

@@ -48,21 +48,20 @@ done
 
 # shown KEY: median and range.
 shown() { printf '%s\n' ${FOUND[$1]:-} | sort -n | awk '{v[NR] = $1} END {if (NR) {m = (NR % 2) ? v[(NR + 1) / 2] : (v[NR / 2] + v[NR / 2 + 1]) / 2; printf "%.1f (%.1f-%.1f)", m, v[1], v[NR]} else printf "-"}'; }
-# row KEY GOAL WHAT: a line of the table; the goal is the largest allowed share of Kubo's figure.
+# row KEY WHAT: a line of the table.
 row() {
   local ours theirs share
   ours=$(shown "$1/kit") theirs=$(shown "$1/kubo")
-  share=$(awk -v a="${ours%% *}" -v b="${theirs%% *}" -v goal="$2" 'BEGIN {
+  share=$(awk -v a="${ours%% *}" -v b="${theirs%% *}" 'BEGIN {
     if (b + 0 == 0) {printf "-"; exit}
-    printf "%.2f", a / b
-    if (split(goal, part, "/")) printf " (goal %s%s)", goal, a / b <= part[1] / part[2] ? "" : ", missed"}')
-  echo "| $3 | $ours | $theirs | $share |"
+    printf "%.2f", a / b}')
+  echo "| $2 | $ours | $theirs | $share |"
 }
 echo "<!-- $(machine); $([ ${#SIDES[@]} = 2 ] && "$IPFS_BIN" version), flatfs + leveldb; $ROUNDS rounds -->"
 echo "| a daemon alone, median (range) of $ROUNDS rounds | ipfs-kit | Kubo | share |"
 echo "|---|---|---|---|"
-row ready 1/2 'start to `Daemon is ready`, ms'
-row command 1/3 'one command (`id`) against it, ms'
-row alone '' 'the same without a daemon, ms'
-row anonymous 2/3 'idle for 10 s: anonymous memory, MiB'
-row resident 1/3 'idle for 10 s: resident in all, MiB'
+row ready 'start to `Daemon is ready`, ms'
+row command 'one command (`id`) against it, ms'
+row alone 'the same without a daemon, ms'
+row anonymous 'idle for 10 s: anonymous memory, MiB'
+row resident 'idle for 10 s: resident in all, MiB'

@@ -85,7 +85,7 @@ def measure(name: str, program: str, request: str, headers: str = "") -> None:
 def main() -> None:
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
-    print(f"| {STREAMS} idle streams | MiB before | MiB with them (goal 200) | KiB each | % of a core | a command reaches all, ms |")
+    print(f"| {STREAMS} idle streams | MiB before | MiB with them | KiB each | % of a core | a command reaches all, ms |")
     print("|---|---|---|---|---|---|")
     measure("server-sent events", BIN, "GET /api/v2/events")
     measure("WebSocket", BIN, "GET /api/v2/events/ws", UPGRADE)

@@ -33,6 +33,6 @@ for transport in tcp/PORT udp/PORT/quic-v1; do
       for name in server reader provider; do stop $name; done
     done
   done
-  ours=$(shown $transport/kit) theirs=$(shown $transport/kubo) GOAL[$transport/kubo]=5
-  echo "| ${transport/\/PORT/} | $ours | $theirs | $(reached $transport kubo "$(times "$ours" "$theirs")") |"
+  ours=$(shown $transport/kit) theirs=$(shown $transport/kubo)
+  echo "| ${transport/\/PORT/} | $ours | $theirs | $(times "$ours" "$theirs") |"
 done

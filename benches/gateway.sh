@@ -71,22 +71,22 @@ for ((round = 0; round < ROUNDS; round++)); do
 done
 for side in kit kubo; do download listing $side "$MANY/"; done
 
-# table_row ROW LABEL TARGET: the medians, and ours as a multiple of the others.
+# table_row ROW LABEL: the medians, and ours as a multiple of the others.
 table_row() {
   local side values medians=()
   for side in kit kubo nginx; do
     read -ra values <<<"${TIMES[$1/$side]:--}"
     medians+=("$(median "${values[@]}")")
   done
-  awk -v label="$2" -v target="$3" 'function ratio(other) { return other + 0 ? sprintf("%.2f", $1 / other) : "-" }
-    { printf "| %s | %s | %s | %s | %s | %s | %s |\n", label, $1, $2, $3, ratio($2), ratio($3), target }' <<<"${medians[*]}"
+  awk -v label="$2" 'function ratio(other) { return other + 0 ? sprintf("%.2f", $1 / other) : "-" }
+    { printf "| %s | %s | %s | %s | %s | %s |\n", label, $1, $2, $3, ratio($2), ratio($3) }' <<<"${medians[*]}"
 }
 echo "$(machine); Kubo $(kubo version -n)"
-echo '| work | ipfs-kit | Kubo | nginx | × Kubo | × nginx | target |'
-echo '|---|---|---|---|---|---|---|'
-table_row rate '10 KiB, 64 connections: requests a second' '≥ 6 × Kubo, ≥ 0.5 × nginx'
-table_row p99 'the same: p99, ms' '≤ 0.1 × Kubo'
-table_row file "$MIB MiB as a file, ms" '≤ 0.33 × Kubo'
-table_row car "$MIB MiB as CAR, ms" '≤ 0.33 × Kubo'
-table_row memory 'extra memory for both, MiB' '≤ 32'
-table_row listing "listing of $ENTRIES entries (ours: the first page), ms" '-'
+echo '| work | ipfs-kit | Kubo | nginx | × Kubo | × nginx |'
+echo '|---|---|---|---|---|---|'
+table_row rate '10 KiB, 64 connections: requests a second'
+table_row p99 'the same: p99, ms'
+table_row file "$MIB MiB as a file, ms"
+table_row car "$MIB MiB as CAR, ms"
+table_row memory 'extra memory for both, MiB'
+table_row listing "listing of $ENTRIES entries (ours: the first page), ms"

@@ -19,9 +19,9 @@ trap 'rm -rf "$MEMORY"; tidy' EXIT
 fill() { make_noise $(($2 * 1024)) "$3" | kit "$1" add -Q --pin=false --raw-leaves=true --chunker size-1024 - >/dev/null; }
 make_noise() { openssl enc -aes-128-ctr -K "$(printf '%032x' "$2")" -iv 0 < <(head -c "$1" /dev/zero) 2>/dev/null; }
 latency() { "$TOOLS" add_latency "$(http_of "$1")" "$MEMORY/file" "${2:-$ADDS}"; }
-# at PERCENT TIMES: a percentile of the times. row NAME TIMES AGAINST GOAL: a line of the table.
+# at PERCENT TIMES: a percentile of the times. row NAME TIMES AGAINST: a line of the table.
 at() { sort -n "$2" | awk -v share="$1" '{v[NR] = $1} END {print v[int((NR - 1) * share / 100) + 1]}'; }
-row() { echo "| $1 | $(at 50 "$2") | $(at 99 "$2") | $(at 100 "$2") | $(wc -l <"$2") | $3 | $4 |"; }
+row() { echo "| $1 | $(at 50 "$2") | $(at 99 "$2") | $(at 100 "$2") | $(wc -l <"$2") | $3 |"; }
 # ratio PERCENT TIMES TIMES: the ratio of the second percentile to the first.
 ratio() { awk -v a="$(at "$1" "$2")" -v b="$(at "$1" "$3")" 'BEGIN {printf "%.2f", b / a}'; }
 
@@ -29,8 +29,8 @@ ratio() { awk -v a="$(at "$1" "$2")" -v b="$(at "$1" "$3")" 'BEGIN {printf "%.2f
 emptied() { sync; echo 1 >/proc/sys/vm/drop_caches || { echo "only root can empty the page cache"; exit 1; }; }
 
 echo "<!-- $(machine) -->"
-echo "| add of 1 MiB, synced, ms | p50 | p99 | max | adds | against | goal |"
-echo "|---|---|---|---|---|---|---|"
+echo "| add of 1 MiB, synced, ms | p50 | p99 | max | adds | against |"
+echo "|---|---|---|---|---|---|"
 for part in "${PARTS[@]}"; do
   case $part in
     collecting)
@@ -48,8 +48,8 @@ for part in "${PARTS[@]}"; do
         wait "$adding" || exit 1
       done
       stop_daemon gc
-      row "idle, $DEAD garbage blocks stored" "$idle" '' ''
-      row "while they are collected, $ROUNDS times" "$during" "p99: $(ratio 99 "$idle" "$during") times idle" 'p99 at most 2.5 times' ;;
+      row "idle, $DEAD garbage blocks stored" "$idle" ''
+      row "while they are collected, $ROUNDS times" "$during" "p99: $(ratio 99 "$idle" "$during") times idle" ;;
     stored)
       start_daemon stored || exit 1
       fill stored 10000 2 || exit 1
@@ -57,14 +57,14 @@ for part in "${PARTS[@]}"; do
       emptied
       latency stored 50 >/dev/null || exit 1
       latency stored >"$few" || exit 1
-      row '10000 blocks stored' "$few" '' ''
+      row '10000 blocks stored' "$few" ''
       fill stored "$STORED" 3 || exit 1
       latency stored >"$full" || exit 1
       emptied
       latency stored 50 >/dev/null || exit 1
       latency stored >"$many" || exit 1
-      row "$STORED blocks stored" "$many" "p50: $(ratio 50 "$few" "$many") times 10000" 'p50 at most 1.25 times'
-      row "the same, the page cache full of them" "$full" "p50: $(ratio 50 "$few" "$full") times 10000" ''
+      row "$STORED blocks stored" "$many" "p50: $(ratio 50 "$few" "$many") times 10000"
+      row "the same, the page cache full of them" "$full" "p50: $(ratio 50 "$few" "$full") times 10000"
       stop_daemon stored ;;
     *) echo "no part is called $part"; exit 1 ;;
   esac

@@ -1,7 +1,7 @@
-# Shared by the scripts in this folder that compare with Kubo: its daemons, times by row and side, goals. Sourced, not run.
+# Shared by the scripts in this folder that compare with Kubo: its daemons, times by row and side. Sourced, not run.
 . "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
-# Milliseconds by ROW/SIDE. Goals by ROW/AGAINST, as the ratio to reach.
-declare -A TIMES GOAL
+# Milliseconds by ROW/SIDE.
+declare -A TIMES
 
 # timed ROW SIDE COMMAND…: runs the command on an idle disk and records its milliseconds. Its output goes to OUT, by default
 # timed.out.
@@ -49,12 +49,6 @@ make_tree() {
 # shown KEY: median and range in ms; times A B: the ratio of the second to the first.
 shown() { printf '%s\n' ${TIMES[$1]:-} | grep '[0-9]' | sort -n | awk '{v[NR]=$1} END {if (NR) {m=(NR%2)?v[(NR+1)/2]:(v[NR/2]+v[NR/2+1])/2; printf "%d (%d-%d)", m, v[1], v[NR]} else printf "-"}'; }
 times() { awk -v a="${1%% *}" -v b="${2%% *}" 'BEGIN {if (a > 0 && b > 0) printf "%.2f", b / a; else printf "-"}'; }
-# reached ROW AGAINST RATIO: the ratio, the goal, and whether it was missed.
-reached() {
-  local goal=${GOAL[$1/$2]:-}
-  [ -z "$goal" ] && { echo "$3"; return; }
-  awk -v r="$3" -v g="$goal" 'BEGIN {printf "%s (goal %s%s)", r, g, (r == "-" || r + 0 >= g + 0) ? "" : ", missed"}'
-}
 
 # slow_link: 10.9.0.2 leads to the ports of 10.9.0.1, with RTT milliseconds of round trip, and loses LOSS (0) of 1,000 packets
 # at random. For a network namespace of its own.

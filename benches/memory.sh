@@ -1,7 +1,7 @@
 #!/bin/bash
 # Measures the peak memory of daemon and command during an add, compared with 100 MiB: 10 GiB in one file,
-# 1,000,000 files in 1,000 folders, and the same files in one folder. Without Kubo: the goal is that the daemon's memory does not grow, and the
-# exit code tells whether it was reached.
+# 1,000,000 files in 1,000 folders, and the same files in one folder. Without Kubo: the script fails if the
+# daemon's memory grows with the input.
 #   memory.sh [PART…]     file folders folder; default all. GIB (10), FOLDERS (1000), FILES (1000 in each)
 # Needs disk space for GIB and for the files.
 . "$(dirname "$0")/lib.sh"
@@ -49,16 +49,16 @@ files() {
 }
 
 echo "<!-- $(machine) -->"
-echo "| adding, peak memory in MiB | daemon | beyond 100 MiB's | goal | command | seconds |"
-echo "|---|---|---|---|---|---|"
+echo "| adding, peak memory in MiB | daemon | beyond 100 MiB's | command | seconds |"
+echo "|---|---|---|---|---|"
 measured base stream $((100 << 20)) 1; base=$PEAK
-echo "| 100 MiB in one file | $base | | | $OWN | $SECONDS_TAKEN |"
-# row WHAT GOAL: a line of the table; a missed goal fails the script.
+echo "| 100 MiB in one file | $base | | $OWN | $SECONDS_TAKEN |"
+# row WHAT BOUND: a line of the table; growth beyond BOUND MiB fails the script.
 FAILED=0
 row() {
   local beyond; beyond=$(awk -v a="$PEAK" -v b="$base" 'BEGIN {printf "%+.1f", a - b}')
-  echo "| $1 | $PEAK | $beyond | $2 | $OWN | $SECONDS_TAKEN |"
-  awk -v a="$beyond" -v b="$2" 'BEGIN {exit !(a + 0 > b + 0)}' && FAILED=1
+  echo "| $1 | $PEAK | $beyond | $OWN | $SECONDS_TAKEN |"
+  awk -v a="$beyond" -v b="$2" 'BEGIN {exit !(a + 0 > b + 0)}' && { echo "FAIL  memory grew by more than ${2#+} MiB"; FAILED=1; }
 }
 for part in "${PARTS[@]}"; do
   case $part in

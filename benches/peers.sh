@@ -9,10 +9,8 @@
 if [ "${TRANSPORT:-tcp}" = quic ]; then PORT=udp/0/quic-v1; else PORT=tcp/0; fi
 LISTEN=/ip4/127.0.0.1/$PORT
 ROWS=('get 1 file' 'pin 1 file' 'get many files')
-GOAL=([get 1 file/kit-kit]=6 [pin 1 file/kit-kit]=3 [get many files/kit-kit]=100)
 if [ -n "${RTT:-}" ]; then
   LISTEN=/ip4/10.9.0.1/$PORT BYTES=${BYTES:-104857600} ROWS=('pin 1 file' 'pin many files' 'get 1 file' 'get many files')
-  GOAL=([pin 1 file/kit-kit]=2.5 [pin many files/kit-kit]=9 [get 1 file/kit-kit]=2.5 [get many files/kit-kit]=9)
   slow_link
 fi
 ROUNDS=${1:-3}
@@ -56,14 +54,13 @@ for ((round = 1; round <= ROUNDS; round++)); do
   rm -rf "$SCRATCH/big" "$SCRATCH/tree"
 done
 
-for row in "${ROWS[@]}"; do GOAL[$row/kubo-kit]=1 GOAL[$row/kit-kubo]=1; done
 echo "<!-- $(machine); $(have_kubo && "$IPFS_BIN" version); $ROUNDS rounds; ${TRANSPORT:-tcp} -->"
 echo "| ms, median (range) of $ROUNDS | ipfs-kit to ipfs-kit | Kubo to Kubo | Kubo to ipfs-kit | ipfs-kit to Kubo | times Kubo: ipfs-kit to ipfs-kit | Kubo to ipfs-kit | ipfs-kit to Kubo |"
 echo "|---|---|---|---|---|---|---|---|"
 for row in "${ROWS[@]}"; do
   kubo=$(shown "$row/kubo-kubo")
   printf '| %s ' "$row" "$(shown "$row/kit-kit")" "$kubo" "$(shown "$row/kubo-kit")" "$(shown "$row/kit-kubo")"
-  for pair in kit-kit kubo-kit kit-kubo; do printf '| %s ' "$(reached "$row" "$pair" "$(times "$(shown "$row/$pair")" "$kubo")")"; done
+  for pair in kit-kit kubo-kit kit-kubo; do printf '| %s ' "$(times "$(shown "$row/$pair")" "$kubo")"; done
   echo '|'
 done
 echo

@@ -3,15 +3,19 @@
 
     IPFS_BIN=/path/to/ipfs benches/report.py [--resume] [NAME…]
 
-With names of report.toml, the other sections and the chart stay as they are.
-Each script's output stays in target/report; --resume runs only those without one.
+Each comparison runs three times, each time on an idle machine, and the page gets the medians. With names of report.toml,
+those tables are printed and the page stays as it is. Each round's output stays in target/report; --resume continues
+an interrupted run of the same binary.
 """
 
+import hashlib
 import math
 import os
 import re
+import statistics
 import subprocess
 import sys
+import time
 import tomllib
 from dataclasses import dataclass
 from html import escape
@@ -22,6 +26,10 @@ ROOT = Path(__file__).resolve().parent.parent
 OUTPUT = ROOT / "target/report"
 PAGE = ROOT / "docs/performance.md"
 BEGIN, END = "<!-- written by benches/report.py -->", "<!-- end of report -->"
+ROUNDS = 3
+# The share of all cores' time that other processes may use in the second before a round.
+MAX_BUSY_SHARE = 0.1
+IDLE_TIMEOUT_SECONDS = 120
 
 
 @dataclass
@@ -63,18 +71,57 @@ def figure(output: str, row: str, column: int) -> float:
     return float(number[0])
 
 
-def measure(name: str, run: dict[str, Any]) -> list[Result]:
-    file = OUTPUT / f"{name}.md"
+def cpu_ticks() -> tuple[int, int]:
+    """The ticks since boot that all cores have spent idle, and in total."""
+    ticks = [int(field) for field in Path("/proc/stat").read_text().split()[1:8]]
+    return ticks[3], sum(ticks)
+
+
+def wait_until_idle() -> None:
+    os.sync()
+    for _ in range(IDLE_TIMEOUT_SECONDS):
+        idle_before, total_before = cpu_ticks()
+        time.sleep(1)
+        idle, total = cpu_ticks()
+        if 1 - (idle - idle_before) / (total - total_before) <= MAX_BUSY_SHARE:
+            return
+    sys.exit("the machine is busy; end its other work and continue with --resume")
+
+
+def output_folder() -> Path:
+    """A folder for each binary, so that a resumed run cannot mix the figures of two builds."""
+    binary = Path(shell('. benches/lib.sh; echo "$BIN"'))
+    folder = OUTPUT / hashlib.sha256(binary.read_bytes()).hexdigest()[:12]
+    folder.mkdir(parents=True, exist_ok=True)
+    return folder
+
+
+def run_round(command: str, file: Path) -> str:
     if "--resume" not in sys.argv or not file.exists():
-        print(run["command"], flush=True)
-        file.write_text(shell(run["command"]))
-    output, results = file.read_text(), []
+        wait_until_idle()
+        print(f"{file.stem}: {command}", file=sys.stderr)
+        file.write_text(shell(command))
+    return file.read_text()
+
+
+def measure(name: str, run: dict[str, Any], folder: Path) -> list[Result]:
+    outputs = [run_round(run["command"], folder / f"{name}-{number}.md") for number in range(1, ROUNDS + 1)]
+
+    def median(row: str, column: int) -> float:
+        return statistics.median(figure(output, row, column) for output in outputs)
+
+    results = []
     for own in run["rows"]:
         row = {"ours": 1, "theirs": 2, "peer": "Kubo", "unit": "ms", "chart": False} | run | own
-        ours = figure(output, row["row"], row["ours"])
-        theirs = figure(output, row.get("their_row", row["row"]), row["theirs"]) if row["peer"] else None
+        ours = median(row["row"], row["ours"])
+        theirs = median(row.get("their_row", row["row"]), row["theirs"]) if row["peer"] else None
         results.append(Result(row["work"], row["unit"], ours, row["peer"], theirs, row["chart"]))
     return results
+
+
+def section(run: dict[str, Any], results: list[Result]) -> str:
+    table = ["| work | ipfs-kit | peer | ratio |", "|---|--:|--:|--:|", *(result.row() for result in results)]
+    return "\n\n".join([f"## {run['title']}", "\n".join(table), f"Method: `{run['command']}`. {run['method']}"])
 
 
 def chart(results: list[Result]) -> str:
@@ -105,27 +152,23 @@ def chart(results: list[Result]) -> str:
 def main() -> None:
     if "IPFS_BIN" not in os.environ:
         sys.exit(__doc__)
-    OUTPUT.mkdir(parents=True, exist_ok=True)
-    lines = [shell('. benches/lib.sh; echo "Measured on $(machine), beside Kubo $("$IPFS_BIN" version -n)."')]
-    runs, named = tomllib.loads((ROOT / "benches/report.toml").read_text()), set(sys.argv[1:]) - {"--resume"}
-    if unknown := named - set(runs):
+
+    runs = tomllib.loads((ROOT / "benches/report.toml").read_text())
+    named = [name for name in sys.argv[1:] if name != "--resume"]
+    if unknown := set(named) - set(runs):
         sys.exit(f"report.toml has no {', '.join(sorted(unknown))}")
-    page, everything = PAGE.read_text(), []
-    heading, *sections = page[page.index(BEGIN) + len(BEGIN) : page.index(END)].strip().split("\n\n## ")
-    own_run = ""
+
+    folder = output_folder()
+    results = {name: measure(name, runs[name], folder) for name in named or runs}
+    machine = shell('. benches/lib.sh; echo "Measured on $(machine), beside Kubo $("$IPFS_BIN" version -n)."')
+    report = "\n\n".join([machine, *(section(runs[name], rows) for name, rows in results.items())])
     if named:
-        own_run, lines = shell('. benches/lib.sh; echo "Measured on $(machine)."'), [heading]
-    for name, run in runs.items():
-        if named and name not in named:
-            lines += [f"\n## {section}" for section in sections if section.startswith(run["title"] + "\n")]
-            continue
-        results = measure(name, run)
-        lines += ["", f"## {run['title']}", "", "| work | ipfs-kit | peer | ratio |", "|---|--:|--:|--:|"]
-        lines += [*(result.row() for result in results), "", f"Method: `{run['command']}`. {run['method']} {own_run}".rstrip()]
-        everything += results
-    PAGE.write_text("\n".join([page[: page.index(BEGIN)] + BEGIN, "", *lines, "", page[page.index(END) :]]))
-    if not named:
-        PAGE.with_suffix(".svg").write_text(chart(everything))
+        print(report)
+        return
+
+    page = PAGE.read_text()
+    PAGE.write_text(f"{page[: page.index(BEGIN)]}{BEGIN}\n\n{report}\n\n{page[page.index(END) :]}")
+    PAGE.with_suffix(".svg").write_text(chart([result for rows in results.values() for result in rows]))
 
 
 if __name__ == "__main__":
