@@ -3,6 +3,7 @@
 
 Items may move and be renamed as long as the old names lead there, by `pub use` or a type alias. Compared are
 signatures, fields, variants, methods and implemented traits. Exit status 1 when ACCEPTED does not cover all.
+cargo-semver-checks cannot replace this: it does not compare the types of fields and parameters, and exempts hidden items.
 """
 import json, sys
 
