@@ -3,5 +3,5 @@ name: ipfs-kit
 description: A cluster of ipfs-kit masters and workers
 type: application
 version: 0.2.0
-appVersion: 0.1.0
+appVersion: 0.2.0
 kubeVersion: ">=1.30.0-0"
