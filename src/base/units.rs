@@ -59,7 +59,6 @@ pub fn format_size(n: u64) -> String {
     format!("{value:.1} {}", UNITS[unit])
 }
 
-/// Parses `500ms`, `1.5s`, `7d`, Go's `1m30s`, or a bare number of seconds.
 /// A count with a noun whose plural ends in `s`, such as `1 pin` or `2 pins`.
 pub fn plural(count: impl Display, noun: &str) -> String {
     let count = count.to_string();
@@ -67,6 +66,7 @@ pub fn plural(count: impl Display, noun: &str) -> String {
     format!("{count} {noun}{ending}")
 }
 
+/// Parses `500ms`, `1.5s`, `7d`, Go's `1m30s`, or a bare number of seconds.
 pub fn read_duration(text: &str) -> Option<Duration> {
     let mut rest = text.trim();
     if rest.is_empty() {

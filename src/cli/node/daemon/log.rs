@@ -5,7 +5,6 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use parking_lot::Mutex;
 use tracing_subscriber::{
     Layer,
     fmt::writer::BoxMakeWriter,
@@ -40,7 +39,9 @@ pub(super) fn start(
         None => BoxMakeWriter::new(std::io::stderr),
         Some(path) => {
             let failed = |e| Failure::new(format!("logging.file {}: {e}", path.display()));
-            BoxMakeWriter::new(Mutex::new(LogFile::open(&path, rotation).map_err(failed)?))
+            BoxMakeWriter::new(std::sync::Mutex::new(
+                LogFile::open(&path, rotation).map_err(failed)?,
+            ))
         }
     };
     let lines = tracing_subscriber::fmt::layer()

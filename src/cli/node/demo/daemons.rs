@@ -157,10 +157,7 @@ impl Daemons {
         listen(BufReader::new(out), log.clone(), Some(ready));
         let logging = listen(BufReader::new(err), log.clone(), None);
         let failed = |log: &Arc<Mutex<VecDeque<String>>>, why: &str| {
-            let lines: Vec<String> = log
-                .lock()
-                .map(|l| l.iter().cloned().collect())
-                .unwrap_or_default();
+            let lines: Vec<String> = log.lock().iter().cloned().collect();
             format!("{name} {why}\n  {}", lines.join("\n  "))
         };
         let Ok(api) = became_ready.await else {
@@ -327,7 +324,7 @@ impl Daemons {
     /// Prints the last lines of each daemon's log, to show why a step failed.
     pub fn print_logs(&self) {
         for member in &self.members {
-            let Ok(log) = member.log.lock() else { continue };
+            let log = member.log.lock();
             if !log.is_empty() {
                 eprintln!("--- last log lines of {}:", member.name);
                 for line in log.iter() {
@@ -472,12 +469,12 @@ where
             {
                 let _ = ready.send(std::mem::take(&mut api));
             }
-            if let Ok(mut log) = log.lock() {
-                if log.len() == LOG_LINES {
-                    log.pop_front();
-                }
-                log.push_back(line);
+
+            let mut log = log.lock();
+            if log.len() == LOG_LINES {
+                log.pop_front();
             }
+            log.push_back(line);
         }
     })
 }

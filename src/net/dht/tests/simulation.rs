@@ -215,7 +215,6 @@ pub(super) async fn provide<R: Remote>(node: &Kademlia<R>, keys: &[Vec<u8>]) -> 
     .await;
     stored
         .into_inner()
-        .unwrap()
         .into_iter()
         .map(Option::unwrap)
         .collect()
