@@ -1,4 +1,4 @@
-//! Pins: what is kept and what may go, by name and kind.
+//! Pins content by name and kind, updates a pin, and removes one.
 //!
 //! Run it with `cargo run --example 02_pins`.
 
@@ -18,17 +18,21 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .await?;
     let content = node.content();
 
-    // Adding pins what is added, unless told otherwise.
+    // Added content is pinned by default.
     let named = AddOptions {
         pin_name: Some("notes".into()),
         ..AddOptions::default()
     };
     let notes = content.add_bytes("keep me\n", named).await?.cid;
-    let loose = AddOptions {
+
+    let unpinned = AddOptions {
         pin: false,
         ..AddOptions::default()
     };
-    let draft = content.add_bytes("only for now\n", loose).await?.cid;
+    let draft = content
+        .add_bytes("only for now\n", unpinned.clone())
+        .await?
+        .cid;
     println!("the draft is pinned: {}", content.pinned(&draft)?.is_some());
 
     content.pin(&draft, PinKind::Direct, None).await?;
@@ -41,17 +45,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         );
     }
 
-    // A newer version takes the pin over; what both have in common is not walked again.
-    let newer = content
-        .add_bytes(
-            "keep me, revised\n",
-            AddOptions {
-                pin: false,
-                ..AddOptions::default()
-            },
-        )
-        .await?
-        .cid;
+    // A newer version takes over the pin. Blocks that both share are not walked again.
+    let newer = content.add_bytes("keep me, revised\n", unpinned).await?.cid;
     content.update_pin(&notes, &newer, true).await?;
     println!(
         "after the update the old one is pinned: {}",

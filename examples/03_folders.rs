@@ -1,5 +1,4 @@
-//! Folders: adds one from disk and one that never was on a disk, lists them, and writes one out
-//! again.
+//! Adds one folder from disk and one from memory, lists them, and writes one back to disk.
 //!
 //! Run it with `cargo run --example 03_folders`.
 
@@ -42,8 +41,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         );
     }
 
-    // A folder whose files come from anywhere; a big one is listed as it comes, without holding its
-    // entries.
+    // A folder can also be built from streams.
     let mut tree = content.add_tree(AddOptions::default())?;
     for i in 0..2000 {
         let name = format!("many/number-{i:04}-{}", "x".repeat(100));
@@ -52,6 +50,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             .await?;
     }
     let many = tree.finish().await?.remove(0);
+
+    // Streaming the listing keeps a large folder's entries out of memory.
     let listed = content.ls_stream(many.cid, LsOptions::default());
     let total = listed
         .try_fold(0, |sum, entry| std::future::ready(Ok(sum + entry.size)))

@@ -13,25 +13,25 @@ use tokio_util::io::ReaderStream;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let folder = tempfile::tempdir()?;
-    let here = Node::builder()
+    let source = Node::builder()
         .repo(folder.path().join("here"))
         .offline()
         .start()
         .await?;
-    let there = Node::builder()
+    let target = Node::builder()
         .repo(folder.path().join("there"))
         .offline()
         .start()
         .await?;
-    let added = here
+    let added = source
         .content()
         .add_bytes(vec![7; 1_000_000], AddOptions::default())
         .await?;
 
-    // The archive comes as a stream: memory does not grow with it.
+    // The archive is streamed, so memory use does not grow with its size.
     let car = folder.path().join("million.car");
     let mut file = File::create(&car).await?;
-    let mut archive = here.content().export(added.cid, ExportOptions::default());
+    let mut archive = source.content().export(added.cid, ExportOptions::default());
     while let Some(piece) = archive.try_next().await? {
         file.write_all(&piece).await?;
     }
@@ -42,23 +42,24 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         file.metadata().await?.len()
     );
 
-    // Each block is hashed before it is stored; one that is not what it says ends the import.
-    let mut import = there.content().import();
+    // Each block is hashed before it is stored. One that does not match its CID ends the import.
+    let mut import = target.content().import();
     import
         .archive(ReaderStream::new(File::open(&car).await?))
         .await?;
     println!("imported {} blocks", import.stats().blocks);
-    // Nothing of it is collected until the roots are pinned.
-    let (roots, _kept) = import.finish().await?;
+
+    // The guard protects the blocks from garbage collection until the roots are pinned.
+    let (roots, _guard) = import.finish().await?;
     for root in roots {
-        there.content().pin_local(&root).await?;
+        target.content().pin_local(&root).await?;
         println!(
             "pinned {root}, of {} bytes",
-            there.content().stat(&root.into()).await?.size
+            target.content().stat(&root.into()).await?.size
         );
     }
 
-    here.stop().await;
-    there.stop().await;
+    source.stop().await;
+    target.stop().await;
     Ok(())
 }

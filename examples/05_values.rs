@@ -42,7 +42,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             .await?;
     println!("the note is {note}");
 
-    // The same CID in another multibase, as short as a host name wants it.
+    // The same CID in base36, which is short enough for a host name.
     println!("in base36 that is {}", CidText::named("base36")?.of(&note));
 
     let path: DagPath = format!("{note}/authors/0/name").parse()?;

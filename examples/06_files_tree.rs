@@ -1,4 +1,4 @@
-//! The files tree: changes a tree of files as on a disk; every change gives a new root.
+//! Changes the files tree (MFS) like a file system. Every change gives a new root CID.
 //!
 //! Run it with `cargo run --example 06_files_tree`.
 
@@ -32,6 +32,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             true,
         )
         .await?;
+
     let text = stream::iter([Ok(bytes::Bytes::from_static(b"first line\n"))]);
     let create = WriteOptions {
         create: true,
@@ -64,6 +65,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for entry in entries {
         println!("  {} {}", entry.kind.as_str(), entry.name);
     }
+
     let read: Vec<_> = files
         .read(&at("/docs/old/notes.txt")?, 6, None)
         .await?
@@ -74,7 +76,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         String::from_utf8_lossy(&read.concat())
     );
 
-    // Without a flush a change is seen at once and made durable by a later one.
+    // Without a flush, a change is visible at once and becomes durable with the next flush.
     let failed = files
         .rm(
             &["/docs/linked.txt".into(), "/docs/none".into()],

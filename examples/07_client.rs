@@ -1,7 +1,7 @@
 //! The typed client: serves a node over HTTP inside this program and talks to it as to any daemon.
 //!
-//! Run it with `cargo run --example 07_client`. Against a daemon that runs,
-//! `Client::connect("127.0.0.1:5001")` is all.
+//! Run it with `cargo run --example 07_client`. With a running daemon, only
+//! `Client::connect("127.0.0.1:5001")` is needed.
 
 use std::time::Duration;
 
@@ -34,6 +34,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::fs::create_dir(&tree)?;
     std::fs::write(tree.join("a.txt"), "alpha\n")?;
     std::fs::write(tree.join("b.txt"), "beta\n")?;
+
     let mut options = AddOptions {
         pin_name: Some("letters".into()),
         ..AddOptions::default()
@@ -49,6 +50,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     while let Some((_, link)) = listing.next().await? {
         println!("  {} of {} bytes", link.name, link.size);
     }
+
     let bytes = client
         .cat(&format!("{}/b.txt", added.cid), 0, Some(4))
         .await?

@@ -1,5 +1,4 @@
-//! Reading: a file as a stream, a range of it, and as something that reads and seeks; and whether
-//! it is there at all.
+//! Reads a file as a stream, by range and through `AsyncRead`, and checks whether it exists.
 //!
 //! Run it with `cargo run --example 08_reading`.
 
@@ -34,7 +33,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .await?;
     println!("read {count} bytes as a stream");
 
-    // A range: only the blocks it lies in are read.
+    // A range: only the blocks that it covers are read.
     let range: Vec<_> = content.cat(added.cid, Some(0..7)).try_collect().await?;
     println!(
         "the first seven: {:?}",
@@ -47,6 +46,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut end = String::new();
     file.read_to_string(&mut end).await?;
     println!("the end: {end:?}");
+
     file.seek(SeekFrom::Start(692_883)).await?;
     let mut next = BufReader::new(file).lines();
     println!("from the middle on: {:?}", next.next_line().await?);

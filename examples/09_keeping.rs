@@ -1,5 +1,4 @@
-//! Keeping a repo in order: what a block links to, how much is stored, what nothing keeps, whether
-//! all is sound, a backup.
+//! Maintains a repo: lists links, collects garbage, verifies blocks, and exports a backup.
 //!
 //! Run it with `cargo run --example 09_keeping`.
 
@@ -23,8 +22,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .await?;
     let content = node.content();
 
-    // Three blocks: one that links to the first and is pinned, so that both stay, and one that
-    // nothing keeps.
+    // Three blocks: a pinned one, one that it links to, and an unpinned one.
     let part = content
         .block_put("kept by what links to it", BlockFormat::default(), false)
         .await?;
@@ -42,6 +40,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .block_put("kept by nothing", BlockFormat::default(), false)
         .await?;
     println!("the part has {} bytes", content.block_stat(&part).await?);
+
     let mut refs = content.refs(whole, RefsOptions::default());
     while let Some(link) = refs.try_next().await? {
         println!("the pinned block links to the part: {}", link.to == part);
@@ -55,18 +54,18 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     println!("{} blocks are left", blocks());
 
-    // Every block is hashed again; what is damaged is named here, and could be fetched anew.
+    // Every block is hashed again. Damaged ones are reported, and can be fetched again.
     let mut check = content.verify(Repair::Nothing);
     let mut sound = 0;
-    while let Some(found) = check.try_next().await? {
-        match found {
+    while let Some(event) = check.try_next().await? {
+        match event {
             VerifyEvent::Blocks(hashed) => sound = hashed,
             VerifyEvent::Fault(fault) => println!("damaged: {fault:?}"),
         }
     }
     println!("{sound} blocks are sound");
 
-    // A folder that `ipfs-kit repo import` brings into another repo; it appears when it is whole.
+    // `ipfs-kit repo import` reads this folder. It appears once the export is complete.
     let backup = folder.path().join("backup");
     let mut writer = ExportWriter::begin(&backup)?;
     let mut export = content.export_repo();

@@ -1,4 +1,4 @@
-//! A kind of task of one's own: a cluster of one node that reverses files.
+//! Registers a custom kind of task, which reverses files, and runs it on a cluster of one node.
 //!
 //! Run it with `cargo run --example 10_task_handler`.
 
@@ -22,7 +22,8 @@ impl TaskHandler for Reverse {
                 .await?
                 .to_vec();
             bytes.reverse();
-            // 'ipfs-kit task logs' shows it.
+
+            // `ipfs-kit task logs` shows this line.
             context
                 .print(format!("{} bytes are reversed", bytes.len()))
                 .await;
@@ -48,17 +49,18 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .content()
         .add_bytes("stressed", AddOptions::default())
         .await?;
-    let limit = Duration::from_secs(30);
+    let timeout = Duration::from_secs(30);
     let task = cluster
         .submit(
             "reverse",
             Some(added.cid),
             BTreeMap::new(),
             Via::Direct,
-            limit,
+            timeout,
         )
         .await?;
-    let receipt = cluster.wait_outcome(task.id, limit).await?;
+
+    let receipt = cluster.wait_outcome(task.id, timeout).await?;
     if let ReceiptBody::Outcome {
         state,
         result: Some(cid),
@@ -68,10 +70,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let bytes = node.content().cat_all(*cid, 1 << 20).await?;
         println!("the task is {state}: {}", String::from_utf8_lossy(&bytes));
     }
+
     let printed = cluster
         .task_output(task.id, None, 0, Duration::ZERO)
         .await?;
     println!("it printed: {}", String::from_utf8_lossy(&printed.data));
+
     node.stop().await;
     Ok(())
 }

@@ -128,6 +128,7 @@ mod tests {
         names.sort();
         let targets: Vec<&str> = super::fuzz::TARGETS.iter().map(|(name, _)| *name).collect();
         assert_eq!(names, targets);
+
         let mut failed = Vec::new();
         for (name, target) in super::fuzz::TARGETS {
             let mut inputs = 0;
@@ -142,6 +143,7 @@ mod tests {
             }
             assert!(inputs > 0, "{name} has an empty corpus");
         }
+
         assert!(failed.is_empty(), "{failed:#?}");
     }
 }

@@ -14,7 +14,7 @@ use crate::{
 const FILE: &str = "bootstrap";
 /// The key of a private network, as Kubo names the file.
 const KEY_FILE: &str = "swarm.key";
-/// The largest of these files, in bytes.
+/// The maximum size of either file.
 const MAX_BYTES: usize = 1 << 20;
 
 /// The default bootstrap peers of the public IPFS network.
@@ -31,25 +31,26 @@ pub fn public() -> Vec<Multiaddr> {
 /// Reads the files of a repo that say which network a node belongs to.
 pub fn read(folder: &Path, mut connectivity: Connectivity) -> Result<Connectivity, NodeError> {
     let file = folder.join(KEY_FILE);
-    if let Some(text) = text(&file)? {
+    if let Some(text) = read_optional(&file)? {
         let key: SwarmKey = text
             .parse()
             .map_err(|reason| ConfigError::File { file, reason })?;
         tracing::info!(%key, "only nodes with the same swarm key can connect");
         connectivity.swarm_key = Some(key);
     }
+
     let file = folder.join(FILE);
-    if let Some(text) = text(&file)? {
+    if let Some(text) = read_optional(&file)? {
         let lines = text
             .lines()
             .enumerate()
             .filter(|(_, line)| !line.trim().is_empty());
         let parsed = lines.map(|(number, line)| {
-            let wrong = |e| ConfigError::File {
+            let invalid = |e| ConfigError::File {
                 file: file.clone(),
                 reason: format!("line {}: {e}", number + 1),
             };
-            id_text::decode(line.trim()).map_err(wrong)
+            id_text::decode(line.trim()).map_err(invalid)
         });
         connectivity.bootstrap = parsed.collect::<Result<_, _>>()?;
     } else if connectivity.bootstrap.is_empty()
@@ -58,10 +59,12 @@ pub fn read(folder: &Path, mut connectivity: Connectivity) -> Result<Connectivit
     {
         connectivity.bootstrap = public();
     }
+
     Ok(connectivity)
 }
 
-fn text(file: &Path) -> Result<Option<String>, NodeError> {
+/// Reads a text file; `None` if it does not exist.
+fn read_optional(file: &Path) -> Result<Option<String>, NodeError> {
     let failed = |reason: String| {
         NodeError::from(ConfigError::File {
             file: file.into(),
@@ -70,7 +73,7 @@ fn text(file: &Path) -> Result<Option<String>, NodeError> {
     };
     match fs::read_to_string(file) {
         Ok(text) if text.len() > MAX_BYTES => {
-            Err(failed(format!("it has more than {MAX_BYTES} bytes")))
+            Err(failed(format!("the file has more than {MAX_BYTES} bytes")))
         }
         // Some editors begin a file with a byte order mark.
         Ok(text) => Ok(Some(text.trim_start_matches('\u{feff}').into())),
@@ -100,19 +103,22 @@ impl Node {
             })
         };
         let stopped = failed("the node is stopping".into());
+
         let changing = spawn_blocking(move || {
-            let _turn = node.inner.bootstrap_turn.lock();
+            let _guard = node.inner.bootstrap_lock.lock();
             let mut peers = node.bootstrap_peers()?;
             let changed = change(&mut peers);
             let mut seen = HashSet::new();
             peers.retain(|peer| seen.insert(peer.clone()));
+
             let lines: String = peers.iter().map(|peer| format!("{peer}\n")).collect();
-            // The node would not start again.
+            // The next start would refuse a larger file.
             if lines.len() > MAX_BYTES {
                 return Err(failed(format!(
-                    "it would have more than {MAX_BYTES} bytes; remove some peers"
+                    "the file would have more than {MAX_BYTES} bytes; remove some peers"
                 )));
             }
+
             write_atomic(&node.repo().dir().join(FILE), lines.as_bytes())
                 .map_err(|e| failed(e.to_string()))?;
             if let Ok(online) = node.online() {
@@ -146,6 +152,7 @@ mod tests {
             with(Profile::Public).unwrap().bootstrap.len(),
             PUBLIC_BOOTSTRAP.len()
         );
+
         fs::write(
             folder.path().join(KEY_FILE),
             format!(
@@ -156,12 +163,14 @@ mod tests {
         .unwrap();
         let private = with(Profile::Public).unwrap();
         assert!(private.swarm_key.is_some() && private.bootstrap.is_empty());
+
         fs::write(
             folder.path().join(FILE),
             "\u{feff}\n/ip4/10.0.0.1/tcp/4001\n",
         )
         .unwrap();
         assert_eq!(with(Profile::Public).unwrap().bootstrap.len(), 1);
+
         fs::write(
             folder.path().join(FILE),
             "/ip4/10.0.0.1/tcp/4001\nnonsense\n",

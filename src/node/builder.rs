@@ -10,7 +10,11 @@ use super::{
     dht_store::KvDhtStore, reprovide, retrieval, storage_limit, subscriptions::Subscriptions,
 };
 use crate::{
-    base::{Multiaddr, Role, Tasks, time},
+    base::{
+        Multiaddr, Role, Tasks,
+        retry::{self, Retry},
+        time,
+    },
     cluster::{
         Cluster, ClusterOptions, Timing, Token, model::needs::Feature,
         settings::members::MemberValues,
@@ -29,10 +33,8 @@ use crate::{
     work::{Programs, Registry, TaskHandler, TaskRunner},
 };
 
-/// The most connections of a node with the profile `lowpower`.
+/// The connection limit of a node with the profile `lowpower`.
 const LOW_POWER_CONNECTIONS: u32 = 64;
-/// The pause between tries to lock the repo: `flock` cannot wait with a time limit.
-const LOCK_RETRY: Duration = Duration::from_millis(10);
 
 /// Configures and starts a [`Node`].
 #[derive(Clone, Debug, Default)]
@@ -132,13 +134,13 @@ impl NodeBuilder {
         self
     }
 
-    /// Closes or opens a node that is in no cluster.
+    /// Makes a node that is in no cluster private or public.
     pub(crate) fn private(mut self, is_private: bool) -> Self {
         self.is_private = Some(is_private);
         self
     }
 
-    /// Sets the zone and the scrub.
+    /// Sets the node's zone, and how its pins are scrubbed.
     pub(crate) fn pins(mut self, options: config::PinOptions) -> Self {
         self.pins = options;
         self
@@ -168,8 +170,8 @@ impl NodeBuilder {
         self
     }
 
-    /// Adopts the values that a cluster sets for settings of its members while the node runs, but
-    /// for those in `own`.
+    /// Applies the settings that the cluster sets for its members while the node runs, except those
+    /// named in `own`.
     pub fn cluster_settings(mut self, own: BTreeSet<&'static str>) -> Self {
         self.own_settings = Some(own);
         self
@@ -201,23 +203,37 @@ impl NodeBuilder {
         if let Some(is_private) = self.is_private {
             Cluster::preset_privacy(repo.dir(), is_private)?;
         }
+
         let tasks = Tasks::new();
         let metadata = Metadata::new(repo.clone());
         // A caller that drops this future has no node to stop.
         let unfinished = tasks.stop_on_drop();
+
         let storage = watch::Sender::new(config.storage.clone());
         storage_limit::apply(&config.storage, &repo)?;
         let tiers = super::tiering::open(&repo, self.tiers, &tasks).await?;
         let deny = retrieval::deny_list(&self.retrieval, self.offline, &repo, &tasks).await?;
-        let (content, online, notices, runner) = if self.offline {
+
+        let Services {
+            content,
+            online,
+            notices,
+            runner,
+        } = if self.offline {
             let content = with_block_timeout(Content::new(repo.clone(), None, None), &config);
             let runner = self
                 .handlers
                 .has_programs()
                 .then(|| task_runner(&content, self.handlers, &config));
-            (content, None, Vec::new(), runner)
+            Services {
+                content,
+                online: None,
+                notices: Vec::new(),
+                runner,
+            }
         } else {
-            // Before the cluster can replace them. It reports a file that cannot be read.
+            // Loaded before the cluster can replace them. `Cluster::start` reports a file that
+            // cannot be read.
             let started = MemberValues::load(repo.dir()).unwrap_or_default();
             let work = (self.handlers, self.labels);
             let assembled = assemble(
@@ -230,7 +246,12 @@ impl NodeBuilder {
                 &tasks,
             )
             .await;
-            let (content, online, notices, runner) = match assembled {
+            let OnlineServices {
+                content,
+                online,
+                notices,
+                runner,
+            } = match assembled {
                 Ok(services) => services,
                 Err(error) => {
                     tasks.shutdown(super::STOP_TIMEOUT).await;
@@ -238,6 +259,7 @@ impl NodeBuilder {
                     return Err(error);
                 }
             };
+
             if self.mdns {
                 online.net.peers().start_mdns();
             }
@@ -259,6 +281,7 @@ impl NodeBuilder {
                     adopter.run(online.cluster.clone()),
                 );
             }
+
             let net = online.net.clone();
             let cluster = online.cluster.clone();
             let sharing = super::metadata::share(metadata.clone(), net, cluster, self.space);
@@ -266,8 +289,14 @@ impl NodeBuilder {
             tasks.spawn("handlers of the settings", runner.clone().follow_settings());
             let leftovers = runner.clone();
             tasks.spawn("old results", async move { leftovers.release_old().await });
-            (content, Some(online), notices, Some(runner))
+            Services {
+                content,
+                online: Some(online),
+                notices,
+                runner: Some(runner),
+            }
         };
+
         let join = config
             .join
             .clone()
@@ -289,6 +318,7 @@ impl NodeBuilder {
                 &tasks,
             )
         });
+
         let cluster = online.as_ref().map(|online| online.cluster.clone());
         let versions = Arc::new(crate::registry::Registry::new(
             content.clone(),
@@ -310,6 +340,7 @@ impl NodeBuilder {
                 &tasks,
             )
         });
+
         let inner = Inner {
             tiering: super::tiering::Tiering::new(tiers, &content),
             subscriptions: online
@@ -328,13 +359,14 @@ impl NodeBuilder {
             connectivity: self.connectivity,
             extensions: super::extensions::Extensions::new(versions),
             deny,
-            bootstrap_turn: Default::default(),
+            bootstrap_lock: Default::default(),
             jobs,
             storage,
         };
         let node = Node {
             inner: Arc::new(inner),
         };
+
         node.tiering().start(
             node.inner.storage.subscribe(),
             node.events().ok().cloned(),
@@ -344,6 +376,7 @@ impl NodeBuilder {
             node.tasks()
                 .spawn("datasets and models", node.registry().clone().keep_up());
         }
+
         if let Some(join) = join
             && let Err(error) = node.join(&join).await
         {
@@ -355,17 +388,37 @@ impl NodeBuilder {
     }
 }
 
+/// The services that differ between an online and an offline node.
+struct Services {
+    content: Content,
+    online: Option<Online>,
+    notices: Vec<String>,
+    /// `None` on an offline node without task programs.
+    runner: Option<TaskRunner>,
+}
+
+/// The [`Services`] of an online node, which has all of them.
+struct OnlineServices {
+    content: Content,
+    online: Online,
+    notices: Vec<String>,
+    runner: TaskRunner,
+}
+
 /// Opens the repo. After a node of this process has stopped, the blocking threads of its cancelled
 /// work may hold the lock a little longer, so this waits for them.
 async fn open(config: &Config) -> Result<Repo, StoreError> {
     let began = time::now();
-    let own = std::process::id().to_string();
+    let own_pid = std::process::id().to_string();
+
+    // `flock` cannot wait with a time limit.
+    let mut retry = Retry::new(retry::LOCAL);
     loop {
         match try_open(config).await {
             Err(StoreError::Locked { pid, .. })
-                if pid == own && began.elapsed() < super::STOP_TIMEOUT =>
+                if pid == own_pid && began.elapsed() < super::STOP_TIMEOUT =>
             {
-                tokio::time::sleep(LOCK_RETRY).await;
+                retry.wait().await;
             }
             opened => return opened,
         }
@@ -377,6 +430,7 @@ async fn try_open(config: &Config) -> Result<Repo, StoreError> {
     let folder = config.repo.clone();
     let mut options = config.store.clone();
     let join = config.join.clone();
+
     let opening = crate::base::spawn_blocking(move || {
         // `Cluster::start` reports a membership file that cannot be read.
         let member = Cluster::role_on_disk(&folder).unwrap_or_default();
@@ -399,7 +453,7 @@ async fn assemble(
     (handlers, labels): (Registry, Vec<Feature>),
     repo: &Repo,
     tasks: &Tasks,
-) -> Result<(Content, Online, Vec<String>, TaskRunner), NodeError> {
+) -> Result<OnlineServices, NodeError> {
     let mut notices = Vec::new();
     let net = listen(config, connectivity.clone(), repo, tasks, &mut notices).await?;
     let routing = Routing::start(net.clone(), repo.soft().clone(), tasks);
@@ -416,6 +470,7 @@ async fn assemble(
         Content::new(repo.clone(), Some(exchange.clone()), Some(routing.clone())),
         config,
     );
+
     // A node starts on a full disk too.
     if let Ok(dir) = repo.scratch() {
         routing.set_scratch(dir);
@@ -424,6 +479,7 @@ async fn assemble(
     if connectivity.provides_all() {
         routing.provide_blocks(repo.blocks().clone(), repo.soft().clone());
     }
+
     let runner = task_runner(&content, handlers, config).with_labels(labels);
     let data = Arc::new(runner.clone());
     let options = ClusterOptions {
@@ -434,9 +490,10 @@ async fn assemble(
     };
     let cluster = Cluster::start(options, tasks).await?;
     routing.set_locator(Arc::new(retrieval::ClusterLocator(cluster.clone())));
-    Ok((
+
+    Ok(OnlineServices {
         content,
-        Online {
+        online: Online {
             net,
             routing,
             exchange,
@@ -444,7 +501,7 @@ async fn assemble(
         },
         notices,
         runner,
-    ))
+    })
 }
 
 fn task_runner(content: &Content, handlers: Registry, config: &Config) -> TaskRunner {
@@ -464,6 +521,7 @@ fn with_block_timeout(content: Content, config: &Config) -> Content {
     content.with_timeout(config.timeout.unwrap_or(Duration::MAX))
 }
 
+/// Starts the network. If the default port is in use, listens on free ports and adds a notice.
 async fn listen(
     config: &Config,
     connectivity: Connectivity,
@@ -473,6 +531,7 @@ async fn listen(
 ) -> Result<Net, NodeError> {
     let mut connectivity = bootstrap::read(repo.dir(), connectivity)?;
     connectivity.privacy = Cluster::privacy_on_disk(repo.dir());
+
     let mut options = NetOptions::new(repo.keypair().clone());
     options.agent_version = config::agent_version();
     options.kad_protocol = config.kad_protocol()?;
@@ -484,21 +543,24 @@ async fn listen(
     // Leechers are DHT clients.
     options.kad_server =
         role(Cluster::role_on_disk(repo.dir())?, config.join.as_ref()) != Some(Role::Leecher);
-    let (mut first, mut fallback) = config.listen();
+
+    // Only the default addresses have a fallback. Those that cannot work here are left out.
+    let (mut preferred, mut fallback) = config.listen();
     if let Some(fallback) = &mut fallback
         && !has_ipv6()
     {
         tracing::debug!("this machine has no IPv6; the swarm listens on IPv4 only");
-        for defaults in [&mut first, fallback] {
+        for defaults in [&mut preferred, fallback] {
             defaults.retain(|address| !config::address::is_ipv6(address));
         }
     }
     if let (Some(fallback), Some(_)) = (&mut fallback, &connectivity.swarm_key) {
-        for defaults in [&mut first, fallback] {
+        for defaults in [&mut preferred, fallback] {
             defaults.retain(|address| !config::address::is_quic(address));
         }
     }
-    options.listen = first;
+    options.listen = preferred;
+
     let records = Arc::new(KvDhtStore::new(repo.soft().clone()));
     match Net::start_with(
         options.clone(),
@@ -514,8 +576,8 @@ async fn listen(
             ..
         }) if fallback.is_some() => {
             notices.push(format!(
-                "port {DEFAULT_SWARM_PORT} is taken ({address}), so the swarm listens on free ports; \
-                 choose one with --swarm MULTIADDR"
+                "port {DEFAULT_SWARM_PORT} is taken ({address}), so the swarm listens on free \
+                 ports; choose one with `--swarm MULTIADDR`"
             ));
             options.listen = fallback.unwrap_or_default();
             Ok(Net::start_with(options, connectivity, records, tasks).await?)
@@ -527,7 +589,7 @@ async fn listen(
 /// The role of a node: that of its membership, else the one it requests to join with; `None`
 /// without a cluster and for an invalid token.
 fn role(member: Option<Role>, join: Option<&Join>) -> Option<Role> {
-    let asked = || {
+    let requested = || {
         let join = join?;
         join.role.or_else(|| {
             join.token
@@ -537,7 +599,7 @@ fn role(member: Option<Role>, join: Option<&Join>) -> Option<Role> {
                 .map(|token| token.role)
         })
     };
-    member.or_else(asked)
+    member.or_else(requested)
 }
 
 #[cfg(test)]
@@ -558,6 +620,7 @@ mod tests {
         let held_by_a_thread = node.repo().clone();
         assert!(node.stop().await);
         drop(node);
+
         let mut starting = start();
         let early = tokio::time::timeout(Duration::from_millis(200), &mut starting).await;
         assert!(early.is_err(), "{:?}", early.map(Result::err));
@@ -589,6 +652,7 @@ mod tests {
             .unwrap()
             .to_string();
         assert!(master.stop().await);
+
         let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = format!("/ip4/127.0.0.1/tcp/{}", silent.local_addr().unwrap().port())
             .parse()
@@ -599,6 +663,7 @@ mod tests {
             }
             dialled = silent.accept() => drop(dialled.unwrap()),
         }
+
         assert!(builder(1).start().await.unwrap().stop().await);
     }
 

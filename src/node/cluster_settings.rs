@@ -34,15 +34,16 @@ impl Adopter {
         if values.borrow().revision > 0 {
             values.mark_changed();
         }
+
         while values.changed().await.is_ok() {
             let values = values.borrow_and_update().clone();
             match self.adopt(&values) {
-                Ok(()) => tracing::info!(
-                    revision = values.revision,
-                    "the cluster's settings are adopted"
-                ),
-                Err(error) => tracing::warn!(%error, "the cluster's settings cannot be adopted"),
+                Ok(()) => {
+                    tracing::info!(revision = values.revision, "applied the cluster's settings")
+                }
+                Err(error) => tracing::warn!(%error, "failed to apply the cluster's settings"),
             }
+
             let pending = self.needing_restart(&values).join(", ");
             if !pending.is_empty() {
                 tracing::warn!("restart this daemon to apply the cluster's settings {pending}");
@@ -50,6 +51,7 @@ impl Adopter {
         }
     }
 
+    /// The settings that have changed since the start, and take effect only with a restart.
     fn needing_restart(&self, now: &MemberValues) -> Vec<&'static str> {
         let value = |of: &MemberValues, name| of.values.get(name).map(|(value, _)| *value);
         let names = cluster_keys().iter().map(|key| key.name);
@@ -59,45 +61,48 @@ impl Adopter {
             .collect()
     }
 
+    /// Applies the rate limits and storage settings that this node does not set itself.
     fn adopt(&self, values: &MemberValues) -> Result<(), ConfigError> {
         let mut settings = Settings::default();
         settings.add_cluster_values(values, self.repo.dir());
         let config = settings.config(self.repo.dir())?;
-        let of_all = settings.connectivity(&config)?.rates;
-        let rate = |name, of_all, own| if self.own.contains(name) { own } else { of_all };
+
+        let shared = settings.connectivity(&config)?.rates;
+        let rate = |name, shared, own| if self.own.contains(name) { own } else { shared };
         self.net.streams().set_rates(RateLimits {
-            upload: rate("network.upload", of_all.upload, self.rates.upload),
-            download: rate("network.download", of_all.download, self.rates.download),
+            upload: rate("network.upload", shared.upload, self.rates.upload),
+            download: rate("network.download", shared.download, self.rates.download),
             peer_upload: rate(
                 "network.peer_upload",
-                of_all.peer_upload,
+                shared.peer_upload,
                 self.rates.peer_upload,
             ),
             peer_download: rate(
                 "network.peer_download",
-                of_all.peer_download,
+                shared.peer_download,
                 self.rates.peer_download,
             ),
         });
+
         let Storage {
             max,
             collect,
             watermark_percent,
             interval,
         } = config.storage;
-        let free = |name| !self.own.contains(name);
+        let follows_cluster = |name| !self.own.contains(name);
         self.storage.send_if_modified(|storage| {
             let before = storage.clone();
-            if free("storage.max") {
+            if follows_cluster("storage.max") {
                 storage.max = max;
             }
-            if free("storage.gc") {
+            if follows_cluster("storage.gc") {
                 storage.collect = collect;
             }
-            if free("storage.gc_watermark") {
+            if follows_cluster("storage.gc_watermark") {
                 storage.watermark_percent = watermark_percent;
             }
-            if free("storage.gc_interval") {
+            if follows_cluster("storage.gc_interval") {
                 storage.interval = interval;
             }
             *storage != before

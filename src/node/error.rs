@@ -28,7 +28,8 @@ pub enum NodeError {
     Cluster(Box<ClusterError>),
     /// The operation needs a network, and this node has none.
     #[error(
-        "no daemon runs on the repo {}, and this needs the network: start one with 'ipfs-kit --repo {} daemon'",
+        "no daemon runs on the repo {}, and this needs the network: start one with \
+         `ipfs-kit --repo {} daemon`",
         repo.display(), repo.display()
     )]
     Offline {
@@ -37,8 +38,8 @@ pub enum NodeError {
     },
     /// The node is a member of another cluster.
     #[error(
-        "this node is a {role} of cluster {cluster} already, and the token is for another cluster; \
-         to join that one use another repo (--repo DIR)"
+        "this node is already a {role} of cluster {cluster}, and the token is for another \
+         cluster; to join that one, use another repo (`--repo DIR`)"
     )]
     OtherCluster {
         /// The node's role.

@@ -30,7 +30,7 @@ impl Node {
         &self.inner.extensions.uploads
     }
 
-    /// Set by the daemon once its API has an address.
+    /// The plugins, which the daemon sets once its API has an address.
     pub(crate) fn plugins(&self) -> &OnceLock<Plugins> {
         &self.inner.extensions.plugins
     }

@@ -16,12 +16,12 @@ use crate::{
 /// The longest certificate, in bytes.
 const MAX_CERTIFICATE_BYTES: usize = 4096;
 
-/// A space that nodes in no cluster share.
+/// A space in which nodes that are in no cluster share metadata records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MetadataSpace {
-    /// Its name. It is no password: nodes that know it can read.
+    /// The name of the space. It is not a password: any node that knows it can read.
     pub name: String,
-    /// The nodes whose records are taken and passed on.
+    /// The nodes whose records are accepted and forwarded.
     pub authors: BTreeSet<PeerId>,
 }
 
@@ -56,7 +56,7 @@ impl Members for ClusterMembers {
     }
 }
 
-/// Runs until the node stops.
+/// Synchronises records until the node stops, and starts over when its membership changes.
 pub async fn share(metadata: Metadata, net: Net, cluster: Cluster, space: Option<MetadataSpace>) {
     let mut role = cluster.watch_role();
     loop {
@@ -76,6 +76,7 @@ pub async fn share(metadata: Metadata, net: Net, cluster: Cluster, space: Option
                 Err(_) => return,
             },
         };
+
         tokio::select! {
             changed = role.changed() => if changed.is_err() { return },
             () = sync::run(name, metadata.clone(), net.clone(), members) => return,

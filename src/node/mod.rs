@@ -51,12 +51,11 @@ use crate::{
 /// How long a node may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The part of that for flushing the files tree (MFS).
+/// How long a stopping node may take to flush the files tree (MFS).
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A node. Cheap to clone; all clones are the same node. Its services run, and keep the repo
-/// locked, until
-/// [`Node::stop`]: dropping it does not end them.
+/// An IPFS node in this process. Cheap to clone; all clones are the same node. Its services run,
+/// and keep the repo locked, until [`Node::stop`]: dropping it does not end them.
 #[derive(Clone)]
 pub struct Node {
     inner: Arc<Inner>,
@@ -79,7 +78,7 @@ struct Inner {
     connectivity: Connectivity,
     deny: DenyList,
     /// Held while the file of bootstrap peers changes.
-    bootstrap_turn: parking_lot::Mutex<()>,
+    bootstrap_lock: parking_lot::Mutex<()>,
     jobs: Option<crate::jobs::Jobs>,
     storage: watch::Sender<Storage>,
 }
@@ -107,7 +106,7 @@ impl Node {
         &self.inner.config
     }
 
-    /// What an operator should know about the handlers of the settings.
+    /// Notes for the operator about the configured task handlers.
     pub(crate) async fn handler_notes(&self) -> Vec<crate::work::HandlerNote> {
         let Some(crate::jobs::Jobs { runner, .. }) = &self.inner.jobs else {
             return Vec::new();
@@ -198,6 +197,7 @@ impl Node {
     pub async fn join(&self, join: &Join) -> Result<(), NodeError> {
         let cluster = &self.online()?.cluster;
         let token: Token = join.token.trim().parse().map_err(ClusterError::Token)?;
+
         if let Some(member) = cluster.membership() {
             if member.cluster != token.cluster {
                 return Err(NodeError::OtherCluster {
@@ -205,28 +205,31 @@ impl Node {
                     cluster: member.cluster.to_string(),
                 });
             }
-            let met = if join.addresses.is_empty() {
+
+            let contacted = if join.addresses.is_empty() {
                 Ok(())
             } else {
                 cluster.meet(join.addresses.clone()).await
             };
             if !cluster.was_removed().await {
-                match join.role.unwrap_or(token.role) {
-                    asked if asked == member.role => {
-                        tracing::info!(role = %asked, "already a member of this cluster")
-                    }
-                    asked => tracing::warn!(
-                        "this node is a {} already and stays one; on a master, 'ipfs-kit cluster set-role {} {asked}' changes that",
+                let requested = join.role.unwrap_or(token.role);
+                if requested == member.role {
+                    tracing::info!(role = %requested, "already a member of this cluster");
+                } else {
+                    tracing::warn!(
+                        "this node is already a {} and keeps that role; to change it, run \
+                 `ipfs-kit cluster set-role {} {requested}` on a master",
                         member.role,
                         self.peer_id()
-                    ),
+                    );
                 }
-                if let Err(error) = met {
-                    tracing::warn!(%error, "the addresses to join at lead to no member of this cluster");
+                if let Err(error) = contacted {
+                    tracing::warn!(%error, "found no member of this cluster at the join addresses");
                 }
                 return Ok(());
             }
         }
+
         let role = join.role.unwrap_or(token.role);
         cluster
             .join_unless_returning(join.addresses.clone(), &token, role)
@@ -258,22 +261,23 @@ impl Node {
         }
         self.tiering().finish().await;
         let ended = self.inner.tasks.shutdown(STOP_TIMEOUT).await;
+
         let files = self.inner.content.files();
         match tokio::time::timeout(FLUSH_TIMEOUT, files.settle()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::warn!(%error, "changes of the files tree that were not flushed are lost")
+                tracing::warn!(%error, "failed to flush the files tree; unflushed changes are lost")
             }
-            Err(_) => tracing::warn!(
-                "changes of the files tree that were not flushed are lost: it was busy"
-            ),
+            Err(_) => {
+                tracing::warn!("timed out flushing the files tree; unflushed changes are lost")
+            }
         }
 
         let pins = self.inner.repo.pins();
         if pins.has_unsaved_lists()
             && let Err(error) = pins.save_lists().await
         {
-            tracing::warn!(%error, "the roots of the latest content cannot be listed");
+            tracing::warn!(%error, "failed to save the list of recently added roots");
         }
 
         let services_ms = began.elapsed().as_millis() as u64;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{base::Cid, dag::parts::is_manifest, routing::RootPages, store::Repo};
 
-/// A page ends early when manifests have added so many links.
+/// A page ends early once the links of manifests have grown it to this many CIDs.
 const MAX_PAGE_LINKS: usize = 65_536;
 
 /// Pages of roots: pins first, then the stored holds of all other owners.
@@ -22,8 +22,8 @@ pub fn pages(repo: Repo) -> RootPages {
     })
 }
 
-/// Outside peers know no manifest, and search for its links. These come first, as the next page
-/// follows the last CID.
+/// Adds the links of manifests, which peers outside the cluster search for. They come before their
+/// manifest, because the next page starts after the last CID.
 async fn with_links_of_manifests(repo: &Repo, roots: Vec<Cid>) -> Vec<Cid> {
     let mut cids = Vec::new();
     for root in roots {
@@ -42,7 +42,8 @@ async fn with_links_of_manifests(repo: &Repo, roots: Vec<Cid>) -> Vec<Cid> {
 
 fn page(repo: &Repo, after: Option<Cid>, limit: usize) -> Vec<Cid> {
     let pins = repo.pins();
-    let failed = |error| tracing::warn!(%error, "the roots to reprovide cannot be read");
+    let failed = |error| tracing::warn!(%error, "failed to read the roots to reprovide");
+
     let is_pin = after.is_none_or(|cid| matches!(pins.get(&cid), Ok(Some(_))));
     if is_pin {
         let page = pins
@@ -53,6 +54,7 @@ fn page(repo: &Repo, after: Option<Cid>, limit: usize) -> Vec<Cid> {
             return page.into_iter().map(|pin| pin.cid).collect();
         }
     }
+
     let holds = pins
         .holds_after(None, None, usize::MAX)
         .map_err(failed)
@@ -61,6 +63,7 @@ fn page(repo: &Repo, after: Option<Cid>, limit: usize) -> Vec<Cid> {
     held.retain(|cid| matches!(pins.get(cid), Ok(None)));
     held.sort_unstable();
     held.dedup();
+
     let from = match after {
         Some(after) if !is_pin => held.partition_point(|cid| *cid <= after),
         _ => 0,

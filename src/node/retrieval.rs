@@ -22,7 +22,8 @@ use crate::{
 /// The repo's folder of deny lists, as Kubo names it.
 const DENY_FOLDER: &str = "denylists";
 
-/// Reads the deny lists. The offline node of a single command serves nobody, and is spared that.
+/// Reads and watches the deny lists. An offline node serves no peers, so it skips them unless
+/// folders are configured.
 pub(super) async fn deny_list(
     retrieval: &Retrieval,
     is_offline: bool,
@@ -32,6 +33,7 @@ pub(super) async fn deny_list(
     if is_offline && retrieval.deny_folders.is_empty() {
         return Ok(DenyList::default());
     }
+
     let mut folders = retrieval.deny_folders.clone();
     folders.push(repo.dir().join(DENY_FOLDER));
     DenyList::watch(folders, tasks)
@@ -39,6 +41,7 @@ pub(super) async fn deny_list(
         .map_err(|Unreadable { file, reason }| ConfigError::File { file, reason }.into())
 }
 
+/// Sets up the delegated routers and the fallback gateways.
 pub(super) fn http(
     retrieval: &Retrieval,
     connectivity: &Connectivity,
@@ -51,6 +54,7 @@ pub(super) fn http(
     options.ca_file = options
         .ca_file
         .map(|file| Config::new(repo.dir()).path(&file, std::env::var_os("HOME")));
+
     HttpRouting::new(net.clone(), routing.clone(), options).map_err(|error| {
         ConfigError::Setting {
             reason: format!("retrieval.ca_file: {error}"),
@@ -79,6 +83,7 @@ impl RecordRouter for Router {
     }
 }
 
+/// Tells routing which members of the cluster store a CID.
 pub(super) struct ClusterLocator(pub Cluster);
 
 impl Locator for ClusterLocator {

@@ -15,8 +15,9 @@ use crate::{
 
 /// The start of a link's path.
 pub(crate) const PREFIX: &str = "/share/ipks_";
+/// Separates the signatures of links from all others by the same key.
 const TAG: &[u8] = b"ipfs-kit link v1\0";
-/// A link of a node with the largest RSA key fits.
+/// The maximum size of a link, enough for the largest RSA key.
 const MAX_LINK_BYTES: usize = 4096;
 
 /// The root, the expiry in milliseconds since 1970, the signer's public key, and its signature.

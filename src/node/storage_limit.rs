@@ -17,33 +17,35 @@ use crate::{
 /// How often the free disk space is measured, which other programs change too.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
 /// How long to wait after a collection that freed too little.
-const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+const GC_COOLDOWN: Duration = Duration::from_secs(10);
 /// The default limit as a part of the disk space available for blocks, in percent.
 const MAX_DISK_PERCENT: u64 = 80;
 const GB: u64 = 1_000_000_000;
 const MIB: u64 = 1 << 20;
 
-/// The defaults of a role: the storage limit and the size of the block cache, in bytes.
-fn defaults(role: Option<Role>) -> (u64, u64) {
+/// The default storage limit of a role, in bytes.
+fn default_limit(role: Option<Role>) -> u64 {
     match role {
-        Some(Role::Master) => (500 * GB, 64 * MIB),
-        Some(Role::Worker) => (100 * GB, 32 * MIB),
-        Some(Role::Leecher) => (10 * GB, 8 * MIB),
-        None => (10 * GB, BLOCK_CACHE_BYTES),
+        Some(Role::Master) => 500 * GB,
+        Some(Role::Worker) => 100 * GB,
+        Some(Role::Leecher) | None => 10 * GB,
     }
 }
 
 /// The default size of the block cache for a role, in bytes.
 pub fn cache_bytes(role: Option<Role>) -> u64 {
-    defaults(role).1
+    match role {
+        Some(Role::Master) => 64 * MIB,
+        Some(Role::Worker) => 32 * MIB,
+        Some(Role::Leecher) => 8 * MIB,
+        None => BLOCK_CACHE_BYTES,
+    }
 }
 
 /// The storage limit: the setting, else the default of the role within the available disk space.
-fn max_bytes(set: Option<u64>, role: Option<Role>, used: u64, free: u64) -> u64 {
-    set.unwrap_or_else(|| {
-        defaults(role)
-            .0
-            .min(used.saturating_add(free) / 100 * MAX_DISK_PERCENT)
+fn max_bytes(configured: Option<u64>, role: Option<Role>, used: u64, free: u64) -> u64 {
+    configured.unwrap_or_else(|| {
+        default_limit(role).min(used.saturating_add(free) / 100 * MAX_DISK_PERCENT)
     })
 }
 
@@ -58,6 +60,7 @@ pub fn apply(storage: &Storage, repo: &Repo) -> Result<(), NodeError> {
         blocks.stat().disk_bytes,
         repo.free_bytes()?,
     );
+
     blocks.set_limit(Some(max_bytes), storage.watermark_percent);
     blocks.set_collects_garbage(storage.collect);
     Ok(())
@@ -83,7 +86,7 @@ impl GcTrigger {
     ) -> bool {
         let useful = |(left, at): (u64, Instant)| {
             used > left.saturating_add(limit / 100)
-                || now.saturating_duration_since(at) >= RETRY_INTERVAL
+                || now.saturating_duration_since(at) >= GC_COOLDOWN
         };
         demand >= watermark && self.last.is_none_or(useful)
     }
@@ -108,7 +111,8 @@ pub fn start(content: &Content, mut settings: watch::Receiver<Storage>, tasks: &
         let mut storage = settings.borrow_and_update().clone();
         let mut periodic = checks(&storage);
         let blocks = content.repo().blocks();
-        let mut pressure = GcTrigger::default();
+        let mut trigger = GcTrigger::default();
+
         loop {
             let demand = tokio::select! {
                 Ok(()) = settings.changed() => {
@@ -118,9 +122,11 @@ pub fn start(content: &Content, mut settings: watch::Receiver<Storage>, tasks: &
                     continue;
                 }
                 _ = measure.tick() => {
-                    let (storage, repo) = (storage.clone(), content.repo().clone());
-                    if let Ok(Err(error)) = crate::base::spawn_blocking(move || apply(&storage, &repo)).await {
-                        tracing::warn!(%error, "the storage limit could not be updated");
+                    let storage = storage.clone();
+                    let repo = content.repo().clone();
+                    let applying = crate::base::spawn_blocking(move || apply(&storage, &repo));
+                    if let Ok(Err(error)) = applying.await {
+                        tracing::warn!(%error, "failed to update the storage limit");
                     }
                     continue;
                 }
@@ -130,22 +136,28 @@ pub fn start(content: &Content, mut settings: watch::Receiver<Storage>, tasks: &
             if !storage.collect {
                 continue;
             }
+
             let used = blocks.stat().disk_bytes;
             let watermark = blocks.watermark();
             let limit = blocks.limit().unwrap_or(u64::MAX);
             let due = match demand {
-                Some(demand) => pressure.should_collect(used, demand, watermark, limit, time::now()),
+                Some(demand) => trigger.should_collect(used, demand, watermark, limit, time::now()),
                 // Garbage in a tier takes no disk space, but is paid for.
                 None => used >= watermark || blocks.archived().blocks > 0,
             };
             if !due {
                 continue;
             }
+
             tracing::info!(used, watermark, "collecting garbage");
-            if let Err(error) = content.collect().try_for_each(|_| std::future::ready(Ok(()))).await {
+            if let Err(error) = content
+                .collect()
+                .try_for_each(|_| std::future::ready(Ok(())))
+                .await
+            {
                 tracing::warn!(%error, "garbage collection failed");
             }
-            pressure.last = Some((blocks.stat().disk_bytes, time::now()));
+            trigger.last = Some((blocks.stat().disk_bytes, time::now()));
         }
     });
 }
@@ -168,19 +180,21 @@ mod tests {
 
     #[test]
     fn a_useless_collection_is_not_repeated_at_once() {
-        let mut pressure = GcTrigger::default();
+        let mut trigger = GcTrigger::default();
         let now = time::now();
         assert!(
-            !pressure.should_collect(80, 89, 90, 100, now)
-                && pressure.should_collect(80, 110, 90, 100, now)
+            !trigger.should_collect(80, 89, 90, 100, now)
+                && trigger.should_collect(80, 110, 90, 100, now)
         );
-        pressure.last = Some((95, now));
+
+        trigger.last = Some((95, now));
         assert!(
-            !pressure.should_collect(96, 120, 90, 100, now)
-                && pressure.should_collect(97, 120, 90, 100, now)
+            !trigger.should_collect(96, 120, 90, 100, now)
+                && trigger.should_collect(97, 120, 90, 100, now)
         );
-        assert!(pressure.should_collect(96, 120, 90, 100, now + RETRY_INTERVAL));
-        pressure.last = Some((10, now));
-        assert!(pressure.should_collect(90, 91, 90, 100, now));
+        assert!(trigger.should_collect(96, 120, 90, 100, now + GC_COOLDOWN));
+
+        trigger.last = Some((10, now));
+        assert!(trigger.should_collect(90, 91, 90, 100, now));
     }
 }

@@ -1,4 +1,4 @@
-//! What callers can subscribe to on a node with a network: its events, and their own pubsub topics.
+//! The subscriptions of an online node: its events, and users' pubsub topics.
 
 use super::{Node, NodeError, Online};
 use crate::{base::Tasks, events::Events, pubsub::Pubsub, store::Repo};

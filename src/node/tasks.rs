@@ -77,6 +77,7 @@ mod tests {
     async fn a_task_that_fails_or_is_dropped_releases_its_output() {
         let folder = tempfile::tempdir().unwrap();
         let (node, mut tokens) = start(&folder).await;
+
         tokio::select! {
             ended = node.run_task("unfinished".into(), None, [].into()) => panic!("{ended:?}"),
             _ = tokens.recv() => {}
@@ -88,6 +89,7 @@ mod tests {
         )
         .await
         .unwrap_err();
+
         let released = async {
             while !node.repo().pins().holds("").unwrap().is_empty() {
                 tokio::task::yield_now().await;
@@ -101,11 +103,13 @@ mod tests {
     async fn stopping_the_node_cancels_a_task_and_its_threads() {
         let folder = tempfile::tempdir().unwrap();
         let (node, mut tokens) = start(&folder).await;
+
         let running =
             tokio::time::timeout(GUARD, node.run_task("unfinished".into(), None, [].into()));
         let (ended, (token, _)) = tokio::join!(running, async {
             (tokens.recv().await.unwrap(), node.stop().await)
         });
+
         assert!(token.is_cancelled());
         assert!(matches!(ended, Ok(Err(WorkError::Stopped))), "{ended:?}");
     }

@@ -18,23 +18,24 @@ fn run(name: &str) -> Option<String> {
         ));
         return None;
     }
+
     let out = std::process::Command::new(example).output().unwrap();
-    let said = String::from_utf8_lossy(&out.stdout).into_owned();
+    let output = String::from_utf8_lossy(&out.stdout).into_owned();
     assert!(
         out.status.success(),
-        "{said}\n{}",
+        "{output}\n{}",
         String::from_utf8_lossy(&out.stderr)
     );
-    Some(said)
+    Some(output)
 }
 
 /// Expects all `words` in the output of an example, in this order.
-fn says(name: &str, words: &[&str]) {
-    let Some(said) = run(name) else { return };
-    let mut rest = said.as_str();
+fn assert_prints(name: &str, words: &[&str]) {
+    let Some(output) = run(name) else { return };
+    let mut rest = output.as_str();
     for words in words {
         let Some((_, after)) = rest.split_once(words) else {
-            panic!("'{words}' is missing, in this place, in:\n{said}")
+            panic!("'{words}' is missing, in this place, in:\n{output}")
         };
         rest = after;
     }
@@ -43,7 +44,7 @@ fn says(name: &str, words: &[&str]) {
 #[test]
 fn adding_and_reading() {
     let version = format!("its version is {}\n", env!("CARGO_PKG_VERSION"));
-    says(
+    assert_prints(
         "01_add_and_cat",
         &[
             "this node is 12D3Koo",
@@ -58,28 +59,32 @@ fn adding_and_reading() {
 
 #[test]
 fn pins() {
-    let Some(said) = run("02_pins") else { return };
-    assert!(said.starts_with("the draft is pinned: false\n"), "{said}");
+    let Some(output) = run("02_pins") else { return };
+    assert!(
+        output.starts_with("the draft is pinned: false\n"),
+        "{output}"
+    );
     for line in [
         "recursive pin Qm",
         "named notes\n",
         "direct pin Qm",
         "named nothing\n",
     ] {
-        assert!(said.contains(line), "'{line}' in:\n{said}");
+        assert!(output.contains(line), "'{line}' in:\n{output}");
     }
-    let end = said.split_once("after the update the old one is pinned: false\nunpinning again: Qm");
+    let end =
+        output.split_once("after the update the old one is pinned: false\nunpinning again: Qm");
     assert!(
         end.is_some_and(
             |(_, end)| end.contains("is not pinned") && end.ends_with("1 pin is left\n")
         ),
-        "{said}"
+        "{output}"
     );
 }
 
 #[test]
 fn folders() {
-    says(
+    assert_prints(
         "03_folders",
         &[
             "added photos of 15 bytes as Qm",
@@ -92,7 +97,7 @@ fn folders() {
 
 #[test]
 fn archives() {
-    says(
+    assert_prints(
         "04_archives",
         &[
             "exported Qm",
@@ -105,7 +110,7 @@ fn archives() {
 
 #[test]
 fn values() {
-    says(
+    assert_prints(
         "05_values",
         &[
             "the author is bafyrei",
@@ -121,7 +126,7 @@ fn values() {
 
 #[test]
 fn the_files_tree() {
-    says(
+    assert_prints(
         "06_files_tree",
         &[
             "the root is Qm",
@@ -136,7 +141,7 @@ fn the_files_tree() {
 
 #[test]
 fn the_client() {
-    says(
+    assert_prints(
         "07_client",
         &[
             "it calls itself ipfs-kit/",
@@ -152,7 +157,7 @@ fn the_client() {
 
 #[test]
 fn reading() {
-    says(
+    assert_prints(
         "08_reading",
         &[
             "the file has 1088895 bytes in 6 blocks\n",
@@ -167,7 +172,7 @@ fn reading() {
 
 #[test]
 fn keeping() {
-    says(
+    assert_prints(
         "09_keeping",
         &[
             "the part has 24 bytes\n",
@@ -183,5 +188,5 @@ fn keeping() {
 
 #[test]
 fn task_handlers() {
-    says("10_task_handler", &["the task is completed: desserts\n"]);
+    assert_prints("10_task_handler", &["the task is completed: desserts\n"]);
 }

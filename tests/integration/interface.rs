@@ -48,9 +48,9 @@ fn released() -> Released {
             (&mut all.routes, added.routes),
             (&mut all.json, added.json),
         ] {
-            added
-                .into_iter()
-                .for_each(|(name, items)| lists.entry(name).or_default().extend(items));
+            for (name, items) in added {
+                lists.entry(name).or_default().extend(items);
+            }
         }
         all.every_command.extend(added.every_command);
         all.aliases.extend(added.aliases);
@@ -90,6 +90,7 @@ fn commands_take_the_flags_they_took() {
         refused("cat", &["--recursive".into()]).is_some(),
         "an unknown flag is noticed"
     );
+
     let mut failed = Vec::new();
     for (command, own) in &released.commands {
         let name = |flag: &str| flag.split(['=', '|']).next().unwrap().to_owned();
@@ -104,6 +105,7 @@ fn commands_take_the_flags_they_took() {
             .chain(own)
             .map(|flag| flag.split('|').collect())
             .collect();
+
         // One run for all first spellings, one for all second ones: a flag may appear there once.
         for round in 0..flags.iter().map(Vec::len).max().unwrap_or(1).max(2) {
             let spelled = flags.iter().map(|spellings| {
@@ -119,6 +121,7 @@ fn commands_take_the_flags_they_took() {
             failed.extend(refused(command, &spelled.collect::<Vec<_>>()));
         }
     }
+
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
@@ -149,6 +152,7 @@ fn routes_answer_and_read_the_parameters_they_read() {
         },
     );
     daemon.json(&["cluster", "init"]);
+
     std::fs::create_dir(folder.path().join("dir")).unwrap();
     std::fs::write(folder.path().join("dir/f"), "{}").unwrap();
     let added = daemon.json(&["add", "-r", folder.path().join("dir").to_str().unwrap()]);
@@ -174,6 +178,7 @@ fn routes_answer_and_read_the_parameters_they_read() {
                 body,
             );
         }
+
         let request = format!(
             "{request}{}{parameter}={nonsense}",
             if request.contains('?') { '&' } else { '?' }
@@ -191,23 +196,27 @@ fn routes_answer_and_read_the_parameters_they_read() {
             _ => http(&daemon, &request, &[], ""),
         }
     };
+
     let mut failed = Vec::new();
     for (route, parameters) in &released().routes {
         let (status, _, plain) = ask(route, "unknown");
         if [404, 405].contains(&status) {
             failed.push(format!("{route}: {status} {plain}"));
         }
+
         for parameter in parameters {
             let (with, _, text) = ask(route, parameter);
-            let read = match takes_json(route) {
-                true => text != plain && !text.contains("unknown field"),
-                false => with != status || text.contains("nonsense") && !plain.contains("nonsense"),
+            let read = if takes_json(route) {
+                text != plain && !text.contains("unknown field")
+            } else {
+                with != status || text.contains("nonsense") && !plain.contains("nonsense")
             };
             if !read {
                 failed.push(format!("{route} does not read {parameter}: {with} {text}"));
             }
         }
     }
+
     assert!(failed.is_empty(), "{}", failed.join("\n"));
 }
 
@@ -221,6 +230,7 @@ fn json_keys_and_their_types_are_what_they_were() {
             .map(str::to_owned)
             .collect::<BTreeSet<_>>()
     };
+
     let mut failed = Vec::new();
     for (command, keys) in &released().json {
         let heading =
@@ -237,6 +247,7 @@ fn json_keys_and_their_types_are_what_they_were() {
                 .find_map(|row| row.strip_prefix(&format!("| `{name}` | ")));
             row.and_then(|row| row.split(" |").next())
         };
+
         for key in keys {
             let (name, was) = key.split_once(": ").unwrap();
             let now = match name.split_once("[].") {
@@ -252,6 +263,7 @@ fn json_keys_and_their_types_are_what_they_were() {
             }
         }
     }
+
     assert!(
         failed.is_empty(),
         "docs/reference/json.md: {}",
@@ -271,9 +283,11 @@ fn settings_are_read_from_the_file_and_from_their_variables() {
             .parse::<u64>()
             .map_or_else(|_| json!(value), |number| json!(number));
     }
+
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("settings.json");
     std::fs::write(&path, file.to_string()).unwrap();
+
     let origins = |variables: bool| -> BTreeMap<String, String> {
         let mut command = binary();
         command
@@ -293,6 +307,7 @@ fn settings_are_read_from_the_file_and_from_their_variables() {
             "{}",
             String::from_utf8_lossy(&out.stderr)
         );
+
         let shown: Value = serde_json::from_slice(&out.stdout).unwrap();
         let text = |setting: &Value, key: &str| setting[key].as_str().unwrap().to_owned();
         let settings = shown["settings"].as_array().unwrap().iter();
@@ -300,6 +315,7 @@ fn settings_are_read_from_the_file_and_from_their_variables() {
             .map(|setting| (text(setting, "key"), text(setting, "origin")))
             .collect()
     };
+
     let from_file = origins(false);
     let from_variables = origins(true);
     for (name, [variable, _]) in &released.settings {

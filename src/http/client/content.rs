@@ -19,7 +19,7 @@ use crate::{
     http::model::{AddEvent, BlockReply, NodeStatReply},
 };
 
-/// Gets the event of each file and folder.
+/// A callback for the event of each added file and folder.
 type OnAdded<'a> = Option<&'a mut (dyn FnMut(&AddEvent) + Send + Sync)>;
 
 /// Options of `add`. `None` means the node's default, which is Kubo's unless configured otherwise.
@@ -45,7 +45,7 @@ pub struct AddOptions {
     pub wrap: bool,
     /// An import profile of IPIP-499, which sets the options below.
     pub profile: Option<String>,
-    /// 0 or 1.
+    /// The CID version, 0 or 1.
     pub cid_version: Option<u8>,
     /// The hash function, by its name in the multicodec table.
     pub hash: Option<String>,
@@ -67,7 +67,7 @@ pub struct AddOptions {
     pub inline_limit: Option<usize>,
     /// Stores the mode of files and directories.
     pub preserve_mode: bool,
-    /// Stores their modification times.
+    /// Stores the modification times of files and directories.
     pub preserve_mtime: bool,
     /// A mode to store for all files.
     pub mode: Option<u32>,
@@ -111,6 +111,7 @@ impl AddOptions {
         let mut request = ApiRequest::post("/api/v0/add")
             .with("pin", self.pin)
             .with("progress", false);
+
         let flags = [
             ("only-hash", self.only_hash),
             ("wrap-with-directory", self.wrap),
@@ -124,7 +125,8 @@ impl AddOptions {
         if !self.empty_dirs {
             request = request.with("empty-dirs", false);
         }
-        let texts = [
+
+        let values = [
             ("pin-name", self.pin_name.clone()),
             ("to-files", self.to_files.clone()),
             ("profile", self.profile.clone()),
@@ -150,9 +152,9 @@ impl AddOptions {
                 self.mtime.map(|(_, nanos)| nanos.to_string()),
             ),
         ];
-        for (name, text) in texts {
-            if let Some(text) = text {
-                request = request.with(name, text);
+        for (name, value) in values {
+            if let Some(value) = value {
+                request = request.with(name, value);
             }
         }
         request
@@ -195,16 +197,19 @@ impl Client {
         } else {
             paths.chunks(1).collect()
         };
-        let mut out = Vec::new();
-        let mut before = 0;
+
+        let mut results = Vec::new();
+        let mut previous_bytes = 0;
         for paths in groups {
             let added = self
-                .add_form(paths, options, None, |bytes| progress(before + bytes))
+                .add_form(paths, options, None, |bytes| {
+                    progress(previous_bytes + bytes)
+                })
                 .await?;
-            before += added.size;
-            out.push(added);
+            previous_bytes += added.size;
+            results.push(added);
         }
-        Ok(out)
+        Ok(results)
     }
 
     /// Adds one file or directory, as [`Client::add_all`] does.
@@ -222,6 +227,7 @@ impl Client {
     pub async fn add_bytes(&self, data: &[u8], options: &AddOptions) -> Result<Added, ClientError> {
         let name = options.stdin_name.clone().unwrap_or_default();
         let (boundary, body) = upload::single(&name, data);
+
         let mut request = options.request().with("roots-only", true);
         request.body = Body::from(body);
         request.content_type = Some(format!("multipart/form-data; boundary={boundary}"));
@@ -243,6 +249,7 @@ impl Client {
             .ok()?
     }
 
+    /// Adds `paths` in one request, as a multipart form that has all their bytes.
     pub(crate) async fn add_form(
         &self,
         paths: &[PathBuf],
@@ -257,10 +264,12 @@ impl Client {
             failure,
             name,
         } = upload::start(paths, options)?;
+
         let name = if options.wrap { String::new() } else { name };
         let mut request = options.request().with("roots-only", on_added.is_none());
         request.body = body;
         request.content_type = Some(format!("multipart/form-data; boundary={boundary}"));
+
         let sending = async { last_root(self.send_unbounded(request).await?, on_added).await };
         tokio::pin!(sending);
         let mut watching = true;
@@ -270,16 +279,15 @@ impl Client {
             tokio::select! {
                 outcome = &mut sending => break outcome,
                 changed = counted.changed(), if watching => watching = changed.is_ok(),
-                () = stalled(self.limit) => break Err(ClientError::Timeout {
-                    seconds: self.limit.unwrap_or_default().as_secs_f64(),
-                    what: "the content to be taken",
-                }),
+                error = stalled(self.limit) => break Err(error),
             }
         };
+
         // A local read error is the cause of the broken request.
         if let Some(error) = failure.lock().take() {
             return Err(error);
         }
+
         let seen = *counted.borrow();
         progress(seen.bytes);
         Ok(Added {
@@ -290,11 +298,12 @@ impl Client {
         })
     }
 
+    /// Sends a request without a time limit, for uploads that watch their own progress.
     pub(super) async fn send_unbounded(
         &self,
         mut request: ApiRequest,
     ) -> Result<Reply, ClientError> {
-        request.query.extend(self.every.iter().cloned());
+        request.query.extend(self.common_query.iter().cloned());
         self.transport.send(request).await
     }
 
@@ -372,6 +381,7 @@ impl Client {
                     .with("recorded", true),
             )
             .await?;
+
         // Keeps the original connection error, which the tar reader would only wrap.
         let failure = Mutex::new(None);
         let failed = &failure;
@@ -393,6 +403,7 @@ impl Client {
                 }
             },
         );
+
         let name = path
             .trim_end_matches('/')
             .rsplit('/')
@@ -436,16 +447,23 @@ async fn last_root(reply: Reply, mut on_added: OnAdded<'_>) -> Result<String, Cl
             root = event.hash;
         }
     }
+
     let reason = "the daemon closed the response before it sent the CID; it may have been stopped";
     root.ok_or_else(|| ClientError::Broken {
         reason: reason.into(),
     })
 }
 
-/// Resolves after the time limit; never without one.
-pub(super) async fn stalled(limit: Option<std::time::Duration>) {
-    match limit {
-        Some(limit) => tokio::time::sleep(limit).await,
-        None => std::future::pending().await,
+/// Waits for the time limit of an upload that makes no progress, and returns its error. Never
+/// resolves without a limit.
+pub(super) async fn stalled(limit: Option<std::time::Duration>) -> ClientError {
+    let Some(limit) = limit else {
+        return std::future::pending().await;
+    };
+
+    tokio::time::sleep(limit).await;
+    ClientError::Timeout {
+        seconds: limit.as_secs_f64(),
+        what: "the daemon to accept the upload",
     }
 }

@@ -26,7 +26,7 @@ pub struct PutOptions {
     pub store_codec: Option<String>,
     /// The hash function.
     pub hash: Option<String>,
-    /// Pins them with all below them.
+    /// Pins the stored blocks recursively.
     pub pin: bool,
 }
 
@@ -39,7 +39,7 @@ pub struct BlockOptions {
     pub hash: Option<String>,
     /// The CID version; 0 implies DAG-PB.
     pub version: Option<u8>,
-    /// Pins them with all below them.
+    /// Pins the stored blocks recursively.
     pub pin: bool,
 }
 
@@ -99,6 +99,7 @@ impl Client {
                 request = request.with(name, value);
             }
         }
+
         let mut lines = self.send_files(request, paths, |_| ()).await?.lines();
         let mut out = Vec::new();
         while let Some(CidReply { cid }) = lines.next().await? {
@@ -148,6 +149,7 @@ impl Client {
         if options.version == Some(0) {
             request = request.with("format", "v0");
         }
+
         let mut lines = self.send_files(request, paths, |_| ()).await?.lines();
         collect(&mut lines).await
     }
@@ -196,6 +198,7 @@ impl Client {
         if let Some(depth) = options.max_depth {
             request = request.with("max-depth", depth);
         }
+
         Ok(self.send(request).await?.lines())
     }
 

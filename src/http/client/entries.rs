@@ -7,10 +7,11 @@ use crate::{
     http::rest::entries::{EntriesRequest, EntryReply, EntrySelection},
 };
 
-/// Most entries of a folder that are collected in memory.
+/// The maximum number of entries that [`Client::entries`] collects in memory.
 const MAX_ENTRIES: usize = 2_000_000;
 
 impl Client {
+    /// Streams the selected entries at `path`, one [`EntryReply`] per line.
     pub(crate) async fn entry_lines(
         &self,
         path: &str,
@@ -46,23 +47,24 @@ impl Client {
         Ok(entries)
     }
 
+    /// Describes the file or folder at `path` itself.
     pub(crate) async fn entry(&self, path: &str) -> Result<EntryReply, ClientError> {
         let entry = self.entries(path, EntrySelection::Itself).await?.pop();
         entry.ok_or_else(|| ClientError::Malformed {
-            reason: format!("no description of {path}"),
+            reason: format!("the response has no entry for {path}"),
         })
     }
 }
 
 impl EntryReply {
-    /// How a request names this node, which is at `path` below `root`. Only roots are announced, so
-    /// its own CID serves only where the API cannot take the path.
+    /// The address by which to request this entry, which is at `path` below `root`. Only roots are
+    /// announced, so the entry's own CID is used only if the API cannot take the path.
     pub(crate) fn address(&self, root: &str, path: &[u8]) -> String {
-        let whole = str::from_utf8(path)
+        let full_path = str::from_utf8(path)
             .ok()
             .map(|path| format!("{root}/{path}"));
-        whole
-            .filter(|whole| DagPath::parse(whole).is_ok())
+        full_path
+            .filter(|full_path| DagPath::parse(full_path).is_ok())
             .unwrap_or_else(|| self.cid.clone())
     }
 }

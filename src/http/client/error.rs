@@ -16,7 +16,8 @@ pub enum ClientError {
     },
     /// No daemon listens at the address.
     #[error(
-        "no daemon answers at {address} ({reason}); start one with 'ipfs-kit daemon', or correct --api-url"
+        "no daemon answers at {address} ({reason}); start one with `ipfs-kit daemon`, or correct \
+         `--api-url`"
     )]
     Unreachable {
         /// The API address.
@@ -28,7 +29,7 @@ pub enum ClientError {
     #[error(transparent)]
     Address(#[from] crate::config::ConfigError),
     /// No response, or no further data of it, within the time limit.
-    #[error("no answer within {seconds} s while waiting for {what}; give it longer with --timeout")]
+    #[error("timed out after {seconds} s waiting for {what}; raise `--timeout` to wait longer")]
     Timeout {
         /// The time limit, in seconds.
         seconds: f64,
@@ -37,14 +38,14 @@ pub enum ClientError {
     },
     /// The connection broke during the request.
     #[error(
-        "the connection to the daemon broke: {reason}; see whether it still runs, then ask again"
+        "lost the connection to the daemon: {reason}; check that it is running, then try again"
     )]
     Broken {
         /// The system's error.
         reason: String,
     },
     /// The response cannot be parsed.
-    #[error("the daemon at this address does not answer like ipfs-kit: {reason}")]
+    #[error("unexpected response from the daemon: {reason}")]
     Malformed {
         /// The parse error.
         reason: String,
@@ -62,13 +63,13 @@ pub enum ClientError {
         /// The system's error.
         reason: String,
     },
-    /// The token is empty or has characters that no token has.
-    #[error("an API token is one word, as 'ipfs-kit auth create' prints it")]
+    /// The token is empty, or has white space or characters that are not ASCII.
+    #[error("invalid API token: expected one word, as printed by `ipfs-kit auth create`")]
     Token,
     /// The node's TLS certificate was not accepted.
     #[error(
-        "cannot trust {address} ({reason}); use a name that its certificate has, and name a self-signed certificate or \
-         a private authority with --api-ca-file"
+        "cannot trust {address} ({reason}); use a host name that its certificate lists, and pass \
+         a self-signed certificate or a private CA with `--api-ca-file`"
     )]
     Certificate {
         /// The API address.

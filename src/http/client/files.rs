@@ -23,7 +23,7 @@ pub struct FilesStyle {
 }
 
 impl FilesStyle {
-    fn on(&self, mut request: ApiRequest) -> ApiRequest {
+    fn apply_to(&self, mut request: ApiRequest) -> ApiRequest {
         if let Some(version) = self.cid_version {
             request = request.with("cid-version", version);
         }
@@ -44,7 +44,7 @@ pub struct FilesAttributes {
 }
 
 impl FilesAttributes {
-    fn on(&self, mut request: ApiRequest) -> ApiRequest {
+    fn apply_to(&self, mut request: ApiRequest) -> ApiRequest {
         if let Some(mode) = self.mode {
             request = request.with("mode", format!("{mode:04o}"));
         }
@@ -60,7 +60,7 @@ impl FilesAttributes {
 pub struct FilesWrite {
     /// The offset of the first byte.
     pub offset: u64,
-    /// The most bytes to write.
+    /// The maximum number of bytes to write.
     pub count: Option<u64>,
     /// Create the file when missing.
     pub create: bool,
@@ -131,10 +131,13 @@ impl Client {
         // Follows symbolic links.
         let from = match from.to_str() {
             Some("-") => from.to_owned(),
-            _ => from.canonicalize().map_err(|e| match from.exists() {
+            _ => from.canonicalize().map_err(|error| {
                 // A pipe of the shell (`/dev/fd/N`) exists but has no canonical path.
-                true => ContentError::UnsupportedFile { path: from.into() }.into(),
-                false => ClientError::file(from, &e),
+                if from.exists() {
+                    ContentError::UnsupportedFile { path: from.into() }.into()
+                } else {
+                    ClientError::file(from, &error)
+                }
             })?,
         };
         let Upload {
@@ -144,6 +147,7 @@ impl Client {
             failure,
             ..
         } = upload::start(&[from], &AddOptions::default())?;
+
         let mut request = ApiRequest::post("/api/v0/files/write")
             .arg(path)
             .with("offset", options.offset);
@@ -161,9 +165,10 @@ impl Client {
         if let Some(raw) = options.raw_leaves {
             request = request.with("raw-leaves", raw);
         }
-        request = options.attributes.on(options.style.on(request));
+        request = options.attributes.apply_to(options.style.apply_to(request));
         request.body = body;
         request.content_type = Some(format!("multipart/form-data; boundary={boundary}"));
+
         let sending = async { self.send_unbounded(request).await?.bytes().await };
         tokio::pin!(sending);
         let mut watching = true;
@@ -171,12 +176,10 @@ impl Client {
             tokio::select! {
                 outcome = &mut sending => break outcome,
                 changed = counted.changed(), if watching => watching = changed.is_ok(),
-                () = stalled(self.limit) => break Err(ClientError::Timeout {
-                    seconds: self.limit.unwrap_or_default().as_secs_f64(),
-                    what: "the content to be taken",
-                }),
+                error = stalled(self.limit) => break Err(error),
             }
         };
+
         match failure.lock().take() {
             Some(error) => Err(error),
             None => outcome.map(drop),
@@ -196,7 +199,7 @@ impl Client {
             .arg(path)
             .with("parents", parents)
             .with("flush", flush);
-        self.send_without_reply(attributes.on(style.on(request)))
+        self.send_without_reply(attributes.apply_to(style.apply_to(request)))
             .await
     }
 
@@ -259,9 +262,11 @@ impl Client {
         flush: bool,
     ) -> Result<(), ClientError> {
         self.send_without_reply(
-            style.on(ApiRequest::post("/api/v0/files/chcid")
-                .arg(path)
-                .with("flush", flush)),
+            style.apply_to(
+                ApiRequest::post("/api/v0/files/chcid")
+                    .arg(path)
+                    .with("flush", flush),
+            ),
         )
         .await
     }
@@ -284,7 +289,7 @@ impl Client {
         let request = ApiRequest::post("/api/v0/files/touch")
             .arg(path)
             .with("flush", flush);
-        self.send_without_reply(FilesAttributes { mode: None, mtime }.on(request))
+        self.send_without_reply(FilesAttributes { mode: None, mtime }.apply_to(request))
             .await
     }
 

@@ -61,19 +61,23 @@ impl Client {
         let (pieces, queue) = mpsc::channel(QUEUED_PIECES);
         let (count, mut counted) = watch::channel(0u64);
         let failure: Arc<Mutex<Option<ClientError>>> = Arc::default();
-        let mark = boundary.clone();
-        let slot = failure.clone();
+
+        let reader_boundary = boundary.clone();
+        let reader_failure = failure.clone();
         let paths = paths.to_vec();
         // File I/O blocks. The thread ends with the files, or when the receiver of its pieces is
         // dropped.
-        crate::base::spawn_blocking(move || match read(&paths, &mark, &pieces, &count) {
-            Ok(()) | Err(ReadError::Cancelled) => {}
-            Err(ReadError::Failed(error)) => {
-                let text = error.to_string();
-                *slot.lock() = Some(error);
-                let _ = pieces.blocking_send(Err(std::io::Error::other(text)));
+        crate::base::spawn_blocking(move || {
+            match read(&paths, &reader_boundary, &pieces, &count) {
+                Ok(()) | Err(ReadError::Cancelled) => {}
+                Err(ReadError::Failed(error)) => {
+                    let text = error.to_string();
+                    *reader_failure.lock() = Some(error);
+                    let _ = pieces.blocking_send(Err(std::io::Error::other(text)));
+                }
             }
         });
+
         request.body = Body::from_stream(ReceiverStream::new(queue));
         request.content_type = Some(format!("multipart/form-data; boundary={boundary}"));
         let sending = self.send_unbounded(request);
@@ -85,12 +89,10 @@ impl Client {
             tokio::select! {
                 outcome = &mut sending => break outcome,
                 changed = counted.changed(), if watching => watching = changed.is_ok(),
-                () = super::content::stalled(self.limit) => break Err(ClientError::Timeout {
-                    seconds: self.limit.unwrap_or_default().as_secs_f64(),
-                    what: "the content to be taken",
-                }),
+                error = super::content::stalled(self.limit) => break Err(error),
             }
         };
+
         progress(*counted.borrow());
         // A local read error is the cause of the broken request.
         match failure.lock().take() {
@@ -100,6 +102,7 @@ impl Client {
     }
 }
 
+/// Reads the files into `pieces` as the parts of a form, and reports their bytes to `count`.
 fn read(
     paths: &[PathBuf],
     boundary: &str,
@@ -111,6 +114,7 @@ fn read(
             .blocking_send(Ok(bytes.into()))
             .map_err(|_| ReadError::Cancelled)
     };
+
     let mut done = 0;
     for (i, path) in paths.iter().enumerate() {
         send(head(
@@ -120,6 +124,7 @@ fn read(
             "application/octet-stream",
             i == 0,
         ))?;
+
         let stdin = path.as_os_str() == "-";
         let name: &Path = if stdin {
             Path::new("standard input")
@@ -127,10 +132,12 @@ fn read(
             path
         };
         let fail = |e: std::io::Error| ReadError::Failed(ClientError::file(name, &e));
-        let mut from: Box<dyn Read> = match stdin {
-            true => Box::new(std::io::stdin().lock()),
-            false => Box::new(fs::File::open(path).map_err(fail)?),
+        let mut from: Box<dyn Read> = if stdin {
+            Box::new(std::io::stdin().lock())
+        } else {
+            Box::new(fs::File::open(path).map_err(fail)?)
         };
+
         loop {
             let mut piece = vec![0; PIECE_BYTES];
             match from.read(&mut piece) {
@@ -146,6 +153,7 @@ fn read(
             }
         }
     }
+
     send(format!("\r\n--{boundary}--\r\n").into_bytes())
 }
 
@@ -168,6 +176,7 @@ mod tests {
             let count = stream.read(&mut piece).unwrap();
             request.extend_from_slice(&piece[..count]);
         }
+
         let body = "{\"Name\":\"\",\"Hash\":\"bafkqaaa\"}\n";
         write!(
             stream,
@@ -183,6 +192,7 @@ mod tests {
         let file = tempfile::NamedTempFile::new().unwrap();
         file.as_file().set_len(BYTES).unwrap();
         let paths = [file.path().to_owned()];
+
         for round in 0..40 {
             let api = TcpListener::bind("127.0.0.1:0").unwrap();
             let client = Client::connect(&api.local_addr().unwrap().to_string()).unwrap();
@@ -195,6 +205,7 @@ mod tests {
                     server.join().unwrap();
                 }
             };
+
             if round % 2 == 0 {
                 client
                     .dag_import(

@@ -3,7 +3,7 @@
 use super::{Client, ClientError, Lines, transport::ApiRequest};
 
 impl Client {
-    /// What the tasks of a job print.
+    /// Streams the output of a job's tasks; with `failed`, only that of failed ones.
     pub(crate) async fn job_logs(
         &self,
         id: &str,

@@ -22,7 +22,7 @@ use serde::Deserialize;
 
 use super::{
     Client, ClientError, PinQuery,
-    transport::{ApiRequest, Pool},
+    transport::{ApiRequest, Pool, unexpected_response},
 };
 use crate::{
     base::{Cid, Kind, MAX_BLOCK_BYTES, cid},
@@ -73,25 +73,25 @@ impl KuboApi {
 
     /// The identity of the Kubo node.
     pub async fn id(&self) -> Result<IdReply, ContentError> {
-        self.within(self.client.id()).await
+        self.with_timeout(self.client.id()).await
     }
 
-    fn broken(&self, reason: impl ToString) -> ContentError {
+    fn source_error(&self, reason: impl ToString) -> ContentError {
         TransferError::origin(self.name(), reason).into()
     }
 
     /// Applies the time limit, and converts errors.
-    async fn within<T>(
+    async fn with_timeout<T>(
         &self,
         work: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, ContentError> {
         match tokio::time::timeout(RESPONSE_TIMEOUT, work).await {
-            Ok(Err(ClientError::Unreachable { reason, .. })) => Err(self.broken(format!(
-                "no answer ({reason}); start Kubo with 'ipfs daemon', or correct the address"
+            Ok(Err(ClientError::Unreachable { reason, .. })) => Err(self.source_error(format!(
+                "failed to connect ({reason}); start Kubo with `ipfs daemon`, or correct the address"
             ))),
-            Ok(done) => done.map_err(|e| self.broken(e)),
+            Ok(done) => done.map_err(|e| self.source_error(e)),
             Err(_) => {
-                Err(self.broken(format!("no answer within {} s", RESPONSE_TIMEOUT.as_secs())))
+                Err(self.source_error(format!("no response within {} s", RESPONSE_TIMEOUT.as_secs())))
             }
         }
     }
@@ -113,14 +113,16 @@ impl KuboApi {
             .uri()?;
         let agent = HeaderValue::from_static(concat!("ipfs-kit/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().insert(header::USER_AGENT, agent);
+
         let response = self.pool.send(request).await?;
-        let fine = response.status() == StatusCode::OK;
-        let limit = if fine {
+        let is_ok = response.status() == StatusCode::OK;
+        let limit = if is_ok {
             MAX_BLOCK_BYTES
         } else {
             MAX_ERROR_BYTES
         };
         let status = response.status();
+
         let mut body = response.into_body();
         let mut data = BytesMut::new();
         while let Some(frame) = body.frame().await {
@@ -132,44 +134,48 @@ impl KuboApi {
             };
             if data.len() + piece.len() > limit {
                 // The rest stays unread, so the connection cannot be reused.
-                return match fine {
-                    true => Ok(SourceBlock::Bad(format!(
-                        "it is over the {MAX_BLOCK_BYTES} bytes that a block may have"
-                    ))),
-                    false => Err(ClientError::Malformed {
-                        reason: format!("{status}, and an endless text"),
-                    }),
+                return if is_ok {
+                    Ok(SourceBlock::Bad(format!(
+                        "the block exceeds the limit of {MAX_BLOCK_BYTES} bytes"
+                    )))
+                } else {
+                    Err(ClientError::Malformed {
+                        reason: format!("{status}, with a body of over {MAX_ERROR_BYTES} bytes"),
+                    })
                 };
             }
             data.extend_from_slice(&piece);
         }
-        if fine {
+        if is_ok {
             return Ok(SourceBlock::Bytes(data.freeze()));
         }
+
         let text = match serde_json::from_slice::<ErrorBody>(&data) {
             Ok(body) => body.message,
-            Err(_) => {
-                let text: String = String::from_utf8_lossy(&data).chars().take(300).collect();
-                return Err(ClientError::Malformed {
-                    reason: format!("{status}: {}", text.trim()),
-                });
-            }
+            Err(_) => return Err(unexpected_response(status, &data)),
         };
-        // Kubo says "ipld: could not find CID", ipfs-kit "CID was not found locally".
-        Ok(if text.contains("not find") || text.contains("not found") {
-            SourceBlock::Missing
-        } else {
-            SourceBlock::Bad(text)
-        })
+
+        Ok(parse_block_error(text))
     }
 
-    fn read(&self, line: PinLine, kind: PinKind) -> Result<Pin, ContentError> {
-        let cid = cid::parse(&line.cid).map_err(|e| self.broken(format!("a pin: {e}")))?;
+    fn parse_pin(&self, line: PinLine, kind: PinKind) -> Result<Pin, ContentError> {
+        let cid =
+            cid::parse(&line.cid).map_err(|e| self.source_error(format!("invalid pin: {e}")))?;
         Ok(Pin {
             cid,
             kind,
             name: fitting_name(Some(line.name)),
         })
+    }
+}
+
+/// Classifies an error of `block/get`, for which Kubo sends only a text. For a missing block, Kubo
+/// says "ipld: could not find CID", and ipfs-kit "CID was not found locally".
+fn parse_block_error(message: String) -> SourceBlock {
+    if message.contains("not find") || message.contains("not found") {
+        SourceBlock::Missing
+    } else {
+        SourceBlock::Bad(message)
     }
 }
 
@@ -192,10 +198,10 @@ impl ImportSource for KuboApi {
                 ..PinQuery::default()
             };
             let lines = self.client.pins(&query);
-            let lines = self.within(lines).await?;
+            let lines = self.with_timeout(lines).await?;
             Ok::<_, ContentError>(stream::try_unfold(lines, move |mut lines| async move {
-                let line = self.within(lines.next::<PinLine>()).await?;
-                line.map(|line| Ok((self.read(line, kind)?, lines)))
+                let line = self.with_timeout(lines.next::<PinLine>()).await?;
+                line.map(|line| Ok((self.parse_pin(line, kind)?, lines)))
                     .transpose()
             }))
         });
@@ -204,16 +210,18 @@ impl ImportSource for KuboApi {
 
     fn files_root(&self) -> BoxFuture<'_, Result<Option<Cid>, ContentError>> {
         async {
-            let stat = self.within(self.client.files_stat("/", false)).await?;
+            let stat = self
+                .with_timeout(self.client.files_stat("/", false))
+                .await?;
             cid::parse(&stat.hash)
                 .map(Some)
-                .map_err(|e| self.broken(format!("the files tree's root: {e}")))
+                .map_err(|e| self.source_error(format!("invalid root of the files tree: {e}")))
         }
         .boxed()
     }
 
     fn block(&self, cid: Cid) -> BoxFuture<'_, Result<SourceBlock, ContentError>> {
-        async move { self.within(self.get(&cid)).await }.boxed()
+        async move { self.with_timeout(self.get(&cid)).await }.boxed()
     }
 
     fn left(&self) -> BoxFuture<'_, Result<Vec<Skipped>, ContentError>> {
@@ -221,15 +229,27 @@ impl ImportSource for KuboApi {
             let list = async {
                 match self.client.key_list().await {
                     // An ipfs-kit node, which has no `key/list`.
-                    Err(ClientError::Refused { kind: Kind::NotFound, .. }) => Ok(Vec::new()),
+                    Err(ClientError::Refused {
+                        kind: Kind::NotFound,
+                        ..
+                    }) => Ok(Vec::new()),
                     other => other,
                 }
             };
-            let names = self.within(list).await?;
-            let reason =
-                "no API gives keys away; stop Kubo and import its folder with --with-keys, or use 'ipfs key export'";
-            let left = |name| Skipped { what: "key".into(), name, reason: reason.into() };
-            Ok(names.into_iter().filter(|name| name != "self").map(left).collect())
+            let names = self.with_timeout(list).await?;
+
+            let reason = "Kubo's API does not export keys; stop Kubo and import its folder with \
+             `--with-keys`, or use `ipfs key export`";
+            let skipped = |name| Skipped {
+                what: "key".into(),
+                name,
+                reason: reason.into(),
+            };
+            Ok(names
+                .into_iter()
+                .filter(|name| name != "self")
+                .map(skipped)
+                .collect())
         }
         .boxed()
     }

@@ -13,13 +13,13 @@ pub struct Listing {
 
 impl Client {
     /// Lists the directories at CIDs or paths, one after the other, in the order in which the node
-    /// finds the entries. Without `look` entries have no type and size, and their blocks need not
-    /// be read.
-    pub async fn ls(&self, paths: &[String], look: bool) -> Result<Listing, ClientError> {
+    /// finds the entries. Without `resolve`, entries have no type and size, and their blocks need
+    /// not be read.
+    pub async fn ls(&self, paths: &[String], resolve: bool) -> Result<Listing, ClientError> {
         let request = ApiRequest::post("/api/v0/ls")
             .with("stream", true)
-            .with("resolve-type", look)
-            .with("size", look);
+            .with("resolve-type", resolve)
+            .with("size", resolve);
         Ok(Listing {
             lines: self.send(request.args(paths)).await?.lines(),
             ready: VecDeque::new(),

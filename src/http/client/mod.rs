@@ -49,38 +49,41 @@ use super::model::{
 use super::rest::waits::{REQUEST, WaitsReply};
 
 /// Time limit for `/health` and `/api/v1/waits`.
-const PROBE: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client of one node. Cheap to clone.
 #[derive(Clone)]
 pub struct Client {
     transport: Transport,
+    /// The time limit for the start of a reply, and for each further piece of it.
     limit: Option<Duration>,
     /// Whether requests disable the time limit of the node.
     no_limit: bool,
     /// Options that are added to every request.
-    every: Vec<(&'static str, String)>,
+    common_query: Vec<(&'static str, String)>,
 }
 
 impl Client {
     /// A client of the node at `url`: `http://HOST:PORT`, `https://HOST:PORT`, HOST:PORT, a
     /// multiaddress, or `unix:PATH` for a socket. It connects with its first request.
     pub fn connect(url: &str) -> Result<Self, ClientError> {
-        Ok(Client::over(Link::Remote(Box::new(Pool::new(url)?))))
+        Ok(Client::with_link(Link::Remote(Box::new(Pool::new(url)?))))
     }
 
     /// As [`Client::connect`], for a path that need not be UTF-8.
     #[cfg(not(fuzzing))]
     pub(crate) fn connect_socket(path: &Path) -> Result<Self, ClientError> {
-        Ok(Client::over(Link::Remote(Box::new(Pool::of_socket(path)?))))
+        Ok(Client::with_link(Link::Remote(Box::new(Pool::of_socket(
+            path,
+        )?))))
     }
 
     /// A client of a node in this process: the same routes, without a socket.
     pub fn in_process(node: crate::node::Node) -> Self {
-        Client::over(Link::Local(super::embedded_router(node, false)))
+        Client::with_link(Link::Local(super::embedded_router(node, false)))
     }
 
-    fn over(link: Link) -> Self {
+    fn with_link(link: Link) -> Self {
         Client {
             transport: Transport {
                 link,
@@ -88,7 +91,7 @@ impl Client {
             },
             limit: None,
             no_limit: false,
-            every: Vec::new(),
+            common_query: Vec::new(),
         }
     }
 
@@ -99,6 +102,7 @@ impl Client {
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err(ClientError::Token);
         }
+
         let mut authorization =
             HeaderValue::try_from(format!("Bearer {token}")).map_err(|_| ClientError::Token)?;
         authorization.set_sensitive(true);
@@ -149,62 +153,62 @@ impl Client {
 
     /// The same client, whose requests never use the network.
     pub fn offline(mut self) -> Self {
-        self.every.push(("offline", "true".into()));
+        self.common_query.push(("offline", "true".into()));
         self
     }
 
     /// The same client, with `cid-base` for the CIDs in replies.
     pub fn with_cid_base(mut self, base: &str) -> Self {
-        self.every.push(("cid-base", base.to_owned()));
+        self.common_query.push(("cid-base", base.to_owned()));
         self
     }
 
     /// The same client, with the secret of an `OwnerProof` for its next job.
     pub(crate) fn for_owner(mut self, secret: &str) -> Self {
-        self.every.push(("owner", secret.into()));
+        self.common_query.push(("owner", secret.into()));
         self
     }
 
     /// The same client, whose uploads the node keeps until they are pushed as versions.
     pub(crate) fn for_push(mut self) -> Self {
-        self.every.push(("for-push", true.to_string()));
+        self.common_query.push(("for-push", true.to_string()));
         self
     }
 
     /// Lets a private node fetch pins from outside its cluster.
     pub(crate) fn with_outside(mut self) -> Self {
-        self.every.push(("outside", true.to_string()));
+        self.common_query.push(("outside", true.to_string()));
         self
     }
 
     /// Reverts [`Client::with_cid_base`].
     pub(crate) fn without_cid_base(mut self) -> Self {
-        self.every.retain(|(name, _)| *name != "cid-base");
+        self.common_query.retain(|(name, _)| *name != "cid-base");
         self
     }
 
     /// The same client, whose node accepts blocks of up to 4 MiB; other peers may refuse those of
     /// over 2 MiB.
     pub fn with_big_blocks(mut self) -> Self {
-        self.every.push(("allow-big-block", "true".into()));
+        self.common_query.push(("allow-big-block", "true".into()));
         self
     }
 
     /// The same client, whose requests have this name: [`Client::waits`] lists only theirs.
     pub fn for_request(mut self, name: &str) -> Self {
-        self.every.push((REQUEST, name.to_owned()));
+        self.common_query.push((REQUEST, name.to_owned()));
         self
     }
 
     /// The blocks that the node waits for from the network.
     pub async fn waits(&self) -> Result<WaitsReply, ClientError> {
         self.clone()
-            .with_timeout(Some(PROBE))
+            .with_timeout(Some(PROBE_TIMEOUT))
             .get_json("/api/v1/waits", &[])
             .await
     }
 
-    /// The time limit.
+    /// The time limit set by [`Client::with_timeout`].
     pub fn timeout(&self) -> Option<Duration> {
         self.limit
     }
@@ -216,12 +220,12 @@ impl Client {
         path: &'static str,
         query: &[(&'static str, &str)],
     ) -> Result<T, ClientError> {
-        let ask = query
+        let request = query
             .iter()
-            .fold(ApiRequest::get(path), |ask, (name, value)| {
-                ask.with(name, value)
+            .fold(ApiRequest::get(path), |request, (name, value)| {
+                request.with(name, value)
             });
-        self.send(ask).await?.json().await
+        self.send(request).await?.json().await
     }
 
     /// Calls a GET route whose reply is bytes.
@@ -260,28 +264,31 @@ impl Client {
         self.send(
             query
                 .iter()
-                .fold(ApiRequest::post(path), |ask, (name, value)| {
-                    ask.with(name, value)
+                .fold(ApiRequest::post(path), |request, (name, value)| {
+                    request.with(name, value)
                 }),
         )
         .await
     }
 
-    async fn send(&self, mut ask: ApiRequest) -> Result<Reply, ClientError> {
-        ask.limit = self.limit;
-        ask.query.extend(self.every.iter().cloned());
+    /// Sends a request with this client's time limit and common options.
+    async fn send(&self, mut request: ApiRequest) -> Result<Reply, ClientError> {
+        request.limit = self.limit;
+        request.query.extend(self.common_query.iter().cloned());
+
         // Kubo's `timeout` is for the whole reply, that of `/api/v1` for each piece of it.
-        let name = if ask.path.starts_with("/api/v0/") {
+        let name = if request.path.starts_with("/api/v0/") {
             "block-timeout"
         } else {
             "timeout"
         };
         if let Some(limit) = self.limit {
-            ask = ask.with(name, format!("{}ms", limit.as_millis()));
+            request = request.with(name, format!("{}ms", limit.as_millis()));
         } else if self.no_limit {
-            ask = ask.with(name, "0");
+            request = request.with(name, "0");
         }
-        self.transport.send(ask).await
+
+        self.transport.send(request).await
     }
 
     /// The identity of the node.
@@ -334,10 +341,11 @@ impl Client {
         cid: &str,
         limit: usize,
     ) -> Result<Vec<RoutingEvent>, ClientError> {
-        let ask = ApiRequest::post("/api/v0/routing/findprovs")
+        let request = ApiRequest::post("/api/v0/routing/findprovs")
             .arg(cid)
             .with("num-providers", limit);
-        let mut lines = self.send(ask).await?.lines();
+        let mut lines = self.send(request).await?.lines();
+
         let mut out = Vec::new();
         while let Some(event) = lines.next().await? {
             out.push(event);
@@ -415,11 +423,11 @@ impl Client {
 
     /// Whether the node has opened the repo in `folder`; false when it cannot be reached.
     pub async fn serves(&self, folder: &Path) -> bool {
-        let ask = async {
-            let client = self.clone().with_timeout(Some(PROBE));
+        let request = async {
+            let client = self.clone().with_timeout(Some(PROBE_TIMEOUT));
             client.get_json::<HealthReply>("/health", &[]).await
         };
-        match (ask.await, folder.canonicalize()) {
+        match (request.await, folder.canonicalize()) {
             (Ok(health), Ok(folder)) => folder == Path::new(&health.repo),
             // A slow daemon may still have the repo open.
             (Err(ClientError::Timeout { .. }), _) => true,

@@ -34,6 +34,7 @@ impl Client {
         if let Some(name) = name {
             request = request.with("name", name);
         }
+
         let mut lines = self.send(request).await?.lines();
         let mut pins = Vec::new();
         while let Some(event) = lines.next::<PinEvent>().await? {
@@ -42,8 +43,10 @@ impl Client {
             }
             pins.extend(event.pins);
         }
+
         if pins.len() != paths.len() {
-            let reason = "the daemon closed the response before all pins were added; it may have been stopped";
+            let reason = "the daemon closed the response before all pins were added; it may have \
+             been stopped";
             return Err(ClientError::Broken {
                 reason: reason.into(),
             });

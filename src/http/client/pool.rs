@@ -71,7 +71,7 @@ impl Pool {
             ca_file: ca_file.map(Path::to_owned),
             ..ClientOptions::default()
         };
-        let client = web::Client::new(options).map_err(|error| explain(&authority, error))?;
+        let client = web::Client::new(options).map_err(|error| client_error(&authority, error))?;
         Ok(Pool {
             authority,
             origin,
@@ -90,11 +90,12 @@ impl Pool {
         self.client
             .send(request)
             .await
-            .map_err(|error| explain(&self.authority, error))
+            .map_err(|error| client_error(&self.authority, error))
     }
 }
 
-fn explain(authority: &str, error: WebError) -> ClientError {
+/// Converts a connection error. The TLS library reports a rejected certificate only as text.
+fn client_error(authority: &str, error: WebError) -> ClientError {
     let address = authority.to_owned();
     match error {
         WebError::File { path, reason } => ClientError::File {

@@ -32,7 +32,7 @@ impl Client {
         Ok((writer, done))
     }
 
-    /// The first half of [`Client::repo_export`]: writes the file of state, and reads it back.
+    /// The first half of [`Client::repo_export`]: writes the state file, and verifies it.
     pub(crate) async fn export_state(
         &self,
         writer: &ExportWriter,
@@ -69,7 +69,7 @@ impl Client {
         })
     }
 
-    /// The second half: writes blocks and pins.
+    /// The second half of [`Client::repo_export`]: writes blocks and pins.
     pub(crate) async fn export_content(
         &self,
         mut writer: ExportWriter,
@@ -79,6 +79,7 @@ impl Client {
         let mut buffer = BytesMut::new();
         let mut bytes = 0;
         let mut done = None;
+
         while let Some(piece) = reply.next().await? {
             buffer.extend_from_slice(&piece);
             while let Some(frame) =
@@ -97,15 +98,17 @@ impl Client {
                 }
             }
         }
+
         match done {
             Some(done) if buffer.is_empty() => Ok((writer, done)),
             _ => Err(ClientError::Broken {
-                reason: "the export ended before it was whole".into(),
+                reason: "the export is incomplete".into(),
             }),
         }
     }
 
-    /// Brings another repo into the node; one [`crate::content::moving::MoveEvent`] a line.
+    /// Imports another repo into the node; one [`crate::content::repo_transfer::ImportEvent`] per
+    /// line.
     pub async fn repo_import(&self, request: &ImportRequest) -> Result<Lines, ClientError> {
         Ok(self
             .send(ApiRequest::post("/api/v1/repo/import").json(request))

@@ -12,17 +12,13 @@ impl Client {
         topics: &[String],
         after: Option<u64>,
     ) -> Result<Lines, ClientError> {
-        let request = ApiRequest::get("/api/v1/events")
+        let mut request = ApiRequest::get("/api/v1/events")
             .with("format", "lines")
             .with("topics", topics.join(","));
-        Ok(self
-            .send(
-                after
-                    .into_iter()
-                    .fold(request, |request, id| request.with("after", id)),
-            )
-            .await?
-            .lines())
+        if let Some(id) = after {
+            request = request.with("after", id);
+        }
+        Ok(self.send(request).await?.lines())
     }
 
     /// Publishes a file, or with `-` standard input, as one message.

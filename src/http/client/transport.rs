@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::{
     Router,
     body::Body,
-    http::{HeaderValue, Method, Request, StatusCode, Uri, header},
+    http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header},
 };
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -23,14 +23,17 @@ use crate::{
     },
 };
 
-/// Most bytes of a reply that is not streamed.
+/// The maximum size of a reply that is not streamed.
 const REPLY_LIMIT_BYTES: usize = 64 * 1024 * 1024;
-/// Most bytes of an error message.
+/// The maximum size of an error response.
 const ERROR_LIMIT_BYTES: usize = 64 * 1024;
-/// Most bytes of arguments in a URI, which may have 64 KiB; percent-encoding can triple them.
+/// The maximum size of the arguments in a URI. A URI may have 64 KiB, and percent-encoding can
+/// triple them.
 const ARGS_BYTES: usize = 16 * 1024;
+/// How much of an unexpected response an error quotes.
+const QUOTED_CHARS: usize = 300;
 /// Added to the node's own time limit, so that its error arrives, which names the cause.
-const GRACE: Duration = Duration::from_secs(3);
+const GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub(super) struct Transport {
@@ -39,6 +42,7 @@ pub(super) struct Transport {
     pub authorization: Option<Box<HeaderValue>>,
 }
 
+/// How requests reach the node: over a connection, or through its router in this process.
 #[derive(Clone)]
 pub(super) enum Link {
     Remote(Box<Pool>),
@@ -84,12 +88,15 @@ impl ApiRequest {
     pub fn args(self, values: &[String]) -> ApiRequest {
         // Arguments that do not fit on a line stay in the URI, even if the node then refuses it as
         // too long.
-        let lines = values
+        let fit_on_lines = values
             .iter()
             .all(|v| !v.is_empty() && v.trim() == v && !v.contains('\n'));
-        if !lines || values.iter().map(String::len).sum::<usize>() <= ARGS_BYTES {
-            return values.iter().fold(self, |ask, value| ask.arg(value));
+        if !fit_on_lines || values.iter().map(String::len).sum::<usize>() <= ARGS_BYTES {
+            return values
+                .iter()
+                .fold(self, |request, value| request.arg(value));
         }
+
         let (boundary, body) = upload::single("", values.join("\n").as_bytes());
         ApiRequest {
             body: Body::from(body),
@@ -118,7 +125,7 @@ impl ApiRequest {
             text.push_str(&escape(value));
         }
         text.parse().map_err(|e| ClientError::Malformed {
-            reason: format!("no valid URI for {}: {e}", self.path),
+            reason: format!("invalid URI for {}: {e}", self.path),
         })
     }
 }
@@ -141,22 +148,23 @@ impl Transport {
     ///
     /// Boxed, so that the HTTP client is compiled with this crate and not again with each program
     /// that polls it.
-    pub fn send(&self, ask: ApiRequest) -> BoxFuture<'_, Result<Reply, ClientError>> {
-        Box::pin(self.exchange(ask))
+    pub fn send(&self, request: ApiRequest) -> BoxFuture<'_, Result<Reply, ClientError>> {
+        Box::pin(self.exchange(request))
     }
 
-    async fn exchange(&self, ask: ApiRequest) -> Result<Reply, ClientError> {
-        let limit = ask.limit;
+    async fn exchange(&self, api_request: ApiRequest) -> Result<Reply, ClientError> {
+        let limit = api_request.limit;
         let mut request = Request::new(Body::empty());
-        *request.method_mut() = ask.method.clone();
-        *request.uri_mut() = ask.uri()?;
+        *request.method_mut() = api_request.method.clone();
+        *request.uri_mut() = api_request.uri()?;
+
         let headers = request.headers_mut();
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
         headers.insert(
             header::USER_AGENT,
             HeaderValue::from_static(concat!("ipfs-kit/", env!("CARGO_PKG_VERSION"))),
         );
-        if let Some(kind) = ask
+        if let Some(kind) = api_request
             .content_type
             .as_deref()
             .and_then(|k| HeaderValue::from_str(k).ok())
@@ -166,71 +174,87 @@ impl Transport {
         if let Some(authorization) = self.authorization.clone() {
             headers.insert(header::AUTHORIZATION, *authorization);
         }
-        *request.body_mut() = ask.body;
-        let response = with_limit(limit, "an answer", self.send_raw(request)).await??;
-        tracing::debug!(route = ask.path, status = response.0.as_u16(), "answered");
+        *request.body_mut() = api_request.body;
+
+        let response = with_limit(limit, "a response", self.send_raw(request)).await??;
+        let (head, body) = response.into_parts();
+        tracing::debug!(
+            route = api_request.path,
+            status = head.status.as_u16(),
+            "answered"
+        );
+
+        let length = head
+            .headers
+            .get(CONTENT_LENGTH)
+            .and_then(|length| length.to_str().ok()?.parse().ok());
         let mut reply = Reply {
-            body: response.1,
+            body,
             limit,
-            length: response.2,
+            length,
         };
-        if response.0.is_success() {
+        if head.status.is_success() {
             return Ok(reply);
         }
-        let text = reply.collect(ERROR_LIMIT_BYTES).await?;
-        Err(match serde_json::from_slice::<ErrorBody>(&text) {
-            Ok(ErrorBody {
-                kind, mut message, ..
-            }) => {
-                // The daemon does not know this client's route or method.
-                if message.starts_with("404 - ") || message.starts_with("405 - ") {
-                    message += "; the daemon may be of an earlier build than this command: start it again with this one";
-                }
-                ClientError::Refused {
-                    kind: kind.unwrap_or(Kind::Bug),
-                    message,
-                }
-            }
-            Err(_) => {
-                let shown: String = String::from_utf8_lossy(&text).chars().take(300).collect();
-                ClientError::Malformed {
-                    reason: format!("{}: {}", response.0, shown.trim()),
-                }
-            }
-        })
+
+        let body = reply.collect(ERROR_LIMIT_BYTES).await?;
+        Err(parse_error(head.status, &body))
     }
 
-    async fn send_raw(
-        &self,
-        mut request: Request<Body>,
-    ) -> Result<(StatusCode, Body, Option<u64>), ClientError> {
-        let response = match &self.link {
+    async fn send_raw(&self, mut request: Request<Body>) -> Result<Response<Body>, ClientError> {
+        match &self.link {
             Link::Local(router) => {
                 request
                     .headers_mut()
                     .insert(header::HOST, HeaderValue::from_static("localhost"));
                 match router.clone().oneshot(request).await {
-                    Ok(response) => response,
+                    Ok(response) => Ok(response),
                     Err(never) => match never {},
                 }
             }
-            Link::Remote(pool) => pool.send(request).await?,
-        };
-        let (head, body) = response.into_parts();
-        let length = head
-            .headers
-            .get(CONTENT_LENGTH)
-            .and_then(|length| length.to_str().ok()?.parse().ok());
-        Ok((head.status, body, length))
+            Link::Remote(pool) => pool.send(request).await,
+        }
     }
 }
 
+/// Converts an error response of the node.
+fn parse_error(status: StatusCode, body: &[u8]) -> ClientError {
+    let Ok(ErrorBody {
+        kind, mut message, ..
+    }) = serde_json::from_slice(body)
+    else {
+        return unexpected_response(status, body);
+    };
+
+    // Released daemons tell an unknown route or method from missing content only by this prefix.
+    if message.starts_with("404 - ") || message.starts_with("405 - ") {
+        message += "; the daemon may be of an earlier build than this client: restart it with \
+ this build";
+    }
+    ClientError::Refused {
+        kind: kind.unwrap_or(Kind::Bug),
+        message,
+    }
+}
+
+/// The error for a response that is not in the API's format, with the start of its body.
+pub(super) fn unexpected_response(status: StatusCode, body: &[u8]) -> ClientError {
+    let quoted: String = String::from_utf8_lossy(body)
+        .chars()
+        .take(QUOTED_CHARS)
+        .collect();
+    ClientError::Malformed {
+        reason: format!("{status}: {}", quoted.trim()),
+    }
+}
+
+/// The error for a broken connection, with its chain of causes.
 fn broken(error: impl std::error::Error) -> ClientError {
     let mut reason = error.to_string();
     let mut source = error.source();
-    while let Some(deeper) = source {
-        reason = format!("{reason}: {deeper}");
-        source = deeper.source();
+    while let Some(cause) = source {
+        reason = format!("{reason}: {cause}");
+        source = cause.source();
     }
     ClientError::Broken { reason }
 }
@@ -242,7 +266,7 @@ async fn with_limit<T>(
 ) -> Result<T, ClientError> {
     match limit {
         None => Ok(work.await),
-        Some(limit) => tokio::time::timeout(limit.saturating_add(GRACE), work)
+        Some(limit) => tokio::time::timeout(limit.saturating_add(GRACE_PERIOD), work)
             .await
             .map_err(|_| ClientError::Timeout {
                 seconds: limit.as_secs_f64(),
@@ -269,11 +293,12 @@ impl Reply {
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         loop {
             let Some(frame) =
-                with_limit(self.limit, "the rest of the answer", self.body.frame()).await?
+                with_limit(self.limit, "the rest of the response", self.body.frame()).await?
             else {
                 return Ok(None);
             };
             let frame = frame.map_err(broken)?;
+
             if let Some(trailers) = frame.trailers_ref()
                 && let Some(error) = trailers.get(STREAM_ERROR)
             {
@@ -283,6 +308,7 @@ impl Reply {
                     message,
                 });
             }
+
             match frame.into_data() {
                 Ok(data) if data.is_empty() => {}
                 Ok(data) => return Ok(Some(data)),
@@ -297,7 +323,7 @@ impl Reply {
         while let Some(piece) = self.next().await? {
             if out.len() + piece.len() > limit {
                 return Err(ClientError::Malformed {
-                    reason: format!("an answer of over {limit} bytes"),
+                    reason: format!("the response exceeds {limit} bytes"),
                 });
             }
             out.extend_from_slice(&piece);
@@ -350,17 +376,20 @@ impl Lines {
             {
                 let end = self.searched + more;
                 let line = &self.buffer[self.parsed..end];
-                (self.parsed, self.searched) = (end + 1, end + 1);
+                self.parsed = end + 1;
+                self.searched = end + 1;
                 if line.trim_ascii().is_empty() {
                     continue;
                 }
                 return Self::parse(line).map(Some);
             }
+
             if self.buffer.len() - self.parsed > REPLY_LIMIT_BYTES {
                 return Err(ClientError::Malformed {
-                    reason: "a line of over 64 MiB".into(),
+                    reason: "a line exceeds 64 MiB".into(),
                 });
             }
+
             self.buffer.drain(..std::mem::take(&mut self.parsed));
             self.searched = self.buffer.len();
             match self.reply.next().await? {
@@ -396,11 +425,11 @@ mod tests {
 
     #[test]
     fn queries_are_escaped() {
-        let ask = ApiRequest::post("/api/v0/cat")
+        let request = ApiRequest::post("/api/v0/cat")
             .arg("/ipfs/Q/ä b")
             .with("offset", 3);
         assert_eq!(
-            ask.uri().unwrap().to_string(),
+            request.uri().unwrap().to_string(),
             "/api/v0/cat?arg=%2Fipfs%2FQ%2F%C3%A4%20b&offset=3"
         );
     }
@@ -431,6 +460,7 @@ mod tests {
                 "in pieces of {size}"
             );
         }
+
         assert!(lines(vec![b"1\nx\n".to_vec()]).await.is_err());
         let endless = vec![vec![b' '; 1 << 20]; 66];
         assert!(
@@ -474,6 +504,7 @@ mod tests {
                 );
             }
         });
+
         let mut numbers = BTreeSet::new();
         for _ in 0..100 {
             numbers.insert(
@@ -486,6 +517,7 @@ mod tests {
                     .unwrap(),
             );
         }
+
         assert!(numbers.len() < 10, "{numbers:?}");
         tasks.stop();
     }

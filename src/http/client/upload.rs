@@ -35,10 +35,12 @@ pub(super) struct UploadProgress {
     pub files: u64,
 }
 
+/// The body of a request that a blocking thread is filling.
 pub(super) struct Upload {
     pub body: Body,
     pub boundary: String,
     pub counted: watch::Receiver<UploadProgress>,
+    /// The local error that ended the body early.
     pub failure: Arc<Mutex<Option<ClientError>>>,
     /// The name of the last path.
     pub name: String,
@@ -74,13 +76,13 @@ fn sources(
     let mut out = Vec::with_capacity(paths.len());
     for path in paths {
         let found = source(path, options)?;
-        let new = match &found.0 {
+        let is_new = match &found.0 {
             UploadSource::Stdin => true,
             UploadSource::Path(path) => {
                 seen.insert(std::path::absolute(path).unwrap_or_else(|_| path.clone()))
             }
         };
-        if new {
+        if is_new {
             out.push(found);
         }
     }
@@ -90,8 +92,8 @@ fn sources(
 /// A path, and the name of its root.
 pub(super) type NamedRoot = (PathBuf, Vec<u8>);
 
-/// `None` for what only a form can add or refuse: standard input, equal names, and a name that
-/// `to-files` cannot take.
+/// The paths with the names of their roots. `None` if only a plain add can handle them: standard
+/// input, duplicate names, or a name that `to-files` cannot take.
 pub(super) fn named_roots(
     paths: &[PathBuf],
     options: &AddOptions,
@@ -107,17 +109,16 @@ pub(super) fn named_roots(
 
 /// The total bytes of all files below `paths`; `None` when unknown, as for standard input.
 pub(super) fn total(paths: &[PathBuf], options: &AddOptions) -> Option<u64> {
-    sources(paths, options)
-        .ok()?
-        .into_iter()
-        .try_fold(0u64, |sum, source| match source {
-            (UploadSource::Stdin, _) => None,
-            (UploadSource::Path(path), name) => Some(
-                sum + Walker::new(&path, &name, options.walk.clone())
-                    .total()
-                    .ok()?,
-            ),
-        })
+    let mut total = 0;
+    for (source, name) in sources(paths, options).ok()? {
+        let UploadSource::Path(path) = source else {
+            return None;
+        };
+        total += Walker::new(&path, &name, options.walk.clone())
+            .total()
+            .ok()?;
+    }
+    Some(total)
 }
 
 /// Starts reading `paths` into the body of a request; the queue limits how far it reads ahead.
@@ -131,6 +132,7 @@ pub(super) fn start(paths: &[PathBuf], options: &AddOptions) -> Result<Upload, C
         .last()
         .map(|(_, name)| String::from_utf8_lossy(name).into_owned())
         .unwrap_or_default();
+
     let walk = options.walk.clone();
     let mut writer = FormWriter {
         pieces,
@@ -140,7 +142,8 @@ pub(super) fn start(paths: &[PathBuf], options: &AddOptions) -> Result<Upload, C
         piece: Vec::new(),
         first: true,
     };
-    let slot = failure.clone();
+    let reader_failure = failure.clone();
+
     // File I/O blocks. The thread ends with the files, or when the receiver of its pieces is
     // dropped.
     crate::base::spawn_blocking(move || {
@@ -150,16 +153,18 @@ pub(super) fn start(paths: &[PathBuf], options: &AddOptions) -> Result<Upload, C
                 UploadSource::Stdin => writer.stdin(&name),
                 UploadSource::Path(path) => writer.tree(Walker::new(&path, &name, walk.clone())),
             });
-        let end = match read.and_then(|()| writer.finish()) {
+        let error = match read.and_then(|()| writer.finish()) {
             Ok(()) | Err(ReadError::Cancelled) => return,
             Err(ReadError::Failed(error)) => error,
         };
-        let text = end.to_string();
-        *slot.lock() = Some(end);
+
+        let text = error.to_string();
+        *reader_failure.lock() = Some(error);
         let _ = writer
             .pieces
             .blocking_send(Err(std::io::Error::other(text)));
     });
+
     let body = Body::from_stream(ReceiverStream::<Piece>::new(queue));
     Ok(Upload {
         body,
@@ -192,29 +197,32 @@ pub(super) fn boundary() -> String {
     )
 }
 
+/// The boundary and headers of a part. As in Kubo, mode and mtime are a query in its name.
 pub(super) fn head(
     boundary: &str,
     name: &[u8],
-    found: &Attributes,
+    attributes: &Attributes,
     kind: &str,
     first: bool,
 ) -> Vec<u8> {
     let lead = if first { "" } else { "\r\n" };
     let mut form = String::from("file");
     let mut separator = '?';
-    if let Some(mode) = found.mode {
+    if let Some(mode) = attributes.mode {
         form.push_str(&format!("{separator}mode=0{:o}", go_mode(mode)));
         separator = '&';
     }
-    if let Some((seconds, nanos)) = found.mtime {
+    if let Some((seconds, nanos)) = attributes.mtime {
         form.push_str(&format!("{separator}mtime={seconds}"));
         if nanos > 0 {
             form.push_str(&format!("&mtime-nsecs={nanos}"));
         }
     }
+
     let name = escape(name);
     format!(
-        "{lead}--{boundary}\r\nContent-Disposition: form-data; name=\"{form}\"; filename=\"{name}\"\r\n\
+        "{lead}--{boundary}\r\n\
+         Content-Disposition: form-data; name=\"{form}\"; filename=\"{name}\"\r\n\
          Content-Type: {kind}\r\n\r\n"
     )
     .into_bytes()
@@ -232,6 +240,7 @@ impl From<ContentError> for ReadError {
     }
 }
 
+/// Writes files as the parts of a form, in pieces of up to [`PIECE_BYTES`].
 struct FormWriter {
     pieces: mpsc::Sender<Piece>,
     count: watch::Sender<UploadProgress>,
@@ -254,11 +263,11 @@ impl FormWriter {
             .map_err(|_| ReadError::Cancelled)
     }
 
-    fn head(&mut self, name: &[u8], found: &Attributes, kind: &str) -> Result<(), ReadError> {
+    fn head(&mut self, name: &[u8], attributes: &Attributes, kind: &str) -> Result<(), ReadError> {
         let head = head(
             &self.boundary,
             name,
-            found,
+            attributes,
             kind,
             std::mem::take(&mut self.first),
         );
@@ -291,20 +300,20 @@ impl FormWriter {
     }
 
     fn tree(&mut self, mut walker: Walker) -> Result<(), ReadError> {
-        while let Some(found) = walker.step()? {
-            match found {
-                WalkEvent::Dir(name, found) => {
-                    self.head(&name, &found, "application/x-directory")?
+        while let Some(event) = walker.step()? {
+            match event {
+                WalkEvent::Dir(name, attributes) => {
+                    self.head(&name, &attributes, "application/x-directory")?
                 }
                 WalkEvent::DirEnd(_) => {}
-                WalkEvent::Symlink(name, found, target) => {
-                    self.head(&name, &found, "application/symlink")?;
+                WalkEvent::Symlink(name, attributes, target) => {
+                    self.head(&name, &attributes, "application/symlink")?;
                     self.append(&target)?;
                     self.counted.files += 1;
                 }
-                WalkEvent::File(name, found, path, size) => {
+                WalkEvent::File(name, attributes, path, size) => {
                     let file = walker.open(&path)?;
-                    self.head(&name, &found, "application/octet-stream")?;
+                    self.head(&name, &attributes, "application/octet-stream")?;
                     self.counted.files += 1;
                     self.copy(&path, file, size)?;
                 }
@@ -317,6 +326,7 @@ impl FormWriter {
         if size >= SMALL_BYTES {
             self.flush()?;
         }
+
         let mut done = 0;
         loop {
             // One byte more than the size of a small file: a short read then detects its end.
@@ -328,6 +338,7 @@ impl FormWriter {
             if self.piece.len() + reserved > PIECE_BYTES {
                 self.flush()?;
             }
+
             let start = self.piece.len();
             if reserved == PIECE_BYTES {
                 // In a development build `resize` writes byte by byte, which takes longer than all
@@ -337,6 +348,7 @@ impl FormWriter {
                 self.piece.reserve_exact(PIECE_BYTES - start);
                 self.piece.resize(start + reserved, 0);
             }
+
             let read = loop {
                 match from.read(&mut self.piece[start..]) {
                     Err(e) if e.kind() == std::io::ErrorKind::Interrupted => {}
@@ -348,7 +360,9 @@ impl FormWriter {
             if let Err(error) = read {
                 return Err(ReadError::Failed(ClientError::file(path, &error)));
             }
-            (self.counted.bytes, done) = (self.counted.bytes + n as u64, done + n as u64);
+            self.counted.bytes += n as u64;
+            done += n as u64;
+
             // A short read at the expected size is the end; other short reads may come from a pipe.
             if n == 0 || (n < reserved && done == size) {
                 return if size >= SMALL_BYTES {

@@ -21,10 +21,10 @@ use crate::{
 };
 
 /// Time limit of a check, and of the dials of a restart.
-const LIMIT: Duration = Duration::from_secs(15);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(15);
 const CONCURRENT_DIALS: usize = 32;
-/// With less room than this, the next file may not fit.
-const MIN_ROOM_BYTES: u64 = 1 << 20;
+/// With less free space than this, the storage counts as full.
+const MIN_FREE_BYTES: u64 = 1 << 20;
 
 /// The result of a backend's check.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
@@ -33,12 +33,16 @@ pub(crate) struct Backend {
     pub name: String,
     /// `ok`, `failed`, or `idle` when it has nothing to work with
     pub status: String,
-    /// What was found
+    /// Details of the result
     pub detail: String,
     /// How long the check took
     pub time_ms: u64,
 }
 
+/// The [`Backend::status`] of a failed check.
+const FAILED: &str = "failed";
+
+/// The outcome of a check, with its details.
 enum Finding {
     Works(String),
     Idle(&'static str),
@@ -65,7 +69,7 @@ impl Backend {
         let (status, detail) = match finding {
             Finding::Works(detail) => ("ok", detail),
             Finding::Idle(detail) => ("idle", detail.to_owned()),
-            Finding::Fails(detail) => ("failed", detail),
+            Finding::Fails(detail) => (FAILED, detail),
         };
         Backend {
             name: name.to_owned(),
@@ -76,7 +80,7 @@ impl Backend {
     }
 
     pub fn has_failed(&self) -> bool {
-        self.status == "failed"
+        self.status == FAILED
     }
 }
 
@@ -102,8 +106,8 @@ impl Node {
         Ok(join_all(checks).await)
     }
 
-    /// Makes a backend, or a single peer, start afresh instead of waiting for its next retry; says
-    /// what was done.
+    /// Restarts a backend or reconnects to a peer now, instead of waiting for its next retry.
+    /// Returns a description of the result.
     pub(crate) async fn restart_backend(&self, name: &str) -> Result<String, DiagnosisError> {
         let online = self.online().map_err(failed)?;
         let mut probed = Vec::new();
@@ -113,28 +117,26 @@ impl Node {
                 probed.push(probe(online, &service).await?);
             }
         }
+
         match name {
             _ if !probed.is_empty() => Ok(probed.join("; ")),
             "ipfs" => Ok(restart_swarm(online).await),
             "dht" => {
                 online.net.dht().bootstrap().await.map_err(failed)?;
                 online.routing.reprovide();
-                Ok(
-                    "the routing table is refreshed, and all roots are being announced again"
-                        .into(),
-                )
+                Ok("refreshed the routing table; announcing all roots again".into())
             }
             "cluster" => {
                 online.cluster.retry_pins().await.map_err(failed)?;
-                Ok("all members try their failed copies again".into())
+                Ok("all members are retrying their failed copies".into())
             }
             "storage" => Err(invalid(
-                "the storage restarts only with the daemon; 'ipfs-kit repo verify' checks it",
+                "the storage restarts only with the daemon; check it with `ipfs-kit repo verify`",
             )),
             _ => match id_text::decode(name) {
                 Ok(peer) => reconnect(online, peer).await,
                 Err(_) => Err(invalid(format!(
-                    "there is no backend '{name:.80}'; 'ipfs-kit backend health' lists them"
+                    "unknown backend `{name:.80}`; list them with `ipfs-kit backend health`"
                 ))),
             },
         }
@@ -143,9 +145,9 @@ impl Node {
 
 async fn check(name: &str, checking: BoxFuture<'_, Checked>) -> Backend {
     let began = time::now();
-    let finding = match tokio::time::timeout(LIMIT, checking).await {
+    let finding = match tokio::time::timeout(CHECK_TIMEOUT, checking).await {
         Ok(checked) => checked.unwrap_or_else(|error| Finding::Fails(error.to_string())),
-        Err(_) => Finding::Fails(format!("no answer within {LIMIT:?}")),
+        Err(_) => Finding::Fails(format!("timed out after {CHECK_TIMEOUT:?}")),
     };
     Backend::new(name, finding, began.elapsed())
 }
@@ -154,6 +156,7 @@ async fn storage(repo: &Repo) -> Checked {
     let blocks = repo.blocks();
     let scratch = repo.scratch().map_err(failed)?;
     blocks.sync().await.map_err(failed)?;
+
     let probe = spawn_blocking(move || {
         let mut file = tempfile::tempfile_in(scratch)?;
         file.write_all(&[0; 4096]).and_then(|()| file.sync_data())
@@ -162,15 +165,17 @@ async fn storage(repo: &Repo) -> Checked {
         .await
         .unwrap_or_else(|error| Err(error.into()))
         .map_err(failed)?;
+
     let below_limit = blocks
         .limit()
         .unwrap_or(u64::MAX)
         .saturating_sub(blocks.stat().disk_bytes);
     Ok(match below_limit.min(repo.free_bytes().map_err(failed)?) {
-        ..MIN_ROOM_BYTES => Finding::Fails(
-            "it is full; run 'ipfs-kit repo gc', raise storage.max or free the disk".into(),
+        ..MIN_FREE_BYTES => Finding::Fails(
+            "storage is full; run `ipfs-kit repo gc`, raise `storage.max` or free disk space"
+                .into(),
         ),
-        room => Finding::Works(format!("a write was synced; room for {} MiB", room >> 20)),
+        free => Finding::Works(format!("a write was synced; {} MiB free", free >> 20)),
     })
 }
 
@@ -182,13 +187,14 @@ async fn swarm(Online { net, routing, .. }: &Online) -> Checked {
         .iter()
         .filter(|info| routing.usable(&info.peer))
         .count();
+
     Ok(match connected.len() {
-        0 if expects_peers => {
-            Finding::Fails("no bootstrap or peering peer is reached; see 'ipfs-kit doctor'".into())
-        }
+        0 if expects_peers => Finding::Fails(
+            "no bootstrap or peering peer is reachable; see `ipfs-kit doctor`".into(),
+        ),
         0 => Finding::Idle("no peer is connected"),
         _ if usable == 0 => Finding::Fails(
-            "all connected peers have failed lately; see 'ipfs-kit route stats'".into(),
+            "all connected peers have failed recently; see `ipfs-kit route stats`".into(),
         ),
         all => Finding::Works(format!("{usable} of {all} connected peers are usable")),
     })
@@ -198,18 +204,13 @@ async fn dht(Online { net, .. }: &Online) -> Checked {
     if net.dht().is_alone() {
         return Ok(Finding::Idle("no DHT server is known"));
     }
-    Ok(
-        match net
-            .dht()
-            .closest_peers(&net.local_peer().to_bytes())
-            .await
-            .map_err(failed)?
-            .len()
-        {
-            0 => Finding::Fails("no DHT server answers".into()),
-            servers => Finding::Works(format!("servers found by a lookup: {servers}")),
-        },
-    )
+
+    let key = net.local_peer().to_bytes();
+    let closest = net.dht().closest_peers(&key).await.map_err(failed)?;
+    Ok(match closest.len() {
+        0 => Finding::Fails("no DHT server answers".into()),
+        servers => Finding::Works(format!("servers found by a lookup: {servers}")),
+    })
 }
 
 async fn cluster(online: &Online) -> Checked {
@@ -219,18 +220,18 @@ async fn cluster(online: &Online) -> Checked {
     };
     Ok(match status.leader {
         Some(leader) => Finding::Works(format!("the leader {leader} answers")),
-        None => Finding::Fails("there is no leader; see 'ipfs-kit cluster status'".into()),
+        None => Finding::Fails("there is no leader; see `ipfs-kit cluster status`".into()),
     })
 }
 
-/// An answer ends the service's backoff.
+/// Probes a gateway or router. A response ends its backoff.
 async fn probe(online: &Online, service: &Service) -> Result<String, DiagnosisError> {
     let kind = service.kind;
     let problem = match online.exchange.http().probe(service).await {
         Ok(_) if online.routing.usable(&service.endpoint.id()) => {
             return Ok(format!("the {kind} answers"));
         }
-        Ok(_) => "it answers, but is banned; see 'ipfs-kit route stats'".to_owned(),
+        Ok(_) => "it answers, but is banned; see `ipfs-kit route stats`".to_owned(),
         Err(failure) => failure.to_string(),
     };
     Err(DiagnosisError {
@@ -239,20 +240,22 @@ async fn probe(online: &Online, service: &Service) -> Result<String, DiagnosisEr
     })
 }
 
-/// This observation ends a backoff and leaves score and ban as they are.
+/// Ends a peer's backoff with an observation that changes neither its score nor its ban.
 fn end_backoff(online: &Online, peer: PeerId) {
     online.routing.note(peer, Observation::DontHave);
 }
 
-/// Open connections stay: those between masters carry the cluster's log.
+/// Ends all backoffs, and dials the bootstrap and peering peers. Open connections stay, because
+/// those between masters carry the Raft log.
 async fn restart_swarm(online: &Online) -> String {
     let peers = online.net.peers();
     let discovery = online.net.discovery();
     let mut waiting = online.routing.scores();
     waiting.retain(|(_, score)| score.retry_at_ms.is_some());
-    waiting
-        .iter()
-        .for_each(|(peer, _)| end_backoff(online, *peer));
+    for (peer, _) in &waiting {
+        end_backoff(online, *peer);
+    }
+
     let bootstrap = discovery
         .bootstrap_peers()
         .into_iter()
@@ -267,11 +270,13 @@ async fn restart_swarm(online: &Online) -> String {
         .buffer_unordered(CONCURRENT_DIALS)
         .count()
         .boxed();
-    let _ = tokio::time::timeout(LIMIT, dialling).await;
+    let _ = tokio::time::timeout(CHECK_TIMEOUT, dialling).await;
+
     let ended = waiting.len();
     let connected = peers.connected().len();
     format!(
-        "backoffs ended: {ended}; bootstrap and peering peers dialled: {dialled}; peers connected: {connected}"
+        "backoffs ended: {ended}; bootstrap and peering peers dialled: {dialled}; \
+         peers connected: {connected}"
     )
 }
 
@@ -287,8 +292,9 @@ async fn reconnect(online: &Online, peer: PeerId) -> Result<String, DiagnosisErr
                 .is_ok_and(|event| event != PeerEvent::Disconnected(peer))
         {}
     };
-    let _ = tokio::time::timeout(LIMIT, closed).await;
+    let _ = tokio::time::timeout(CHECK_TIMEOUT, closed).await;
+
     online.net.dht().connect(peer).await.map_err(failed)?;
     end_backoff(online, peer);
-    Ok("it is connected anew, and its backoff has ended".into())
+    Ok("reconnected to the peer, and reset its backoff".into())
 }

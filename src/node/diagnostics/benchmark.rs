@@ -27,9 +27,10 @@ use crate::{
 };
 
 const FILE_BYTES: u64 = 16 * 1024;
-/// The most that each of the two nodes stores, and its largest share of the free disk space.
+/// The maximum that each of the two nodes stores.
 const MAX_BYTES: u64 = 512 << 20;
-const DISK_SHARE: u64 = 20;
+/// Each node uses at most the free disk space divided by this.
+const DISK_DIVISOR: u64 = 20;
 const MAX_WORKERS: usize = 256;
 
 /// How long and how concurrently to measure.
@@ -66,15 +67,15 @@ pub(crate) struct Benchmark {
 pub(crate) struct Measurement {
     /// `hash`, `add` (durable and pinned), `fetch` (by Bitswap over loopback) or `cat`
     pub operation: String,
-    /// How often it ran
+    /// Number of operations
     pub operations: u64,
-    /// For how long
+    /// Duration of the measurement
     pub seconds: f64,
-    /// Its rate
+    /// Throughput
     pub operations_per_second: f64,
-    /// Median milliseconds of one
+    /// Median latency in milliseconds
     pub p50_ms: f64,
-    /// Their 99th percentile
+    /// 99th percentile of the latency in milliseconds
     pub p99_ms: f64,
 }
 
@@ -86,6 +87,7 @@ enum Operation {
     Cat,
 }
 
+/// One benchmark run: `holder` adds the files, and `fetcher` fetches them from it.
 struct Run {
     holder: Node,
     fetcher: Node,
@@ -101,14 +103,17 @@ impl Node {
     ) -> Result<Benchmark, DiagnosisError> {
         if !(0.1..=3600.0).contains(&options.duration) || options.workers > MAX_WORKERS {
             return Err(invalid(format!(
-                "a benchmark takes from 100ms to 1h, with up to {MAX_WORKERS} workers"
+                "invalid benchmark options: expected a duration from 100ms to 1h, and up to \
+                 {MAX_WORKERS} workers"
             )));
         }
+
         let folder =
             tempfile::tempdir_in(self.repo().scratch().map_err(failed)?).map_err(failed)?;
         let tasks = self.tasks().child();
         let (done, outcome) = oneshot::channel();
         let _unfinished = tasks.stop_on_drop();
+
         let running = async move {
             let outcome = run_in(folder.path(), options, tasks).await;
             let _ = spawn_blocking(move || drop(folder)).await;
@@ -126,7 +131,7 @@ impl Node {
 fn interrupted(_: oneshot::error::RecvError) -> DiagnosisError {
     DiagnosisError {
         kind: Kind::Offline,
-        message: "the benchmark was interrupted, because the node stops".into(),
+        message: "the benchmark was interrupted, because the node is stopping".into(),
     }
 }
 
@@ -145,6 +150,7 @@ async fn run_in(
     let holder = start("holder").await.map_err(failed)?;
     let _stops_on_error = holder.tasks().stop_on_drop();
     let fetcher = start("fetcher").await.map_err(failed)?;
+
     let run = Arc::new(Run {
         holder,
         fetcher,
@@ -169,19 +175,22 @@ impl Run {
             options.workers
         };
         let began = time::now();
-        let whole = Duration::from_secs_f64(options.duration);
-        let room = MAX_BYTES.min(self.holder.repo().free_bytes().map_err(failed)? / DISK_SHARE);
+        let total = Duration::from_secs_f64(options.duration);
+        let capacity =
+            MAX_BYTES.min(self.holder.repo().free_bytes().map_err(failed)? / DISK_DIVISOR);
+
         let hash = self
-            .measure(Operation::Hash, workers, whole / 4, u64::MAX)
+            .measure(Operation::Hash, workers, total / 4, u64::MAX)
             .await?;
         let add = self
             .measure(
                 Operation::Add,
                 workers,
-                whole / 4,
-                (room / FILE_BYTES).max(1),
+                total / 4,
+                (capacity / FILE_BYTES).max(1),
             )
             .await?;
+
         let peers = self.fetcher.online().map_err(failed)?.net.peers();
         peers.add_address(self.holder.peer_id(), self.holder.swarm_addresses());
         peers
@@ -189,13 +198,15 @@ impl Run {
             .await
             .map_err(failed)?;
         let fetch = self
-            .measure(Operation::Fetch, workers, whole / 4, add.operations)
+            .measure(Operation::Fetch, workers, total / 4, add.operations)
             .await?;
-        // It also gets the time of those that ran out of files.
-        let left = whole.saturating_sub(began.elapsed()).max(whole / 4);
+
+        // `cat` also gets the time left over by operations that ran out of files.
+        let remaining = total.saturating_sub(began.elapsed()).max(total / 4);
         let cat = self
-            .measure(Operation::Cat, workers, left, u64::MAX)
+            .measure(Operation::Cat, workers, remaining, u64::MAX)
             .await?;
+
         Ok(Benchmark {
             workers,
             file_bytes: FILE_BYTES,
@@ -203,13 +214,13 @@ impl Run {
         })
     }
 
-    /// Repeats an operation for `duration`: at least once, and `most` times at most.
+    /// Repeats an operation for `duration`: at least once, and at most `max_operations` times.
     async fn measure(
         self: &Arc<Self>,
         operation: Operation,
         workers: usize,
         duration: Duration,
-        most: u64,
+        max_operations: u64,
     ) -> Result<Measurement, DiagnosisError> {
         let began = time::now();
         let next = Arc::new(AtomicU64::new(0));
@@ -222,7 +233,7 @@ impl Run {
                 loop {
                     let number = next.fetch_add(1, Relaxed);
                     let start = time::now();
-                    if number >= most || (number > 0 && start >= began + duration) {
+                    if number >= max_operations || (number > 0 && start >= began + duration) {
                         return Ok::<_, DiagnosisError>(latencies);
                     }
                     run.perform(operation, number).await.map_err(failed)?;
@@ -237,6 +248,7 @@ impl Run {
             );
             outcome
         };
+
         let mut all = Latencies::default();
         for latencies in try_join_all((0..workers).map(spawn))
             .await
@@ -244,6 +256,7 @@ impl Run {
         {
             all.merge(&latencies?);
         }
+
         let seconds = began.elapsed().as_secs_f64();
         let [p50_ms, p99_ms] =
             [50, 99].map(|percent| all.percentile(percent).as_micros() as f64 / 1e3);
@@ -278,6 +291,7 @@ impl Run {
             let added = added();
             added[number as usize % added.len()]
         };
+
         match operation {
             Operation::Hash => add(true).await.map(drop),
             Operation::Add => add(false).await.map(|file| added().push(file.cid)),

@@ -1,5 +1,4 @@
-//! What operators ask a node about itself: whether its backends work, where content would come
-//! from, how fast its machine is.
+//! A node's diagnostics: the health of its backends, the sources of content, and a benchmark.
 
 mod backends;
 mod benchmark;

@@ -13,17 +13,38 @@ use crate::{
     routing::CandidateSource,
 };
 
-/// The most provider records that are read for one CID.
+/// The maximum number of provider records that are read for one CID.
 const MAX_PROVIDERS: usize = 32;
-const ANNOUNCED: &str = "has announced it";
-const GUESS: &str = "may have it";
+
+/// Why a peer is considered as a source of a CID.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Evidence {
+    Announced,
+    Hint,
+    ClusterCopy,
+    Router,
+    /// The peer is merely connected, or is a configured gateway.
+    Guess,
+}
+
+impl Evidence {
+    fn describe(self) -> &'static str {
+        match self {
+            Evidence::Announced => "has announced it",
+            Evidence::Hint => "was named as a holder",
+            Evidence::ClusterCopy => "holds the cluster's copy",
+            Evidence::Router => "is named by a router",
+            Evidence::Guess => "may have it",
+        }
+    }
+}
 
 /// A peer or gateway that content comes from.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Source {
-    /// Its peer ID, or the URL of a gateway
+    /// Peer ID, or the URL of a gateway
     pub id: String,
-    /// Its reputation from 0 to 1; 0.5 when it is unknown
+    /// Reputation from 0 to 1; 0.5 if unknown
     pub score: f64,
     /// Whether it is neither banned nor waiting after a failure
     pub usable: bool,
@@ -31,7 +52,7 @@ pub(crate) struct Source {
     pub reasons: Vec<String>,
 }
 
-/// Where a CID can be had.
+/// The sources of a CID.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct ContentRoute {
     /// The CID
@@ -40,7 +61,7 @@ pub(crate) struct ContentRoute {
     pub local: bool,
     /// Whether the search has ended within its time limit
     pub complete: bool,
-    /// The best first
+    /// The sources, best first
     pub sources: Vec<Source>,
 }
 
@@ -53,11 +74,11 @@ pub(crate) struct RouteStats {
     pub dht_servers: usize,
     /// Wanted blocks that were received since the daemon's start
     pub blocks_received: u64,
-    /// Their bytes
+    /// Total size of the received blocks
     pub bytes_received: u64,
     /// Blocks that were received again
     pub duplicate_blocks: u64,
-    /// The best first
+    /// The sources, best first
     pub sources: Vec<Source>,
 }
 
@@ -70,27 +91,29 @@ impl Node {
         limit: Duration,
     ) -> Result<ContentRoute, NodeError> {
         let online = self.online()?;
-        let mut found = BTreeMap::<PeerId, Vec<&str>>::new();
+        let mut found = BTreeMap::<PeerId, Vec<Evidence>>::new();
         let searching = async {
             let mut leads = leads(online, cid).await;
-            while let Some((peer, why)) = leads.next().await {
+            while let Some((peer, evidence)) = leads.next().await {
                 let reasons = found.entry(peer).or_default();
-                if why != GUESS && !reasons.contains(&why) {
-                    reasons.push(why);
+                if evidence != Evidence::Guess && !reasons.contains(&evidence) {
+                    reasons.push(evidence);
                 }
             }
         };
         let complete = tokio::time::timeout(limit, searching).await.is_ok();
+
         found.remove(&self.peer_id());
         let mut peers: Vec<PeerId> = found.keys().copied().collect();
         online.routing.rank(&mut peers);
         peers.sort_by_cached_key(|peer| (!online.routing.usable(peer), found[peer].is_empty()));
+
         let described = |peer| {
             source(
                 online,
                 peer,
                 if found[&peer].is_empty() {
-                    &[GUESS]
+                    &[Evidence::Guess]
                 } else {
                     &found[&peer][..]
                 },
@@ -114,6 +137,7 @@ impl Node {
             .map(|(peer, _)| peer)
             .collect();
         online.routing.rank(&mut peers);
+
         let received = online.exchange.stat();
         Ok(RouteStats {
             peers: online.net.peers().connected().len(),
@@ -130,13 +154,14 @@ impl Node {
 }
 
 /// Peers that may have `cid`, each as often as there is a reason.
-async fn leads(online: &Online, cid: Cid) -> stream::BoxStream<'_, (PeerId, &'static str)> {
+async fn leads(online: &Online, cid: Cid) -> stream::BoxStream<'_, (PeerId, Evidence)> {
     let candidates =
         ReceiverStream::new(online.routing.find(&cid)).map(|candidate| match candidate.source {
-            CandidateSource::Dht { .. } => (candidate.peer, ANNOUNCED),
-            CandidateSource::Hint => (candidate.peer, "was named as a holder"),
-            CandidateSource::Connected => (candidate.peer, GUESS),
+            CandidateSource::Dht { .. } => (candidate.peer, Evidence::Announced),
+            CandidateSource::Hint => (candidate.peer, Evidence::Hint),
+            CandidateSource::Connected => (candidate.peer, Evidence::Guess),
         });
+
     // That search names each peer once, and so hides the records of those that have delivered
     // before.
     let records = online
@@ -144,16 +169,18 @@ async fn leads(online: &Online, cid: Cid) -> stream::BoxStream<'_, (PeerId, &'st
         .dht()
         .find_providers(&cid.hash().to_bytes(), MAX_PROVIDERS)
         .await;
-    let records = ReceiverStream::new(records).map(|record| (record.peer, ANNOUNCED));
+    let records = ReceiverStream::new(records).map(|record| (record.peer, Evidence::Announced));
+
     let holders = online.cluster.pin_status(cid).map(|status| {
         let mut copies = status
             .ok()
             .flatten()
             .map(|status| status.replicas)
             .unwrap_or_default();
-        copies.retain(|copy| copy.state == "pinned");
-        stream::iter(copies).map(|copy| (copy.peer, "holds the cluster's copy"))
+        copies.retain(|copy| copy.is_pinned());
+        stream::iter(copies).map(|copy| (copy.peer, Evidence::ClusterCopy))
     });
+
     stream::select_all([
         candidates.boxed(),
         records.boxed(),
@@ -165,13 +192,13 @@ async fn leads(online: &Online, cid: Cid) -> stream::BoxStream<'_, (PeerId, &'st
 
 /// The providers that routers name, and the operator's gateways. Those are not asked, since they
 /// would fetch the content.
-fn over_http(online: &Online, cid: Cid) -> stream::BoxStream<'_, (PeerId, &'static str)> {
+fn over_http(online: &Online, cid: Cid) -> stream::BoxStream<'_, (PeerId, Evidence)> {
     let http = online.exchange.http();
     let gateways: Vec<_> = http
         .options()
         .gateways
         .iter()
-        .map(|gateway| (gateway.id(), GUESS))
+        .map(|gateway| (gateway.id(), Evidence::Guess))
         .collect();
     let named = http
         .providers_at_routers(&cid)
@@ -183,25 +210,26 @@ fn over_http(online: &Online, cid: Cid) -> stream::BoxStream<'_, (PeerId, &'stat
                 .find_map(|address| http.provider_at(address));
             (
                 endpoint.map_or(record.peer, |endpoint| endpoint.id()),
-                "is named by a router",
+                Evidence::Router,
             )
         });
     stream::iter(gateways).chain(named).boxed()
 }
 
-fn source(online: &Online, peer: PeerId, why: &[&str]) -> Source {
+fn source(online: &Online, peer: PeerId, evidence: &[Evidence]) -> Source {
     let score = online.routing.score(&peer);
     let connected = online
         .net
         .peers()
         .is_connected(&peer)
         .then_some("connected");
-    let reasons = why
+    let reasons = evidence
         .iter()
-        .copied()
+        .map(|evidence| evidence.describe())
         .chain(connected)
         .map(str::to_owned)
         .chain(score.reasons(time::unix_ms()));
+
     Source {
         id: online
             .exchange

@@ -16,31 +16,32 @@ use crate::{
     jobs::{Error, JobStage, JobState, Jobs},
 };
 
-/// How far the current stage is.
+/// The progress of a job's current stage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct JobProgress {
-    /// Its number, from 1.
+    /// The number of the stage, from 1.
     pub stage: usize,
-    /// CID of its input; after the first stage, the results of the one before.
+    /// CID of the stage's input; after the first stage, the results of the previous one.
     pub over: String,
-    /// Its tasks.
+    /// The number of tasks in the stage.
     pub tasks: usize,
-    /// Those that have ended.
+    /// The number of tasks that have ended.
     pub ended: usize,
-    /// Estimated seconds until its end; `None` before a task has ended.
+    /// Estimated seconds until the stage ends; `None` before a task has ended.
     pub seconds_left: Option<u64>,
-    /// Why one of its tasks waits, if none has ended for some seconds.
+    /// Why a task is waiting, if none has ended for some seconds.
     pub waiting: Option<String>,
 }
 
 impl JobProgress {
-    /// That of the first stage that runs.
+    /// The progress of the first running stage, or else of the last one that has ended.
     pub(crate) fn of(stages: &[JobStage]) -> Option<Self> {
         let number = stages
             .iter()
             .position(|stage| stage.state == JobState::Running);
         let number = number.or_else(|| stages.iter().rposition(|stage| stage.state.has_ended()))?;
+
         let JobStage {
             over,
             tasks,
@@ -64,7 +65,7 @@ impl JobProgress {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum JobError {
-    /// Its input or a result cannot be used.
+    /// The input or a result cannot be used.
     #[error("{0}")]
     Invalid(String),
     /// Content cannot be read or written.
@@ -75,12 +76,13 @@ pub enum JobError {
     Node(#[from] NodeError),
     /// A stage after the first cannot run.
     #[error(
-        "{error}; the results of the stage before are pinned, and '--over {before}' continues with them"
+        "{error}; the results of the previous stage are pinned: continue from them with \
+         `--over {before}`"
     )]
     Stage {
-        /// The folder with the results of the stage before.
+        /// The folder with the results of the previous stage.
         before: Box<Cid>,
-        /// Why this one cannot run.
+        /// Why the stage cannot run.
         error: Box<JobError>,
     },
 }
@@ -102,15 +104,15 @@ impl HasKind for JobError {
     }
 }
 
-fn public(error: Error) -> JobError {
+fn public_error(error: Error) -> JobError {
     match error {
         Error::Invalid(why) | Error::OverQuota(why) => JobError::Invalid(why),
-        Error::ResultsLost => public(Error::refused(error.kind(), error.to_string())),
+        Error::ResultsLost => public_error(Error::refused(error.kind(), error.to_string())),
         Error::Content(error) => error.into(),
         Error::Cluster(error) => (*error).into(),
         Error::Stage { before, error } => JobError::Stage {
             before,
-            error: Box::new(public(*error)),
+            error: Box::new(public_error(*error)),
         },
     }
 }
@@ -144,9 +146,10 @@ impl Node {
                 }
             }
         };
+
         let ended = alongside(jobs.run(job.clone(), &stages), Some(reporting)).await;
         progress.send_replace(JobProgress::of(&stages.borrow()).unwrap_or_default());
-        ended.map_err(public)
+        ended.map_err(public_error)
     }
 
     pub(crate) fn jobs(&self) -> Result<&Jobs, NodeError> {

@@ -61,6 +61,7 @@ async fn run_with_jumps(hours_ahead: &[i64]) -> (JobOutput, Vec<TaskId>) {
     let progress = watch::Sender::default();
     let (node, job, mut attempts) = gated_job(&folder).await;
     let cluster = &node.online().unwrap().cluster;
+
     let mut ran = Vec::new();
     let mut gates = Vec::new();
     let steer = async {
@@ -75,6 +76,7 @@ async fn run_with_jumps(hours_ahead: &[i64]) -> (JobOutput, Vec<TaskId>) {
             ran.push(task);
         }
     };
+
     let output = tokio::select! {
         output = tokio::time::timeout(Duration::from_secs(120), node.run_job(&job, &progress)) => output,
         () = steer => unreachable!("the node keeps its handler"),
@@ -134,6 +136,7 @@ async fn a_node_that_stops_cancels_the_tasks_of_its_jobs() {
         .cid;
     let job = Job::new("gated", list);
     let (progress, _) = watch::channel(JobProgress::default());
+
     let (output, task) = tokio::join!(node.run_job(&job, &progress), async {
         let (task, _gate) = attempts.recv().await.unwrap();
         node.stop().await;
@@ -163,6 +166,7 @@ async fn the_result_of_one_entry_has_its_name() {
         .repo(folder.path())
         .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
     let node = builder.start().await.unwrap();
+
     let mut entries = Vec::new();
     // As the results of a stage before.
     for name in ["a", "b", "result-0"] {
@@ -179,12 +183,15 @@ async fn the_result_of_one_entry_has_its_name() {
         .put_directory(&entries, &node.config().import)
         .await
         .unwrap();
+
     let mut job = Job::new("word-count", over);
-    (job.parallel, job.chunk) = (Some(0), std::num::NonZeroUsize::new(2));
+    job.parallel = Some(0);
+    job.chunk = std::num::NonZeroUsize::new(2);
     let output = node
         .run_job(&job, &watch::channel(JobProgress::default()).0)
         .await
         .unwrap();
+
     let results = node
         .content()
         .directory_links(output.cid.parse().unwrap())
@@ -233,12 +240,14 @@ async fn a_job_waits_for_its_masters_and_says_so() {
         .fetch(&job.over.parse().unwrap())
         .await
         .unwrap();
+
     let peers = master.online().unwrap().net.peers();
     peers.block(node.peer_id());
     poll("the cut", async || {
         (!peers.is_connected(&node.peer_id())).then_some(())
     })
     .await;
+
     let steer = async {
         reported
             .wait_for(|now| {
@@ -263,6 +272,7 @@ async fn a_job_waits_for_its_masters_and_says_so() {
     tokio::time::timeout(2 * LIMIT, async { tokio::join!(run, steer) })
         .await
         .unwrap();
+
     assert!(attempts.is_empty());
     node.stop().await;
     master.stop().await;
@@ -283,6 +293,7 @@ async fn a_job_waits_for_its_quota_and_says_so() {
         .unwrap();
     let node = leecher_of(&master, &folders[1]).await;
     let cluster = &node.online().unwrap().cluster;
+
     let submit = async |kind, limit| {
         cluster
             .submit(kind, None, [].into(), Via::Direct, limit)
@@ -296,6 +307,7 @@ async fn a_job_waits_for_its_quota_and_says_so() {
             .filter(|e| e.kind() == Kind::Busy)
     };
     poll("the quota is used up", refusal).await;
+
     let steer = async {
         reported
             .wait_for(|now| {
@@ -331,6 +343,7 @@ async fn a_task_runs_again_whose_record_was_pruned_while_its_job_was_suspended()
     let progress = watch::Sender::default();
     let (node, job, mut attempts) = gated_job(&folder).await;
     let cluster = &node.online().unwrap().cluster;
+
     poll("records can be pruned", async || {
         cluster
             .submit_and_wait(0, "noop", None, [].into(), LIMIT, LIMIT)
@@ -341,6 +354,7 @@ async fn a_task_runs_again_whose_record_was_pruned_while_its_job_was_suspended()
             .then_some(())
     })
     .await;
+
     let mut running = Box::pin(node.run_job(&job, &progress));
     let (task, open) = tokio::select! {
         output = &mut running => panic!("{output:?}"),
@@ -351,6 +365,7 @@ async fn a_task_runs_again_whose_record_was_pruned_while_its_job_was_suspended()
         cluster.task(task).await.unwrap().result
     })
     .await;
+
     cluster.set_clock_wrong(HOUR_MS / 10);
     poll("it is pruned", async || cluster.task(task).await.err()).await;
     let run = async { assert!(running.await.unwrap().failed.is_empty()) };
@@ -388,6 +403,7 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
             .config(config)
             .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()])
     };
+
     let holder = builder("holder").start().await.unwrap();
     let mut entries = Vec::new();
     for name in (0..40).map(|number| number.to_string()) {
@@ -407,6 +423,7 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
         .put_directory(&entries, &holder.config().import)
         .await
         .unwrap();
+
     let address = holder.online().unwrap().net.peers().listen_addrs()[0]
         .clone()
         .with_p2p(holder.peer_id())
@@ -426,6 +443,7 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
             .connect(address.clone())
             .await
             .unwrap();
+
         let job = Job {
             parallel,
             chunk: std::num::NonZeroUsize::new(1),
@@ -441,6 +459,7 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
                 pause.tick().await;
             }
         };
+
         tokio::select! {
             output = node.run_job(&job, &progress) => panic!("{output:?}"),
             fetched = tokio::time::timeout(Duration::from_secs(30), fetched) => fetched.expect(name),
@@ -472,12 +491,14 @@ impl TaskHandler for Arc<ByName> {
                 .entry(name.clone())
                 .and_modify(|n| *n += 1)
                 .or_insert(1);
+
             if name.starts_with("once") && attempt == 1 {
                 return Err(WorkError::Failed {
                     message: "not now".into(),
                     retryable: true,
                 });
             }
+
             let mut names = vec![format!("a-{name}"), format!("z-{name}")];
             names.extend(name.ends_with("log").then(|| "log".to_owned()));
             let entries: Vec<_> = names
@@ -512,6 +533,7 @@ async fn results_are_merged_whole_and_in_order_also_after_a_retry() {
             .await
             .unwrap();
         node.online().unwrap().cluster.init().await.unwrap();
+
         let mut entries = Vec::new();
         for name in ["once-log", "plain", "second-log"] {
             let file = node
@@ -527,6 +549,7 @@ async fn results_are_merged_whole_and_in_order_also_after_a_retry() {
             .put_directory(&entries, &node.config().import)
             .await
             .unwrap();
+
         let output = node
             .run_job(
                 &Job {
@@ -537,6 +560,7 @@ async fn results_are_merged_whole_and_in_order_also_after_a_retry() {
             )
             .await
             .unwrap();
+
         let results = node
             .content()
             .directory_links(output.cid.parse().unwrap())
@@ -572,6 +596,7 @@ async fn tasks_that_fail_everywhere_do_not_suspend_their_kind() {
             })
         }
     }
+
     let folder = tempfile::tempdir().unwrap();
     let builder = Node::builder()
         .repo(folder.path())
@@ -588,6 +613,7 @@ async fn tasks_that_fail_everywhere_do_not_suspend_their_kind() {
         .await
         .unwrap()
         .cid;
+
     assert_eq!(
         node.run_job(&Job::new("crashes", list), &Default::default())
             .await
@@ -609,6 +635,7 @@ async fn a_job_that_ends_without_its_masters_cancels_its_tasks_later() {
     let (master, job, mut attempts) = gated_job(&folders[0]).await;
     let node = leecher_of(&master, &folders[1]).await;
     let peers = master.online().unwrap().net.peers();
+
     let cut_off = async {
         let attempt = attempts.recv().await.unwrap();
         peers.block(node.peer_id());
@@ -622,6 +649,7 @@ async fn a_job_that_ends_without_its_masters_cancels_its_tasks_later() {
         output = node.run_job(&job, &progress) => panic!("{output:?}"),
         attempt = cut_off => attempt,
     };
+
     // These last longer than the job's first try.
     for _ in 0..2 {
         node.online()
@@ -631,6 +659,7 @@ async fn a_job_that_ends_without_its_masters_cancels_its_tasks_later() {
             .await
             .unwrap_err();
     }
+
     peers.unblock(node.peer_id());
     let state = async || {
         master

@@ -15,7 +15,7 @@ use crate::{
 const REGISTRY_PIECE_BYTES: usize = 1 << 20;
 
 impl Node {
-    /// The bytes of the file of state.
+    /// Streams the bytes of the state file.
     pub(crate) fn export_state(&self) -> BoxStream<'static, Result<Bytes, ContentError>> {
         let node = self.clone();
         channel_stream(2, move |sender| Exporter { node, sender }.run())
@@ -41,10 +41,8 @@ impl Exporter {
         ];
         for (part, outcome) in parts {
             if let Err(error) = outcome {
-                self.send(Item::Failed(format!(
-                    "{part} could not be exported: {error}"
-                )))
-                .await?;
+                self.send(Item::Failed(format!("failed to export {part}: {error}")))
+                    .await?;
             }
         }
 

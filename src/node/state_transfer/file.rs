@@ -12,7 +12,7 @@ use crate::base::{
     frame::{self, FrameError},
 };
 
-/// Above the largest page of any part.
+/// The maximum size of a frame, which is above the largest page of any part.
 const MAX_FRAME_BYTES: usize = 16 << 20;
 
 pub(super) fn encode(item: &Item) -> Result<Vec<u8>, FrameError> {
@@ -31,7 +31,7 @@ impl StateReader {
     pub(super) async fn next(&mut self) -> Result<Option<Item>, PartError> {
         let (checksum, body): (u32, Bytes) = frame::read(&mut self.0, MAX_FRAME_BYTES)
             .await?
-            .ok_or("it is cut off")?;
+            .ok_or("the file is truncated")?;
         if crc32fast::hash(&body) != checksum {
             return Err("an item does not match its checksum".into());
         }
@@ -43,7 +43,7 @@ impl StateReader {
     }
 }
 
-/// What a file of state has, and what it lacks.
+/// A summary of the contents and omissions of a state file.
 #[derive(Default)]
 pub(crate) struct StateSummary {
     pub counts: StateCounts,

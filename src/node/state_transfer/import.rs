@@ -27,7 +27,7 @@ use crate::{
     },
 };
 
-/// The registry is imported from memory.
+/// The maximum size of the registry's export, which is imported from memory.
 const MAX_REGISTRY_BYTES: usize = 1 << 30;
 
 /// An [`ImportEvent`] whose totals have one more key.
@@ -108,7 +108,7 @@ impl Importer {
             self.skip(
                 "state",
                 STATE_FILE.into(),
-                format!("it cannot be read to its end: {error}"),
+                format!("failed to read the whole file: {error}"),
             )
             .await?;
         }
@@ -137,7 +137,8 @@ impl Importer {
 
     async fn import_state(&mut self, export: &ExportFolder) -> Result<(), PartError> {
         let Some(file) = export.state()? else {
-            let warning = "this export has no metadata, datasets, models, pin requests or names: an older build made it";
+            let warning = "this export has no metadata, datasets, models, pin requests or names: \
+             an older build made it";
             self.state.warnings.push(warning.into());
             return Ok(());
         };
@@ -166,16 +167,16 @@ impl Importer {
             }
             Item::Name(name) => {
                 if let Some(name) = node.names().import(name).await? {
-                    let remedy = "see --with-keys and --with-identity";
+                    let remedy = "see `--with-keys` and `--with-identity`";
                     self.state.warnings.push(format!(
                         "the name {name} will expire without its key; {remedy}"
                     ));
                 }
             }
             Item::Holds(holds) => {
-                for some in holds.chunks(CONCURRENT_PINS) {
+                for batch in holds.chunks(CONCURRENT_PINS) {
                     try_join_all(Vec::from_iter(
-                        some.iter().map(|hold| self.import_hold(hold)),
+                        batch.iter().map(|hold| self.import_hold(hold)),
                     ))
                     .await?;
                 }
@@ -194,7 +195,7 @@ impl Importer {
         }
 
         match self.node.content().offline().keep(&owner, hold.root).await {
-            // Its pin is reported.
+            // The import of its stand-in reports the missing blocks.
             Err(ContentError::NotFoundOffline { .. }) => Ok(()),
             kept => kept,
         }
@@ -203,7 +204,7 @@ impl Importer {
     async fn import_registry(&mut self, piece: &[u8], is_last: bool) -> Result<(), PartError> {
         if self.registry_pieces.len() > MAX_REGISTRY_BYTES {
             return Err(format!(
-                "its datasets and models take more than {MAX_REGISTRY_BYTES} bytes"
+                "the list of datasets and models exceeds {MAX_REGISTRY_BYTES} bytes"
             )
             .into());
         }
@@ -216,7 +217,8 @@ impl Importer {
         let imported = registry::import(self.node.registry(), &exported).await?;
         if imported.without_files > 0 {
             self.state.warnings.push(format!(
-                "the files of {} of {} versions are not in this export; import those of the other members too",
+                "the files of {} of {} versions are not in this export; import the exports of the \
+                 other members too",
                 imported.without_files, imported.versions
             ));
         }

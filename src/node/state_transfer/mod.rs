@@ -21,6 +21,7 @@ pub(crate) use self::{
 };
 use crate::{base::Cid, cluster::catalog::Entry, metadata::RecordPage, names::ExportedName};
 
+/// One frame of the state file.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Item {
@@ -49,7 +50,7 @@ struct ExportedHold {
     is_pinned: bool,
 }
 
-/// What an export has beside blocks, pins and the files tree.
+/// The contents of an export other than blocks, pins and the files tree.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct StateCounts {
     /// Number of metadata records

@@ -46,7 +46,7 @@ impl Node {
             let state = "the cluster's members, settings, tokens, pins, tasks and jobs";
             omissions.push(Omission::new(
                 state,
-                "run 'ipfs-kit cluster backup' on a master",
+                "run `ipfs-kit cluster backup` on a master",
             ));
             omissions.push(Omission::new(
                 "content that only other members store",
@@ -55,7 +55,8 @@ impl Node {
         }
 
         if self.is_private() {
-            let remedy = "import it only into a node that is private too; another serves the content to every peer";
+            let remedy = "import it only into a node that is private too; a public node serves \
+             the content to every peer";
             omissions.push(Omission::new("that this node is private", remedy));
         }
 
@@ -67,7 +68,7 @@ impl Node {
         }
 
         if !self.tiering().tiers.list().is_empty() {
-            let remedy = "repeat 'ipfs-kit tier add'; the archived blocks are in the export";
+            let remedy = "repeat `ipfs-kit tier add`; the archived blocks are in the export";
             omissions.push(Omission::new("the list of tiers", remedy));
         }
         if self
@@ -76,9 +77,9 @@ impl Node {
             .holds_of(OwnerKind::Recovery)
             .is_ok_and(|holds| !holds.is_empty())
         {
-            let remedy = "complete them by 'ipfs-kit pin add', or pin the paths that can be read";
+            let remedy = "complete them with `ipfs-kit pin add`, or pin the paths that can be read";
             omissions.push(Omission::new(
-                "the incomplete pins of 'tier recover'",
+                "the incomplete pins of `tier recover`",
                 remedy,
             ));
         }

@@ -17,7 +17,10 @@ use tokio::sync::{Mutex, watch};
 use self::recovery::SettledRoots;
 use super::Node;
 use crate::{
-    base::{Cid, Kind, Tasks, time},
+    base::{
+        Cid, Kind, Tasks, time,
+        units::{format_size, plural},
+    },
     config::Storage,
     content::{Content, ContentError, Incomplete, Lack, PinnedBlocks},
     events::Events,
@@ -31,17 +34,17 @@ use crate::{
 
 /// The share of garbage at which a segment is compacted after archiving, in percent.
 const COMPACT_PERCENT: u8 = 25;
-/// How long archiving holds the list of pins back, which would copy blocks with links that are
-/// about to move.
+/// How long archiving delays saving the list of pins. Saving it would copy blocks with links that
+/// are about to be archived anyway.
 const MAX_LIST_DELAY: Duration = Duration::from_secs(60);
-/// The most incomplete roots that an error names.
+/// The maximum number of incomplete roots that an error names.
 const MAX_NAMED_ROOTS: usize = 100;
 
-/// Cheap to clone.
+/// Archives and restores a node's content. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Tiering {
     pub tiers: Arc<Tiers>,
-    /// Offline: nothing is fetched to be moved.
+    /// An offline handle, so that no block is fetched only to be moved.
     content: Content,
     /// Held from reading the pins until they are saved, so that no older list replaces a newer one.
     settled: Arc<Mutex<SettledRoots>>,
@@ -72,7 +75,7 @@ pub(super) async fn open(
     if let Some((folder, bytes)) = &options.disk_cache {
         // Other nodes and other programs may use the folder too.
         let cache = DiskCache::open(folder.join(HEXLOWER.encode(&repo.storage_id())), *bytes);
-        let what = format!("the folder {} of cache.disk_path", folder.display());
+        let what = format!("the folder {} of `cache.disk_path`", folder.display());
         repo.blocks()
             .set_disk_cache(cache.map_err(|error| StoreError::Invalid {
                 what,
@@ -91,8 +94,8 @@ impl Tiering {
         }
     }
 
-    /// Only a daemon has `events`. A command without one archives only when its own blocks find no
-    /// space.
+    /// Starts the background tasks. Only a daemon has `events`; a command without a daemon archives
+    /// only when there is no space for its own blocks.
     pub(super) fn start(
         &self,
         storage: watch::Receiver<Storage>,
@@ -112,9 +115,10 @@ impl Tiering {
         self.content.repo().blocks()
     }
 
-    /// These DAGs; without any, all that the node keeps, also those that it keeps only in part.
+    /// The pins of `cids`. If that is empty: all roots that the node keeps, incomplete ones
+    /// included.
     async fn roots(&self, cids: &[Cid]) -> Result<Vec<Pin>, ContentError> {
-        let whole = |cid: Cid| Pin {
+        let recursive_pin = |cid: Cid| Pin {
             cid,
             kind: PinKind::Recursive,
             name: None,
@@ -122,9 +126,17 @@ impl Tiering {
         if !cids.is_empty() {
             return cids
                 .iter()
-                .map(|cid| Ok(self.content.repo().pins().get(cid)?.unwrap_or(whole(*cid))))
+                .map(|cid| {
+                    Ok(self
+                        .content
+                        .repo()
+                        .pins()
+                        .get(cid)?
+                        .unwrap_or(recursive_pin(*cid)))
+                })
                 .collect();
         }
+
         let mut pins = self.content.kept_roots().try_concat().await?;
         if let Some(root) = self.content.repo().files_root()?
             && (self.blocks().is_archived(&root) || self.blocks().has(&root).await?)
@@ -142,7 +154,7 @@ impl Tiering {
         Ok(pins)
     }
 
-    /// Adds a tier or changes it, and checks it. What the check finds is in the alerts.
+    /// Adds or changes a tier, and checks it. Problems are reported as alerts.
     pub async fn add(&self, spec: TierSpec) -> Result<Tier, ContentError> {
         let name = spec.name.clone();
         Box::pin(self.tiers.add(spec)).await?;
@@ -178,11 +190,12 @@ impl Tiering {
         ))
     }
 
-    /// Fails, after what was `done`, with a list of what these DAGs lack.
+    /// Returns `moved` if the DAGs are complete. Otherwise the error lists the incomplete ones, and
+    /// starts with `verb`, such as "archived".
     async fn require_complete(
         &self,
         roots: &[Pin],
-        done: &str,
+        verb: &str,
         moved: Amount,
     ) -> Result<Amount, ContentError> {
         let incomplete = Box::pin(self.content.incomplete(roots, Lack::Any)).await?;
@@ -191,10 +204,10 @@ impl Tiering {
         }
 
         let mut message = format!(
-            "{done} {} block(s), but this node lacks blocks of {} root(s); 'ipfs-kit pin add' fetches them from peers, \
-             and 'ipfs-kit tier check' shows whether the bucket has lost them",
-            moved.blocks,
-            incomplete.len()
+            "{verb} {}, but this node lacks blocks of {}; `ipfs-kit pin add` fetches them from \
+             peers, and `ipfs-kit tier check` shows whether the bucket has lost them",
+            plural(moved.blocks, "block"),
+            plural(incomplete.len(), "root")
         );
         for root in incomplete.iter().take(MAX_NAMED_ROOTS) {
             message = format!("{message}\n{}", root.describe("incomplete"));
@@ -252,23 +265,24 @@ impl Tiering {
             self.blocks().compact(policy::TIGHT_PERCENT).await?;
         }
         if needed > free() {
-            let remedy = "archive other content, run 'ipfs-kit repo gc', or raise storage.max";
             let message = format!(
-                "this takes {needed} bytes, and {} are left below the watermark; {remedy}",
-                free()
+                "not enough space to restore: {} needed, {} left below the watermark; archive \
+             other content, run `ipfs-kit repo gc`, or raise `storage.max`",
+                format_size(needed),
+                format_size(free())
             );
             return Err(StoreError::tier(Kind::Busy, message).into());
         }
 
         let mut walk = self.content.blocks_of(&roots).skipping_missing();
         let mut moved = Amount::default();
-        let mut left = HashSet::new();
+        let mut source_packs = HashSet::new();
         while let Some(page) = walk.next_page().await? {
-            Box::pin(self.tiers.restore(page, &mut moved, &mut left)).await?;
+            Box::pin(self.tiers.restore(page, &mut moved, &mut source_packs)).await?;
         }
 
-        if let Err(error) = Box::pin(self.tiers.reclaim_packs(Some(&left))).await {
-            tracing::warn!(%error, "the packs of restored content stay until garbage is collected");
+        if let Err(error) = Box::pin(self.tiers.reclaim_packs(Some(&source_packs))).await {
+            tracing::warn!(%error, "failed to delete restored packs; garbage collection will retry");
         }
         self.require_complete(&roots, "restored", moved).await
     }
@@ -280,6 +294,7 @@ impl Tiering {
                 .placement_of(self.content.blocks_of(&self.roots(&[cid]).await?))
                 .await;
         }
+
         let all = self.blocks().stat();
         let archived = self.blocks().archived();
         let local = Amount {
@@ -296,10 +311,12 @@ impl Tiering {
     }
 
     async fn placement_of(&self, mut walk: PinnedBlocks) -> Result<Placement, ContentError> {
-        let mut found = Placement::default();
+        let mut placement = Placement::default();
         while let Some(page) = walk.next_page().await? {
             for cid in page {
-                found.lost_blocks += u64::from(self.blocks().is_broken(&cid));
+                placement.lost_blocks += u64::from(self.blocks().is_broken(&cid));
+
+                // Identity CIDs (hash code 0) are not stored anywhere.
                 let Some(size) = self
                     .blocks()
                     .size(&cid)
@@ -308,18 +325,18 @@ impl Tiering {
                 else {
                     continue;
                 };
+
                 let pack = self.blocks().pack_of(&cid).await?;
-                found.packs.extend(pack);
+                placement.packs.extend(pack);
                 if pack.is_some() {
-                    &mut found.archived
+                    placement.archived.count(size);
                 } else {
-                    &mut found.local
+                    placement.local.count(size);
                 }
-                .count(size);
                 tokio::task::consume_budget().await;
             }
         }
-        Ok(found)
+        Ok(placement)
     }
 
     /// The URLs of the folders with blocks of a DAG, if this node has all of it.
@@ -327,12 +344,13 @@ impl Tiering {
         if !self.blocks().has_archive() {
             return BTreeSet::new();
         }
-        let found = Box::pin(self.placement(Some(cid)))
+
+        let placement = Box::pin(self.placement(Some(cid)))
             .await
             .ok()
-            .filter(|found| found.lost_blocks == 0)
+            .filter(|placement| placement.lost_blocks == 0)
             .unwrap_or_default();
-        found
+        placement
             .packs
             .into_iter()
             .filter_map(|pack| self.tiers.url_of(pack).ok())

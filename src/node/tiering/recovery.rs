@@ -13,10 +13,11 @@ use crate::{
     tier::Adopted,
 };
 
-/// How long a stopping node tries to save its list.
+/// How long a stopping node tries to save its list of pins.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The roots of which no tier needs copies of blocks with links, as it has all of these or nothing.
+/// The roots whose blocks with links need no copy in any tier, because each tier has either all of
+/// those blocks or no block of the DAG.
 #[derive(Default)]
 pub(super) struct SettledRoots {
     roots: CidSet,
@@ -24,6 +25,7 @@ pub(super) struct SettledRoots {
     moves: u64,
 }
 
+/// The result of [`Tiering::recover`].
 pub(crate) struct Recovered {
     pub adopted: Adopted,
     pub incomplete: Vec<Incomplete>,
@@ -71,7 +73,9 @@ impl Tiering {
             moves,
         };
         if !is_damaged {
-            roots.iter().for_each(|root| _ = settled.roots.insert(root));
+            for root in &roots {
+                settled.roots.insert(root);
+            }
         }
 
         let took = began.elapsed();
@@ -83,7 +87,7 @@ impl Tiering {
         Ok(took)
     }
 
-    /// Before the node stops: makes the list match what it has archived and deleted.
+    /// Saves the list of pins before the node stops, if it has changed a tier.
     pub(in crate::node) async fn finish(&self) {
         if !self.tiers.has_written() {
             return;
@@ -92,11 +96,12 @@ impl Tiering {
         let reason = match tokio::time::timeout(FINISH_TIMEOUT, Box::pin(self.publish())).await {
             Ok(Ok(_)) => return,
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "it took too long".to_owned(),
+            Err(_) => "timed out".to_owned(),
         };
         tracing::warn!(
             reason,
-            "the list of pins is not saved in a tier; the next daemon or 'ipfs-kit tier check' saves it"
+            "failed to save the list of pins in a tier; start the daemon or run \
+             `ipfs-kit tier check` to save it"
         );
     }
 
@@ -112,8 +117,8 @@ impl Tiering {
         let adopted = Box::pin(self.tiers.adopt(tier, from, &mut on_block)).await?;
 
         let mut partial = Vec::new();
-        for some in adopted.pins.chunks(CONCURRENT_PINS) {
-            let keeping = Vec::from_iter(some.iter().map(|pin| self.pin_or_hold(pin)));
+        for batch in adopted.pins.chunks(CONCURRENT_PINS) {
+            let keeping = Vec::from_iter(batch.iter().map(|pin| self.pin_or_hold(pin)));
             partial.extend(try_join_all(keeping).await?.into_iter().flatten());
         }
         drop((adding, settled));

@@ -7,21 +7,25 @@ use tokio::time::sleep;
 
 use super::Tiering;
 use crate::{
-    base::time,
+    base::{
+        backoff::Backoff,
+        retry::{self, Retry},
+        time,
+    },
     events::Events,
     tier::{Depth, TierAlert, TierOptions},
 };
 
 const ALERT_INTERVAL: Duration = Duration::from_millis(500);
-/// The least pause between two probes of a failing tier, and between two lists of pins if nothing
+/// The minimum pause between two probes of a failing tier, and between two lists of pins if nothing
 /// was archived.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
-/// The list is compared this often without an event, which only pins and cluster copies have.
+/// How often the list is saved without an event. Only pins and cluster copies cause events.
 const MAX_SAVE_INTERVAL: Duration = Duration::from_secs(300);
-/// The pause is so many times as long as making the list took.
+/// The pause after saving the list, as a multiple of the time that building it took.
 const SAVE_PACE: u32 = 10;
-/// How often the need for a list or a check is looked at.
-const TICK: Duration = Duration::from_millis(200);
+/// How often to test whether a list or a check is due.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The first pause between two checks while packs are damaged or a check fails. It doubles up to
 /// `tier.check_interval`.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -32,6 +36,7 @@ impl Tiering {
             cache.load().await;
         }
         self.tiers.in_use().await;
+
         let probes = async {
             loop {
                 sleep(SAVE_INTERVAL).await;
@@ -46,6 +51,7 @@ impl Tiering {
         );
     }
 
+    /// Logs and publishes the alerts that open and close.
     async fn report_alerts(&self, events: Events) {
         let lacks = |all: &[TierAlert], one: &TierAlert| {
             !all.iter()
@@ -56,7 +62,7 @@ impl Tiering {
             let now = self.tiers.alerts();
             for TierAlert { name, message, .. } in before.iter().filter(|alert| lacks(&now, alert))
             {
-                tracing::info!(alert = name, "over: {message}");
+                tracing::info!(alert = name, "resolved: {message}");
                 events.own_alert("alert.closed", name, message);
             }
             for TierAlert { name, message, .. } in now.iter().filter(|alert| lacks(&before, alert))
@@ -64,56 +70,62 @@ impl Tiering {
                 tracing::warn!(alert = name, "{message}");
                 events.own_alert("alert.opened", name, message);
             }
+
             before = now;
             self.tiers.expire_downloads();
             sleep(ALERT_INTERVAL).await;
         }
     }
 
+    /// Checks the tiers every `tier.check_interval`, and sooner while there is a problem.
     async fn keep_checking(&self) {
         let interval = self
             .tiers
             .options()
             .check_interval
             .unwrap_or(TierOptions::CHECK_INTERVAL);
-        let mut recheck = RECHECK_INTERVAL;
+        // A check costs requests to the bucket, so the wait grows up to the regular interval.
+        let recheck = Backoff {
+            base: RECHECK_INTERVAL,
+            max: interval,
+        };
+        let mut attempt = 1;
+
         loop {
             let checked = self.tiers.check(Depth::Routine).await;
-            checked
-                .repaired
-                .iter()
-                .for_each(|repair| tracing::info!("{repair}"));
-            checked
-                .failures
-                .iter()
-                .for_each(|error| tracing::warn!(%error, "a tier cannot be checked"));
+            for repair in &checked.repaired {
+                tracing::info!("{repair}");
+            }
+            for error in &checked.failures {
+                tracing::warn!(%error, "failed to check a tier");
+            }
 
             let ended = time::now();
             let mut known = self.blocks().broken_packs().len();
-            while ended.elapsed()
-                < if known > 0 || !checked.failures.is_empty() {
-                    recheck
-                } else {
+            let is_healthy = |damaged| damaged == 0 && checked.failures.is_empty();
+            loop {
+                let pause = if is_healthy(known) {
                     interval
+                } else {
+                    recheck.wait(attempt, 0.0)
+                };
+                if ended.elapsed() >= pause {
+                    break;
                 }
-            {
-                sleep(TICK).await;
+
+                sleep(POLL_INTERVAL).await;
                 let damaged = self.blocks().broken_packs().len();
                 if damaged > known {
                     known = damaged;
-                    recheck = RECHECK_INTERVAL;
+                    attempt = 1;
                 }
             }
 
-            let is_well = known == 0 && checked.failures.is_empty();
-            recheck = if is_well {
-                RECHECK_INTERVAL
-            } else {
-                interval.min(recheck * 2)
-            };
+            attempt = if is_healthy(known) { 1 } else { attempt + 1 };
         }
     }
 
+    /// Saves the list of pins in the tiers whenever it may have changed.
     async fn keep_pins_saved(&self) {
         let repo = self.content.repo();
         let state = || {
@@ -123,6 +135,8 @@ impl Tiering {
                 self.blocks().has_broken(),
             )
         };
+
+        let mut retry = Retry::new(retry::BACKGROUND);
         loop {
             let changes = repo.pins().subscribe();
             let saved = state();
@@ -130,13 +144,14 @@ impl Tiering {
             let ended = time::now();
 
             match published {
-                Ok(took) => sleep((took * SAVE_PACE).clamp(TICK, MAX_SAVE_INTERVAL)).await,
+                Ok(took) => sleep((took * SAVE_PACE).clamp(POLL_INTERVAL, MAX_SAVE_INTERVAL)).await,
                 Err(error) => {
-                    tracing::warn!(%error, "the list of pins could not be saved in a tier");
-                    sleep(SAVE_INTERVAL).await;
+                    tracing::warn!(%error, "failed to save the list of pins in a tier");
+                    retry.wait().await;
                     continue;
                 }
             }
+            retry.reset();
 
             loop {
                 // A pin whose content has just been archived is saved at once.
@@ -148,7 +163,7 @@ impl Tiering {
                 if ended.elapsed() >= pause {
                     break;
                 }
-                sleep(TICK).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
     }

@@ -1,5 +1,5 @@
-//! The earlier DAG of the same files. A member has reclaimed it, so it fetches what is unchanged
-//! from the holders.
+//! The base of an upload: the previous DAG of the same files. A member that has reclaimed it
+//! fetches the unchanged blocks from their holders.
 //!
 //! This only saves the client's reads: after any failure the client is asked.
 
@@ -18,7 +18,7 @@ use crate::{
     registry::Reference,
 };
 
-/// An upload that needs no leader does not wait longer for one.
+/// The time limit for finding a base, so that an upload also works without a leader.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A root that the cluster keeps, and the members that have it.
@@ -29,16 +29,16 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    /// The root, after its members were made known as providers.
+    /// Registers the members as providers of the root, and returns the root.
     pub fn hinted(&self, content: &Content) -> Cid {
-        self.peers
-            .iter()
-            .for_each(|peer| content.hint(&self.root, *peer));
+        for peer in &self.peers {
+            content.hint(&self.root, *peer);
+        }
         self.root
     }
 }
 
-/// The node of the earlier DAG that equals a wanted one, or had its place.
+/// The node of the previous DAG that equals a wanted one, or had its name or position.
 #[derive(Clone)]
 pub(super) struct Base {
     pub cid: Cid,
@@ -59,6 +59,7 @@ impl Base {
         else {
             return Ok(Vec::new());
         };
+
         let origin = self.origin.hinted(node.content());
         let block = Box::pin(
             node.content()
@@ -72,20 +73,21 @@ impl Base {
         let by_name: HashMap<&[u8], usize> =
             old.iter().map(|link| &link.name[..]).zip(0..).collect();
         let base_of = |(position, link): (usize, &PbLink)| {
-            let in_its_place = if link.name.is_empty() {
+            let predecessor = if link.name.is_empty() {
                 Some(&position)
             } else {
                 by_name.get(&link.name[..])
             };
-            let at = *by_cid.get(&link.cid).or(in_its_place)?;
+            let index = *by_cid.get(&link.cid).or(predecessor)?;
             Some(Box::new(Base {
-                cid: old.get(at)?.cid,
-                origin: origins[at].clone()?,
+                cid: old.get(index)?.cid,
+                origin: origins[index].clone()?,
             }))
         };
         Ok(links.iter().enumerate().map(base_of).collect())
     }
 
+    /// The origin of each of this node's `count` links: the part that has it, if the DAG is spread.
     async fn origins_of_links(
         &self,
         cluster: &Cluster,
@@ -109,11 +111,13 @@ impl Base {
                         peers: located.peers,
                         is_spread: located.is_spread,
                     });
-                    let places = origins
+                    for slot in origins
                         .iter_mut()
                         .skip(first)
-                        .take(located.part.count as usize);
-                    places.for_each(|place| *place = Some(origin.clone()));
+                        .take(located.part.count as usize)
+                    {
+                        *slot = Some(origin.clone());
+                    }
                 }
             }
         }
@@ -145,6 +149,7 @@ pub(super) async fn of_upload(node: &Node, upload: &Upload) -> Option<Box<Base>>
     tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await.ok()?
 }
 
+/// `cid` as a base, if members store `root`, whose DAG contains it.
 async fn kept_below(cluster: &Cluster, root: Cid, cid: Cid) -> Option<Box<Base>> {
     let location = Box::pin(cluster.locate(root))
         .await

@@ -17,17 +17,17 @@ use crate::{
 /// The limits of one request to the client.
 const BATCH_BLOCKS: usize = 4_096;
 const BATCH_BYTES: u64 = 32 << 20;
-/// A larger DAG has an inner node as its root, which counts as this much.
+/// The maximum that one link counts toward a batch. A larger DAG has an inner node as its root.
 const NODE_BYTES: u64 = 1 << 20;
 const MAX_PENDING_LINKS: usize = 1_000_000;
-/// After so many failures to fetch from other members, only the client is asked.
+/// After this many failures to fetch from other members, only the client is asked.
 const MAX_FETCH_FAILURES: u32 = 3;
 
-/// A DAG that the upload has.
+/// A DAG that the upload needs.
 #[derive(Clone)]
 pub(super) struct Wanted {
     pub cid: Cid,
-    /// Its declared size.
+    /// The size that the client or the parent's link declares.
     pub bytes: u64,
     pub base: Option<Box<Base>>,
 }
@@ -50,6 +50,7 @@ impl<'a> Filler<'a> {
         }
     }
 
+    /// Completes the DAG of `root`, from other members where possible and else from the client.
     pub async fn fill(&mut self, root: Wanted) -> Result<()> {
         if self.node.content().is_complete(root.cid).await? {
             return Ok(());
@@ -104,6 +105,7 @@ impl<'a> Filler<'a> {
         self.list(cid).await
     }
 
+    /// Records `root` in the list that decides whether its blocks may be reclaimed.
     async fn list(&self, root: Cid) -> Result<()> {
         let list = if self.is_reclaimed {
             RootList::Released
@@ -123,7 +125,7 @@ impl<'a> Filler<'a> {
         let mut supplied = self
             .node
             .content()
-            .supplied_blocks(self.supplier.ask(vec![cid]).await?);
+            .supplied_blocks(self.supplier.request(vec![cid]).await?);
 
         let mut found = None;
         while let Some(blocks) = supplied.try_next().await? {
@@ -139,9 +141,9 @@ impl<'a> Filler<'a> {
         let mut supplied = self
             .node
             .content()
-            .supplied_blocks(self.supplier.ask(cids).await?);
+            .supplied_blocks(self.supplier.request(cids).await?);
 
-        let mut open: HashMap<Cid, Wanted> = batch
+        let mut outstanding: HashMap<Cid, Wanted> = batch
             .into_iter()
             .map(|wanted| (wanted.cid, wanted))
             .collect();
@@ -149,7 +151,7 @@ impl<'a> Filler<'a> {
         let mut node_bytes = 0;
         while let Some(mut blocks) = supplied.try_next().await? {
             blocks.retain(|linked| {
-                let Some(wanted) = open.remove(linked.block.cid()) else {
+                let Some(wanted) = outstanding.remove(linked.block.cid()) else {
                     return false;
                 };
                 if !linked.links.is_empty() {
@@ -167,9 +169,10 @@ impl<'a> Filler<'a> {
             self.node.repo().blocks().put(blocks).await?;
         }
 
-        open.keys()
-            .next()
-            .map_or(Ok(nodes), |cid| Err(not_supplied(cid)))
+        match outstanding.keys().next() {
+            Some(cid) => Err(not_supplied(cid)),
+            None => Ok(nodes),
+        }
     }
 
     /// The links of a block, in their order.
@@ -209,7 +212,8 @@ impl<'a> Filler<'a> {
             .collect())
     }
 
-    /// Those links that neither this node nor another member has, the first one last.
+    /// Fetches the links that other members have. Returns those that are still missing, in reverse
+    /// order.
     async fn lacking(&mut self, mut links: Vec<Wanted>, seen: &mut CidSet) -> Result<Vec<Wanted>> {
         let content = self.node.content();
         links.retain(|link| seen.insert(&link.cid));
@@ -254,7 +258,7 @@ impl<'a> Filler<'a> {
     fn note_failure(&mut self, error: &str) {
         tracing::info!(
             error,
-            "an upload gets unchanged blocks from its client, as members do not send them"
+            "failed to fetch unchanged blocks from members; requesting them from the client"
         );
         self.fetch_failures += 1;
     }
@@ -279,7 +283,7 @@ pub(super) fn check_pending(links: usize) -> Result<()> {
     }
     Err(UploadError::new(
         Kind::Invalid,
-        format!("an upload may have {MAX_PENDING_LINKS} links waiting"),
+        format!("the upload exceeds the limit of {MAX_PENDING_LINKS} pending links"),
     ))
 }
 

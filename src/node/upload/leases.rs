@@ -18,16 +18,16 @@ use crate::{
     dag::parts::Part,
 };
 
-const LEASE: Duration = Duration::from_secs(24 * 3_600);
+const LEASE_TTL: Duration = Duration::from_secs(24 * 3_600);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(3_600);
 
-/// What the cluster has of a part.
+/// How well the cluster has replicated a part.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {
     Absent,
-    /// It has a record, but not its minimum of copies.
+    /// The part has a pin record, but not its minimum of copies.
     Lacking,
-    /// It has its minimum of copies, but not its target.
+    /// The part has its minimum of copies, but not its target.
     Weak,
     Copied,
 }
@@ -36,7 +36,7 @@ pub(super) struct Leases<'a> {
     cluster: &'a Cluster,
     pub owner: String,
     pool: Option<Pool>,
-    /// For each root, the number of its places in unfinished nodes.
+    /// How often each root occurs in unfinished nodes.
     needed: HashMap<Cid, usize>,
     renewed: Instant,
 }
@@ -54,11 +54,11 @@ impl<'a> Leases<'a> {
 
     /// Notes roots for a later [`Leases::spread`], and leases those that the cluster knows.
     pub async fn require(&mut self, roots: &[Cid]) -> Result<Vec<Presence>> {
-        roots
-            .iter()
-            .for_each(|root| *self.needed.entry(*root).or_default() += 1);
+        for root in roots {
+            *self.needed.entry(*root).or_default() += 1;
+        }
 
-        // The lease comes before the look at the copies, as their other pins may go at any time.
+        // Lease before counting the copies, because their other pins may be removed at any time.
         let leased = self.take_known(roots).await?;
         let mut found = HashMap::new();
         if !leased.is_empty() {
@@ -147,7 +147,7 @@ impl<'a> Leases<'a> {
 
     fn entry(&self, root: Cid) -> Entry {
         Entry {
-            expires_ms: Some(self.cluster.time_in(LEASE)),
+            expires_ms: Some(self.cluster.time_in(LEASE_TTL)),
             ..Entry::new(&self.owner, root)
         }
     }

@@ -1,8 +1,8 @@
 //! Incremental uploads: a client names a root, and the node asks it for the blocks that it lacks,
 //! from the top down.
 //!
-//! Large content for the cluster passes through part by part. Invariants: the node believes the
-//! client nothing but blocks that match their CIDs, and asks for a block only after its parent.
+//! Large content for the cluster passes through part by part. Invariants: the node trusts only
+//! blocks that match their CIDs, and asks for a block only after its parent.
 //! Start with [`Node::receive`].
 
 mod base;
@@ -24,7 +24,7 @@ use crate::{
     store::pins::HoldGuard,
 };
 
-/// A node has space for so many parts at least.
+/// Parts are sized so that at least this many fit into the node's storage.
 const PARTS_PER_CAPACITY: u64 = 16;
 const MIN_PART_BYTES: u64 = 1 << 20;
 
@@ -51,6 +51,7 @@ impl<E: HasKind> From<E> for UploadError {
     }
 }
 
+/// A client's request to upload a DAG.
 pub(crate) struct Upload {
     pub root: Cid,
     /// The size of the DAG, as the client declares it.
@@ -60,7 +61,7 @@ pub(crate) struct Upload {
     pub pool: Option<Pool>,
     /// An earlier root of the same files.
     pub base: Option<Cid>,
-    /// The name of which it becomes a version.
+    /// The dataset or model of which the content becomes a version.
     pub version_of: Option<(Collection, String)>,
 }
 
@@ -71,7 +72,7 @@ pub(crate) struct Streaming {
     pub room: u64,
 }
 
-/// The end of an upload.
+/// The result of an upload.
 pub(crate) enum Received {
     /// This node has all blocks.
     Whole(HoldGuard),
@@ -83,8 +84,8 @@ pub(crate) enum Received {
 }
 
 impl Node {
-    /// `None` if this node takes `bytes` whole. It does so for its own pin whenever it has the
-    /// space.
+    /// Decides whether content of `bytes` passes through in parts. `None` if this node stores it
+    /// whole, as it does for its own pin whenever it has the space.
     pub(crate) async fn streaming(
         &self,
         bytes: u64,
@@ -105,6 +106,7 @@ impl Node {
         if prefers_whole && self.has_space_for(bytes).await {
             return Ok(None);
         }
+
         let share = self.repo().blocks().capacity().unwrap_or(u64::MAX) / PARTS_PER_CAPACITY;
         let part_bytes = limits
             .part_bytes
@@ -174,14 +176,15 @@ impl Node {
             .then_some(cluster)
     }
 
-    /// Reclaims released blocks if that may help.
+    /// Whether `bytes` more fit into the storage, after reclaiming released blocks if that may
+    /// help.
     async fn has_space_for(&self, bytes: u64) -> bool {
         let blocks = self.repo().blocks();
         let Some(capacity) = blocks.capacity() else {
             return true;
         };
 
-        // With the records around the blocks.
+        // A sixteenth more for the blocks' record headers.
         let needed = bytes.saturating_add(bytes / 16);
         if blocks.free_bytes() < needed && needed <= capacity {
             blocks.request_space(needed).await;

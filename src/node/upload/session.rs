@@ -38,9 +38,9 @@ pub(crate) struct Sessions(Mutex<HashMap<String, mpsc::Sender<Call>>>);
 impl Sessions {
     /// Returns the id, the task's end of the session, and its first step.
     pub fn open(&self) -> Result<(String, Supplier, impl Future<Output = Result<Step>> + use<>)> {
-        let mut all = self.0.lock();
-        all.retain(|_, calls| !calls.is_closed());
-        if all.len() >= MAX_SESSIONS {
+        let mut sessions = self.0.lock();
+        sessions.retain(|_, calls| !calls.is_closed());
+        if sessions.len() >= MAX_SESSIONS {
             return Err(UploadError::new(
                 Kind::Busy,
                 format!("{MAX_SESSIONS} uploads are running; try again later"),
@@ -49,7 +49,7 @@ impl Sessions {
 
         let id = data_encoding::HEXLOWER.encode(&random::bytes::<16>());
         let (sender, calls) = mpsc::channel(1);
-        all.insert(id.clone(), sender);
+        sessions.insert(id.clone(), sender);
 
         let (reply, step) = oneshot::channel();
         Ok((
@@ -62,6 +62,7 @@ impl Sessions {
         ))
     }
 
+    /// Passes a client's blocks to its upload, and waits for the next step.
     pub async fn supply(&self, id: &str, car: Car) -> Result<Step> {
         let calls = self.0.lock().get(id).cloned().ok_or_else(ended)?;
         let (reply, step) = oneshot::channel();
@@ -77,7 +78,8 @@ pub(crate) struct Supplier {
 }
 
 impl Supplier {
-    pub(super) async fn ask(&mut self, cids: Vec<Cid>) -> Result<Car> {
+    /// Asks the client for blocks, and waits for the request that has them.
+    pub(super) async fn request(&mut self, cids: Vec<Cid>) -> Result<Car> {
         self.reply
             .take()
             .ok_or_else(ended)?
@@ -114,6 +116,7 @@ impl Supplier {
 }
 
 fn ended() -> UploadError {
-    let why = "this upload has ended, as it was idle or the daemon has stopped; run the command again to continue";
-    UploadError::new(Kind::NotFound, why)
+    let message = "this upload has ended, because it was idle or the daemon has stopped; run the \
+     command again to continue";
+    UploadError::new(Kind::NotFound, message)
 }

@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// Deeper parts are not cut again, as in the cluster.
+/// The depth below which parts are not split again, as in the cluster.
 const MAX_DEPTH: usize = 48;
 
 /// A block and its links.
@@ -48,10 +48,11 @@ struct Streamer<'a> {
     leases: Leases<'a>,
     window: Window<'a>,
     part_bytes: u64,
-    /// From the root down.
+    /// The nodes whose parts are being sent, from the root down.
     open: Vec<OpenNode>,
 }
 
+/// Passes the DAG of `root` to the cluster in parts of about `part_bytes`.
 pub(super) async fn stream<'a>(
     filler: Filler<'a>,
     cluster: &'a Cluster,
@@ -81,8 +82,9 @@ pub(super) async fn stream<'a>(
         Err(UploadError { kind, message }) => Err(UploadError::new(
             kind,
             format!(
-                "{message}. The cluster keeps the finished parts for a day: run the command again to continue, \
-                 or 'ipfs-kit cluster pin rm --owner {lease_owner} --all'"
+                "{message}. The cluster keeps the finished parts for a day: run the command again \
+                 to continue, or remove them with \
+                 `ipfs-kit cluster pin rm --owner {lease_owner} --all`"
             ),
         )),
     }
@@ -131,7 +133,7 @@ impl Streamer<'_> {
         Ok(())
     }
 
-    /// Those parts that have to be sent, the first one last.
+    /// The parts that have to be sent, in reverse order.
     async fn lacking(&mut self, parts: &[Part]) -> Result<Vec<(Part, Presence)>> {
         let roots: Vec<Cid> = parts.iter().map(|part| part.root).collect();
         let presences = self.leases.require(&roots).await?;
@@ -150,8 +152,8 @@ impl Streamer<'_> {
         Ok(lacking)
     }
 
-    /// Leases a part, or opens it if it has to be cut. `branch` is its root, unless the client has
-    /// that.
+    /// Leases a part, or opens it if it has to be split. `branch` is the part's root block; `None`
+    /// if that has to come from the client.
     async fn send(
         &mut self,
         wanted: Wanted,

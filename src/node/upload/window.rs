@@ -8,7 +8,7 @@ use std::{
 
 use super::{Result, UploadError};
 use crate::{
-    base::{Cid, HasKind, Kind, time},
+    base::{Cid, Kind, retry::is_transient, time},
     cluster::{Cluster, replication::PinStatus},
     node::Node,
     store::pins::{RootList, RootState},
@@ -20,9 +20,9 @@ const MAX_BYTES: u64 = 16 << 30;
 const MAX_PARTS: usize = 256;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The time that the leader gets to choose a substitute: for a part with its minimum of copies, and
-/// for one without.
-const SUBSTITUTE_WAIT: Duration = Duration::from_secs(3);
+/// How long the leader gets to replace a failed holder of a part that has its minimum of copies.
+const SUBSTITUTE_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a part may stay below its minimum of copies while no member is copying it.
 const MINIMUM_TIMEOUT: Duration = Duration::from_secs(30);
 /// Members that are copying get this long, and the time that the window takes at the lowest rate.
 const COPY_TIMEOUT: Duration = Duration::from_secs(120);
@@ -97,7 +97,7 @@ impl<'a> Window<'a> {
     pub fn warning(&self) -> Option<String> {
         let (complete, target) = self.weakest?;
         Some(format!(
-            "some parts got only {complete} of {target} copies; see 'ipfs-kit cluster status'"
+            "some parts got only {complete} of {target} copies; see `ipfs-kit cluster status`"
         ))
     }
 
@@ -108,6 +108,7 @@ impl<'a> Window<'a> {
             .fold(0, u64::saturating_add)
     }
 
+    /// Waits for the copies of the oldest part, and removes it from the window.
     async fn settle_oldest(&mut self) -> Result<()> {
         let timeout =
             COPY_TIMEOUT + Duration::from_secs(self.bytes().min(MAX_BYTES) / MIN_BYTES_PER_SECOND);
@@ -118,11 +119,8 @@ impl<'a> Window<'a> {
         let status = self.wait_for_copies(&part, timeout).await?;
         if status.complete() < status.target as usize {
             self.weak.push(part.root);
-            self.weakest = self
-                .weakest
-                .into_iter()
-                .chain([(status.complete(), status.target)])
-                .min();
+            let copies = (status.complete(), status.target);
+            self.weakest = Some(self.weakest.map_or(copies, |weakest| weakest.min(copies)));
         }
         Ok(())
     }
@@ -142,7 +140,7 @@ impl<'a> Window<'a> {
                     last_activity = time::now()
                 }
                 Ok(Some(status)) if has_minimum(&status) => {
-                    if part.since.elapsed() >= SUBSTITUTE_WAIT {
+                    if part.since.elapsed() >= SUBSTITUTE_TIMEOUT {
                         return Ok(status);
                     }
                 }
@@ -159,14 +157,15 @@ impl<'a> Window<'a> {
                     ));
                 }
                 Err(error) => {
-                    let is_transient =
-                        matches!(error.kind(), Kind::Offline | Kind::Busy | Kind::Timeout);
-                    if !is_transient || last_activity.max(began).elapsed() >= MINIMUM_TIMEOUT {
+                    if !is_transient(&error)
+                        || last_activity.max(began).elapsed() >= MINIMUM_TIMEOUT
+                    {
                         return Err(error.into());
                     }
                 }
             }
-            tokio::time::sleep((began.elapsed() / 8).clamp(POLL_INTERVAL, SUBSTITUTE_WAIT)).await;
+            tokio::time::sleep((began.elapsed() / 8).clamp(POLL_INTERVAL, SUBSTITUTE_TIMEOUT))
+                .await;
         }
     }
 
@@ -203,20 +202,17 @@ fn too_few_copies(status: PinStatus) -> UploadError {
         status.complete(),
         status.min.max(1)
     );
-    let otherwise = if status.is_being_copied() {
+    let default_reason = if status.is_being_copied() {
         "members copy it too slowly"
     } else {
         "too few members are alive"
     };
 
-    let failed = status
-        .replicas
-        .into_iter()
-        .find(|copy| copy.state == "failed");
+    let failed = status.replicas.into_iter().find(|copy| copy.is_failed());
     let reason = failed.and_then(|copy| {
-        let advice = "'ipfs-kit cluster usage' shows whether the cluster is full";
         Some(format!(
-            "its holders cannot copy it, and {advice}. The member {} says: {}",
+            "its holders cannot copy it; check whether the cluster is full with \
+         `ipfs-kit cluster usage`. Member {} reports: {}",
             copy.peer, copy.reason?
         ))
     });
@@ -224,7 +220,7 @@ fn too_few_copies(status: PinStatus) -> UploadError {
         Kind::Conflict,
         format!(
             "a part has {counts}: {}",
-            reason.as_deref().unwrap_or(otherwise)
+            reason.as_deref().unwrap_or(default_reason)
         ),
     )
 }

@@ -28,6 +28,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 type Pieces = mpsc::Sender<io::Result<Bytes>>;
 
+/// Reads the requested blocks from local files, on a blocking thread.
 struct Reader {
     dag: Mutex<LocalDag>,
     /// The local cause of a broken request.
@@ -36,7 +37,7 @@ struct Reader {
 }
 
 impl Run<'_> {
-    /// Answers the node until it wants nothing more, and returns its last reply.
+    /// Sends the blocks that the node requests until it needs no more, and returns its last reply.
     pub(super) async fn supply(
         &self,
         dag: LocalDag,
@@ -85,6 +86,7 @@ impl Reader {
         }
     }
 
+    /// Writes the `wanted` blocks to `pieces` as a CAR.
     fn write(&self, wanted: &[String], pieces: &Pieces) -> Result<(), ContentError> {
         let last_sent = Cell::new(time::now());
         let send = |piece: Vec<u8>| {
@@ -116,6 +118,7 @@ impl Reader {
                 send(std::mem::take(&mut piece))?;
             }
         }
+
         if piece.is_empty() {
             Ok(())
         } else {

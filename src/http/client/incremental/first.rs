@@ -12,31 +12,34 @@ use crate::{
     http::model::AddEvent,
 };
 
-/// Opening a file costs as much as reading so many bytes.
-const OPENING_BYTES: u64 = 4_096;
+/// The cost of opening a file, as the number of bytes that can be read in that time.
+const OPEN_COST_BYTES: u64 = 4_096;
 /// An upload counts as a first one while the cache saves less than this fraction of its cost.
 const MIN_SAVING_DIVISOR: u64 = 100;
 
 impl Run<'_> {
+    /// Whether a plain add is cheaper, because the cache would save almost nothing.
     pub(super) async fn is_first(
         &self,
         terms: &UploadTerms,
         scan: &Scan,
         cache: &FileCache,
     ) -> bool {
-        if !self.how.is_local || terms.room.is_some() || self.options.only_hash {
+        if !self.incremental.is_local || terms.room.is_some() || self.options.only_hash {
             return false;
         }
 
         let cost = scan
             .bytes()
-            .saturating_add(scan.files.len() as u64 * OPENING_BYTES);
+            .saturating_add(scan.files.len() as u64 * OPEN_COST_BYTES);
         let known = scan
             .files
             .iter()
             .zip(&cache.known)
             .filter(|(_, hashed)| hashed.is_some());
-        let saving: u64 = known.map(|(file, _)| file.stamp.size + OPENING_BYTES).sum();
+        let saving: u64 = known
+            .map(|(file, _)| file.stamp.size + OPEN_COST_BYTES)
+            .sum();
         if saving <= cost / MIN_SAVING_DIVISOR {
             return true;
         }
@@ -54,6 +57,7 @@ impl Run<'_> {
         }
     }
 
+    /// Adds the files with a plain add, and fills the cache from its events.
     pub(super) async fn add_first(
         &self,
         scan: Scan,
@@ -68,9 +72,9 @@ impl Run<'_> {
         let mut learn = |event: &AddEvent| {
             // Names that are not UTF-8 cannot be told apart in events.
             if !event.name.contains(char::REPLACEMENT_CHARACTER)
-                && let Some(&at) = positions.get(event.name.as_bytes())
+                && let Some(&index) = positions.get(event.name.as_bytes())
             {
-                cache.known[at] = hashed(event);
+                cache.known[index] = hashed(event);
             }
         };
         let added = self

@@ -18,7 +18,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{AddOptions, Added, Client, ClientError, transport::ApiRequest, upload};
 use crate::{
-    base::{Kind, spawn_blocking, units::format_size},
+    base::{
+        Kind,
+        retry::{self, Retry},
+        spawn_blocking,
+        units::format_size,
+    },
     content::{
         self, ContentError, Walker,
         local::{FileCache, LocalDag, Scan, hash_missing},
@@ -28,15 +33,15 @@ use crate::{
 };
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-/// A token's rate limit may refuse some of an upload's many requests.
-const BUSY_PAUSE: Duration = Duration::from_secs(1);
-const BUSY_ATTEMPTS: u32 = 90;
+/// Attempts of a request that a token's rate limit refuses: about 90 seconds in all.
+const BUSY_ATTEMPTS: u32 = 60;
 /// With this much hashed, the cache is saved before the upload too, which may be interrupted.
 const EARLY_SAVE_BYTES: u64 = 8 << 20;
 
-/// What an incremental add has beside the options of a plain one.
+/// The options of an incremental add, in addition to those of a plain one.
 #[derive(Clone)]
 pub(crate) struct Incremental {
+    /// Where the CIDs of unchanged files are cached; `None` disables the cache.
     pub cache_folder: Option<PathBuf>,
     /// Reads every file, whatever the cache says.
     pub rehash: bool,
@@ -45,6 +50,7 @@ pub(crate) struct Incremental {
     pub request: UploadRequest,
 }
 
+/// The result of an incremental add.
 pub(crate) struct Uploaded {
     pub added: Added,
     /// Set if only the cluster has the content. The caller pins it, and then removes the pins of
@@ -63,8 +69,8 @@ impl From<Added> for Uploaded {
     }
 }
 
-/// Shared with the threads that read files. Hashing and sending each count as half of a byte's
-/// progress.
+/// The progress of an add, shared with the threads that read files. Hashing and sending each count
+/// for half of a byte's progress.
 #[derive(Default)]
 struct Meter {
     total: AtomicU64,
@@ -81,13 +87,14 @@ impl Meter {
             .min(self.total.load(Relaxed))
     }
 
-    /// For a plain add, which does both at once.
+    /// Sets the progress of a plain add, which hashes and sends at once.
     fn set(&self, bytes: u64) {
         self.total.fetch_max(bytes, Relaxed);
         self.hashed.store(bytes, Relaxed);
         self.sent.store(bytes, Relaxed);
     }
 
+    /// Fails if the add was cancelled.
     fn check(&self) -> Result<(), ContentError> {
         if self.cancelled.is_cancelled() {
             Err(stream_closed(()))
@@ -97,11 +104,12 @@ impl Meter {
     }
 }
 
+/// One incremental add in progress.
 struct Run<'a> {
     client: &'a Client,
     paths: &'a [PathBuf],
     options: &'a AddOptions,
-    how: &'a Incremental,
+    incremental: &'a Incremental,
     meter: Arc<Meter>,
 }
 
@@ -112,7 +120,7 @@ impl Client {
         &self,
         paths: &[PathBuf],
         options: &AddOptions,
-        how: &Incremental,
+        incremental: &Incremental,
         scan: Option<Scan>,
         mut progress: impl FnMut(u64),
     ) -> Result<Uploaded, ClientError> {
@@ -120,10 +128,10 @@ impl Client {
             client: self,
             paths,
             options,
-            how,
+            incremental,
             meter: Arc::default(),
         };
-        let _threads = run.meter.cancelled.clone().drop_guard();
+        let _cancel_on_drop = run.meter.cancelled.clone().drop_guard();
 
         let mut adding = Box::pin(run.add(scan));
         loop {
@@ -138,13 +146,13 @@ impl Client {
 impl Run<'_> {
     async fn add(&self, scan: Option<Scan>) -> Result<Uploaded, ClientError> {
         let Some(roots) = upload::named_roots(self.paths, self.options)? else {
-            return self.add_plainly().await;
+            return self.add_plain().await;
         };
-        let name = roots
-            .last()
-            .filter(|_| !self.options.wrap)
-            .map(|(_, name)| String::from_utf8_lossy(name));
-        let name = name.unwrap_or_default().into_owned();
+        let name = match roots.last() {
+            Some((_, name)) if !self.options.wrap => String::from_utf8_lossy(name).into_owned(),
+            _ => String::new(),
+        };
+
         let scan = match scan {
             Some(scan) => scan,
             None => self.scan(roots).await?,
@@ -154,7 +162,7 @@ impl Run<'_> {
         let mut request = UploadRequest {
             bytes: scan.bytes(),
             name: name.clone(),
-            ..self.how.request.clone()
+            ..self.incremental.request.clone()
         };
         let terms: UploadTerms = match self
             .call(|| self.request("/api/v1/uploads/terms").json(&request))
@@ -168,11 +176,14 @@ impl Run<'_> {
                 }
                 | ClientError::Malformed { .. },
             ) => {
-                tracing::info!("the daemon takes no incremental uploads, so all files are read");
-                return self.add_plainly().await;
+                tracing::info!(
+                    "the daemon does not support incremental uploads; reading all files"
+                );
+                return self.add_plain().await;
             }
             terms => terms?,
         };
+
         let &AddOptions {
             empty_dirs,
             wrap,
@@ -205,7 +216,7 @@ impl Run<'_> {
         if self.options.only_hash {
             return Ok(added.into());
         }
-        check_room(&dag, &terms)?;
+        check_capacity(&dag, &terms)?;
 
         request.bytes = dag.tsize;
         request.base = dag.previous_root().map(|root| root.to_string());
@@ -224,7 +235,7 @@ impl Run<'_> {
         })
     }
 
-    async fn add_plainly(&self) -> Result<Uploaded, ClientError> {
+    async fn add_plain(&self) -> Result<Uploaded, ClientError> {
         Ok(self
             .client
             .add_form(self.paths, self.options, None, |bytes| {
@@ -256,10 +267,11 @@ impl Run<'_> {
         import: content::AddOptions,
     ) -> Result<(Scan, FileCache), ClientError> {
         let paths = self.paths.to_vec();
-        let how = self.how.clone();
+        let incremental = self.incremental.clone();
         blocking(move || {
-            let mut cache = FileCache::load(how.cache_folder.as_deref(), &paths, &import, &scan);
-            if how.rehash {
+            let mut cache =
+                FileCache::load(incremental.cache_folder.as_deref(), &paths, &import, &scan);
+            if incremental.rehash {
                 cache.known.fill(None);
             }
             Ok((scan, cache))
@@ -267,6 +279,7 @@ impl Run<'_> {
         .await
     }
 
+    /// Hashes the files that the cache does not know, and builds the DAG.
     async fn build(
         &self,
         scan: Scan,
@@ -274,7 +287,7 @@ impl Run<'_> {
         import: content::AddOptions,
     ) -> Result<LocalDag, ClientError> {
         let meter = self.meter.clone();
-        let must_save = self.options.only_hash || self.how.rehash;
+        let must_save = self.options.only_hash || self.incremental.rehash;
         blocking(move || {
             let on_read = |bytes| {
                 meter.hashed.fetch_add(bytes, Relaxed);
@@ -300,15 +313,17 @@ impl Run<'_> {
         }
     }
 
+    /// Sends a request, and repeats it while the node is busy.
     async fn call<T: DeserializeOwned>(
         &self,
         request: impl Fn() -> ApiRequest,
     ) -> Result<T, ClientError> {
+        let mut retry = Retry::new(retry::SERVICE);
         for _ in 1..BUSY_ATTEMPTS {
             match self.client.send(request()).await {
                 Err(ClientError::Refused {
                     kind: Kind::Busy, ..
-                }) => tokio::time::sleep(BUSY_PAUSE).await,
+                }) => retry.wait().await,
                 reply => return reply?.json().await,
             }
         }
@@ -316,16 +331,18 @@ impl Run<'_> {
     }
 }
 
-fn check_room(dag: &LocalDag, terms: &UploadTerms) -> Result<(), ClientError> {
+/// Fails early if the cluster cannot store the DAG.
+fn check_capacity(dag: &LocalDag, terms: &UploadTerms) -> Result<(), ClientError> {
     let Some(room) = terms
         .room
         .filter(|room| dag.tsize > *room && dag.distinct_bytes() > *room)
     else {
         return Ok(());
     };
+
     let message = format!(
-        "the content is too large for this cluster: it has {}, and the members can keep {} with its number of copies. \
-         Add workers, or raise their `storage.max`",
+        "the content is too large for this cluster: it has {}, and the members can store {} with \
+         its number of copies. Add workers, or raise their `storage.max`",
         format_size(dag.distinct_bytes()),
         format_size(room)
     );
