@@ -28,13 +28,14 @@ const BATCH_BLOCKS: usize = 1024;
 const BATCH_LINKS: usize = 8192;
 /// Batches being stored while the next one is filled.
 const BATCHES_IN_FLIGHT: usize = 2;
-/// A background sync starts after each so many bytes, which shortens the sync at the end.
+/// Bytes between two background syncs, which shorten the sync at the end.
 const SYNC_BYTES: usize = 64 * 1024 * 1024;
 /// Roots of one request that are pinned at once, and so share a sync.
 pub(crate) const CONCURRENT_PINS: usize = 64;
 
 /// Stores blocks in batches.
 pub(super) struct BlockSink {
+    /// `None` if the add only computes hashes.
     blocks: Option<Blocks>,
     /// Protects the blocks from garbage collection until the root is pinned.
     _adding: Option<AddGuard>,
@@ -54,31 +55,29 @@ pub(super) struct BlockSink {
 impl BlockSink {
     pub(super) fn new(content: &Content, options: &AddOptions) -> Self {
         let blocks = (!options.only_hash).then(|| content.repo.blocks().clone());
-        let _adding = blocks.as_ref().map(Blocks::adding);
-        let batch = Vec::new();
-        let in_flight = VecDeque::new();
-        let syncs = content.syncs || options.pin || options.hold.is_some();
         BlockSink {
+            _adding: blocks.as_ref().map(Blocks::adding),
             blocks,
-            _adding,
-            batch,
+            batch: Vec::new(),
             bytes: 0,
             links: 0,
-            in_flight,
+            in_flight: VecDeque::new(),
             unsynced: 0,
-            syncs,
+            syncs: content.syncs || options.pin || options.hold.is_some(),
             count: 0,
         }
     }
 
-    pub(super) async fn put(&mut self, out: LinkedBlock) -> Result<(), ContentError> {
+    pub(super) async fn put(&mut self, linked: LinkedBlock) -> Result<(), ContentError> {
         self.count += 1;
         if self.blocks.is_none() {
             return Ok(());
         }
-        self.bytes += out.block.data().len();
-        self.links += out.links.len();
-        self.batch.push(out);
+
+        self.bytes += linked.block.data().len();
+        self.links += linked.links.len();
+        self.batch.push(linked);
+
         let full = self.bytes >= BATCH_BYTES
             || self.batch.len() >= BATCH_BLOCKS
             || self.links >= BATCH_LINKS;
@@ -92,20 +91,22 @@ impl BlockSink {
         let Some(blocks) = self.blocks.clone().filter(|_| !self.batch.is_empty()) else {
             return Ok(());
         };
+
         self.unsynced += bytes;
         if self.unsynced >= SYNC_BYTES {
             self.unsynced = 0;
             blocks.begin_sync();
         }
+
         let batch = std::mem::take(&mut self.batch);
         let put = blocks.begin_put(batch).await?;
         self.in_flight.push_back(Box::pin(put));
         self.wait_in_flight(BATCHES_IN_FLIGHT).await
     }
 
-    /// Waits until at most `most` batches are in flight.
-    async fn wait_in_flight(&mut self, most: usize) -> Result<(), ContentError> {
-        while self.in_flight.len() > most
+    /// Waits until at most `limit` batches are in flight.
+    async fn wait_in_flight(&mut self, limit: usize) -> Result<(), ContentError> {
+        while self.in_flight.len() > limit
             && let Some(put) = self.in_flight.pop_front()
         {
             put.await?;
@@ -124,13 +125,14 @@ impl BlockSink {
     }
 }
 
-/// Concurrent hash tasks.
+/// The number of chunks that are hashed concurrently.
 fn hash_concurrency() -> usize {
     std::thread::available_parallelism()
         .map_or(2, |n| n.get() + 1)
         .clamp(2, 16)
 }
 
+/// Turns a chunk into a leaf block.
 async fn hash(
     params: Arc<ImportParams>,
     chunk: Bytes,
@@ -160,26 +162,31 @@ pub(super) async fn import(
     } else {
         None
     };
+
+    // In the balanced layout, a single chunk is its own root.
     if second.is_none() && params.layout == Layout::Balanced {
         let (leaf, root) = hash(params.clone(), first.unwrap_or_default(), *attributes).await?;
         sink.put(leaf).await?;
         progress(root.size);
         return Ok(root);
     }
+
     let mut tree = TreeBuilder::new((**params).clone())?;
     let chunks = stream::iter(first.into_iter().chain(second).map(Ok)).chain(chunks);
     let mut leaves = chunks
         .map_ok(|chunk| hash(params.clone(), chunk, Attributes::default()))
         .try_buffered(hash_concurrency());
+
     let mut bytes = 0;
-    while let Some((out, root)) = leaves.try_next().await? {
-        sink.put(out).await?;
+    while let Some((leaf, root)) = leaves.try_next().await? {
+        sink.put(leaf).await?;
         bytes += root.size;
         progress(bytes);
         for node in tree.push(root)? {
             sink.put(node).await?;
         }
     }
+
     let (rest, root) = tree.finish(attributes)?;
     for node in rest {
         sink.put(node).await?;
@@ -222,29 +229,30 @@ impl Content {
     ) -> Result<Added, ContentError> {
         let params = Arc::new(options.params.clone());
         params.validate()?;
+
         let mut sink = BlockSink::new(self, &options);
         let progress = |bytes| report_progress(&options, "", bytes);
-        let kept = options.file_attributes(&Attributes::default());
+        let attributes = options.file_attributes(&Attributes::default());
         let root = import(
             &params,
-            &kept,
+            &attributes,
             split_chunks(source, params.chunker),
             &mut sink,
             progress,
         )
         .await?;
         sink.finish().await?;
+
         let FileRoot { cid, size, tsize } = root;
-        let path = String::new();
-        let attributes = Attributes::default();
         let added = Added {
-            path,
+            path: String::new(),
             cid,
             size,
             tsize,
             blocks: sink.count,
-            attributes,
+            attributes: Attributes::default(),
         };
+
         self.pin_or_hold(&root.cid, &options).await?;
         report_added(&options, &added).await;
         Ok(added)
@@ -286,6 +294,7 @@ impl Content {
         if options.only_hash {
             return Ok(());
         }
+
         if let Some(owner) = &options.hold {
             self.repo.pins().hold(owner, root).await?;
         }
@@ -297,6 +306,7 @@ impl Content {
         } else if options.hold.is_none() {
             self.list_added(&[*root]).await?;
         }
+
         self.announce(root).await;
         Ok(())
     }
@@ -308,23 +318,16 @@ impl Content {
         }
     }
 
-    /// As [`Content::announce`], within seconds: for one of many copies of content that others
-    /// provide already.
+    /// Like [`Content::announce`], but may be delayed by some seconds. For content that other nodes
+    /// already provide.
     pub(crate) async fn announce_later(&self, root: &Cid) {
         let Some(routing) = &self.routing else { return };
         routing.provide_later(root).await;
 
-        // Outside peers know no manifest, and search for its links.
+        // Peers outside the cluster do not know the manifest, and search for its links.
         if crate::dag::parts::is_manifest(root) {
-            for link in self
-                .repo
-                .blocks()
-                .links(root)
-                .await
-                .ok()
-                .flatten()
-                .unwrap_or_default()
-            {
+            let links = self.repo.blocks().links(root).await;
+            for link in links.ok().flatten().unwrap_or_default() {
                 routing.provide_later(&link).await;
             }
         }
@@ -340,10 +343,8 @@ impl Content {
 
 /// Reports progress, or drops the event while the queue is nearly full.
 pub(super) fn report_progress(options: &AddOptions, path: &str, bytes: u64) {
-    if let Some(events) = options
-        .events
-        .as_ref()
-        .filter(|_| options.news == AddEventFilter::All)
+    if let Some(events) = &options.events
+        && options.news == AddEventFilter::All
         && events.capacity() > 1
     {
         let _ = events.try_send(AddEvent::Progress {
@@ -355,10 +356,8 @@ pub(super) fn report_progress(options: &AddOptions, path: &str, bytes: u64) {
 
 /// Reports an added item; a dropped receiver is no error.
 pub(super) async fn report_added(options: &AddOptions, added: &Added) {
-    if let Some(events) = options
-        .events
-        .as_ref()
-        .filter(|_| options.news != AddEventFilter::Roots || !added.path.contains('/'))
+    if let Some(events) = &options.events
+        && (options.news != AddEventFilter::Roots || !added.path.contains('/'))
     {
         let _ = events.send(AddEvent::Added(Box::new(added.clone()))).await;
     }
@@ -386,12 +385,14 @@ mod tests {
             ..AddOptions::default()
         };
         let mut tree = content.add_tree(options).unwrap();
+
         let bytes = || stream::once(std::future::ready(Ok(Bytes::from_static(b"bytes"))));
         for path in ["z", "a", "folder/below"] {
             tree.file(path.as_bytes(), Attributes::default(), bytes())
                 .await
                 .unwrap();
         }
+
         let mut next = || match received.try_recv() {
             Ok(AddEvent::Added(added)) => Some((
                 added.path,
@@ -401,6 +402,7 @@ mod tests {
         };
         assert_eq!(next().map(|(path, _)| path), Some("folder/below".into()));
         assert_eq!(next(), None);
+
         tree.finish().await.unwrap();
         for path in ["z", "a", "folder"] {
             assert_eq!(next(), Some((path.into(), true)));
@@ -422,6 +424,7 @@ mod tests {
         for n in 0..600 {
             std::fs::write(files.join(format!("entry-{n:04}")), n.to_string()).unwrap();
         }
+
         let params = ImportParams {
             max_directory_links: 64,
             hamt_fanout: 16,

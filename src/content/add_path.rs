@@ -43,6 +43,7 @@ pub(super) async fn add_path(
 ) -> Result<Added, ContentError> {
     let (root, name) = fs_walk::root_of(path, options.dereference)?;
     let mut tree = content.add_tree(options.clone())?;
+
     let (sender, mut events) = mpsc::channel(READ_AHEAD);
     let walker = Walker::new(&root, &name, WalkOptions::new(&options, recursive));
     let reader = PathReader {
@@ -54,28 +55,30 @@ pub(super) async fn add_path(
             let _ = reader.sender.blocking_send(ReadEvent::Failed(error));
         }
     });
+
     while let Some(next) = events.recv().await {
         match next {
-            ReadEvent::Dir(path, found) => tree.dir(&path, found).await?,
+            ReadEvent::Dir(path, attributes) => tree.dir(&path, attributes).await?,
             ReadEvent::DirEnd(path) => tree.close(&path).await?,
-            ReadEvent::Symlink(path, found, target) => {
-                tree.symlink(&path, found, &target).await?;
+            ReadEvent::Symlink(path, attributes, target) => {
+                tree.symlink(&path, attributes, &target).await?;
             }
-            ReadEvent::File(path, found) => {
+            ReadEvent::File(path, attributes) => {
                 let chunks = FileChunks {
                     events: &mut events,
                     ended: false,
                 };
-                tree.chunks(&path, found, chunks).await?;
+                tree.chunks(&path, attributes, chunks).await?;
             }
             ReadEvent::Failed(error) => return Err(error),
             ReadEvent::Chunk(_) | ReadEvent::FileEnd => {}
         }
     }
+
     reading.await.map_err(ContentError::joined)?;
     let mut roots = tree.finish().await?;
     roots.pop().ok_or_else(|| ContentError::Internal {
-        what: "nothing was read".into(),
+        what: "the add produced no root".into(),
     })
 }
 
@@ -93,6 +96,7 @@ impl Stream for FileChunks<'_> {
         if self.ended {
             return Poll::Ready(None);
         }
+
         let event = ready!(self.events.poll_recv(cx));
         self.ended = !matches!(event, Some(ReadEvent::Chunk(_)));
         Poll::Ready(match event {
@@ -100,7 +104,7 @@ impl Stream for FileChunks<'_> {
             Some(ReadEvent::FileEnd) => None,
             Some(ReadEvent::Failed(error)) => Some(Err(error)),
             _ => Some(Err(ContentError::Internal {
-                what: "the reading thread ended".into(),
+                what: "the reader thread exited in the middle of a file".into(),
             })),
         })
     }
@@ -118,6 +122,7 @@ impl From<ContentError> for ReadError {
     }
 }
 
+/// The reading thread: turns a walk of the file system into [`ReadEvent`]s.
 struct PathReader {
     sender: mpsc::Sender<ReadEvent>,
     chunking: Chunking,
@@ -131,39 +136,41 @@ impl PathReader {
     }
 
     fn read(&self, mut walker: Walker) -> Result<(), ReadError> {
-        while let Some(found) = walker.step()? {
-            match found {
-                WalkEvent::Dir(name, found) => self.send(ReadEvent::Dir(name, found))?,
+        while let Some(event) = walker.step()? {
+            match event {
+                WalkEvent::Dir(name, attributes) => self.send(ReadEvent::Dir(name, attributes))?,
                 WalkEvent::DirEnd(name) => self.send(ReadEvent::DirEnd(name))?,
-                WalkEvent::Symlink(name, found, target) => {
-                    self.send(ReadEvent::Symlink(name, found, target))?
+                WalkEvent::Symlink(name, attributes, target) => {
+                    self.send(ReadEvent::Symlink(name, attributes, target))?
                 }
-                WalkEvent::File(name, found, path, size) => {
+                WalkEvent::File(name, attributes, path, size) => {
                     let file = walker.open(&path)?;
-                    self.send(ReadEvent::File(name, found))?;
-                    self.file(file, &path, size)?;
+                    self.send(ReadEvent::File(name, attributes))?;
+                    self.send_chunks(file, &path, size)?;
                 }
             }
         }
         Ok(())
     }
 
-    fn file(&self, mut file: File, path: &Path, size: u64) -> Result<(), ReadError> {
+    fn send_chunks(&self, mut file: File, path: &Path, size: u64) -> Result<(), ReadError> {
         // Fixed-size chunks are read directly, without a copy; other chunkers split larger reads.
         let (piece_bytes, mut chunker) = match self.chunking {
             Chunking::Size(size) => (size, None),
             other => (READ_BYTES, Some(Chunker::new(other))),
         };
-        let mut left = size;
+
+        let mut remaining = size;
         loop {
             // One byte above the expected rest detects the end of the file without another buffer.
-            let capacity = left
+            let capacity = remaining
                 .saturating_add(1)
                 .clamp(4096, piece_bytes.max(4096) as u64) as usize;
             let mut piece = Vec::with_capacity(capacity.min(piece_bytes));
             let reading = (&mut file).take(piece_bytes as u64).read_to_end(&mut piece);
             let read = reading.map_err(|error| ContentError::io(path, error))?;
-            left = left.saturating_sub(read as u64);
+            remaining = remaining.saturating_sub(read as u64);
+
             match &mut chunker {
                 None if read > 0 => self.send(ReadEvent::Chunk(piece.into()))?,
                 None => {}
@@ -174,6 +181,7 @@ impl PathReader {
                     }
                 }
             }
+
             if read < piece_bytes {
                 if let Some(last) = chunker.and_then(Chunker::finish) {
                     self.send(ReadEvent::Chunk(last))?;

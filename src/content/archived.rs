@@ -18,17 +18,17 @@ use crate::{
     store::{Pin, PinKind},
 };
 
-/// The most paths that are named for a root.
+/// Maximum incomplete paths reported for one root.
 const MAX_PATHS: usize = 100;
-/// The most blocks that are read for the paths of all roots. Beyond that, a folder stands for what
-/// it lacks.
+/// Maximum folders read to find the paths of all roots. Beyond that, a folder is reported instead
+/// of its incomplete entries.
 const MAX_PATH_READS: usize = 2_000;
 const MAX_PATH_BYTES: usize = 4_096;
 
-/// Content of which blocks are missing.
+/// Content with missing blocks.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Incomplete {
-    /// Its root
+    /// The root CID
     pub cid: String,
     /// The name of its pin; `cluster` for a copy of a cluster pin, `files` for the files tree
     pub name: Option<String>,
@@ -39,7 +39,7 @@ pub(crate) struct Incomplete {
 }
 
 impl Incomplete {
-    /// A line that begins with `label`, and one for each path.
+    /// Formats a report: one line that begins with `label`, then one for each path.
     pub(crate) fn describe(&self, label: &str) -> String {
         let name = self
             .name
@@ -52,34 +52,38 @@ impl Incomplete {
         lines.extend(
             paths.map(|path| format!("  missing {}", path.replace(char::is_control, "\u{fffd}"))),
         );
-        lines.extend(self.has_more.then(|| "  and more".to_owned()));
+        if self.has_more {
+            lines.push("  and more".to_owned());
+        }
         lines.join("\n")
     }
 }
 
-/// See [`Content::branches_outside`].
+/// The result of [`Content::branches_outside`].
 #[derive(Default)]
 pub(crate) struct Branches {
+    /// The DAGs that are partly in the tier.
     pub roots: CidSet,
+    /// The branch blocks of these DAGs that are not in the tier.
     pub blocks: Vec<Cid>,
 }
 
-/// The blocks that make a DAG incomplete.
+/// Which missing blocks make a DAG count as incomplete.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lack {
     Any,
-    /// Those of damaged packs, and not those that were never fetched.
+    /// Only blocks lost with a damaged pack, not blocks that were never fetched.
     InDamagedPack,
 }
 
 impl Content {
-    /// Those of these pins that lack blocks.
+    /// Reports each of `pins` that has missing blocks.
     pub(crate) async fn incomplete(
         &self,
         pins: &[Pin],
         lack: Lack,
     ) -> Result<Vec<Incomplete>, ContentError> {
-        let mut search = LackSearch::new(self, lack);
+        let mut search = MissingSearch::new(self, lack);
         let mut found = Vec::new();
         for pin in pins {
             if search.is_incomplete(pin).await? {
@@ -97,11 +101,11 @@ impl Content {
         Ok(found)
     }
 
-    /// Fetches what kept DAGs have lost in damaged packs, as far as peers have it within `limit`
-    /// for a block.
-    pub(crate) async fn heal_archived(&self, limit: Duration) -> Result<(), ContentError> {
-        let repairing = self.for_purpose(Purpose::Repair).with_timeout(limit);
-        let mut search = LackSearch::new(self, Lack::InDamagedPack);
+    /// Fetches from peers the blocks that pinned and held DAGs have lost in damaged packs.
+    /// `timeout` applies to each block.
+    pub(crate) async fn heal_archived(&self, timeout: Duration) -> Result<(), ContentError> {
+        let repairing = self.for_purpose(Purpose::Repair).with_timeout(timeout);
+        let mut search = MissingSearch::new(self, Lack::InDamagedPack);
 
         let mut pages = self.kept_roots();
         while self.repo.blocks().has_broken()
@@ -120,15 +124,15 @@ impl Content {
                     PinKind::Direct => source.claim(&pin.cid).await.map(drop),
                 };
                 if let Err(error) = fetched {
-                    tracing::debug!(root = %pin.cid, %error, "archived content is not repaired");
+                    tracing::debug!(root = %pin.cid, %error, "failed to repair archived content");
                 }
             }
         }
         Ok(self.repo.blocks().sync().await?)
     }
 
-    /// Those of these DAGs of which a tier has blocks, but not all that have links, and the latter
-    /// blocks.
+    /// Finds the DAGs that have blocks in a tier but also branches (blocks with links) outside it.
+    /// `is_in_tier` is called with a pack's ID.
     pub(crate) async fn branches_outside(
         &self,
         roots: &[Cid],
@@ -187,7 +191,7 @@ impl Content {
         Ok(found)
     }
 
-    /// How many of the blocks in `set`, which has their [`by_hash`] CIDs, these pins reach.
+    /// Counts the blocks of `set` that `pins` reach. `set` contains [`by_hash`] CIDs.
     pub(crate) async fn count_reached(
         &self,
         pins: &[Pin],
@@ -207,13 +211,14 @@ impl Content {
     }
 }
 
-/// One CID for all that name the same stored block.
+/// The raw CID of the same hash, which is equal for all CIDs that name one stored block.
 pub(crate) fn by_hash(cid: &Cid) -> Cid {
     Cid::new_v1(crate::base::Codec::Raw.code(), *cid.hash())
 }
 
-struct LackSearch {
-    /// Offline.
+/// Searches DAGs for missing blocks, and remembers the results of shared subtrees.
+struct MissingSearch {
+    /// An offline handle, so that the search fetches nothing.
     content: Content,
     reader: StoredBlocks,
     search: DagSearch<()>,
@@ -221,9 +226,9 @@ struct LackSearch {
     reads_left: usize,
 }
 
-impl LackSearch {
+impl MissingSearch {
     fn new(content: &Content, lack: Lack) -> Self {
-        LackSearch {
+        MissingSearch {
             content: content.offline(),
             reader: StoredBlocks::new(content).ignoring(is_invalid_block),
             search: DagSearch::new(1),
@@ -256,12 +261,12 @@ impl LackSearch {
         Ok(!self.search.below(root, inspect).await?.is_empty())
     }
 
-    /// The deepest paths that lack blocks, by name; one more than [`MAX_PATHS`] at most.
+    /// The deepest paths with missing blocks, sorted by name. Stops at one more than [`MAX_PATHS`].
     async fn paths_below(&mut self, root: Cid) -> Result<Vec<String>, ContentError> {
-        let mut open = vec![(root, root.to_string())];
+        let mut stack = vec![(root, root.to_string())];
         let mut paths = Vec::new();
         while paths.len() <= MAX_PATHS
-            && let Some((cid, path)) = open.pop()
+            && let Some((cid, path)) = stack.pop()
         {
             let mut entries = Vec::new();
             if self.reads_left > 0
@@ -286,7 +291,7 @@ impl LackSearch {
             if lacking.is_empty() {
                 paths.push(path);
             }
-            open.extend(lacking.into_iter().rev());
+            stack.extend(lacking.into_iter().rev());
         }
         Ok(paths)
     }

@@ -34,7 +34,7 @@ impl BlockReader {
     pub(crate) fn fetch_ahead(&self, cid: Cid) -> Option<AbortOnDropHandle<()>> {
         let session = self.0.unpaced_session()?;
         let source = self.0.without_prefetch();
-        // The reader meets every error itself.
+        // Errors are ignored: the reader gets them again when it reaches the block.
         Some(session.spawn("fetch ahead", async move {
             drop(source.fetch_ahead(&cid).await)
         }))

@@ -17,8 +17,8 @@ use futures::{FutureExt, StreamExt, stream, stream::BoxStream};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use self::member::Keeping;
 pub(super) use self::member::MemberState;
+use self::member::StoragePolicy;
 use super::{
     ContentError, Throttle,
     prefetch::{BlockPrefetch, Follow},
@@ -57,16 +57,37 @@ pub(crate) struct BlockSource {
     request: Option<Arc<str>>,
     throttle: Option<Arc<Throttle>>,
     prefetch: Option<Arc<BlockPrefetch>>,
-    /// The bytes fetched so far, and their limit.
-    fetched: Option<Arc<(AtomicU64, u64)>>,
+    fetch_limit: Option<Arc<FetchLimit>>,
     /// Set if fetched blocks go to the disk cache in place of the store.
     reader: Option<ReaderId>,
     listing: Option<Arc<Listing>>,
+    /// Set on a member of a cluster.
     member: Option<Arc<MemberState>>,
-    keeping: Keeping,
+    storage: StoragePolicy,
 }
 
-/// Where the root is listed once a block of it is fetched into the store.
+/// A limit on the bytes that the clones of a source fetch together.
+struct FetchLimit {
+    fetched: AtomicU64,
+    limit: u64,
+}
+
+impl FetchLimit {
+    /// Counts fetched bytes, and fails once they exceed the limit.
+    fn charge(&self, bytes: u64) -> Result<(), DagError> {
+        let count = self.fetched.fetch_add(bytes, Ordering::Relaxed) + bytes;
+        if count > self.limit {
+            return Err(DagError::TooLarge {
+                what: "bytes fetched ahead",
+                count,
+                limit: self.limit,
+            });
+        }
+        Ok(())
+    }
+}
+
+/// The list that records the root once one of its blocks is fetched into the store.
 struct Listing {
     pins: Pins,
     list: RootList,
@@ -81,21 +102,20 @@ impl BlockSource {
         timeout: Duration,
         request: Option<Arc<str>>,
     ) -> Self {
-        let (session, throttle, prefetch, fetched) = Default::default();
         BlockSource {
             blocks,
             exchange,
-            session,
+            session: Arc::default(),
             root,
             timeout,
             request,
-            throttle,
-            prefetch,
-            fetched,
+            throttle: None,
+            prefetch: None,
+            fetch_limit: None,
             reader: None,
             listing: None,
             member: None,
-            keeping: Keeping::Needed,
+            storage: StoragePolicy::Required,
         }
     }
 
@@ -140,25 +160,25 @@ impl BlockSource {
             Ok::<(), StoreError>(())
         };
         if let Err(error) = Box::pin(writing).await {
-            tracing::warn!(%error, "the roots of fetched content cannot be listed");
+            tracing::warn!(%error, "failed to record the root of fetched content");
         }
     }
 
-    /// The same source for a caller that only passes the bytes on, and relies on no block being
+    /// The same source for a caller that only passes the bytes on, and does not need blocks to be
     /// stored.
     pub(super) fn caching(self) -> Self {
         BlockSource {
             reader: self.blocks.disk_cache().map(|cache| cache.reader()),
-            keeping: Keeping::Optional,
+            storage: StoragePolicy::Optional,
             ..self
         }
     }
 
-    /// The same source for a caller that relies on no block being stored. Only those of large
-    /// cluster pins are not.
+    /// The same source for a caller that does not need blocks to be stored. They still are, unless
+    /// they belong to a large cluster pin.
     pub(super) fn reading(self) -> Self {
         BlockSource {
-            keeping: Keeping::Usual,
+            storage: StoragePolicy::Expected,
             ..self
         }
     }
@@ -170,7 +190,10 @@ impl BlockSource {
     /// The same source, which fails once it has fetched more than `bytes`.
     pub(super) fn with_fetch_limit(self, bytes: u64) -> Self {
         BlockSource {
-            fetched: Some(Arc::new((AtomicU64::new(0), bytes))),
+            fetch_limit: Some(Arc::new(FetchLimit {
+                fetched: AtomicU64::new(0),
+                limit: bytes,
+            })),
             ..self
         }
     }
@@ -203,12 +226,12 @@ impl BlockSource {
         }
     }
 
-    /// The limit of its throttle, in bytes a second.
+    /// The throttle's limit, in bytes per second.
     pub(super) fn rate(&self) -> Option<u64> {
         self.throttle.as_ref()?.pace.rate()
     }
 
-    /// The session, once a block was missing, unless blocks have to come at a pace.
+    /// The exchange session. `None` until a block was missing, and for a throttled source.
     pub(crate) fn unpaced_session(&self) -> Option<&Session> {
         self.session
             .get()
@@ -225,35 +248,37 @@ impl BlockSource {
     /// The block's bytes. The caller may decode them at once: that is announced to [`heavy`].
     pub(crate) async fn get(&self, cid: &Cid) -> Result<Bytes, ContentError> {
         let bytes = self.get_sized(cid, None).await?;
-        if self.is_transient() {
+        if self.is_passing_through() {
             self.blocks.transit().mark_read(cid);
         }
         Ok(bytes)
     }
 
+    /// Reads or fetches a block. `declared` is its size according to its parent, for the throttle.
     async fn get_sized(&self, cid: &Cid, declared: Option<u64>) -> Result<Bytes, ContentError> {
         cid::admit(cid)?;
         let bytes = match self.blocks.get(cid).await {
             Ok(Some(bytes)) => bytes,
             Ok(None) if self.blocks.disk_cache().is_some() => {
-                Box::pin(self.get_by_cache(cid, declared)).await?
+                Box::pin(self.get_through_cache(cid, declared)).await?
             }
             Ok(None) => self.fetch(cid, declared).await?,
             Err(damage @ StoreError::Tier { kind, .. })
                 if kind == Kind::Corrupt || self.blocks.is_broken(cid) =>
             {
-                let hasty = BlockSource {
+                let repair_source = BlockSource {
                     timeout: self.timeout.min(REPAIR_TIMEOUT),
                     listing: None,
                     member: None,
                     ..self.clone()
                 };
-                Box::pin(hasty.fetch(cid, declared))
+                Box::pin(repair_source.fetch(cid, declared))
                     .await
                     .map_err(|_| damage)?
             }
             Err(error) => return Err(error.into()),
         };
+
         self.count(bytes.len() as u64);
         heavy::step(dag::decoding_cost(cid, &bytes)).await;
         if let Some(member) = &self.member {
@@ -276,21 +301,29 @@ impl BlockSource {
     /// Reads a block that is not stored from the disk cache, or fetches it. Unless this source is
     /// [`caching`](BlockSource::caching), the block is stored in both cases, as it would be without
     /// a cache.
-    async fn get_by_cache(&self, cid: &Cid, declared: Option<u64>) -> Result<Bytes, ContentError> {
+    async fn get_through_cache(
+        &self,
+        cid: &Cid,
+        declared: Option<u64>,
+    ) -> Result<Bytes, ContentError> {
         let Some(cache) = self.blocks.disk_cache() else {
             return self.fetch(cid, declared).await;
         };
+
         let bytes = match cache.get(cid, self.reader).await {
-            Some(bytes) if self.may_pass() && Box::pin(self.passes_by_block(cid, &bytes)).await => {
+            Some(bytes) => {
+                if self.may_pass_through() {
+                    Box::pin(self.decide_by_block(cid, &bytes)).await;
+                }
                 bytes
             }
-            Some(bytes) => bytes,
             None => {
                 let _expected = self.reader.map(|reader| cache.expect(cid, reader));
                 self.fetch(cid, declared).await?
             }
         };
-        if self.reader.is_none() && !self.is_transient() {
+
+        if self.reader.is_none() && !self.is_passing_through() {
             self.store(cid, &bytes).await?;
         }
         Ok(bytes)
@@ -301,11 +334,13 @@ impl BlockSource {
         if cid == empty_dir().cid() || self.blocks.has(cid).await? {
             return Ok(());
         }
+
         heavy::step(dag::decoding_cost(cid, bytes)).await;
         let block = dag::with_links(
             Block::verify(*cid, bytes.clone())?,
             dag::links(cid, bytes).ok(),
         )?;
+
         self.list_root().await;
         match self.blocks.put(vec![block]).await {
             Err(StoreError::Limit { .. } | StoreError::Full { .. }) if self.exchange.is_some() => {
@@ -317,15 +352,17 @@ impl BlockSource {
 
     /// Fetches a block to where this source's reader will find it, and returns its size in bytes.
     pub(super) async fn fetch_ahead(&self, cid: &Cid) -> Result<u64, ContentError> {
-        if self.may_pass() && !self.blocks.has(cid).await? {
+        if self.may_pass_through() && !self.blocks.has(cid).await? {
             let bytes = self.get_sized(cid, None).await?;
-            if self.is_transient() {
+            if self.is_passing_through() {
                 return Ok(bytes.len() as u64);
             }
         }
+
         if self.reader.is_none() {
             return self.claim(cid).await;
         }
+
         if self.blocks.served_size(cid).await.is_none()
             && self.get(cid).await? == empty_dir().data()
         {
@@ -362,31 +399,20 @@ impl BlockSource {
             }
         };
 
-        if let Some(&(ref fetched, limit)) = self.fetched.as_deref() {
-            let count =
-                fetched.fetch_add(bytes.len() as u64, Ordering::Relaxed) + bytes.len() as u64;
-            if count > limit {
-                return Err(DagError::TooLarge {
-                    what: "bytes fetched ahead",
-                    count,
-                    limit,
-                }
-                .into());
-            }
+        if let Some(limit) = &self.fetch_limit {
+            limit.charge(bytes.len() as u64)?;
         }
         Ok(bytes)
     }
 
     /// Lists the root before its block is stored, if it is to be reclaimed.
     async fn release_ahead(&self, cid: &Cid) {
-        if let Some(listing) = self
-            .listing
-            .as_ref()
-            .filter(|listing| listing.list == RootList::Released)
+        if let Some(listing) = &self.listing
+            && listing.list == RootList::Released
             && *cid == self.root
             && let Err(error) = Box::pin(listing.pins.release_ahead(self.root)).await
         {
-            tracing::warn!(%error, "the roots of fetched content cannot be listed");
+            tracing::warn!(%error, "failed to record the root of fetched content");
         }
     }
 
@@ -395,6 +421,7 @@ impl BlockSource {
             .get_or_init(|| exchange.session_of(&self.root, self.request.clone()))
     }
 
+    /// Requests a block in `session`, within the timeout and the throttle.
     async fn receive(
         &self,
         session: &Session,
@@ -402,16 +429,12 @@ impl BlockSource {
         declared: Option<u64>,
     ) -> Result<Bytes, ContentError> {
         let fetch = async { session.get_within(cid, self.timeout).await };
-        Ok(
-            match self
-                .throttle
-                .as_ref()
-                .filter(|throttle| throttle.pace.is_limited())
-            {
-                Some(throttle) => Box::pin(throttle.run(declared, fetch)).await?,
-                None => fetch.await?,
-            },
-        )
+        match &self.throttle {
+            Some(throttle) if throttle.pace.is_limited() => {
+                Ok(Box::pin(throttle.run(declared, fetch)).await?)
+            }
+            _ => Ok(fetch.await?),
+        }
     }
 
     /// Fetches a block if needed, protects it from running garbage collections, and returns its
@@ -426,17 +449,19 @@ impl BlockSource {
         cid: &Cid,
         declared: Option<u64>,
     ) -> Result<u64, ContentError> {
-        // Only a pack that is found lost matters: its blocks are then absent. An outage is no
-        // reason to fetch them.
+        // Called for its effect: if the block's pack turns out to be lost, its blocks become
+        // absent. A mere outage of the tier is no reason to fetch them.
         self.blocks.is_in_doubt(cid).await?;
         if let Some(bytes) = self.blocks.claim(cid) {
             return Ok(bytes.into());
         }
+
         let bytes = self.get_sized(cid, declared).await?;
         if self.blocks.has_archive() {
             // The exchange does not report why a block found no space.
             Box::pin(self.store(cid, &bytes)).await?;
         }
+
         match self.blocks.claim(cid) {
             Some(bytes) => Ok(bytes.into()),
             None if cid == empty_dir().cid() => Ok(0),
@@ -468,6 +493,7 @@ impl BlockSource {
             if self.prefetch.is_some() {
                 self.count(self.blocks.size(cid).await?.unwrap_or(0).into());
             }
+
             // A walk of a DAG that is stored whole should need the index only.
             if let Some(member) = &self.member
                 && !links.is_empty()
@@ -479,11 +505,13 @@ impl BlockSource {
             }
             return Ok(links);
         }
+
         if self.exchange.is_none() && self.blocks.is_broken(cid) {
             return Err(ContentError::NotFoundOffline {
                 cid: Box::new(*cid),
             });
         }
+
         // Not stored, or stored under another codec.
         let bytes = self.get(cid).await?;
         Ok(dag::links(cid, &bytes)?)
@@ -512,6 +540,7 @@ where
             let _ = errors.send(Err(error)).await;
         }
     };
+
     stream::select(
         ReceiverStream::new(receiver),
         run.into_stream().filter_map(|()| std::future::ready(None)),

@@ -69,13 +69,15 @@ impl Content {
         format: BlockFormat,
     ) -> Result<Cid, ContentError> {
         self.check_supplied_size(data.len())?;
-        let v0 =
+
+        let is_v0 =
             format.version == 0 && format.codec == Codec::DagPb && format.hash == Hash::Sha2_256;
-        let block = if v0 {
+        let block = if is_v0 {
             Block::new_v0(data)?
         } else {
             Block::new(format.codec, format.hash, data)?
         };
+
         let cid = *block.cid();
         let links = dag::links(block.cid(), block.data()).ok();
         self.repo
@@ -91,6 +93,7 @@ impl Content {
         if !pin {
             self.list_added(cids).await?;
         }
+
         let commit = |cid: Cid| async move {
             if pin {
                 self.pin(&cid, PinKind::Recursive, None).await?;
@@ -114,25 +117,26 @@ impl Content {
         cids: &[Cid],
         force: bool,
     ) -> Result<Vec<Result<(), ContentError>>, ContentError> {
-        let mut here = Vec::with_capacity(cids.len());
+        let mut present = Vec::with_capacity(cids.len());
         for cid in cids {
             heavy::step(0).await;
-            here.push(self.repo.blocks().served_size(cid).await.is_some());
+            present.push(self.repo.blocks().served_size(cid).await.is_some());
             if let Some(cache) = self.repo.blocks().disk_cache() {
                 cache.remove(cid).await;
             }
         }
+
         let kept = self.remove_unless_kept(cids.to_vec()).await?;
-        let outcome = |(cid, here): (&Cid, bool)| match kept.get(cid.hash()) {
+        let outcome = |(cid, present): (&Cid, bool)| match kept.get(cid.hash()) {
             Some(why) => Err(ContentError::StillKept {
                 cid: Box::new(*cid),
                 why: why.clone(),
             }),
-            None if here || force => Ok(()),
+            None if present || force => Ok(()),
             None => Err(ContentError::NotFoundOffline {
                 cid: Box::new(*cid),
             }),
         };
-        Ok(cids.iter().zip(here).map(outcome).collect())
+        Ok(cids.iter().zip(present).map(outcome).collect())
     }
 }

@@ -6,7 +6,7 @@ use super::{Content, ContentError};
 use crate::base::Cid;
 
 impl Content {
-    /// The buckets that have blocks of a DAG in place of this node's disk. It sends no request.
+    /// The buckets that hold archived blocks of a DAG. Sends no request to them.
     pub(crate) async fn buckets_of(&self, root: Cid) -> Result<BTreeSet<String>, ContentError> {
         let blocks = self.repo.blocks();
         let mut found = BTreeSet::new();

@@ -27,13 +27,13 @@ use crate::{
 /// Approximate size of the buffers in which an archive is sent.
 const PIECE_BYTES: usize = 256 * 1024;
 /// Blocks above this size are sent as they are, without a copy into the buffer.
-const WHOLE_BYTES: usize = 32 * 1024;
+const MAX_COPIED_BYTES: usize = 32 * 1024;
 /// Blocks read ahead of the one being sent.
-const AHEAD: usize = 32;
+const READ_AHEAD_BLOCKS: usize = 32;
 /// Sections are hashed and stored in batches of at most this many bytes or blocks.
 const BATCH_BYTES: u64 = 1024 * 1024;
 const BATCH_BLOCKS: usize = 1024;
-/// A background sync starts after each so many bytes, which shortens the sync at the end.
+/// Bytes between two background syncs, which shorten the sync at the end.
 const SYNC_BYTES: u64 = 32 * 1024 * 1024;
 /// Batches being hashed or stored while the next one is read.
 pub(super) const CONCURRENT_BATCHES: usize = 8;
@@ -59,13 +59,15 @@ impl Content {
         } else {
             source.with_prefetch(root, Follow::Links)
         };
+
         channel_stream(4, move |sender| async move {
-            let mut out = BytesMut::with_capacity(PIECE_BYTES + WHOLE_BYTES);
+            let mut out = BytesMut::with_capacity(PIECE_BYTES + MAX_COPIED_BYTES);
             out.put_slice(&car::header(&[root]));
+
             let mut blocks = ExportedBlocks::new(source, root, options);
             while let Some((cid, data)) = blocks.next().await? {
                 out.put_slice(&car::section_head(&cid, data.len()));
-                if data.len() <= WHOLE_BYTES {
+                if data.len() <= MAX_COPIED_BYTES {
                     out.put_slice(&data);
                 } else {
                     sender
@@ -81,6 +83,7 @@ impl Content {
                         .map_err(stream_closed)?;
                 }
             }
+
             if !out.is_empty() {
                 sender.send(Ok(out.freeze())).await.map_err(stream_closed)?;
             }
@@ -90,14 +93,11 @@ impl Content {
 
     /// Starts an import of archives.
     pub fn import(&self) -> CarImport {
-        let roots = Vec::new();
-        let seen = CidSet::default();
-        let stats = ImportStats::default();
         CarImport {
             content: self.clone(),
-            roots,
-            seen,
-            stats,
+            roots: Vec::new(),
+            seen: CidSet::default(),
+            stats: ImportStats::default(),
             adding: self.repo.blocks().adding(),
         }
     }
@@ -120,7 +120,7 @@ impl ExportedBlocks {
             source,
             partial: options.partial,
             walk,
-            ahead: Arc::new(Semaphore::new(AHEAD)),
+            ahead: Arc::new(Semaphore::new(READ_AHEAD_BLOCKS)),
         }
     }
 
@@ -150,7 +150,7 @@ impl ExportedBlocks {
     }
 
     fn read_ahead(&mut self) {
-        for (cid, started) in self.walk.upcoming(AHEAD, Option::is_none) {
+        for (cid, started) in self.walk.upcoming(READ_AHEAD_BLOCKS, Option::is_none) {
             let Ok(permit) = self.ahead.clone().try_acquire_owned() else {
                 break;
             };
@@ -169,7 +169,7 @@ impl ExportedBlocks {
 pub struct ImportStats {
     /// Blocks, with duplicates.
     pub blocks: u64,
-    /// Their bytes.
+    /// Total size of these blocks.
     pub bytes: u64,
 }
 
@@ -191,7 +191,8 @@ impl CarImport {
     ) -> Result<(), ContentError> {
         let content = self.content.clone();
         let stored = batches(pieces).map_ok(|batch| {
-            let (content, blocks) = (&content, content.repo.blocks().clone());
+            let content = &content;
+            let blocks = content.repo.blocks().clone();
             async move {
                 let Batch {
                     roots,
@@ -200,6 +201,7 @@ impl CarImport {
                     after,
                 } = batch;
                 content.check_sections(&sections, after)?;
+
                 let stats = ImportStats {
                     blocks: sections.len() as u64,
                     bytes,
@@ -211,10 +213,12 @@ impl CarImport {
                 Ok::<_, ContentError>((roots, stats))
             }
         });
+
         let mut stored = std::pin::pin!(stored.try_buffered(CONCURRENT_BATCHES));
         while let Some((roots, stats)) = stored.try_next().await? {
             self.roots
                 .extend(roots.into_iter().filter(|root| self.seen.insert(root)));
+
             if (self.stats.bytes + stats.bytes) / SYNC_BYTES > self.stats.bytes / SYNC_BYTES {
                 self.content.repo.blocks().begin_sync();
             }
@@ -239,6 +243,7 @@ impl CarImport {
 }
 
 impl Content {
+    /// Fails if a section is larger than a supplied block may be.
     fn check_sections(
         &self,
         sections: &[Section],
@@ -254,10 +259,7 @@ impl Content {
 
     /// Pins an imported root if its whole DAG is stored, without asking the network.
     pub async fn pin_local(&self, root: &Cid) -> Result<(), ContentError> {
-        let _kept = (
-            self.repo.pins().under_way(root),
-            self.repo.blocks().adding(),
-        );
+        let _guards = self.guard_fetch(root);
         fetch_all(
             &self.source(*root).offline(),
             *root,
@@ -265,6 +267,7 @@ impl Content {
             &PinProgress::default(),
         )
         .await?;
+
         self.repo.blocks().sync().await?;
         self.repo.pins().add(root, PinKind::Recursive, None).await?;
         self.announce(root).await;
@@ -272,6 +275,7 @@ impl Content {
     }
 }
 
+/// Consecutive sections of an archive, which are hashed and stored together.
 #[derive(Default)]
 pub(super) struct Batch {
     roots: Vec<Cid>,
@@ -302,6 +306,7 @@ pub(super) fn batches(
                 let Some(car) = &mut reader else {
                     return Ok(None);
                 };
+
                 while let Some(item) = car.next_item() {
                     match item {
                         Item::Roots(roots) => batch.roots = roots,
@@ -315,6 +320,7 @@ pub(super) fn batches(
                         return Ok(Some((batch, (pieces, reader, last, failure))));
                     }
                 }
+
                 // Sections before the error are complete and are returned first.
                 match failure {
                     Some(error) if batch.sections.is_empty() => {
@@ -323,6 +329,7 @@ pub(super) fn batches(
                     Some(_) => return Ok(Some((batch, (pieces, reader, last, failure)))),
                     None => {}
                 }
+
                 failure = match pieces.next().await {
                     Some(Ok(piece)) => car.feed(piece).err().map(ContentError::from),
                     Some(Err(error)) => Some(ContentError::Input(error)),

@@ -74,6 +74,7 @@ fn order(archive: &[u8]) -> Vec<Cid> {
     let mut reader = CarReader::new();
     reader.feed(Bytes::copy_from_slice(archive)).unwrap();
     reader.finish().unwrap();
+
     let mut out = Vec::new();
     while let Some(item) = reader.next_item() {
         if let Item::Section(section) = item {
@@ -118,6 +119,7 @@ async fn an_export_is_depth_first_and_each_block_once() {
     let a = node(&[&c, &e]);
     let root = node(&[&a, &d, &c, &e, &a]);
     put(&fixture.content, &[&root, &a, &c, &d, &e]).await;
+
     let archive = export(&fixture.content, &root, false).await.unwrap();
     assert_eq!(order(&archive), [&root, &a, &c, &d, &e].map(|b| *b.cid()));
     assert_eq!(archive, write(&[*root.cid()], &[&root, &a, &c, &d, &e]));
@@ -130,12 +132,14 @@ async fn a_missing_block_fails_the_export_or_is_skipped() {
     let a = node(&[&d]);
     let root = node(&[&a, &e]);
     put(&fixture.content, &[&root, &d, &e]).await;
+
     let error = export(&fixture.content, &root, false).await.unwrap_err();
     assert!(error.to_string().contains(&a.cid().to_string()), "{error}");
     assert_eq!(
         order(&export(&fixture.content, &root, true).await.unwrap()),
         [*root.cid(), *e.cid()]
     );
+
     // This hash function (sha2-256-trunc254-padded) is not supported, so no repo has the block.
     let link = [
         &b"\x81\xd8\x2a\x58\x26\x00\x01\x55\x92\x20\x20"[..],
@@ -148,6 +152,7 @@ async fn a_missing_block_fails_the_export_or_is_skipped() {
         order(&export(&fixture.content, &foreign, true).await.unwrap()),
         [*foreign.cid()]
     );
+
     // A stored but malformed block is an error, not skipped.
     let malformed = Block::new(Codec::DagPb, Hash::Sha2_256, &b"\x1a\x00"[..]).unwrap();
     let root = node(&[&malformed]);
@@ -198,6 +203,7 @@ async fn an_exported_folder_is_imported_and_pinned() {
     )
     .await
     .unwrap();
+
     let root = tree.finish().await.unwrap().last().unwrap().cid;
     let block = Block::verify(root, from.content.block_get(&root).await.unwrap()).unwrap();
     let archive = export(&from.content, &block, false).await.unwrap();
@@ -221,12 +227,14 @@ async fn a_dag_may_be_spread_over_archives_and_roots_may_be_absent() {
     let absent = node(&[&raw("nowhere")]);
     let first = write(&[*root.cid(), *absent.cid()], &[&root]);
     let second = write(&[*root.cid()], &[&leaf, &leaf]);
+
     let (roots, stats) = import(&fixture.content, &[&first, &second]).await.unwrap();
     assert_eq!(roots, [*root.cid(), *absent.cid()]);
     assert_eq!(
         (stats.blocks, stats.bytes),
         (3, root.data().len() as u64 + 8)
     );
+
     fixture.content.pin_local(root.cid()).await.unwrap();
     let error = fixture.content.pin_local(absent.cid()).await.unwrap_err();
     assert_eq!(error.kind(), Kind::NotFound);
@@ -247,6 +255,7 @@ async fn malformed_archives_are_refused_with_the_last_valid_block() {
     *lying.last_mut().unwrap() ^= 1;
     let malformed = Block::new(Codec::DagPb, Hash::Sha2_256, &b"\x1a\x00"[..]).unwrap();
     let malformed = write(&[*a.cid()], &[&a, &malformed]);
+
     for (archive, kind) in [
         (&lying[..], Kind::Invalid),
         (&good[..good.len() - 1], Kind::Corrupt),
@@ -261,6 +270,7 @@ async fn malformed_archives_are_refused_with_the_last_valid_block() {
         );
         assert_eq!(error.kind(), kind, "{error}");
     }
+
     let error = import(&fixture.content, &[b"no archive at all"])
         .await
         .unwrap_err();

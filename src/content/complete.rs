@@ -6,24 +6,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use super::{Content, ContentError};
 use crate::base::{Cid, time};
 
-/// A wrong answer only makes a task fetch its input.
-const LIFETIME: Duration = Duration::from_secs(10);
+/// How long a DAG is assumed to stay complete. A stale answer only makes a task fetch its input.
+const CACHE_TTL: Duration = Duration::from_secs(10);
 /// Smaller DAGs are walked each time.
 const MIN_BLOCKS: usize = 1_024;
 
-#[derive(Default)]
-pub(super) struct CompleteRoots(Mutex<HashMap<Cid, Instant>>);
-
-impl CompleteRoots {
-    fn lock(&self) -> MutexGuard<'_, HashMap<Cid, Instant>> {
-        self.0.lock()
-    }
-}
+/// When each large DAG was last found to be complete.
+pub(super) type CompleteRoots = Mutex<HashMap<Cid, Instant>>;
 
 impl Content {
     /// As [`Content::holds`], but a "yes" may be some seconds old.
@@ -32,7 +26,7 @@ impl Content {
             .complete
             .lock()
             .get(root)
-            .is_some_and(|at| at.elapsed() < LIFETIME)
+            .is_some_and(|at| at.elapsed() < CACHE_TTL)
         {
             return Ok(true);
         }
@@ -43,13 +37,13 @@ impl Content {
         let blocks = self.count_if_complete(root).await?;
         if blocks >= Some(MIN_BLOCKS) {
             let mut roots = self.complete.lock();
-            roots.retain(|_, at| at.elapsed() < LIFETIME);
+            roots.retain(|_, at| at.elapsed() < CACHE_TTL);
             roots.insert(*root, time::now());
         }
         Ok(blocks.is_some())
     }
 
-    /// The blocks of a DAG; `None` if one is not stored.
+    /// Counts the blocks of a DAG; `None` if one is not stored.
     pub(super) async fn count_if_complete(
         &self,
         root: &Cid,

@@ -19,10 +19,11 @@ use crate::{
 
 /// DAGs of more than one block that are fetched at once; each wants many blocks.
 const CONCURRENT_DAGS: usize = 8;
+/// Roots whose refusal is remembered.
 const MAX_REFUSALS: NonZeroUsize = NonZeroUsize::new(4_096).expect("4096 is not 0");
 const MAX_UNFINISHED: NonZeroUsize = MAX_REFUSALS;
 /// A refused size is an estimate, so it is measured again after this time.
-const REFUSAL_LIFETIME: Duration = Duration::from_secs(6 * 3_600);
+const REFUSAL_TTL: Duration = Duration::from_secs(6 * 3_600);
 /// Blocks arrive in batches of up to this size, so that much may be free when one is refused.
 const MAX_BATCH_BYTES: u64 = 4 << 20;
 
@@ -50,9 +51,10 @@ impl CopyFailure {
     }
 }
 
-/// The least size of a DAG that was refused.
+/// A DAG that did not fit the free space or a quota.
 #[derive(Clone, Copy)]
 struct Refusal {
+    /// A lower bound of the DAG's size.
     bytes: u64,
     is_for_quota: bool,
     at: Instant,
@@ -109,7 +111,7 @@ impl Copier {
         self.unfinished().contains(root)
     }
 
-    /// The least size of a DAG that was refused for a quota.
+    /// A lower bound of the size of a DAG that was refused for a quota.
     pub(crate) fn size_over_quota(&self, root: &Cid) -> Option<u64> {
         self.refusal(root)
             .filter(|refusal| refusal.is_for_quota)
@@ -128,7 +130,8 @@ impl Copier {
             refusal = None;
         }
 
-        // Before the hold, or each retry would keep its leftover from the puts that need the space.
+        // Checked before the hold is taken. Otherwise each retry would protect its partial copy
+        // from the writes that need the space.
         if let Some(Refusal {
             bytes,
             is_for_quota: false,
@@ -137,7 +140,7 @@ impl Copier {
         {
             self.ask_for_space(bytes.saturating_sub(content.stored_bytes(root).await?))
                 .await;
-            // That may have reclaimed the leftover.
+            // The request may have reclaimed the partial copy, so measure again.
             self.check_space(bytes.saturating_sub(content.stored_bytes(root).await?))?;
         }
 
@@ -174,7 +177,7 @@ impl Copier {
         };
         let _dag = self.dags.acquire().await.ok();
 
-        // Each estimate ends at the free space, of which reclaiming may make more.
+        // An estimate stops once it exceeds the free space, so repeat it after reclaiming.
         while declared > self.free_bytes()
             && let Some(needed) = self.missing_above_free(root).await?
         {
@@ -213,13 +216,10 @@ impl Copier {
         let source = self.content.source(root).with_fetch_limit(quota);
 
         match fetch_all(&source, root, None, progress).await {
-            Ok(()) => Ok(self
-                .content
-                .repo
-                .blocks()
-                .sync()
-                .await
-                .map_err(ContentError::from)?),
+            Ok(()) => {
+                let synced = self.content.repo.blocks().sync().await;
+                Ok(synced.map_err(ContentError::from)?)
+            }
             Err(ContentError::Dag(DagError::TooLarge { count, limit, .. })) if limit == quota => {
                 Err(CopyFailure::OverQuota { bytes: count })
             }
@@ -227,7 +227,8 @@ impl Copier {
         }
     }
 
-    /// Has released blocks reclaimed if `needed` bytes are not free, but could be.
+    /// Asks the store to reclaim released blocks if `needed` bytes are not free but fit its
+    /// capacity.
     async fn ask_for_space(&self, needed: u64) {
         let blocks = self.content.repo.blocks();
         if needed > self.free_bytes() && Some(needed) <= blocks.capacity() {
@@ -269,7 +270,7 @@ impl Copier {
             },
         );
 
-        // A retry that has fetched nothing does not begin another grace time.
+        // A retry that has fetched nothing does not restart the grace period.
         if earlier.is_none() && !self.content.has_all_blocks(&root).await? {
             self.content
                 .repo
@@ -289,7 +290,7 @@ impl Copier {
         self.refusals()
             .get(root)
             .copied()
-            .filter(|refusal| refusal.at.elapsed() < REFUSAL_LIFETIME)
+            .filter(|refusal| refusal.at.elapsed() < REFUSAL_TTL)
     }
 
     fn unfinished(&self) -> MutexGuard<'_, LruCache<Cid, ()>> {

@@ -25,7 +25,7 @@ use crate::{
 
 /// Maximum blocks read ahead into memory in one walk.
 const AHEAD_BLOCKS: usize = 64;
-/// The same in one directory.
+/// Maximum blocks read ahead in one directory.
 const AHEAD_IN_DIR: usize = 32;
 
 impl Content {
@@ -67,7 +67,7 @@ impl Content {
     }
 }
 
-/// The note on a queued entry of a directory.
+/// A directory entry that is queued in the walk.
 #[derive(Default)]
 struct Entry {
     name: Vec<u8>,
@@ -88,15 +88,12 @@ impl TreeSender {
         walk.add_root(root, Entry::default());
 
         let mut path = Vec::new();
-        while let Some((
-            cid,
-            Entry {
+        while let Some((cid, entry)) = walk.pop() {
+            let Entry {
                 name,
                 depth,
                 started,
-            },
-        )) = walk.pop()
-        {
+            } = entry;
             if depth > MAX_DEPTH {
                 let error = DagError::TooLarge {
                     what: "levels of folders",
@@ -193,9 +190,11 @@ impl TreeSender {
 
 /// A node's mode and time. An invalid node has none here; reading it reports the error.
 pub(super) fn attributes(cid: &Cid, bytes: &Bytes) -> Attributes {
-    let data = (Codec::from(cid.codec()) == Codec::DagPb)
-        .then(|| pb::data(bytes).ok().flatten())
-        .flatten();
+    if Codec::from(cid.codec()) != Codec::DagPb {
+        return Attributes::default();
+    }
+
+    let data = pb::data(bytes).ok().flatten();
     data.and_then(|data| UnixFs::decode(&data).ok())
         .map(|node| node.attributes())
         .unwrap_or_default()

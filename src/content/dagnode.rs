@@ -25,7 +25,7 @@ use crate::{
 /// Concurrent block requests of `dag stat`.
 const CONCURRENT_FETCHES: usize = 64;
 /// The time between two progress reports, which also keep a client's time limit from expiring.
-const REPORT_EVERY: Duration = Duration::from_millis(200);
+const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 /// A progress report lists only so many of the latest roots.
 const MAX_INTERIM_ROOTS: usize = 1000;
 
@@ -52,14 +52,16 @@ impl Content {
         let Resolved { cid, rest } = resolve_steps(&source, path).await?;
         let bytes = source.get(&cid).await?;
 
-        // The data of a file is encoded too.
+        // The cost is that of the whole block, as the data of a file is encoded too.
         heavy::step(bytes.len()).await;
         let value = codec::decode(Codec::from(cid.codec()), &bytes)?;
-        let mut at = &value;
+        let mut current = &value;
         for segment in &rest {
-            at = at.step(segment).ok_or_else(|| no_entry(&cid, segment))?;
+            current = current
+                .step(segment)
+                .ok_or_else(|| no_entry(&cid, segment))?;
         }
-        Ok(codec::encode(output, at)?)
+        Ok(codec::encode(output, current)?)
     }
 
     /// Decodes values as `input`, stores them as `store` and pins them if requested. Durable when
@@ -72,7 +74,8 @@ impl Content {
         hash: Hash,
         pin: bool,
     ) -> Result<Vec<Cid>, ContentError> {
-        let (mut new, mut cids) = (Vec::new(), Vec::new());
+        let mut blocks = Vec::new();
+        let mut cids = Vec::new();
         for bytes in values {
             heavy::step(bytes.len()).await;
             let data = codec::encode(store, &codec::decode(input, &bytes)?)?;
@@ -82,10 +85,11 @@ impl Content {
             let block = Block::new(store, hash, data)?;
             let links = dag::links(block.cid(), block.data())?;
             cids.push(*block.cid());
-            new.push(LinkedBlock { block, links });
+            blocks.push(LinkedBlock { block, links });
         }
+
         let _adding = self.repo.blocks().adding();
-        self.repo.blocks().put(new).await?;
+        self.repo.blocks().put(blocks).await?;
         self.commit_blocks(&cids, pin).await?;
         Ok(cids)
     }
@@ -98,11 +102,13 @@ impl Content {
     ) -> impl Stream<Item = Result<DagStats, ContentError>> + Send + Unpin + 'static {
         let content = self.clone();
         let ahead = self.prefetch_roots(&roots, true);
+
         let read = move |sender: Sender<DagStats>| async move {
             let mut stats = DagStats::default();
             // Roots may share blocks; a single root visits each block once anyway.
-            let mut all = (roots.len() > 1).then(CidSet::default);
-            let mut reported = time::now();
+            let mut seen = (roots.len() > 1).then(CidSet::default);
+            let mut last_report = time::now();
+
             for root in roots {
                 let source = content
                     .source(root)
@@ -122,18 +128,19 @@ impl Content {
                     .next_finished(&mut running, CONCURRENT_FETCHES, visit)
                     .await
                 {
-                    let (cid, bytes, links) = measured?;
+                    let MeasuredBlock { cid, bytes, links } = measured?;
                     if let Some(root) = stats.roots.last_mut() {
                         root.bytes += bytes;
                         root.blocks += 1;
                     }
-                    if all.as_mut().is_none_or(|all| all.insert(&cid)) {
+                    if seen.as_mut().is_none_or(|seen| seen.insert(&cid)) {
                         stats.unique_blocks += 1;
                         stats.unique_bytes += bytes;
                     }
+
                     walk.follow(&links)?;
-                    if reported.elapsed() >= REPORT_EVERY {
-                        reported = time::now();
+                    if last_report.elapsed() >= REPORT_INTERVAL {
+                        last_report = time::now();
                         sender
                             .send(Ok(stats.interim()))
                             .await
@@ -141,6 +148,7 @@ impl Content {
                     }
                 }
             }
+
             stats.done = true;
             sender.send(Ok(stats)).await.map_err(stream_closed)
         };
@@ -148,14 +156,20 @@ impl Content {
     }
 }
 
-async fn measure(source: &BlockSource, cid: Cid) -> Result<(Cid, u64, Vec<Cid>), ContentError> {
+struct MeasuredBlock {
+    cid: Cid,
+    bytes: u64,
+    links: Vec<Cid>,
+}
+
+async fn measure(source: &BlockSource, cid: Cid) -> Result<MeasuredBlock, ContentError> {
     heavy::step(0).await;
     let links = source.links(&cid).await?;
     let bytes = match source.blocks.size(&cid).await? {
         Some(size) => u64::from(size),
         None => source.get(&cid).await?.len() as u64,
     };
-    Ok((cid, bytes, links))
+    Ok(MeasuredBlock { cid, bytes, links })
 }
 
 /// Sizes of several DAGs.
@@ -165,7 +179,7 @@ pub struct DagStats {
     pub roots: Vec<DagStat>,
     /// Distinct blocks of all DAGs.
     pub unique_blocks: u64,
-    /// Their bytes.
+    /// Total size of the distinct blocks.
     pub unique_bytes: u64,
     /// Whether these are the final totals.
     pub done: bool,
@@ -185,11 +199,11 @@ impl DagStats {
 /// Size of a DAG.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DagStat {
-    /// Its root.
+    /// The root of the DAG.
     pub cid: Cid,
-    /// Bytes of its blocks.
+    /// Total size of the DAG's blocks.
     pub bytes: u64,
-    /// Its blocks.
+    /// The number of blocks.
     pub blocks: u64,
 }
 
@@ -206,8 +220,9 @@ pub(super) async fn resolve(source: &BlockSource, path: &DagPath) -> Result<Cid,
     if rest.is_empty() {
         return Ok(cid);
     }
+
     let reason = format!(
-        "it leads into the middle of {cid}, to /{}; 'dag get' reads that",
+        "it ends inside block {cid}, at /{}; use `dag get` to read that value",
         rest.join("/")
     );
     Err(DagError::BadPath {
@@ -222,33 +237,34 @@ async fn resolve_steps(source: &BlockSource, path: &DagPath) -> Result<Resolved,
     heavy::step(0).await;
 
     let mut cid = path.root;
-    let mut left = path.segments.as_slice();
-    'blocks: while let Some(name) = left.first() {
+    let mut remaining = path.segments.as_slice();
+    'blocks: while let Some(name) = remaining.first() {
         match Codec::from(cid.codec()) {
             Codec::DagPb => {
                 cid = entry_or_link(source, &cid, name)
                     .await?
                     .ok_or_else(|| no_entry(&cid, name))?;
-                left = &left[1..];
+                remaining = &remaining[1..];
             }
             codec if codec == Codec::Raw || !codec::names::is_known(codec) => {
                 return Err(no_entry(&cid, name).into());
             }
             codec => {
                 let value = codec::decode(codec, &source.get(&cid).await?)?;
-                let mut at = &value;
-                let mut steps = left;
+                let mut current = &value;
+                let mut steps = remaining;
                 while let Some((name, rest)) = steps.split_first() {
-                    at = at.step(name).ok_or_else(|| no_entry(&cid, name))?;
+                    current = current.step(name).ok_or_else(|| no_entry(&cid, name))?;
                     steps = rest;
-                    if let Ipld::Link(next) = at {
-                        (cid, left) = (**next, rest);
+                    if let Ipld::Link(next) = current {
+                        cid = **next;
+                        remaining = rest;
                         continue 'blocks;
                     }
                 }
                 return Ok(Resolved {
                     cid,
-                    rest: left.to_vec(),
+                    rest: remaining.to_vec(),
                 });
             }
         }
@@ -274,6 +290,7 @@ async fn entry_or_link(
     {
         return find(source, cid, name.as_bytes()).await;
     }
+
     Ok(node
         .links
         .into_iter()

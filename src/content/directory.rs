@@ -23,15 +23,14 @@ impl Content {
             .try_collect()
             .await?;
         if entries.len() > MAX_ENTRIES {
-            let count = entries.len() as u64;
-            let limit = MAX_ENTRIES as u64;
             return Err(DagError::TooLarge {
                 what: "entries of a directory to list at once",
-                count,
-                limit,
+                count: entries.len() as u64,
+                limit: MAX_ENTRIES as u64,
             }
             .into());
         }
+
         entries.sort_by(|a, b| a.name.cmp(&b.name));
         Ok(entries)
     }
@@ -44,16 +43,17 @@ impl Content {
         params: &ImportParams,
     ) -> Result<(Cid, u64), ContentError> {
         let mut plain = DirBuilder::new();
+        for entry in entries {
+            plain.add(&entry.name[..], entry.cid, entry.tsize)?;
+        }
+
         let mut blocks = Vec::new();
-        entries
-            .iter()
-            .try_for_each(|entry| plain.add(&entry.name[..], entry.cid, entry.tsize))?;
-        let root = match plain.build(params) {
+        let (root, tsize) = match plain.build(params) {
             Err(DagError::WouldShard { .. }) => {
                 let mut sharded = HamtBuilder::new();
-                entries
-                    .iter()
-                    .try_for_each(|entry| sharded.add(&entry.name[..], entry.cid, entry.tsize))?;
+                for entry in entries {
+                    sharded.add(&entry.name[..], entry.cid, entry.tsize)?;
+                }
                 sharded.build(params, &mut |shard| {
                     blocks.push(shard);
                     Ok(())
@@ -68,10 +68,10 @@ impl Content {
         };
 
         if self.purpose == Purpose::Job {
-            self.repo.pins().release_ahead(root.0).await?;
+            self.repo.pins().release_ahead(root).await?;
         }
         self.repo.blocks().put(blocks).await?;
-        self.without_syncs().list_added(&[root.0]).await?;
-        Ok(root)
+        self.without_syncs().list_added(&[root]).await?;
+        Ok((root, tsize))
     }
 }

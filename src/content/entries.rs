@@ -17,18 +17,19 @@ use crate::{
 };
 
 const CONCURRENT_FETCHES: usize = 64;
-const QUEUE: usize = 64;
+const QUEUE_LENGTH: usize = 64;
 
 /// Which nodes at a path are wanted.
 pub(crate) enum Selection {
+    /// The node at the path.
     Itself,
     /// The entries of a directory.
     All,
-    /// Their names and CIDs only, for which their blocks are not read.
+    /// Only the names and CIDs of a directory's entries, whose blocks are not read.
     Links,
     /// The entry of this name, if there is one.
     Name(Vec<u8>),
-    /// Nodes below the path, whose providers are asked for them.
+    /// These nodes below the path. They are requested from the providers of the path's root.
     Cids(Vec<Cid>),
     /// The CIDs and sizes of a file's chunks, which are not read.
     Chunks,
@@ -40,6 +41,7 @@ pub(crate) struct TreeEntry {
     /// Unknown if its block was not read.
     pub kind: EntryKind,
     pub size: u64,
+    /// The target of a symbolic link; empty for other kinds.
     pub target: Vec<u8>,
     pub attributes: Attributes,
 }
@@ -66,6 +68,7 @@ impl TreeEntry {
             }
             Err(error) => return Err(error.into()),
         };
+
         Ok(TreeEntry {
             name,
             cid,
@@ -85,22 +88,22 @@ impl Content {
         selection: Selection,
     ) -> BoxStream<'static, Result<TreeEntry, ContentError>> {
         let source = self.source(path.root).caching();
-        channel_stream(QUEUE, move |sender| async move {
+        channel_stream(QUEUE_LENGTH, move |sender| async move {
             let source = &source;
-            let at = resolve(source, &path).await?;
+            let target = resolve(source, &path).await?;
             let read = move |name: Vec<u8>, cid: Cid| TreeEntry::read(source, name, cid);
 
             let mut entries = match selection {
-                Selection::Itself => stream::once(read(Vec::new(), at)).boxed(),
+                Selection::Itself => stream::once(read(Vec::new(), target)).boxed(),
                 Selection::All => {
-                    let reads = list(source, at).map_ok(move |link| read(link.name, link.cid));
+                    let reads = list(source, target).map_ok(move |link| read(link.name, link.cid));
                     reads.try_buffered(CONCURRENT_FETCHES).boxed()
                 }
-                Selection::Links => list(source, at)
+                Selection::Links => list(source, target)
                     .map_ok(|link| TreeEntry::unread(link.name, link.cid, 0))
                     .boxed(),
                 Selection::Name(name) => {
-                    let Some(cid) = find(source, &at, &name).await? else {
+                    let Some(cid) = find(source, &target, &name).await? else {
                         return Ok(());
                     };
                     stream::once(read(name, cid)).boxed()
@@ -109,7 +112,7 @@ impl Content {
                     .map(move |cid| read(Vec::new(), cid))
                     .buffered(CONCURRENT_FETCHES)
                     .boxed(),
-                Selection::Chunks => return send_chunks(source, at, &sender).await,
+                Selection::Chunks => return send_chunks(source, target, &sender).await,
             };
 
             while let Some(entry) = entries.try_next().await? {
@@ -120,7 +123,8 @@ impl Content {
     }
 }
 
-/// A child that is small enough to be a chunk counts as one, since only its block could tell.
+/// Sends the CID and size of each chunk of a file. A child that is small enough to be a chunk
+/// counts as one, since only its block could tell.
 async fn send_chunks(
     source: &BlockSource,
     root: Cid,

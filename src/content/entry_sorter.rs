@@ -38,8 +38,11 @@ impl SpillFile {
 /// Collects entries in any order.
 #[derive(Debug, Default)]
 pub(super) struct EntrySorter {
+    /// Packed [`Record`]s that have not been spilled.
     records: Vec<u8>,
+    /// The offset of each record in `records`.
     starts: Vec<u32>,
+    /// The start and end offset of each sorted run in the spill file.
     runs: Vec<(u64, u64)>,
     payload: u64,
 }
@@ -50,6 +53,7 @@ impl EntrySorter {
         let start = self.records.len();
         self.payload += (cid.encoded_len() + name.len()) as u64;
         self.starts.push(start as u32);
+
         self.records
             .extend_from_slice(&hash_name(name).to_be_bytes());
         self.records.extend_from_slice(&tsize.to_le_bytes());
@@ -84,6 +88,7 @@ impl EntrySorter {
             return Ok(());
         }
         self.sort();
+
         let begin = to.end;
         let mut out = Vec::with_capacity(READ_BYTES + MAX_RECORD_BYTES);
         for start in &self.starts {
@@ -98,8 +103,10 @@ impl EntrySorter {
         }
         to.file.write_all_at(&out, to.end)?;
         to.end += out.len() as u64;
+
         self.runs.push((begin, to.end));
-        (self.records, self.starts) = (Vec::new(), Vec::new());
+        self.records = Vec::new();
+        self.starts = Vec::new();
         Ok(())
     }
 
@@ -112,14 +119,15 @@ impl EntrySorter {
         }];
         if let Some(spill) = from {
             let runs = self.runs.into_iter();
-            sources.extend(runs.map(|(at, end)| Run::File {
+            sources.extend(runs.map(|(offset, end)| Run::File {
                 file: spill.file.clone(),
-                at,
+                offset,
                 end,
                 buffer: Vec::new(),
-                seen: 0,
+                consumed: 0,
             }));
         }
+
         let mut sorted = SortedEntries {
             sources,
             heads: BinaryHeap::new(),
@@ -164,6 +172,7 @@ impl<'a> Record<'a> {
     }
 }
 
+/// A sorted sequence of records.
 enum Run {
     Memory {
         records: Vec<u8>,
@@ -171,10 +180,10 @@ enum Run {
     },
     File {
         file: Arc<File>,
-        at: u64,
+        offset: u64,
         end: u64,
         buffer: Vec<u8>,
-        seen: usize,
+        consumed: usize,
     },
 }
 
@@ -182,7 +191,7 @@ impl Run {
     fn next(&mut self) -> io::Result<Option<HeapItem>> {
         let head = |record: Record<'_>| {
             let cid = Cid::try_from(record.cid)
-                .map_err(|e| io::Error::other(format!("the spill file: {e}")))?;
+                .map_err(|e| io::Error::other(format!("invalid CID in the spill file: {e}")))?;
             let hash = record.bytes[..8].try_into().map_or(0, u64::from_be_bytes);
             Ok(HeapItem {
                 hash,
@@ -194,6 +203,7 @@ impl Run {
                 source: 0,
             })
         };
+
         match self {
             Run::Memory { records, starts } => starts
                 .next()
@@ -202,26 +212,27 @@ impl Run {
                 .transpose(),
             Run::File {
                 file,
-                at,
+                offset,
                 end,
                 buffer,
-                seen,
+                consumed,
             } => {
-                if Record::at(buffer, *seen).is_none() && *at < *end {
-                    buffer.drain(..*seen);
-                    *seen = 0;
+                if Record::at(buffer, *consumed).is_none() && *offset < *end {
+                    buffer.drain(..*consumed);
+                    *consumed = 0;
                     let kept = buffer.len();
-                    let more = READ_BYTES.min((*end - *at) as usize);
+                    let more = READ_BYTES.min((*end - *offset) as usize);
                     buffer.resize(kept + more, 0);
-                    file.read_exact_at(&mut buffer[kept..], *at)?;
-                    *at += more as u64;
+                    file.read_exact_at(&mut buffer[kept..], *offset)?;
+                    *offset += more as u64;
                 }
-                match Record::at(buffer, *seen) {
+
+                match Record::at(buffer, *consumed) {
                     Some(record) => {
-                        *seen += record.bytes.len();
+                        *consumed += record.bytes.len();
                         head(record).map(Some)
                     }
-                    None if *seen == buffer.len() => Ok(None),
+                    None if *consumed == buffer.len() => Ok(None),
                     None => Err(io::Error::other("the spill file ends within a record")),
                 }
             }
@@ -229,6 +240,7 @@ impl Run {
     }
 }
 
+/// The next entry of the run with the index `source`.
 struct HeapItem {
     hash: u64,
     entry: DirEntry,
@@ -291,7 +303,10 @@ mod tests {
         /// All entries are returned once and in order, wherever the sorter spills.
         #[test]
         fn spilled_or_not_all_come_back_in_order(
-            names in proptest::collection::vec((proptest::collection::vec(any::<u8>(), 1..40), any::<bool>()), 0..200),
+            names in proptest::collection::vec(
+                (proptest::collection::vec(any::<u8>(), 1..40), any::<bool>()),
+                0..200,
+            ),
         ) {
             let dir = tempfile::tempdir().unwrap();
             let mut spill = SpillFile::new(dir.path()).unwrap();
@@ -308,6 +323,7 @@ mod tests {
                     prop_assert_eq!(entries.memory(), 0);
                 }
             }
+
             expected.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
             let sorted: Vec<DirEntry> = entries.sorted(Some(&spill)).unwrap().map(Result::unwrap).collect();
             prop_assert_eq!(sorted.len(), expected.len());
@@ -315,7 +331,8 @@ mod tests {
                 prop_assert_eq!(&entry.name, name);
             }
             let mut got: Vec<_> = sorted.into_iter().map(|e| (e.tsize, e.cid, e.name)).collect();
-            let mut wanted: Vec<_> = expected.into_iter().map(|(_, name, tsize, cid)| (tsize, cid, name)).collect();
+            let mut wanted: Vec<_> =
+                expected.into_iter().map(|(_, name, tsize, cid)| (tsize, cid, name)).collect();
             got.sort_by_key(|e| e.0);
             wanted.sort_by_key(|e| e.0);
             prop_assert_eq!(got, wanted);

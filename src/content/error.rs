@@ -15,7 +15,8 @@ use crate::{
 pub enum ContentError {
     /// The block is not stored, and the network is off.
     #[error(
-        "{cid} was not found locally; to ask the network, run 'ipfs-kit daemon' and leave out --offline"
+        "{cid} was not found locally; to fetch it from the network, start `ipfs-kit daemon` and \
+         omit `--offline`"
     )]
     NotFoundOffline {
         /// The missing CID.
@@ -39,61 +40,69 @@ pub enum ContentError {
     /// A local file cannot be read or written.
     #[error("{}: {source}", path.display())]
     Io {
-        /// Which.
+        /// The file or folder.
         path: PathBuf,
-        /// Why.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The input stream failed.
     #[error("the input ended early: {0}")]
     Input(#[source] io::Error),
     /// A directory was added without `recursive`.
-    #[error("{} is a directory; add it with -r (recursive)", path.display())]
+    #[error("{} is a directory; pass `-r` to add it recursively", path.display())]
     NeedsRecursive {
-        /// Which.
+        /// The directory.
         path: PathBuf,
     },
     /// The file type cannot be added.
-    #[error("{} is neither a file, a directory nor a symbolic link; leave it out, or name '-' and have a pipe on standard input", path.display())]
+    #[error(
+        "{} is not a regular file, directory or symbolic link; exclude it, or pass `-` to read \
+     from standard input",
+        path.display()
+    )]
     UnsupportedFile {
-        /// Which.
+        /// The unsupported file.
         path: PathBuf,
     },
     /// The path would leave the output folder.
     #[error("refused to write {}: {reason}", path.display())]
     Unsafe {
-        /// Where it would be written.
+        /// The path that would be written.
         path: PathBuf,
-        /// Why not.
+        /// Why writing there is unsafe.
         reason: &'static str,
     },
     /// Another file or folder exists at the path.
-    #[error("{} exists already and is {found}; remove it or choose another output", path.display())]
+    #[error(
+        "{} already exists and is {found}; remove it or choose another output path",
+        path.display()
+    )]
     Exists {
-        /// Where.
+        /// The path that is in use.
         path: PathBuf,
         /// The type of the existing item.
         found: &'static str,
     },
     /// Two items of one tree have the same path.
-    #[error("'{path}' was given twice, or as a file and as a directory")]
+    #[error("path `{path}` was given twice, or as both a file and a directory")]
     Clash {
-        /// Where.
+        /// The duplicate path.
         path: String,
     },
     /// The block is pinned or in use.
     #[error("{why}")]
     StillKept {
-        /// Which.
+        /// The block that was not removed.
         cid: Box<Cid>,
         /// The pin, hold or operation that needs it.
         why: String,
     },
     /// A block of a pinned or held DAG is missing, so its links are unknown.
     #[error(
-        "{cid} is part of a pin, a hold or the files tree, and is missing or damaged; nothing was removed. 'pin \
-         verify' names the pins that are broken: fetch what is missing by 'pin add', or take them back by 'pin rm'. \
-         For the files tree 'repo verify --heal' fetches it, and '--drop' gives up what is below it"
+        "block {cid} of a pin, a hold or the files tree is missing or damaged; nothing was \
+         removed. Run `pin verify` to list broken pins, then `pin add` to repair or `pin rm` to \
+         remove them. For the files tree, run `repo verify --heal` to fetch the block, or \
+         `repo verify --drop` to give up the content below it"
     )]
     KeptMissing {
         /// The missing CID.
@@ -101,11 +110,11 @@ pub enum ContentError {
     },
     /// The block was read but is not stored.
     #[error(
-        "{cid} was read but could not be stored: blocks take as much of the disk as they may, or it is full or failing; free some \
-         of it by 'unpin' and 'repo gc', or raise the setting storage.max; the log says more"
+        "failed to store {cid}: storage is full, or the disk is failing (see the log). Remove \
+         pins and run `ipfs-kit repo gc`, or raise `storage.max`"
     )]
     NotStored {
-        /// Which.
+        /// The block that was not stored.
         cid: Box<Cid>,
     },
     /// The CID has no such pin.
@@ -118,11 +127,11 @@ pub enum ContentError {
     },
     /// The block is larger than many peers accept.
     #[error(
-        "a block of {bytes} bytes is over 2 MiB, and many peers refuse such blocks: 'add' cuts files into smaller ones, \
-         --allow-big-block stores it all the same (up to 4 MiB)"
+        "a block of {bytes} bytes is over 2 MiB, which many peers refuse; use `add` to split a \
+         file into smaller blocks, or pass `--allow-big-block` (up to 4 MiB)"
     )]
     BigBlock {
-        /// Its size.
+        /// The size of the block.
         bytes: usize,
     },
     /// The tar stream is malformed.
@@ -132,19 +141,27 @@ pub enum ContentError {
         reason: String,
     },
     /// A CAR import failed. The blocks before the error are stored, and nothing is pinned.
-    #[error("the import failed {}: {source}", after.as_ref().map_or("at the beginning".to_owned(), |cid| format!("after block {cid}")))]
+    #[error("the import failed {}: {source}", import_position(after.as_deref()))]
     Import {
         /// The last block before the failure.
         after: Option<Box<Cid>>,
-        /// Why.
+        /// The cause.
         source: Box<ContentError>,
     },
     /// A background task ended without a result.
     #[error("internal error: {what}")]
     Internal {
-        /// Which.
+        /// A description of the failure.
         what: String,
     },
+}
+
+/// Describes where in a CAR an import failed.
+fn import_position(after: Option<&Cid>) -> String {
+    match after {
+        Some(cid) => format!("after block {cid}"),
+        None => "at the beginning".to_owned(),
+    }
 }
 
 impl ContentError {
@@ -164,6 +181,7 @@ impl ContentError {
         }
     }
 
+    /// The error for a task that panicked or was cancelled.
     pub(crate) fn joined(error: tokio::task::JoinError) -> Self {
         ContentError::Internal {
             what: error.to_string(),

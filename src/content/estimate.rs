@@ -13,10 +13,11 @@ use crate::{
     dag::pb::PbNode,
 };
 
-/// The largest declared size that is taken without a look at the block: a chunk of 1 MiB with its
+/// The largest declared size that is trusted without fetching the block: a chunk of 1 MiB with its
 /// framing.
 const MAX_TRUSTED_BYTES: u64 = (1 << 20) + 1_024;
-/// The most links of a root without sizes, such as a manifest, whose blocks are asked for theirs.
+/// For a root whose links declare no sizes, such as a manifest: the maximum number of children that
+/// are fetched for their sizes.
 const MAX_UNSIZED_LINKS: usize = 8;
 /// An estimate fetches at most so many blocks, and about so many bytes.
 const MAX_FETCHED_BLOCKS: u64 = 16_384;
@@ -48,8 +49,8 @@ impl Content {
         Ok(total)
     }
 
-    /// A size above `limit` that the distinct blocks of a DAG have at least; `None` if they may
-    /// fit.
+    /// A lower bound of the size of a DAG's distinct blocks, if it exceeds `limit`; `None` if the
+    /// DAG may fit.
     pub(crate) async fn size_above(
         &self,
         root: Cid,
@@ -70,11 +71,12 @@ impl Content {
             return Ok(None);
         }
 
+        // Verify the first, the middle and the last of the trusted sizes.
         let count = estimate.trusted.len();
         let mut samples = vec![0, count / 2, count.saturating_sub(1)];
         samples.dedup();
-        for at in samples {
-            let Some(&(cid, declared)) = estimate.trusted.get(at) else {
+        for index in samples {
+            let Some(&(cid, declared)) = estimate.trusted.get(index) else {
                 break;
             };
             if estimate.walk(cid, declared, 0).await? < declared - declared / 16 {
@@ -88,7 +90,7 @@ impl Content {
 struct Estimate {
     source: BlockSource,
     counted: Counted,
-    /// Each with its declared size, or 0.
+    /// The links to visit, each with its declared size or 0.
     links: LinkWalk<u64>,
     /// The missing subtrees that were counted by their declared sizes.
     trusted: Vec<(Cid, u64)>,
@@ -130,6 +132,7 @@ impl Estimate {
     }
 }
 
+/// The size of a block plus the sizes that its links declare.
 async fn declared_by(source: &BlockSource, cid: &Cid) -> Result<u64, ContentError> {
     let own = source.claim(cid).await?;
     Ok(sized_links(source, cid)

@@ -35,12 +35,12 @@ use crate::{
 };
 
 /// Queue length to the writing thread.
-const QUEUE: usize = 16;
+const QUEUE_LENGTH: usize = 16;
 /// Space for a large file is allocated in steps of this size, as its declared size may be wrong.
 const ALLOCATION_BYTES: u64 = 32 << 20;
 const MIN_ALLOCATION_BYTES: u64 = 1 << 20;
 
-/// Is called with the path of each complete file.
+/// A callback that receives the path, attributes and metadata of each completed file.
 pub(crate) type FileObserver = Box<dyn FnMut(&[Vec<u8>], Attributes, &Metadata) + Send>;
 
 /// Writes a tree. A root that is a file goes to `out`, or to `name` in it when `out` is a folder; a
@@ -97,23 +97,26 @@ async fn write_all(
     parts: impl Stream<Item = Result<Vec<TreeEvent>, ContentError>> + Send,
     mut writer: TreeWriter,
 ) -> Result<Written, ContentError> {
-    let (sender, mut receiver) = mpsc::channel::<Option<Vec<TreeEvent>>>(QUEUE);
+    // `None` marks the end of a complete tree.
+    let (sender, mut receiver) = mpsc::channel::<Option<Vec<TreeEvent>>>(QUEUE_LENGTH);
     let writing = crate::base::spawn_blocking(move || {
         // Receives many parts at once, which wakes the sender less often.
-        let mut waiting = Vec::with_capacity(QUEUE);
-        while receiver.blocking_recv_many(&mut waiting, QUEUE) > 0 {
+        let mut waiting = Vec::with_capacity(QUEUE_LENGTH);
+        while receiver.blocking_recv_many(&mut waiting, QUEUE_LENGTH) > 0 {
             for part in waiting.drain(..) {
                 let Some(events) = part else {
                     return writer.finish();
                 };
-                events
-                    .into_iter()
-                    .try_for_each(|event| writer.write(event))?;
+                for event in events {
+                    writer.write(event)?;
+                }
             }
         }
+
         // The sender was dropped early: dropping the writer removes incomplete files.
         Ok(Written::default())
     });
+
     let mut parts = std::pin::pin!(parts);
     let mut failed = None;
     loop {
@@ -130,6 +133,7 @@ async fn write_all(
             break;
         }
     }
+
     drop(sender);
     let written = writing.await.map_err(ContentError::joined)?;
     match failed {
@@ -138,17 +142,18 @@ async fn write_all(
     }
 }
 
+/// The file that is being written.
 struct OpenFile {
     file: File,
     dir: Arc<OwnedFd>,
-    /// Its temporary name until it is complete; `None` when it has its final name.
+    /// The file's temporary name until it is complete; `None` when it has its final name.
     temp: Option<String>,
     path: Vec<Vec<u8>>,
     attributes: Attributes,
     size: u64,
-    left: u64,
+    remaining: u64,
     allocated: u64,
-    download: DropBehind,
+    drop_behind: DropBehind,
 }
 
 /// A new output folder under its temporary name.
@@ -158,6 +163,13 @@ struct NewRoot {
     name: Vec<u8>,
 }
 
+/// A file or symbolic link to create.
+enum Leaf {
+    File { size: u64 },
+    Symlink { target: Vec<u8> },
+}
+
+/// Writes [`TreeEvent`]s to disk. Dropping it removes incomplete output.
 struct TreeWriter {
     out: PathBuf,
     name: PathBuf,
@@ -172,41 +184,34 @@ struct TreeWriter {
     attributes: Attributes,
     /// Open folders with recorded attributes, outermost first.
     open_folders: Vec<(Vec<Vec<u8>>, Attributes)>,
-    done: Written,
+    written: Written,
     started: bool,
     observer: Option<FileObserver>,
 }
 
-const DIR: OFlags = OFlags::DIRECTORY
+const DIR_FLAGS: OFlags = OFlags::DIRECTORY
     .union(OFlags::RDONLY)
     .union(OFlags::CLOEXEC);
 
 impl TreeWriter {
     fn new(out: PathBuf, name: PathBuf) -> Self {
-        let attributes = Attributes::default();
-        let done = Written::default();
-        let base = None;
-        let new_root = None;
-        let last = None;
-        let open = None;
-        let open_folders = Vec::new();
         TreeWriter {
             out,
             name,
-            base,
-            new_root,
-            last,
-            open,
-            attributes,
-            open_folders,
-            done,
+            base: None,
+            new_root: None,
+            last: None,
+            open: None,
+            attributes: Attributes::default(),
+            open_folders: Vec::new(),
+            written: Written::default(),
             started: false,
             observer: None,
         }
     }
 
     /// The path of an item for error messages.
-    fn shown(&self, path: &[Vec<u8>]) -> PathBuf {
+    fn display_path(&self, path: &[Vec<u8>]) -> PathBuf {
         let root = match (&self.base, path) {
             (None, [_]) if self.out.is_dir() => return self.out.join(&self.name),
             _ => self.out.clone(),
@@ -217,86 +222,75 @@ impl TreeWriter {
         })
     }
 
-    fn fail(&self, path: &[Vec<u8>]) -> impl Fn(Errno) -> ContentError + '_ {
+    fn io_error(&self, path: &[Vec<u8>]) -> impl Fn(Errno) -> ContentError + '_ {
         let path = path.to_vec();
-        move |error| ContentError::io(self.shown(&path), error)
+        move |error| ContentError::io(self.display_path(&path), error)
     }
 
     fn write(&mut self, event: TreeEvent) -> Result<(), ContentError> {
         match event {
-            TreeEvent::Data(bytes) => return self.data(&bytes),
             TreeEvent::Attributes(attributes) => {
                 self.attributes = attributes;
-                return Ok(());
+                Ok(())
             }
-            _ => {}
+            TreeEvent::Dir { path } => self.create_dir(path),
+            TreeEvent::File { path, size } => self.create_leaf(path, Leaf::File { size }),
+            TreeEvent::Symlink { path, target } => self.create_leaf(path, Leaf::Symlink { target }),
+            TreeEvent::Data(bytes) => self.write_data(&bytes),
         }
+    }
+
+    /// Completes the previous item, and validates the path of the next one.
+    fn begin_item(&mut self, path: &[Vec<u8>]) -> Result<(), ContentError> {
         self.close_file()?;
-        let first = !std::mem::replace(&mut self.started, true);
-        let path = match &event {
-            TreeEvent::Dir { path }
-            | TreeEvent::File { path, .. }
-            | TreeEvent::Symlink { path, .. } => path,
-            TreeEvent::Attributes(_) | TreeEvent::Data(_) => return Ok(()),
-        };
+        let is_first = !std::mem::replace(&mut self.started, true);
+
         if path.len() > MAX_DEPTH {
-            let count = path.len() as u64;
-            let limit = MAX_DEPTH as u64;
             return Err(DagError::TooLarge {
                 what: "levels of folders",
-                count,
-                limit,
+                count: path.len() as u64,
+                limit: MAX_DEPTH as u64,
             }
             .into());
         }
         path.iter().try_for_each(|name| check_name(name))?;
         self.leave(Some(path))?;
-        if path.is_empty() {
-            return match event {
-                _ if !first => Err(ContentError::Tar {
-                    reason: "it has two roots".into(),
-                }),
-                TreeEvent::Dir { path } => {
-                    self.root_dir()?;
-                    self.enter(path);
-                    Ok(())
-                }
-                event => {
-                    let (dir, name) = self.root_file()?;
-                    self.leaf(dir, vec![name], event)
-                }
-            };
+
+        if path.is_empty() && !is_first {
+            return Err(ContentError::Tar {
+                reason: "it has two roots".into(),
+            });
         }
-        match event {
-            TreeEvent::Dir { path } => {
-                self.dir(&path, true)?;
-                self.enter(path);
-                self.done.directories += 1;
-                Ok(())
-            }
-            TreeEvent::File { path, size } => {
-                let dir = self.dir(&path[..path.len() - 1], false)?;
-                self.leaf(
-                    dir,
-                    path,
-                    TreeEvent::File {
-                        path: Vec::new(),
-                        size,
-                    },
-                )
-            }
-            TreeEvent::Symlink { path, target } => {
-                let dir = self.dir(&path[..path.len() - 1], false)?;
-                self.leaf(
-                    dir,
-                    path,
-                    TreeEvent::Symlink {
-                        path: Vec::new(),
-                        target,
-                    },
-                )
-            }
-            TreeEvent::Attributes(_) | TreeEvent::Data(_) => Ok(()),
+        Ok(())
+    }
+
+    fn create_dir(&mut self, path: Vec<Vec<u8>>) -> Result<(), ContentError> {
+        self.begin_item(&path)?;
+
+        if path.is_empty() {
+            self.open_root_dir()?;
+        } else {
+            self.dir(&path, true)?;
+        }
+        self.enter(path);
+        self.written.directories += 1;
+        Ok(())
+    }
+
+    fn create_leaf(&mut self, mut path: Vec<Vec<u8>>, leaf: Leaf) -> Result<(), ContentError> {
+        self.begin_item(&path)?;
+
+        let dir = if let Some((_, parent)) = path.split_last() {
+            self.dir(parent, false)?
+        } else {
+            let (dir, name) = self.root_file()?;
+            path.push(name);
+            dir
+        };
+
+        match leaf {
+            Leaf::File { size } => self.create_file(dir, path, size),
+            Leaf::Symlink { target } => self.create_symlink(&dir, &path, &target),
         }
     }
 
@@ -314,7 +308,7 @@ impl TreeWriter {
             next.is_none_or(|next| next.len() <= path.len() || !next.starts_with(path))
         }) {
             let dir = self.dir(&path, false)?;
-            set_attributes(&*dir, &attributes).map_err(self.fail(&path))?;
+            set_attributes(&*dir, &attributes).map_err(self.io_error(&path))?;
         }
         Ok(())
     }
@@ -325,28 +319,30 @@ impl TreeWriter {
             Some(parent) if parent != Path::new("") => parent,
             _ => Path::new("."),
         };
-        rfs::open(parent, DIR, Mode::empty()).map_err(|e| ContentError::io(parent, e))
+        rfs::open(parent, DIR_FLAGS, Mode::empty()).map_err(|e| ContentError::io(parent, e))
     }
 
-    fn root_dir(&mut self) -> Result<(), ContentError> {
-        let fail = |error: Errno| ContentError::io(&self.out, error);
+    /// Opens the output folder, or creates it under a temporary name.
+    fn open_root_dir(&mut self) -> Result<(), ContentError> {
+        let io_error = |error: Errno| ContentError::io(&self.out, error);
         let missing = rfs::lstat(&self.out).is_err_and(|error| error == Errno::NOENT);
         let base = match self.out.file_name().filter(|_| missing) {
             Some(name) => {
                 let parent = self.parent()?;
                 let name = name.as_bytes().to_vec();
                 let temp = temporary_name();
-                rfs::mkdirat(&parent, temp.as_str(), Mode::from_raw_mode(0o777)).map_err(fail)?;
+                rfs::mkdirat(&parent, temp.as_str(), Mode::from_raw_mode(0o777))
+                    .map_err(io_error)?;
                 let base = rfs::openat(
                     &parent,
                     temp.as_str(),
-                    DIR.union(OFlags::NOFOLLOW),
+                    DIR_FLAGS.union(OFlags::NOFOLLOW),
                     Mode::empty(),
                 );
                 self.new_root = Some(NewRoot { parent, temp, name });
-                base.map_err(fail)?
+                base.map_err(io_error)?
             }
-            None => match rfs::open(&self.out, DIR, Mode::empty()) {
+            None => match rfs::open(&self.out, DIR_FLAGS, Mode::empty()) {
                 Ok(base) => base,
                 Err(Errno::NOTDIR) => {
                     return Err(ContentError::Exists {
@@ -354,11 +350,11 @@ impl TreeWriter {
                         found: "not a folder",
                     });
                 }
-                Err(error) => return Err(fail(error)),
+                Err(error) => return Err(io_error(error)),
             },
         };
+
         self.base = Some(Arc::new(base));
-        self.done.directories += 1;
         Ok(())
     }
 
@@ -374,19 +370,21 @@ impl TreeWriter {
             .map(|name| name.as_bytes().to_vec())
             .unwrap_or_default();
         check_name(&name)?;
-        let dir = match inside {
-            true => rfs::open(&self.out, DIR, Mode::empty())
-                .map_err(|e| ContentError::io(&self.out, e))?,
-            false => self.parent()?,
+
+        let dir = if inside {
+            rfs::open(&self.out, DIR_FLAGS, Mode::empty())
+                .map_err(|e| ContentError::io(&self.out, e))?
+        } else {
+            self.parent()?
         };
         Ok((Arc::new(dir), name))
     }
 
-    /// Opens the folder at a path below the output; `make` creates it, but not its parents.
-    fn dir(&mut self, path: &[Vec<u8>], make: bool) -> Result<Arc<OwnedFd>, ContentError> {
+    /// Opens the folder at a path below the output; `create` creates it, but not its parents.
+    fn dir(&mut self, path: &[Vec<u8>], create: bool) -> Result<Arc<OwnedFd>, ContentError> {
         let Some(base) = &self.base else {
             return Err(ContentError::Tar {
-                reason: "an item is in a root that is no folder".into(),
+                reason: "it has entries below a root that is not a folder".into(),
             });
         };
         if let Some((last, dir)) = &self.last
@@ -394,25 +392,27 @@ impl TreeWriter {
         {
             return Ok(Arc::clone(dir));
         }
-        let mut at = Arc::clone(base);
+
+        let mut current = Arc::clone(base);
         for (depth, name) in path.iter().enumerate() {
-            let here = &path[..=depth];
-            if make && depth + 1 == path.len() {
-                match rfs::mkdirat(&at, name.as_slice(), Mode::from_raw_mode(0o777)) {
+            let prefix = &path[..=depth];
+            if create && depth + 1 == path.len() {
+                match rfs::mkdirat(&current, name.as_slice(), Mode::from_raw_mode(0o777)) {
                     Ok(()) | Err(Errno::EXIST) => {}
-                    Err(error) => return Err(self.fail(here)(error)),
+                    Err(error) => return Err(self.io_error(prefix)(error)),
                 }
             }
-            at = match rfs::openat(
-                &at,
+
+            current = match rfs::openat(
+                &current,
                 name.as_slice(),
-                DIR.union(OFlags::NOFOLLOW),
+                DIR_FLAGS.union(OFlags::NOFOLLOW),
                 Mode::empty(),
             ) {
                 Ok(dir) => Arc::new(dir),
                 Err(Errno::LOOP | Errno::NOTDIR) => {
-                    let path = self.shown(here);
-                    return Err(match kind_at(&at, name) {
+                    let path = self.display_path(prefix);
+                    return Err(match kind_at(&current, name) {
                         Some(FileType::Symlink) => ContentError::Unsafe {
                             path,
                             reason: "a symbolic link is in the way",
@@ -423,117 +423,126 @@ impl TreeWriter {
                         },
                     });
                 }
-                Err(error) => return Err(self.fail(here)(error)),
+                Err(error) => return Err(self.io_error(prefix)(error)),
             };
         }
-        self.last = Some((path.to_vec(), Arc::clone(&at)));
-        Ok(at)
+
+        self.last = Some((path.to_vec(), Arc::clone(&current)));
+        Ok(current)
     }
 
-    fn leaf(
+    /// Creates a symbolic link, or atomically replaces an existing one.
+    fn create_symlink(
         &mut self,
-        dir: Arc<OwnedFd>,
-        path: Vec<Vec<u8>>,
-        event: TreeEvent,
+        dir: &OwnedFd,
+        path: &[Vec<u8>],
+        target: &[u8],
     ) -> Result<(), ContentError> {
         let name = path.last().map(Vec::as_slice).unwrap_or_default();
         let attributes = std::mem::take(&mut self.attributes);
-        match event {
-            TreeEvent::Symlink { target, .. } => {
-                let link = rfs::symlinkat(target.as_slice(), &dir, name);
-                match link {
-                    Ok(()) => {}
-                    Err(Errno::EXIST) => {
-                        if kind_at(&dir, name) != Some(FileType::Symlink) {
-                            return Err(ContentError::Exists {
-                                path: self.shown(&path),
-                                found: "not a symbolic link",
-                            });
-                        }
-                        let temp = temporary_name();
-                        rfs::symlinkat(target.as_slice(), &dir, temp.as_str())
-                            .map_err(self.fail(&path))?;
-                        if let Err(error) = rfs::renameat(&dir, temp.as_str(), &dir, name) {
-                            let _ = rfs::unlinkat(&dir, temp.as_str(), AtFlags::empty());
-                            return Err(self.fail(&path)(error));
-                        }
-                    }
-                    Err(error) => return Err(self.fail(&path)(error)),
+
+        match rfs::symlinkat(target, dir, name) {
+            Ok(()) => {}
+            Err(Errno::EXIST) => {
+                if kind_at(dir, name) != Some(FileType::Symlink) {
+                    return Err(ContentError::Exists {
+                        path: self.display_path(path),
+                        found: "not a symbolic link",
+                    });
                 }
-                if let Some(mtime) = attributes.mtime {
-                    let set =
-                        rfs::utimensat(&dir, name, &timestamps(mtime), AtFlags::SYMLINK_NOFOLLOW);
-                    set.map_err(self.fail(&path))?;
+
+                let temp = temporary_name();
+                rfs::symlinkat(target, dir, temp.as_str()).map_err(self.io_error(path))?;
+                if let Err(error) = rfs::renameat(dir, temp.as_str(), dir, name) {
+                    let _ = rfs::unlinkat(dir, temp.as_str(), AtFlags::empty());
+                    return Err(self.io_error(path)(error));
                 }
-                self.done.symlinks += 1;
-                Ok(())
             }
-            TreeEvent::File { size, .. } => {
-                let temp = match self.new_root {
-                    Some(_) => None,
-                    None => {
-                        self.check_replaceable(&dir, &path)?;
-                        Some(temporary_name())
-                    }
-                };
-                let flags = OFlags::CREATE
-                    | OFlags::EXCL
-                    | OFlags::WRONLY
-                    | OFlags::NOFOLLOW
-                    | OFlags::CLOEXEC;
-                let called = temp.as_ref().map_or(name, |temp| temp.as_bytes());
-                let file = match rfs::openat(&dir, called, flags, Mode::from_raw_mode(0o666)) {
-                    Ok(file) => File::from(file),
-                    Err(Errno::EXIST) => {
-                        return Err(ContentError::Exists {
-                            path: self.shown(&path),
-                            found: "something of this name",
-                        });
-                    }
-                    Err(error) => return Err(self.fail(&path)(error)),
-                };
-                self.open = Some(OpenFile {
-                    file,
-                    dir,
-                    temp,
-                    path,
-                    attributes,
-                    size,
-                    left: size,
-                    allocated: 0,
-                    download: DropBehind::default(),
-                });
-                Ok(())
-            }
-            TreeEvent::Attributes(_) | TreeEvent::Dir { .. } | TreeEvent::Data(_) => Ok(()),
+            Err(error) => return Err(self.io_error(path)(error)),
         }
+
+        if let Some(mtime) = attributes.mtime {
+            rfs::utimensat(dir, name, &timestamps(mtime), AtFlags::SYMLINK_NOFOLLOW)
+                .map_err(self.io_error(path))?;
+        }
+        self.written.symlinks += 1;
+        Ok(())
     }
 
-    fn data(&mut self, bytes: &[u8]) -> Result<(), ContentError> {
+    /// Creates the file that receives the next `size` bytes of data.
+    fn create_file(
+        &mut self,
+        dir: Arc<OwnedFd>,
+        path: Vec<Vec<u8>>,
+        size: u64,
+    ) -> Result<(), ContentError> {
+        let name = path.last().map(Vec::as_slice).unwrap_or_default();
+        let attributes = std::mem::take(&mut self.attributes);
+
+        // A new output folder is renamed as a whole, so its files need no temporary names.
+        let temp = match self.new_root {
+            Some(_) => None,
+            None => {
+                self.check_replaceable(&dir, &path)?;
+                Some(temporary_name())
+            }
+        };
+
+        let flags =
+            OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let initial_name = temp.as_ref().map_or(name, |temp| temp.as_bytes());
+        let file = match rfs::openat(&dir, initial_name, flags, Mode::from_raw_mode(0o666)) {
+            Ok(file) => File::from(file),
+            Err(Errno::EXIST) => {
+                return Err(ContentError::Exists {
+                    path: self.display_path(&path),
+                    found: "another entry of the same tree",
+                });
+            }
+            Err(error) => return Err(self.io_error(&path)(error)),
+        };
+
+        self.open = Some(OpenFile {
+            file,
+            dir,
+            temp,
+            path,
+            attributes,
+            size,
+            remaining: size,
+            allocated: 0,
+            drop_behind: DropBehind::default(),
+        });
+        Ok(())
+    }
+
+    fn write_data(&mut self, bytes: &[u8]) -> Result<(), ContentError> {
         let stray = || ContentError::Tar {
             reason: "data that belongs to no file".into(),
         };
         let open = self.open.as_mut().ok_or_else(stray)?;
 
-        // Not for a file that replaces another: ext4 flushes that at its rename only if it has no
-        // space yet.
-        let offset = open.size - open.left;
-        if open.temp.is_none() && offset >= open.allocated && open.left >= MIN_ALLOCATION_BYTES {
-            open.allocated = offset + open.left.min(ALLOCATION_BYTES);
+        // Preallocate, except for a file that may replace another: ext4 flushes that at its rename
+        // only if it has no space allocated yet.
+        let offset = open.size - open.remaining;
+        if open.temp.is_none() && offset >= open.allocated && open.remaining >= MIN_ALLOCATION_BYTES
+        {
+            open.allocated = offset + open.remaining.min(ALLOCATION_BYTES);
             platform::allocate_ahead(&open.file, offset, open.allocated - offset);
         }
 
-        open.left = open
-            .left
+        open.remaining = open
+            .remaining
             .checked_sub(bytes.len() as u64)
             .ok_or_else(stray)?;
         if let Err(error) = open.file.write_all(bytes) {
             let path = open.path.clone();
-            return Err(ContentError::io(self.shown(&path), error));
+            return Err(ContentError::io(self.display_path(&path), error));
         }
-        open.download
-            .wrote(&open.file, open.size - open.left, bytes.len() as u64);
-        self.done.bytes += bytes.len() as u64;
+
+        open.drop_behind
+            .wrote(&open.file, open.size - open.remaining, bytes.len() as u64);
+        self.written.bytes += bytes.len() as u64;
         Ok(())
     }
 
@@ -541,25 +550,27 @@ impl TreeWriter {
         let Some(open) = &self.open else {
             return Ok(());
         };
-        if open.left > 0 {
+        if open.remaining > 0 {
             return Err(ContentError::Tar {
-                reason: format!("{} bytes of a file are missing", open.left),
+                reason: format!("{} bytes of a file are missing", open.remaining),
             });
         }
-        set_attributes(&open.file, &open.attributes).map_err(self.fail(&open.path))?;
+
+        set_attributes(&open.file, &open.attributes).map_err(self.io_error(&open.path))?;
         if let Some(temp) = &open.temp {
             let name = open.path.last().map(Vec::as_slice).unwrap_or_default();
             self.check_replaceable(&open.dir, &open.path)?;
             rfs::renameat(&open.dir, temp.as_str(), &open.dir, name)
-                .map_err(self.fail(&open.path))?;
+                .map_err(self.io_error(&open.path))?;
         }
+
         if let Some(observer) = &mut self.observer
             && let Ok(metadata) = open.file.metadata()
         {
             observer(&open.path, open.attributes, &metadata);
         }
         self.open = None;
-        self.done.files += 1;
+        self.written.files += 1;
         Ok(())
     }
 
@@ -571,41 +582,42 @@ impl TreeWriter {
             });
         }
         self.leave(None)?;
+
         if let Some(NewRoot { parent, temp, name }) = &self.new_root {
-            let moved = rfs::renameat_with(
+            let renamed = rfs::renameat_with(
                 parent,
                 temp.as_str(),
                 parent,
                 name.as_slice(),
                 RenameFlags::NOREPLACE,
             );
-            let moved = match moved {
+            let renamed = match renamed {
                 // A file system without `RENAME_NOREPLACE`: this may replace an empty folder
                 // created meanwhile.
                 Err(Errno::INVAL | Errno::NOSYS) if kind_at(parent, name).is_none() => {
                     rfs::renameat(parent, temp.as_str(), parent, name.as_slice())
                 }
-                moved => moved,
+                renamed => renamed,
             };
-            match moved {
+
+            match renamed {
                 Ok(()) => self.new_root = None,
                 Err(Errno::EXIST | Errno::INVAL | Errno::NOSYS) => {
-                    let found = "something that was not there when this began";
                     return Err(ContentError::Exists {
                         path: self.out.clone(),
-                        found,
+                        found: "a file or folder that was created during the download",
                     });
                 }
                 Err(error) => return Err(ContentError::io(&self.out, error)),
             }
         }
-        Ok(self.done)
+        Ok(self.written)
     }
 
     /// A new file may replace only a regular file.
     fn check_replaceable(&self, dir: &OwnedFd, path: &[Vec<u8>]) -> Result<(), ContentError> {
         let found = kind_at(dir, path.last().map(Vec::as_slice).unwrap_or_default());
-        let shown = || self.shown(path);
+        let shown = || self.display_path(path);
         match found {
             None | Some(FileType::RegularFile) => Ok(()),
             Some(FileType::Symlink) => {

@@ -55,6 +55,7 @@ fn sample(fixture: &Fixture) -> std::path::PathBuf {
         fs::write(root.join(name), name).unwrap();
     }
     symlink("a", root.join("link")).unwrap();
+
     put(&root.join("a"), 0o4751, 1_000_000_001, 600_000_001);
     put(&root.join("read-only/b"), 0o400, -7, 500_000_000);
     put(&root.join("read-only/inner/c"), 0o666, 1 << 33, 0);
@@ -93,6 +94,7 @@ async fn recorded_modes_and_times_are_restored() {
         .add_path(&root, true, options)
         .await
         .unwrap();
+
     fixture
         .content
         .get_to(&added.cid.into(), &fixture.path("walked"))
@@ -105,6 +107,7 @@ async fn recorded_modes_and_times_are_restored() {
     extract_tar(pieces, &fixture.path("unpacked"), "x".into())
         .await
         .unwrap();
+
     // Again over the existing tree, after making it writable.
     fs::set_permissions(
         fixture.path("walked/read-only"),
@@ -116,6 +119,7 @@ async fn recorded_modes_and_times_are_restored() {
         .get_to(&added.cid.into(), &fixture.path("walked"))
         .await
         .unwrap();
+
     for out in ["walked", "unpacked"] {
         for name in NAMES {
             // Setuid, setgid and sticky are dropped; the system sets a link's mode.
@@ -135,6 +139,7 @@ async fn recorded_modes_and_times_are_restored() {
             );
         }
     }
+
     // So that a test without root permissions can clean up.
     for dir in ["in", "walked", "unpacked"] {
         fs::set_permissions(
@@ -143,6 +148,7 @@ async fn recorded_modes_and_times_are_restored() {
         )
         .unwrap();
     }
+
     // A single file, under a new name and into a folder.
     let file: crate::dag::DagPath = format!("{}/a", added.cid).parse().unwrap();
     fixture
@@ -168,6 +174,7 @@ async fn items_without_attributes_get_system_defaults() {
     fs::set_permissions(root.join("read-only"), fs::Permissions::from_mode(0o700)).unwrap();
     fs::create_dir(fixture.path("usual")).unwrap();
     fs::write(fixture.path("usual/file"), "").unwrap();
+
     let pieces = fixture
         .content
         .tar(added.cid, "x", TarMetadata::Recorded)
@@ -175,6 +182,7 @@ async fn items_without_attributes_get_system_defaults() {
     extract_tar(pieces, &fixture.path("out"), "x".into())
         .await
         .unwrap();
+
     let usual = |name: &str| {
         metadata_of(&fixture.path(if name.is_empty() {
             "usual"
@@ -212,6 +220,7 @@ async fn a_failed_extraction_removes_read_only_folders() {
             mtime: None,
         })
     };
+
     let begin = [
         dir(&[]),
         shut(),
@@ -226,6 +235,7 @@ async fn a_failed_extraction_removes_read_only_folders() {
         b"more than was said",
     )))];
     let events = stream::iter(begin.map(Ok).into_iter().chain(broken));
+
     fs::create_dir(fixture.path("at")).unwrap();
     assert!(
         extract(events, &fixture.path("at/out"), "x".into())

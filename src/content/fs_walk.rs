@@ -73,13 +73,15 @@ pub struct Walker {
     notes: Option<WalkNotes>,
 }
 
-/// The entries that a walk has listed, and that its events do not show as such.
+/// Entries that a walk's events do not reveal: the ignored ones, and symbolic links, which it may
+/// follow.
 #[derive(Debug, Default)]
 pub(crate) struct WalkNotes {
     pub left_out: Vec<PathBuf>,
     pub symlinks: Vec<PathBuf>,
 }
 
+/// A folder that is being listed.
 #[derive(Debug)]
 struct Level {
     path: PathBuf,
@@ -103,7 +105,7 @@ impl Walker {
         }
     }
 
-    /// The notes since the last call. The first call starts them.
+    /// Takes the notes collected since the last call. The first call starts collecting them.
     pub(crate) fn take_notes(&mut self) -> WalkNotes {
         self.notes.replace(WalkNotes::default()).unwrap_or_default()
     }
@@ -121,11 +123,12 @@ impl Walker {
         let Some(level) = self.open.last_mut() else {
             return Ok(None);
         };
+
         level.fill(&self.options, &mut self.notes)?;
         match level.names.pop() {
-            Some(own) => {
-                let path = level.path.join(&own);
-                let name = [&level.name[..], b"/", own.as_bytes()].concat();
+            Some(entry_name) => {
+                let path = level.path.join(&entry_name);
+                let name = [&level.name[..], b"/", entry_name.as_bytes()].concat();
                 self.visit(path, name).map(Some)
             }
             None => Ok(self.open.pop().map(|level| WalkEvent::DirEnd(level.name))),
@@ -152,8 +155,8 @@ impl Walker {
     /// Walks to the end and sums the file sizes.
     pub fn total(mut self) -> Result<u64, ContentError> {
         let mut bytes = 0u64;
-        while let Some(found) = self.step()? {
-            if let WalkEvent::File(.., size) = found {
+        while let Some(event) = self.step()? {
+            if let WalkEvent::File(.., size) = event {
                 bytes = bytes.saturating_add(size);
             }
         }
@@ -162,40 +165,39 @@ impl Walker {
 
     fn visit(&mut self, path: PathBuf, name: Vec<u8>) -> Result<WalkEvent, ContentError> {
         let fail = |error| ContentError::io(&path, error);
-        let follow = self.options.dereference;
-        let meta = if follow {
+        let meta = if self.options.dereference {
             fs::metadata(&path)
         } else {
             fs::symlink_metadata(&path)
-        }
-        .map_err(fail)?;
+        };
+        let meta = meta.map_err(fail)?;
         let kind = meta.file_type();
-        let found = attributes(&meta);
+        let attributes = attributes(&meta);
+
         if kind.is_symlink() {
             let target = fs::read_link(&path).map_err(fail)?;
             Ok(WalkEvent::Symlink(
                 name,
-                found,
+                attributes,
                 target.into_os_string().into_vec(),
             ))
         } else if kind.is_file() {
             let size = meta.len();
             self.last_stamp = Stamp::of(&meta);
-            Ok(WalkEvent::File(name, found, path, size))
+            Ok(WalkEvent::File(name, attributes, path, size))
         } else if kind.is_dir() {
             if !self.options.recursive {
                 return Err(ContentError::NeedsRecursive { path });
             }
             if self.open.len() + 1 >= MAX_DEPTH {
-                let count = self.open.len() as u64 + 2;
-                let limit = MAX_DEPTH as u64;
                 return Err(DagError::TooLarge {
                     what: "levels of folders",
-                    count,
-                    limit,
+                    count: self.open.len() as u64 + 2,
+                    limit: MAX_DEPTH as u64,
                 }
                 .into());
             }
+
             let rest = Some(fs::read_dir(&path).map_err(fail)?);
             self.open.push(Level {
                 path,
@@ -203,7 +205,7 @@ impl Walker {
                 rest,
                 names: Vec::new(),
             });
-            Ok(WalkEvent::Dir(name, found))
+            Ok(WalkEvent::Dir(name, attributes))
         } else {
             Err(ContentError::UnsupportedFile { path })
         }
@@ -220,6 +222,7 @@ impl Level {
         let Some(rest) = self.rest.as_mut().filter(|_| self.names.is_empty()) else {
             return Ok(());
         };
+
         while self.names.len() < BATCH_NAMES {
             let Some(entry) = rest.next() else {
                 self.rest = None;
@@ -241,6 +244,7 @@ impl Level {
                 self.names.push(name);
             }
         }
+
         self.names.sort_unstable_by(|a, b| b.cmp(a));
         Ok(())
     }
@@ -266,6 +270,7 @@ pub fn root_of(path: &Path, dereference: bool) -> Result<(PathBuf, Vec<u8>), Con
     {
         return Err(ContentError::UnsupportedFile { path: path.into() });
     }
+
     let path = if dereference || path.file_name().is_none() {
         path.canonicalize().map_err(fail)?
     } else {
@@ -313,11 +318,13 @@ mod tests {
             fs::write(root.join(name), text).unwrap();
         }
         symlink("b", root.join("d")).unwrap();
+
         let walk = |options| names(&root, options).unwrap();
         let plain = WalkOptions {
             recursive: true,
             ..WalkOptions::default()
         };
+
         assert_eq!(Walker::new(&root, b"r", plain.clone()).total().unwrap(), 5);
         let b = [
             "r/b/",
@@ -329,6 +336,7 @@ mod tests {
         ];
         let expected = [&["r/", "r/a 0"], &b[..], &["r/c 2", "r/d -> b", "end of r"]].concat();
         assert_eq!(walk(plain.clone()), expected);
+
         let (rules, _) = IgnoreRules::parse(["*.log", "inner"]);
         assert_eq!(
             walk(WalkOptions {
@@ -349,7 +357,9 @@ mod tests {
                 "end of r"
             ]
         );
+
         assert!(names(&root, WalkOptions::default()).is_err());
+
         // A loop of links ends with an error.
         symlink(".", root.join("b/loop")).unwrap();
         assert!(

@@ -18,6 +18,7 @@ pub fn tar(data: &[u8]) {
             "in pieces of {piece}"
         );
     }
+
     let Ok(events) = whole else { return };
     let plain = |parts: &[Vec<u8>]| {
         parts
@@ -32,6 +33,7 @@ pub fn tar(data: &[u8]) {
     if !representable {
         return;
     }
+
     let mut writer = TarWriter::new(b"root", TarMetadata::Recorded);
     let mut again = BytesMut::new();
     for event in &events {
@@ -40,6 +42,7 @@ pub fn tar(data: &[u8]) {
         }
     }
     writer.finish(&mut again);
+
     assert_eq!(
         read(&again, again.len()).expect("what was written is read"),
         events
@@ -73,6 +76,7 @@ pub fn rules(data: &[u8]) {
     let text = String::from_utf8_lossy(lines);
     let (rules, invalid) = IgnoreRules::parse(text.lines());
     assert!(invalid.len() <= text.lines().count());
+
     // After `!*` nothing is ignored.
     let left_out = rules.leaves_out(name);
     let (kept, _) = IgnoreRules::parse(text.lines().chain(["!*"]));

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Holds read from the store at a time.
-const PAGE: usize = 4096;
+const PAGE_SIZE: usize = 4096;
 
 type Pages<T> = BoxStream<'static, Result<Vec<T>, ContentError>>;
 
@@ -55,10 +55,8 @@ impl Content {
 
     /// Fetches a whole DAG, makes it durable, and stores a hold on it for `owner`.
     pub(crate) async fn keep(&self, owner: &Owner, root: Cid) -> Result<(), ContentError> {
-        let _until_stored = (
-            self.repo.pins().under_way(&root),
-            self.repo.blocks().adding(),
-        );
+        let _guards = self.guard_fetch(&root);
+
         self.fetch_counted(&root, &PinProgress::default()).await?;
         Ok(self.repo.pins().hold_for(owner, &root).await?)
     }
@@ -93,7 +91,8 @@ impl Content {
         let stored = stream::try_unfold(None, move |after: Option<Hold>| {
             let pins = pins.clone();
             async move {
-                let reading = spawn_blocking(move || pins.holds_after(None, after.as_ref(), PAGE));
+                let reading =
+                    spawn_blocking(move || pins.holds_after(None, after.as_ref(), PAGE_SIZE));
                 let page = reading.await.map_err(ContentError::joined)??;
                 Ok(page.last().cloned().map(|last| (page, Some(last))))
             }
@@ -101,8 +100,8 @@ impl Content {
         stream::iter([self.partial_holds()]).chain(stored).boxed()
     }
 
-    /// All holds but users' pins. The stored ones are read at once, so that none is missed that
-    /// changes its owner. Blocks.
+    /// All holds except users' pins. The stored ones are read in one go, so that a hold that
+    /// changes its owner is not missed. Blocks the thread.
     pub(super) fn holds_without_pins(&self) -> Result<impl Iterator<Item = Hold>, ContentError> {
         let partial = self.partial_holds()?;
         let stored = self.repo.pins().holds_after(None, None, usize::MAX)?;
@@ -113,7 +112,7 @@ impl Content {
     fn partial_holds(&self) -> Result<Vec<Hold>, ContentError> {
         let operations = self.repo.pins().roots_under_way();
 
-        // A restart brings back the durable root. That of an empty tree need not be stored.
+        // A restart restores the durable root. The root of an empty tree need not be stored.
         let current = self.files().root()?;
         let durable = self.repo.files_root()?.filter(|root| *root != current);
         let files = [current]

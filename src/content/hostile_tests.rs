@@ -112,6 +112,7 @@ async fn nested_folder_bombs_cost_only_their_blocks() {
     let content = &fixture.content;
     let bomb = folder_bomb(content).await;
     let path = DagPath::from(bomb);
+
     assert_eq!(
         within_timeout("ls", content.ls(&path)).await.unwrap().len(),
         1000
@@ -126,6 +127,7 @@ async fn nested_folder_bombs_cost_only_their_blocks() {
             .unwrap(),
         "boom"
     );
+
     let stats: Vec<DagStats> =
         within_timeout("dag stat", content.dag_stat(vec![bomb]).try_collect())
             .await
@@ -142,6 +144,7 @@ async fn nested_folder_bombs_cost_only_their_blocks() {
             .len(),
         11
     );
+
     let archive: Vec<Bytes> = within_timeout(
         "dag export",
         content.export(bomb, ExportOptions::default()).try_collect(),
@@ -149,6 +152,7 @@ async fn nested_folder_bombs_cost_only_their_blocks() {
     .await
     .unwrap();
     assert!(archive.concat().len() < 1_000_000);
+
     let unique = RefsOptions {
         unique: true,
         ..RefsOptions::default()
@@ -158,6 +162,7 @@ async fn nested_folder_bombs_cost_only_their_blocks() {
             .await
             .unwrap();
     assert_eq!(refs.len(), 10);
+
     // Endless output is streamed, and stops when the stream is dropped.
     let all = content
         .refs(vec![bomb], RefsOptions::default())
@@ -167,6 +172,7 @@ async fn nested_folder_bombs_cost_only_their_blocks() {
         within_timeout("refs without end", all).await.unwrap().len(),
         5_000
     );
+
     let events = content.walk(bomb).take(5_000).try_collect::<Vec<_>>();
     assert_eq!(
         within_timeout("get without end", events)
@@ -175,6 +181,7 @@ async fn nested_folder_bombs_cost_only_their_blocks() {
             .len(),
         5_000
     );
+
     let tar = content
         .tar(bomb, "root", TarMetadata::Fractions)
         .take(5_000)
@@ -186,6 +193,7 @@ async fn nested_folder_bombs_cost_only_their_blocks() {
             .len(),
         5_000
     );
+
     let stat = content.stat_node(&bomb, false);
     within_timeout("files stat", stat).await.unwrap();
 }
@@ -202,10 +210,12 @@ async fn nested_file_bombs_are_read_only_in_the_requested_range() {
         size *= wide as u64;
     }
     assert!(size > 1 << 60);
+
     let stat = within_timeout("stat", content.stat(&below.into()))
         .await
         .unwrap();
     assert_eq!((stat.size, stat.links), (size, 60));
+
     for from in [0, 1_000_003, size / 2 + 7, size - 15] {
         let bytes = content
             .cat(below, Some(from..from + 15))
@@ -220,6 +230,7 @@ async fn nested_file_bombs_are_read_only_in_the_requested_range() {
             "from {from}"
         );
     }
+
     let first = content
         .cat(below, None)
         .take(10_000)
@@ -232,6 +243,7 @@ async fn nested_file_bombs_are_read_only_in_the_requested_range() {
             .len(),
         100_000
     );
+
     let stats: Vec<DagStats> =
         within_timeout("dag stat", content.dag_stat(vec![below]).try_collect())
             .await
@@ -240,6 +252,7 @@ async fn nested_file_bombs_are_read_only_in_the_requested_range() {
     within_timeout("pin", content.pin(&below, PinKind::Recursive, None))
         .await
         .unwrap();
+
     // One more level overflows the size.
     let more = file(content, &vec![(below, size); 100]).await;
     assert!(matches!(
@@ -276,6 +289,7 @@ async fn a_repeated_wide_node_costs_only_its_bytes() {
     parts.push((byte, 1));
     let part = file(content, &parts).await;
     let whole = file(content, &vec![(part, 1); 20_000]).await;
+
     assert_eq!(
         within_timeout("cat", content.cat_all(whole, 20_000))
             .await
@@ -312,6 +326,7 @@ async fn too_many_queued_links_are_refused() {
         )
         .await;
     }
+
     let pinned = within_timeout("pin", content.pin(&below, PinKind::Recursive, None))
         .await
         .map(drop);
@@ -321,6 +336,7 @@ async fn too_many_queued_links_are_refused() {
     )
     .await
     .map(drop);
+
     for error in [pinned.unwrap_err(), measured.unwrap_err()] {
         assert!(
             matches!(error, ContentError::Dag(DagError::TooLarge { .. })),
@@ -345,6 +361,7 @@ async fn an_overlong_name_hides_no_other_entry() {
         )
     });
     slots.sort();
+
     for root in [plain, shard(content, slots.to_vec()).await] {
         let mut names: Vec<String> = content
             .ls(&root.into())
@@ -362,6 +379,7 @@ async fn an_overlong_name_hides_no_other_entry() {
             };
             assert_eq!(content.cat_all(path, 10).await.unwrap(), "x");
         }
+
         let dir = tempfile::tempdir().unwrap();
         let error = content
             .get_to(&root.into(), &dir.path().join("out"))
@@ -371,6 +389,7 @@ async fn an_overlong_name_hides_no_other_entry() {
             error.to_string().contains("longer than 255 bytes"),
             "{error}"
         );
+
         // The directory can be edited, and keeps the entry.
         let files = content.files();
         let at = format!("/{root}");
@@ -410,6 +429,7 @@ async fn shard(content: &Content, slots: Vec<(usize, Vec<u8>, Cid)>) -> Cid {
         text.extend_from_slice(&name);
         links.push(link(cid, text, 1));
     }
+
     let mut message = UnixFs::new(unixfs::DataType::HamtShard);
     message.data = Some(field.into());
     message.hash_type = Some(dag::hamt::MURMUR3_X64_64);
@@ -437,6 +457,7 @@ async fn a_repeated_shard_is_refused_at_its_first_slot() {
         (0..1024).map(|slot| (slot, Vec::new(), inner)).collect(),
     )
     .await;
+
     let out = tempfile::tempdir().unwrap();
     let refused = [
         within_timeout("ls", content.ls(&root.into()))
@@ -461,6 +482,7 @@ async fn a_repeated_shard_is_refused_at_its_first_slot() {
         .map(drop)
         .unwrap_err(),
     ];
+
     for error in refused {
         assert!(
             malformed(&error) && error.to_string().contains("hash"),
@@ -477,6 +499,7 @@ async fn shards_too_deep_or_with_a_name_twice_are_refused() {
     let leaf = raw(content, b"x").await;
     let hash = hash_name(b"name");
     let slot = |level| slot_at(hash, 1024, level);
+
     // Six levels use all bits of the hash.
     let mut below = shard(content, vec![(5, b"name".to_vec(), leaf)]).await;
     for level in (0..6).rev() {
@@ -494,12 +517,14 @@ async fn shards_too_deep_or_with_a_name_twice_are_refused() {
             .await
             .is_err()
     );
+
     let empty = shard(content, Vec::new()).await;
     let hollow = shard(content, vec![(3, Vec::new(), empty)]).await;
     assert!(
         malformed(&content.ls(&hollow.into()).await.unwrap_err()),
         "a shard with nothing in it"
     );
+
     let first = slot(0).unwrap();
     let other = (first + 1) % 1024;
     let mut twice = vec![
@@ -509,6 +534,7 @@ async fn shards_too_deep_or_with_a_name_twice_are_refused() {
     twice.sort();
     let twice = shard(content, twice).await;
     assert!(malformed(&content.ls(&twice.into()).await.unwrap_err()));
+
     // A valid shard is read.
     let fine = shard(content, vec![(first, b"name".to_vec(), leaf)]).await;
     assert_eq!(content.ls(&fine.into()).await.unwrap()[0].name, "name");
@@ -536,6 +562,7 @@ async fn duplicate_names_are_refused_by_all_directory_readers() {
         Vec::new(),
     )
     .await;
+
     // The classic attack: a symbolic link, then a folder of the same name with files.
     let inner = directory(content, vec![link(file, "passwd", 1)]).await;
     for second in [inner, away, file, target] {
@@ -584,6 +611,7 @@ async fn symbolic_links_are_never_followed() {
         .await
         .unwrap();
     let root = adder.finish().await.unwrap().last().unwrap().cid;
+
     let dir = tempfile::tempdir().unwrap();
     let out = dir.path().join("out");
     content.get_to(&root.into(), &out).await.unwrap();
@@ -591,8 +619,10 @@ async fn symbolic_links_are_never_followed() {
         std::fs::read_link(out.join("a-link")).unwrap(),
         Path::new("/etc")
     );
+
     // Again over the existing tree.
     content.get_to(&root.into(), &out).await.unwrap();
+
     let mut adder = content.add_tree(AddOptions::default()).unwrap();
     let pieces = futures::stream::iter([Ok(Bytes::from_static(b"x"))]);
     adder
@@ -602,6 +632,7 @@ async fn symbolic_links_are_never_followed() {
     let through = adder.finish().await.unwrap().last().unwrap().cid;
     assert!(content.get_to(&through.into(), &out).await.is_err());
     assert!(!Path::new("/etc/ipfs-kit-was-here").exists());
+
     // Content paths do not follow it either.
     assert!(
         content
@@ -619,6 +650,7 @@ async fn wrong_declared_sizes_are_found() {
     let ten = raw(content, b"0123456789").await;
     let five = raw(content, b"abcde").await;
     let honest = file(content, &[(ten, 10), (five, 5)]).await;
+
     for (case, parts) in [
         ("longer", vec![(ten, 11), (five, 5)]),
         ("shorter", vec![(ten, 9), (five, 5)]),
@@ -631,6 +663,7 @@ async fn wrong_declared_sizes_are_found() {
             matches!(error, ContentError::Dag(DagError::SizeMismatch { .. })),
             "{case}: {error}"
         );
+
         let dir = tempfile::tempdir().unwrap();
         assert!(
             content
@@ -645,6 +678,7 @@ async fn wrong_declared_sizes_are_found() {
             "{case} left something behind"
         );
     }
+
     // One size missing, and one too many.
     for sizes in [vec![10], vec![10, 5, 1]] {
         let mut message = UnixFs::new(unixfs::DataType::File);
@@ -652,6 +686,7 @@ async fn wrong_declared_sizes_are_found() {
         let lie = node(content, message, vec![link(ten, "", 1), link(five, "", 1)]).await;
         assert!(content.cat_all(lie, 1000).await.is_err());
     }
+
     // Link sizes are untrusted and must not overflow.
     let dir = directory(
         content,
@@ -692,6 +727,7 @@ async fn inline_blocks_and_wrong_codecs_are_handled() {
         ],
     )
     .await;
+
     let cat =
         |path: &str| content.cat_all(format!("{root}/{path}").parse::<DagPath>().unwrap(), 1000);
     assert_eq!(cat("a/f").await.unwrap(), "inline");
@@ -706,6 +742,7 @@ async fn inline_blocks_and_wrong_codecs_are_handled() {
             .len(),
         4
     );
+
     // Bytes that do not match the codec have unknown links, so the DAG does not count as complete.
     assert!(content.pin(&root, PinKind::Recursive, None).await.is_err());
     let good = directory(content, vec![link(folder, "a", 1), link(as_raw, "b", 1)]).await;
@@ -724,6 +761,7 @@ async fn folders_nested_too_deep_are_refused() {
     within_timeout("pin", content.pin(&below, PinKind::Recursive, None))
         .await
         .unwrap();
+
     let dir = tempfile::tempdir().unwrap();
     let error = within_timeout(
         "get",
@@ -735,6 +773,7 @@ async fn folders_nested_too_deep_are_refused() {
         matches!(error, ContentError::Dag(DagError::TooLarge { .. })),
         "{error}"
     );
+
     assert_eq!(
         within_timeout(
             "refs",

@@ -17,12 +17,12 @@ pub struct IgnoreRules {
 #[derive(Debug)]
 struct Rule {
     pattern: Regex,
-    /// Whether it negates earlier rules (`!`).
+    /// Whether the rule re-includes names that earlier rules ignore (`!`).
     negated: bool,
 }
 
 impl IgnoreRules {
-    /// Parses rules, one a line. Also returns the lines that can match no name: invalid patterns,
+    /// Parses rules, one per line. Also returns the lines that can match no name: invalid patterns,
     /// and those with a slash except at the start or next to a leading or trailing `**`. Kubo drops
     /// these silently.
     pub fn parse<'a>(lines: impl IntoIterator<Item = &'a str>) -> (Self, Vec<String>) {
@@ -33,6 +33,7 @@ impl IgnoreRules {
             if text.starts_with('#') || text.trim_matches(' ').is_empty() {
                 continue;
             }
+
             let text = text.trim_matches(' ');
             let (negated, text) = text
                 .strip_prefix('!')
@@ -42,6 +43,7 @@ impl IgnoreRules {
                 None => invalid.push(line.to_owned()),
             }
         }
+
         (
             IgnoreRules {
                 rules: Arc::new(rules),
@@ -55,6 +57,7 @@ impl IgnoreRules {
         if self.rules.is_empty() {
             return false;
         }
+
         let name = String::from_utf8_lossy(name);
         let last = self
             .rules
@@ -77,6 +80,7 @@ fn pattern(text: &str) -> Option<Regex> {
     if text.contains('/') {
         return None;
     }
+
     let mut out = String::from(r"\A(?:");
     let mut letters = text.chars().peekable();
     while let Some(letter) = letters.next() {
@@ -91,6 +95,7 @@ fn pattern(text: &str) -> Option<Regex> {
             other => out.push(other),
         }
     }
+
     out.push_str(r")\z");
     RegexBuilder::new(&out)
         .size_limit(MAX_RULE_BYTES)

@@ -19,17 +19,18 @@ use crate::{
     routing::placement::{PlacedPart, Placement, Placements},
 };
 
-/// No smaller node is spread.
+/// Only nodes that declare more than this size are spread over members.
 const LARGE_BYTES: u64 = 4 << 20;
-/// Reading one child of such a node could displace its other links, so they are kept apart.
+/// The links of nodes above this size are cached separately, as reading one child could evict the
+/// others.
 const HUGE_BYTES: u64 = 1 << 30;
-/// The links of one generation, in about 6 MiB.
+/// Links per generation of the cache, which take about 6 MiB.
 const GENERATION_LINKS: usize = 220_000;
-/// The most large nodes above a block that are asked about, and the most levels of manifests below
-/// each.
+/// Maximum large ancestors of a block that the cluster is asked about, and maximum levels of
+/// manifests below each.
 const MAX_DEPTH: usize = 32;
 
-/// A part, or a pin that is kept whole.
+/// Where the cluster keeps a block: in a part, or in a pin that is kept whole.
 pub(crate) struct Place {
     pub root: Cid,
     pub peers: Vec<PeerId>,
@@ -37,14 +38,14 @@ pub(crate) struct Place {
     pub whole_bytes: Option<u64>,
 }
 
-/// The cluster does not answer.
+/// The cluster did not answer a placement query.
 pub(super) struct Unanswered;
 
 /// A node that may be spread.
 pub(super) struct LargeNode {
     cid: Cid,
     bytes: u64,
-    above: Option<Origin>,
+    parent: Option<Origin>,
     depth: usize,
 }
 
@@ -55,6 +56,7 @@ pub(super) struct Origin {
     position: u32,
 }
 
+/// A cache of the [`Origin`] of recently seen links.
 #[derive(Default)]
 pub(super) struct Lineage {
     hasher: RandomState,
@@ -68,6 +70,7 @@ struct Links {
     chunks: Generations,
 }
 
+/// A bounded map: when the young generation is full, it replaces the old one.
 #[derive(Default)]
 struct Generations {
     young: HashMap<u64, Origin>,
@@ -107,8 +110,8 @@ impl Lineage {
             .cloned()
     }
 
-    /// Remembers the links of a block that is large, or is below a large one. Returns its node in
-    /// the first case. Links of other codecs than DAG-PB have no sizes, so there the root of a read
+    /// Remembers the links of a block that is large, or is below a large one, and returns its node
+    /// in the first case. Only DAG-PB links declare sizes, so with other codecs the root of a read
     /// counts as large.
     pub(super) fn note(&self, cid: &Cid, block: &[u8], is_root: bool) -> Option<Arc<LargeNode>> {
         let mut keys = Vec::new();
@@ -137,29 +140,34 @@ impl Lineage {
             return None;
         }
 
-        let above = self.origin_of(cid);
-        let depth = above.as_ref().map_or(0, |origin| origin.node.depth + 1);
+        let parent = self.origin_of(cid);
+        let depth = parent.as_ref().map_or(0, |origin| origin.node.depth + 1);
         let is_large = is_large && depth < MAX_DEPTH;
         let node = is_large.then(|| {
             Arc::new(LargeNode {
                 cid: *cid,
                 bytes,
-                above: above.clone(),
+                parent: parent.clone(),
                 depth,
             })
         });
 
         let mut links = self.links();
-        let links = match has_names {
-            _ if bytes > HUGE_BYTES => &mut links.of_huge_nodes,
-            true => &mut links.entries,
-            false => &mut links.chunks,
+        let links = if bytes > HUGE_BYTES {
+            &mut links.of_huge_nodes
+        } else if has_names {
+            &mut links.entries
+        } else {
+            &mut links.chunks
         };
         for (position, key) in (0..).zip(keys) {
-            let origin = node
-                .clone()
-                .map(|node| Origin { node, position })
-                .or_else(|| above.clone())?;
+            let origin = match &node {
+                Some(node) => Origin {
+                    node: node.clone(),
+                    position,
+                },
+                None => parent.clone()?,
+            };
             links.insert(key, origin);
         }
         node
@@ -167,7 +175,7 @@ impl Lineage {
 }
 
 impl LargeNode {
-    /// The place of its own block, if it is the root of a pin or a part.
+    /// The place of this node's own block, if it is the root of a pin or a part.
     pub(super) async fn place(&self, placements: &Placements) -> Result<Option<Place>, Unanswered> {
         let placement = placements.get(self.cid).await.ok_or(Unanswered)?;
         Ok(self.place_by(&placement))
@@ -194,7 +202,7 @@ impl Origin {
         let mut next = Some(self);
         while let Some(origin) = next {
             path.push(origin);
-            next = origin.node.above.as_ref();
+            next = origin.node.parent.as_ref();
         }
 
         let mut place = None;
@@ -250,12 +258,12 @@ async fn part_at(
 }
 
 impl Content {
-    /// `Some` on a member of a cluster that has a network.
+    /// The cluster's placements; `None` offline and outside a cluster.
     fn placements(&self) -> Option<&Placements> {
         self.routing.as_ref()?.placements()
     }
 
-    /// Where the cluster keeps a CID that this node has lately seen as a link.
+    /// Where the cluster keeps a CID that this node has recently seen as a link.
     pub(crate) async fn place_of(&self, cid: &Cid) -> Option<Place> {
         self.lineage
             .origin_of(cid)?
@@ -278,15 +286,14 @@ impl Content {
         }
 
         let block = self.repo.blocks().at_hand(&root);
-        heavy::step(
-            block
-                .as_ref()
-                .map_or(0, |block| dag::decoding_cost(&root, block)),
-        )
-        .await;
+        let cost = block
+            .as_ref()
+            .map_or(0, |block| dag::decoding_cost(&root, block));
+        heavy::step(cost).await;
         if block.is_some_and(|block| self.lineage.note(&root, &block, true).is_none()) {
             return false;
         }
+
         placements
             .get(root)
             .await

@@ -25,10 +25,10 @@ use crate::{
 /// Concurrent block requests: the entries that one round trip brings.
 pub(super) const CONCURRENT_FETCHES: usize = 256;
 /// Entries looked up in the local cache per batch, and concurrent batches.
-const BATCH: usize = 256;
-const BATCHES: usize = 2;
+const BATCH_ENTRIES: usize = 256;
+const CONCURRENT_BATCHES: usize = 2;
 /// Queue length of finished entries.
-const QUEUE: usize = 64;
+const QUEUE_LENGTH: usize = 64;
 
 /// How a directory is listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,11 +54,11 @@ impl Default for LsOptions {
 /// One entry of a directory, as [`Content::ls`] gives it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LsEntry {
-    /// Its name; bytes that are not UTF-8 are replaced. Chunks of a file have none.
+    /// The entry's name; bytes that are not UTF-8 are replaced. Chunks of a file have none.
     pub name: String,
-    /// Its CID.
+    /// The entry's CID.
     pub cid: Cid,
-    /// Its type.
+    /// The entry's type.
     pub kind: EntryKind,
     /// Bytes of a file's content or of a symbolic link's target; 0 for directories; for unknown
     /// entries the link's size if `look` was set, else 0.
@@ -83,20 +83,20 @@ impl Content {
                 lenient: true,
             },
         );
+
         let mut all = Vec::new();
         while let Some(entry) = entries.try_next().await? {
             if all.len() == MAX_ENTRIES {
-                let count = all.len() as u64 + 1;
-                let limit = MAX_ENTRIES as u64;
                 return Err(DagError::TooLarge {
                     what: "entries of a directory to list at once",
-                    count,
-                    limit,
+                    count: all.len() as u64 + 1,
+                    limit: MAX_ENTRIES as u64,
                 }
                 .into());
             }
             all.push(entry);
         }
+
         // Links without a name are chunks of a file.
         all.retain(|entry| !entry.name.is_empty());
         all.sort_by(|a, b| a.name.cmp(&b.name));
@@ -115,28 +115,34 @@ impl Content {
     ) -> BoxStream<'static, Result<LsEntry, ContentError>> {
         let path = path.into();
         let content = self.clone();
-        channel_stream(QUEUE, move |sender| async move {
+        channel_stream(QUEUE_LENGTH, move |sender| async move {
             let source = &content.source(path.root).caching();
             let root = resolve(source, &path).await?;
+
             // Most blocks are local; their entries are decoded on blocking threads, beside the
             // sender.
-            let batches = links(source, root).await?.ready_chunks(BATCH).map(|batch| {
-                let blocks = source.blocks.clone();
-                let look_up_cached = move |entry| look_up_cached(&blocks, entry, options);
-                crate::base::spawn_blocking(move || {
-                    batch.into_iter().map(look_up_cached).collect::<Vec<_>>()
-                })
-            });
+            let batches = links(source, root)
+                .await?
+                .ready_chunks(BATCH_ENTRIES)
+                .map(|batch| {
+                    let blocks = source.blocks.clone();
+                    let look_up_cached = move |entry| look_up_cached(&blocks, entry, options);
+                    crate::base::spawn_blocking(move || {
+                        batch.into_iter().map(look_up_cached).collect::<Vec<_>>()
+                    })
+                });
+
             let join_error = |error| vec![CacheLookup::Done(Err(ContentError::joined(error)))];
-            let met = batches
-                .buffered(BATCHES)
+            let lookups = batches
+                .buffered(CONCURRENT_BATCHES)
                 .flat_map(|batch| stream::iter(batch.unwrap_or_else(join_error)));
-            let entries = met.map(|met| match met {
+            let entries = lookups.map(|lookup| match lookup {
                 CacheLookup::Done(entry) => Either::Left(ready(entry)),
                 CacheLookup::NeedsBlock(entry) => {
                     Either::Right(fetch_entry(source, entry, options).boxed())
                 }
             });
+
             let mut entries = entries.buffered(CONCURRENT_FETCHES);
             while let Some(entry) = entries.try_next().await? {
                 sender.send(Ok(entry)).await.map_err(stream_closed)?;
@@ -157,6 +163,7 @@ async fn links(
         tsize: 0,
     };
     let bytes = source.get(&root).await?;
+
     let entries: Vec<DirEntry> = if Codec::from(root.codec()) == Codec::DagPb {
         let data = pb::data(&bytes)?.unwrap_or_default();
         match UnixFs::decode(&data)?.kind {
@@ -187,7 +194,7 @@ async fn links(
 /// The result of a lookup in the local cache.
 enum CacheLookup {
     Done(Result<LsEntry, ContentError>),
-    /// Its block must be read or fetched.
+    /// The entry's block must be read or fetched.
     NeedsBlock(DirEntry),
 }
 
@@ -200,6 +207,7 @@ fn look_up_cached(
         Ok(entry) => entry,
         Err(error) => return CacheLookup::Done(Err(error)),
     };
+
     if !(options.look && Codec::from(entry.cid.codec()) == Codec::DagPb) {
         return CacheLookup::Done(describe(entry, None, options));
     }
@@ -226,15 +234,15 @@ fn describe(
 ) -> Result<LsEntry, ContentError> {
     let name = String::from_utf8(entry.name)
         .unwrap_or_else(|e| String::from_utf8_lossy(e.as_bytes()).into_owned());
-    let attributes = Attributes::default();
     let mut out = LsEntry {
         name,
         cid: entry.cid,
         kind: EntryKind::Unknown,
         size: 0,
         target: None,
-        attributes,
+        attributes: Attributes::default(),
     };
+
     match block.map(|block| node(&entry.cid, &block?)) {
         Some(Ok(node)) => set_type(&mut out, node),
         Some(Err(error))
@@ -244,7 +252,8 @@ fn describe(
         }
         Some(Err(error)) => return Err(error),
         None if Codec::from(entry.cid.codec()) == Codec::Raw => {
-            (out.kind, out.size) = (EntryKind::File, entry.tsize)
+            out.kind = EntryKind::File;
+            out.size = entry.tsize;
         }
         None => {}
     }
@@ -313,6 +322,7 @@ mod tests {
             preserve_mtime: true,
             ..AddOptions::default()
         };
+
         let mut tree = fixture.content.add_tree(options).unwrap();
         let item = |data: &'static [u8]| stream::iter([Ok(Bytes::from_static(data))]);
         tree.file(b"d/plain", NO_ATTRIBUTES, item(b"12345"))
@@ -328,6 +338,7 @@ mod tests {
             .await
             .unwrap();
         let root = tree.finish().await.unwrap().pop().unwrap().cid;
+
         let entries: Vec<_> = all(&fixture.content, root, LsOptions::default())
             .await
             .unwrap()
@@ -350,11 +361,13 @@ mod tests {
                 entry("sub", EntryKind::Directory, 0),
             ]
         );
+
         let bare = all(&fixture.content, root, BARE).await.unwrap();
         assert!(
             bare.iter()
                 .all(|e| (e.kind, e.size) == (EntryKind::Unknown, 0))
         );
+
         // With a missing block a strict listing fails; a lenient one and one without `look`
         // continue.
         let gone = fixture.content.ls(&root.into()).await.unwrap()[2].cid;
@@ -395,6 +408,7 @@ mod tests {
             .await
             .unwrap();
         let root = tree.finish().await.unwrap().pop().unwrap().cid;
+
         let big = fixture.content.ls(&root.into()).await.unwrap()[0].cid;
         let parts = all(&fixture.content, big, BARE).await.unwrap();
         let parts: Vec<_> = parts

@@ -53,6 +53,7 @@ impl Content {
                         }
                         .into());
                     }
+
                     match entry.kind {
                         EntryKind::Directory => folders.push((entry.name + "/", entry.cid)),
                         EntryKind::File | EntryKind::Symlink | EntryKind::Unknown => {
@@ -60,6 +61,7 @@ impl Content {
                         }
                     }
                     check_pending_links(folders.len())?;
+
                     if page.len() == PAGE_ENTRIES {
                         sender
                             .send(Ok(std::mem::take(&mut page)))
@@ -91,6 +93,7 @@ impl Content {
             let mut blocks = stream::iter(files)
                 .map(first_block)
                 .buffered(CONCURRENT_FILES);
+
             let mut piece = BytesMut::new();
             while let Some((cid, block)) = blocks.try_next().await? {
                 let UnixFsNode::File(file) = UnixFsNode::decode(&cid, &block)? else {
@@ -100,17 +103,19 @@ impl Content {
                     }
                     .into());
                 };
-                let is_whole = file.children.is_empty();
-                if is_whole {
+
+                // A file of one block joins the current piece; a larger one is streamed after it.
+                let is_single_block = file.children.is_empty();
+                if is_single_block {
                     piece.put_slice(&file.data);
                 }
-                if !is_whole || piece.len() >= PIECE_BYTES {
+                if !is_single_block || piece.len() >= PIECE_BYTES {
                     sender
                         .send(Ok(piece.split().freeze()))
                         .await
                         .map_err(stream_closed)?;
                 }
-                if !is_whole {
+                if !is_single_block {
                     send_file(
                         source,
                         cid,

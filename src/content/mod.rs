@@ -130,9 +130,9 @@ pub struct Content {
     max_supplied_bytes: usize,
     /// Request ID that its exchange sessions are listed under.
     request: Option<Arc<str>>,
-    /// At which blocks are fetched.
+    /// Limits the rate at which blocks are fetched.
     throttle: Option<Arc<Throttle>>,
-    /// Whether blocks are synced that get no pin and no hold.
+    /// Whether to sync blocks that get neither a pin nor a hold.
     syncs: bool,
     purpose: Purpose,
     complete: Arc<complete::CompleteRoots>,
@@ -146,27 +146,21 @@ impl Content {
     /// Content over a repo. Without an exchange it works offline, without routing nothing is
     /// announced.
     pub fn new(repo: Repo, exchange: Option<Exchange>, routing: Option<Routing>) -> Self {
-        let files = Arc::new(mfs::TreeState::new());
-        let collection_lock = gc::CollectionLock::default();
-        let sweep_lock = gc::SweepLock::default();
-        let timeout = DEFAULT_TIMEOUT;
-        let max_supplied_bytes = MAX_MADE_BLOCK_BYTES;
-        let request = None;
         Content {
             repo,
             exchange,
             routing,
-            timeout,
-            max_supplied_bytes,
-            request,
+            timeout: DEFAULT_TIMEOUT,
+            max_supplied_bytes: MAX_MADE_BLOCK_BYTES,
+            request: None,
             throttle: None,
             syncs: true,
             purpose: Purpose::User,
             complete: Arc::default(),
             lineage: Arc::default(),
-            files,
-            collection_lock,
-            sweep_lock,
+            files: Arc::new(mfs::TreeState::new()),
+            collection_lock: gc::CollectionLock::default(),
+            sweep_lock: gc::SweepLock::default(),
         }
     }
 
@@ -195,7 +189,7 @@ impl Content {
         }
     }
 
-    /// The same content, which fetches from outsiders also on a private node.
+    /// The same content, which fetches from peers outside the cluster even on a private node.
     pub(crate) fn with_outside(&self) -> Self {
         Content {
             exchange: self.exchange.as_ref().map(Exchange::with_outside),
@@ -244,6 +238,7 @@ impl Content {
         &self.repo
     }
 
+    /// The block source for one operation on the DAG below `root`.
     fn source(&self, root: Cid) -> block_source::BlockSource {
         let member = |routing| block_source::MemberState::new(routing, &self.lineage, self.purpose);
         block_source::BlockSource::new(

@@ -83,6 +83,7 @@ impl Content {
         let source = self.source(path.root).caching();
         let cid = resolve(&source, &path).await?;
         let bytes = source.get(&cid).await?;
+
         let (body, size) = match UnixFsNode::decode(&cid, &bytes) {
             Ok(UnixFsNode::File(file)) => (Body::File(bytes), file.size),
             Ok(UnixFsNode::Symlink(target)) => {
@@ -98,6 +99,7 @@ impl Content {
             }
             Err(error) => return Err(error.into()),
         };
+
         Ok(ContentFile {
             source,
             cid,
@@ -116,7 +118,7 @@ impl ContentFile {
         &self.cid
     }
 
-    /// Its size in bytes.
+    /// The file's size in bytes.
     pub fn size(&self) -> u64 {
         self.size
     }
@@ -197,6 +199,7 @@ impl AsyncRead for ContentFile {
             if file.position >= file.size || buffer.remaining() == 0 {
                 return Poll::Ready(Ok(()));
             }
+
             if file.read_ahead.is_none() {
                 file.read_ahead = Some(file.stream(file.position..file.size, SEEK_WINDOW_BYTES));
             }
@@ -213,6 +216,7 @@ impl AsyncRead for ContentFile {
                 None => file.read_ahead = None,
             }
         }
+
         let count = file.chunk.len().min(buffer.remaining());
         buffer.put_slice(&file.chunk[..count]);
         file.chunk.advance(count);
@@ -232,14 +236,18 @@ impl AsyncSeek for ContentFile {
         let outside = || {
             io::Error::new(
                 io::ErrorKind::InvalidInput,
-                "seeking before the beginning of a file",
+                "cannot seek before the beginning of a file",
             )
         };
         let wanted = wanted.ok_or_else(outside)?;
+
         // A short seek forward may stay within the current chunk.
         match wanted.checked_sub(file.position) {
             Some(ahead) if ahead <= file.chunk.len() as u64 => file.chunk.advance(ahead as usize),
-            _ => (file.chunk, file.read_ahead) = (Bytes::new(), None),
+            _ => {
+                file.chunk = Bytes::new();
+                file.read_ahead = None;
+            }
         }
         file.position = wanted;
         Ok(())
@@ -280,7 +288,10 @@ mod tests {
         #[test]
         fn reads_and_seeks_as_memory_does(
             size in 0usize..1_500_000,
-            steps in proptest::collection::vec((0u8..3, -2_000_000i64..2_000_000, 0usize..600_000), 1..20),
+            steps in proptest::collection::vec(
+                (0u8..3, -2_000_000i64..2_000_000, 0usize..600_000),
+                1..20,
+            ),
         ) {
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             runtime.block_on(async {
@@ -296,11 +307,15 @@ mod tests {
                         1 => SeekFrom::Current(offset),
                         _ => SeekFrom::End(offset),
                     };
-                    let (got, expected) = (file.seek(to).await, std::io::Seek::seek(&mut memory, to));
+                    let got = file.seek(to).await;
+                    let expected = std::io::Seek::seek(&mut memory, to);
                     prop_assert_eq!(got.ok(), expected.ok());
-                    let (mut got, mut expected) = (Vec::new(), Vec::new());
+
+                    let mut got = Vec::new();
+                    let mut expected = Vec::new();
                     (&mut file).take(count as u64).read_to_end(&mut got).await.unwrap();
-                    std::io::Read::read_to_end(&mut std::io::Read::take(&mut memory, count as u64), &mut expected).unwrap();
+                    let mut limited = std::io::Read::take(&mut memory, count as u64);
+                    std::io::Read::read_to_end(&mut limited, &mut expected).unwrap();
                     prop_assert!(got == expected, "{} and {} bytes", got.len(), expected.len());
                 }
                 Ok(())
@@ -327,6 +342,7 @@ mod tests {
             root,
             segments: vec![name.to_owned()],
         };
+
         let mut text = String::new();
         fixture
             .content
@@ -337,6 +353,7 @@ mod tests {
             .await
             .unwrap();
         assert_eq!(text, "to/there");
+
         assert!(
             fixture
                 .content
@@ -376,6 +393,7 @@ mod tests {
             .remove(vec![parts[1]])
             .await
             .unwrap();
+
         let mut out = Vec::new();
         let failed = file.read_to_end(&mut out).await.unwrap_err();
         assert_eq!(
@@ -383,6 +401,7 @@ mod tests {
             (io::ErrorKind::NotFound, 262_144)
         );
         assert!(failed.get_ref().unwrap().is::<ContentError>());
+
         // With the block back, reading continues at the same position.
         let block = crate::base::Block::verify(parts[1], kept).unwrap();
         fixture

@@ -29,9 +29,9 @@ pub struct AddOptions {
     pub empty_dirs: bool,
     /// Wrap all items in one unnamed folder, the only root.
     pub wrap: bool,
-    /// Record the mode and modification time of files and folders.
+    /// Record the mode of files and folders.
     pub preserve_mode: bool,
-    /// See [`AddOptions::preserve_mode`].
+    /// Record the modification time of files and folders.
     pub preserve_mtime: bool,
     /// Attributes that override those of every item.
     pub set: Attributes,
@@ -84,10 +84,10 @@ impl AddOptions {
 
     /// As [`AddOptions::attributes`] for a file, where a mode of 0 is not recorded, as in Kubo.
     pub fn file_attributes(&self, found: &Attributes) -> Attributes {
-        let kept = self.attributes(found);
+        let recorded = self.attributes(found);
         Attributes {
-            mode: kept.mode.filter(|mode| *mode != 0),
-            ..kept
+            mode: recorded.mode.filter(|mode| *mode != 0),
+            ..recorded
         }
     }
 }
@@ -109,7 +109,7 @@ pub enum AddEventFilter {
 pub enum AddEvent {
     /// Bytes read so far of an item.
     Progress {
-        /// The item's path, from the root's own name on.
+        /// The item's path, starting with the name of its root.
         path: String,
         /// Bytes so far.
         bytes: u64,
@@ -121,17 +121,17 @@ pub enum AddEvent {
 /// An added file, symbolic link or directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Added {
-    /// Its path, from the root's own name on; empty for bytes without a name.
+    /// The item's path, starting with the name of its root; empty for bytes without a name.
     pub path: String,
-    /// Its CID.
+    /// The item's CID.
     pub cid: Cid,
-    /// Bytes of its files' content.
+    /// Bytes of file content in the item.
     pub size: u64,
     /// Bytes of all its blocks with duplicates (the `Tsize` of links).
     pub tsize: u64,
     /// Number of its blocks, with duplicates.
     pub blocks: u64,
-    /// Its attributes as found, recorded or not.
+    /// The mode and time that the item had at its source, whether or not they were recorded.
     pub attributes: Attributes,
 }
 
@@ -163,9 +163,9 @@ impl EntryKind {
 /// The result of [`super::Content::stat`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stat {
-    /// Its CID.
+    /// The node's CID.
     pub cid: Cid,
-    /// Its type.
+    /// The node's type.
     pub kind: EntryKind,
     /// Bytes of a file's content; 0 for others.
     pub size: u64,
@@ -181,21 +181,21 @@ pub enum TreeEvent {
     Attributes(Attributes),
     /// A directory.
     Dir {
-        /// Where.
+        /// The components of the directory's path.
         path: Vec<Vec<u8>>,
     },
     /// A file begins.
     File {
-        /// Where.
+        /// The components of the file's path.
         path: Vec<Vec<u8>>,
-        /// Its size; [`TreeEvent::Data`] events follow with all bytes.
+        /// The file's size; [`TreeEvent::Data`] events follow with all bytes.
         size: u64,
     },
     /// The next bytes of the current file.
     Data(Bytes),
     /// A symbolic link.
     Symlink {
-        /// Where.
+        /// The components of the link's path.
         path: Vec<Vec<u8>>,
         /// The target, unchecked as recorded.
         target: Vec<u8>,
@@ -207,7 +207,7 @@ pub enum TreeEvent {
 pub struct Written {
     /// Files.
     pub files: u64,
-    /// Their bytes.
+    /// Total size of the files.
     pub bytes: u64,
     /// Directories.
     pub directories: u64,
@@ -253,9 +253,9 @@ pub enum PinFilter {
 pub struct PinEntry {
     /// The pinned CID.
     pub cid: Cid,
-    /// How.
+    /// The type of the pin.
     pub kind: PinType,
-    /// Its name, if any.
+    /// The name of the pin, if any.
     pub name: Option<String>,
     /// For an indirect pin, the first recursive pin that contains it.
     pub via: Option<Cid>,

@@ -14,7 +14,7 @@ use crate::{
     store::pins::{RootList, RootState},
 };
 
-/// The most shards of a directory that are read to name the entries of one part.
+/// Maximum shards of a directory that are read to name the entries of one part.
 const MAX_SHARDS: usize = 64;
 
 impl Content {
@@ -60,8 +60,9 @@ impl Content {
             blocks.push(LinkedBlock { block, links });
         }
 
-        // An unlisted manifest would keep its part for good. The first rows outlast a crash, but
-        // may be pruned while they have no block.
+        // An unlisted manifest would keep its part forever, so the rows are saved first, in case of
+        // a crash. They may be pruned while they have no block, so they are listed again
+        // afterwards.
         self.list_released(&roots).await?;
         self.repo.pins().save_lists().await?;
         self.repo.blocks().put(blocks).await?;
@@ -102,10 +103,10 @@ impl Content {
             }
 
             let Some((kind, links)) = self.named_links(&node).await else {
-                return vec![shown(path)];
+                return vec![or_root(path)];
             };
             match links.get(first).filter(|link| !link.name.is_empty()) {
-                Some(link) => path = joined(&path, &link.name),
+                Some(link) => path = join_path(&path, &link.name),
                 // The entries of a shard are named below.
                 None if kind == DataType::HamtShard && route.last() == Some(part) => break,
                 None => {}
@@ -120,13 +121,13 @@ impl Content {
             None => None,
         };
         match names {
-            Some(names) => names.iter().map(|name| joined(&path, name)).collect(),
-            None => vec![shown(path)],
+            Some(names) => names.iter().map(|name| join_path(&path, name)).collect(),
+            None => vec![or_root(path)],
         }
     }
 
-    /// The entries below some links of a directory; `None` if it is none, or they cannot all be
-    /// read.
+    /// The entry names below a range of a directory's links; `None` if `node` is not a directory,
+    /// or not all of them can be read.
     async fn names_in(
         &self,
         node: Cid,
@@ -152,10 +153,11 @@ impl Content {
             if shards > MAX_SHARDS {
                 return None;
             }
-            holders
-                .iter()
-                .for_each(|holder| self.hint(&parts::block_alone(&link.cid), *holder));
-            pending.extend(self.named_links(&link.cid).await?.1);
+            for holder in holders {
+                self.hint(&parts::block_alone(&link.cid), *holder);
+            }
+            let (_, shard_links) = self.named_links(&link.cid).await?;
+            pending.extend(shard_links);
         }
         Some(names)
     }
@@ -180,10 +182,10 @@ impl Content {
     }
 }
 
-fn joined(path: &str, name: &[u8]) -> String {
+fn join_path(path: &str, name: &[u8]) -> String {
     format!("{path}/{}", String::from_utf8_lossy(name))
 }
 
-fn shown(path: String) -> String {
+fn or_root(path: String) -> String {
     if path.is_empty() { "/".into() } else { path }
 }

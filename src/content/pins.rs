@@ -23,42 +23,67 @@ use super::{
 };
 use crate::{
     base::Cid,
-    store::{Pin, PinKind, StoreError, pins::OwnerKind},
+    store::{
+        Pin, PinKind, StoreError,
+        blocks::AddGuard,
+        pins::{HoldGuard, OwnerKind},
+    },
 };
 
-/// Concurrent block requests while a DAG is fetched.
-const CONCURRENT_FETCHES: usize = 64;
-/// While blocks are small there are more, for this many bytes, so that a round trip brings more
-/// than 64 of them.
+/// Minimum concurrent block requests while a DAG is fetched.
+const MIN_FETCHES: usize = 64;
+/// Bytes to keep in flight. Small blocks get more concurrent requests, up to [`MAX_FETCHES`].
 const AHEAD_BYTES: u64 = 4 * 1024 * 1024;
 const MAX_FETCHES: usize = 768;
 /// Leaves counted from the index before the task yields to the runtime.
 const LEAVES_PER_YIELD: usize = 4096;
-/// The most blocks that [`Content::has_links`] fetches.
+/// Maximum blocks that [`Content::has_links`] fetches.
 const SAMPLED_DEPTH: usize = 4;
 /// Pins read from the store at a time.
-const PAGE: usize = 4096;
+const PAGE_SIZE: usize = 4096;
+
+// The hints for unpinning a CID that has no pin. They begin with Kubo's text, which clients match.
+const CLUSTER_COPY_HINT: &str = "is not pinned or pinned indirectly: this node keeps it as a copy of a cluster pin; \
+     run `ipfs-kit cluster pin rm` to remove it from all members";
+const UNKEPT_HINT: &str =
+    "is not pinned or pinned indirectly; run `ipfs-kit pin ls` to list the pins";
+const HELD_HINT: &str =
+    "is not pinned or pinned indirectly; run `ipfs-kit why` to see what keeps it";
+
+impl ContentError {
+    /// Whether an unpin failed because the CID has no pin at all, rather than one of another kind.
+    pub(crate) fn is_unpinned(&self) -> bool {
+        let hints = [CLUSTER_COPY_HINT, UNKEPT_HINT, HELD_HINT];
+        matches!(self, ContentError::NotPinned { hint, .. } if hints.contains(hint))
+    }
+}
 
 /// Progress of fetching a DAG. Clones share their counts.
 #[derive(Clone, Debug, Default)]
 pub struct PinProgress {
-    counts: Arc<(AtomicU64, AtomicU64)>,
+    counts: Arc<PinCounts>,
+}
+
+#[derive(Debug, Default)]
+struct PinCounts {
+    blocks: AtomicU64,
+    bytes: AtomicU64,
 }
 
 impl PinProgress {
     /// Distinct blocks stored so far, fetched or already present.
     pub fn blocks(&self) -> u64 {
-        self.counts.0.load(Ordering::Relaxed)
+        self.counts.blocks.load(Ordering::Relaxed)
     }
 
-    /// Their bytes.
+    /// Total size of these blocks.
     pub fn bytes(&self) -> u64 {
-        self.counts.1.load(Ordering::Relaxed)
+        self.counts.bytes.load(Ordering::Relaxed)
     }
 
     pub(super) fn count(&self, bytes: u64) {
-        self.counts.0.fetch_add(1, Ordering::Relaxed);
-        self.counts.1.fetch_add(bytes, Ordering::Relaxed);
+        self.counts.blocks.fetch_add(1, Ordering::Relaxed);
+        self.counts.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 
@@ -85,11 +110,12 @@ impl Content {
         progress: &PinProgress,
     ) -> Result<bool, ContentError> {
         let source = self.source(*cid);
-        let _kept = (self.repo.pins().under_way(cid), self.repo.blocks().adding());
+        let _guards = self.guard_fetch(cid);
         match kind {
             PinKind::Recursive => fetch_all(&source, *cid, None, progress).await?,
             PinKind::Direct => progress.count(source.claim(cid).await?),
         }
+
         self.repo.blocks().sync().await?;
         let new = self.repo.pins().add(cid, kind, name).await?;
         self.announce(cid).await;
@@ -110,11 +136,13 @@ impl Content {
             }
             .into());
         }
-        let _kept = (self.repo.pins().under_way(to), self.repo.blocks().adding());
+
+        let _guards = self.guard_fetch(to);
         // A tier may have lost blocks of the old DAG.
         let base = (!self.repo.blocks().has_archive()).then_some(*from);
         fetch_all(&self.source(*to), *to, base, &PinProgress::default()).await?;
         self.repo.blocks().sync().await?;
+
         // Shared blocks were not visited. This comes before the pin moves, as the caller may cancel
         // this future after it.
         self.protect(*to).await?;
@@ -127,7 +155,8 @@ impl Content {
     /// distinct blocks.
     pub async fn fetch(&self, cid: &Cid) -> Result<u64, ContentError> {
         let progress = PinProgress::default();
-        let _kept = (self.repo.pins().under_way(cid), self.repo.blocks().adding());
+        let _guards = self.guard_fetch(cid);
+
         fetch_all(&self.source(*cid), *cid, None, &progress).await?;
         if self.syncs {
             self.repo.blocks().sync().await?;
@@ -135,7 +164,16 @@ impl Content {
         Ok(progress.blocks())
     }
 
-    /// Fetches a block, and tells whether it links to others. It also fetches the way to its last
+    /// Protects the DAG below `root`, and all newly stored blocks, from garbage collection until
+    /// the guards are dropped.
+    pub(super) fn guard_fetch(&self, root: &Cid) -> (HoldGuard, AddGuard) {
+        (
+            self.repo.pins().under_way(root),
+            self.repo.blocks().adding(),
+        )
+    }
+
+    /// Fetches a block, and returns whether it links to others. Also fetches the path to its last
     /// leaf, which a partial copy is most likely to lack.
     pub(crate) async fn has_links(&self, cid: &Cid) -> Result<bool, ContentError> {
         let source = self.source(*cid);
@@ -150,22 +188,20 @@ impl Content {
         Ok(block != *cid)
     }
 
-    /// What to tell a user who unpins a CID that has no pin.
+    /// Chooses the hint for unpinning a CID that has no pin.
     async fn unpinned_hint(&self, cid: Cid) -> Result<&'static str, ContentError> {
         let holds = self.holds_on(cid).await?;
-        Ok(
-            if holds
-                .iter()
-                .any(|hold| hold.owner.kind == OwnerKind::ClusterCopy)
-            {
-                "is not pinned or pinned indirectly: this node keeps it as a copy of a cluster pin, which \
-             'ipfs-kit cluster pin rm' removes from all members"
-            } else if holds.is_empty() {
-                "is not pinned or pinned indirectly; pin ls shows what is pinned, and below what"
-            } else {
-                "is not pinned or pinned indirectly; 'ipfs-kit why' shows what keeps it"
-            },
-        )
+        let is_cluster_copy = holds
+            .iter()
+            .any(|hold| hold.owner.kind == OwnerKind::ClusterCopy);
+
+        Ok(if is_cluster_copy {
+            CLUSTER_COPY_HINT
+        } else if holds.is_empty() {
+            UNKEPT_HINT
+        } else {
+            HELD_HINT
+        })
     }
 
     /// Removes a pin of this kind, or of any kind.
@@ -182,9 +218,10 @@ impl Content {
         let Some(cid) = self.repo.pins().remove_all(cids, kind).await? else {
             return Ok(());
         };
+
         let hint = match self.repo.pins().get(&cid)? {
             Some(pin) if pin.kind == PinKind::Recursive => {
-                "is pinned recursively, and only direct pins were to go"
+                "is pinned recursively, but the request was to remove a direct pin"
             }
             Some(_) => "is not pinned recursively; it is pinned directly",
             None => self.unpinned_hint(cid).await?,
@@ -222,6 +259,7 @@ impl Content {
             if !indirect {
                 return Ok(());
             }
+
             let mut indirect_pins = content.indirect_pins();
             while let Some(entry) = indirect_pins.try_next().await? {
                 if seen.insert(&entry.cid) {
@@ -311,18 +349,20 @@ impl Content {
             }
             found.push(root);
         }
-        let mut open = missing.len();
-        if open > 0 {
+
+        let mut unresolved = missing.len();
+        if unresolved > 0 {
             let mut indirect_pins = self.indirect_pins();
-            while open > 0
+            while unresolved > 0
                 && let Some(entry) = indirect_pins.try_next().await?
             {
                 if let Some(entry_slot @ None) = missing.get_mut(&entry.cid) {
                     *entry_slot = Some(entry);
-                    open -= 1;
+                    unresolved -= 1;
                 }
             }
         }
+
         Ok(found
             .into_iter()
             .zip(cids)
@@ -354,12 +394,12 @@ impl Content {
         let pins = self.repo.pins().clone();
         let read = move |after: Option<Cid>| {
             let pins = pins.clone();
-            crate::base::spawn_blocking(move || pins.list(after.as_ref(), PAGE))
+            crate::base::spawn_blocking(move || pins.list(after.as_ref(), PAGE_SIZE))
         };
-        let pin_pages = stream::try_unfold(None, move |coming: Option<JoinHandle<_>>| {
+        let pin_pages = stream::try_unfold(None, move |next_page: Option<JoinHandle<_>>| {
             let read = read.clone();
             async move {
-                let page = coming
+                let page = next_page
                     .unwrap_or_else(|| read(None))
                     .await
                     .map_err(ContentError::joined)??;
@@ -394,11 +434,11 @@ pub(super) async fn fetch_all(
     base: Option<Cid>,
     progress: &PinProgress,
 ) -> Result<(), ContentError> {
-    let visit = |cid: Cid,
-                 FetchNote {
-                     base,
-                     declared_size,
-                 }| async move {
+    let visit = |cid: Cid, note: FetchNote| async move {
+        let FetchNote {
+            base,
+            declared_size,
+        } = note;
         let bytes = source.claim_sized(&cid, declared_size).await?;
         let links = source.links(&cid).await?;
         let sizes = if links.is_empty() {
@@ -410,8 +450,9 @@ pub(super) async fn fetch_all(
             Some(base) => source.clone().offline().links(base).await?,
             None => Vec::new(),
         };
+
         progress.count(bytes);
-        Ok::<_, ContentError>((changed(links, before), sizes))
+        Ok::<_, ContentError>((changed_links(links, before), sizes))
     };
 
     let mut walk = LinkWalk::new(Repeats::SkipQueued);
@@ -452,7 +493,7 @@ pub(super) async fn fetch_all(
     }
 }
 
-/// What [`fetch_all`] knows about a queued link.
+/// The state that [`fetch_all`] keeps with a queued link.
 struct FetchNote {
     /// The block at the same position in the base. Boxed, as most links have none and the queue may
     /// be long.
@@ -470,29 +511,29 @@ fn claim_leaves(source: &BlockSource, links: &mut Vec<(Cid, FetchNote)>, progres
             size.take_if(|_| source.blocks.is_archived(cid));
         }
     }
-    sizes
-        .iter()
-        .flatten()
-        .for_each(|bytes| progress.count(u64::from(*bytes)));
+    for bytes in sizes.iter().flatten() {
+        progress.count(u64::from(*bytes));
+    }
 
     let mut sizes = sizes.into_iter();
     links.retain(|_| sizes.next().flatten().is_none());
 }
 
-/// The concurrent requests after `blocks` with `bytes` in all, under a limit of `rate` bytes a
-/// second.
+/// The number of concurrent requests once `blocks` blocks of `bytes` in total have arrived, under a
+/// limit of `rate` bytes per second.
 pub(super) fn fetch_window(blocks: u64, bytes: u64, rate: Option<u64>) -> usize {
     let window = (blocks * AHEAD_BYTES / bytes.max(1)).min(4 * blocks);
     // If the next blocks are larger than expected, they pass the limit in one burst.
     let burst = rate.map_or(u64::MAX, |rate| rate / CHUNK_BYTES as u64);
-    (window.min(burst) as usize).clamp(CONCURRENT_FETCHES, MAX_FETCHES)
+    (window.min(burst) as usize).clamp(MIN_FETCHES, MAX_FETCHES)
 }
 
 /// The added links, each paired with a removed one, in order.
-fn changed(links: Vec<Cid>, before: Vec<Cid>) -> Vec<(Cid, Option<Box<Cid>>)> {
+fn changed_links(links: Vec<Cid>, before: Vec<Cid>) -> Vec<(Cid, Option<Box<Cid>>)> {
     if before.is_empty() {
         return links.into_iter().map(|cid| (cid, None)).collect();
     }
+
     let old: HashSet<&Cid> = before.iter().collect();
     let kept: HashSet<Cid> = links
         .iter()

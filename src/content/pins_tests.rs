@@ -37,6 +37,7 @@ async fn pins_are_filtered_by_type() {
         .await
         .unwrap()
         .cid;
+
     content
         .pin(&root, PinKind::Recursive, Some("big".into()))
         .await
@@ -56,6 +57,7 @@ async fn pins_are_filtered_by_type() {
     let recursive = Some((PinType::Recursive, None));
     let direct = Some((PinType::Direct, None));
     let below = Some((PinType::Indirect, Some(root)));
+
     assert_eq!(
         how(PinFilter::All).await,
         [recursive, direct, direct, below, None]
@@ -138,6 +140,7 @@ async fn an_update_visits_only_changed_subtrees_and_fails_atomically() {
         content.pinned(&to).unwrap().unwrap().kind,
         PinType::Recursive
     );
+
     // Changed subtrees must be stored.
     content
         .repo()
@@ -182,6 +185,7 @@ async fn verification_lists_missing_blocks_per_pin() {
         .unwrap();
     }
     let root = tree.finish().await.unwrap()[0].cid;
+
     let checks: Vec<PinCheck> = content.check_pins().try_collect().await.unwrap();
     assert_eq!(
         (checks.len(), checks.iter().all(|check| check.ok)),
@@ -213,6 +217,7 @@ async fn verification_lists_missing_blocks_per_pin() {
         .add(&part, PinKind::Recursive, None)
         .await
         .unwrap();
+
     let mut checks = content.check_pins();
     let mut broken = 0;
     while let Some(check) = checks.next().await {
@@ -265,6 +270,7 @@ async fn a_block_that_is_missing_in_a_wide_window_fails_the_pin() {
         entries.push(crate::dag::read::DirEntry { cid, tsize, ..file });
     }
     let (root, _) = content.put_directory(&entries, &params).await.unwrap();
+
     let error = content
         .pin(&root, PinKind::Recursive, None)
         .await

@@ -8,12 +8,13 @@ use crate::{
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Purpose {
-    /// Only garbage collection removes what is added or fetched.
+    /// A user's request. Only garbage collection removes its blocks.
     User,
-    /// Copies and tasks. What is fetched is reclaimed, and what is added when its hold is released.
+    /// Copies of cluster pins, and tasks. Fetched blocks can be reclaimed, and so can added ones
+    /// once their hold is released.
     Cluster,
-    /// The leader's work on a detached job, and a member's on a push. What is added or fetched is
-    /// reclaimed.
+    /// The leader's work on a detached job, and a member's on a push. Added and fetched blocks can
+    /// be reclaimed.
     Job,
     /// A fetched block replaces a damaged one, and belongs to the same roots.
     Repair,
@@ -51,7 +52,7 @@ impl Content {
             pins.list_root(list, *root, RootState::Normal).await?;
         }
 
-        // A daemon that reclaims nothing saves the sync: its next tick writes the rows.
+        // A daemon that reclaims nothing skips the sync: its next tick writes the rows.
         let can_wait = self.repo.blocks().has_reclaimer() && !pins.may_reclaim()?;
         if list == RootList::Own && self.syncs && !can_wait {
             pins.save_lists().await?;

@@ -47,39 +47,44 @@ pub(super) async fn send_file<T>(
 ) -> Result<(), ContentError> {
     let mut reader = FileReader::with_range(root, range);
     reader.set_window(window);
-    let mut coming = FuturesUnordered::new();
+
+    let mut in_flight = FuturesUnordered::new();
     let get = |cid: Cid| async move { (cid, source.get(&cid).await) };
-    let request = |reader: &mut FileReader, coming: &FuturesUnordered<_>| {
-        reader
-            .needs()
-            .into_iter()
-            .for_each(|cid| coming.push(get(cid)));
+    let request = |reader: &mut FileReader, in_flight: &FuturesUnordered<_>| {
+        for cid in reader.needs() {
+            in_flight.push(get(cid));
+        }
     };
+
     if let Some(bytes) = bytes {
+        // Marks the root as requested.
         reader.needs();
         reader.feed(&root, &bytes)?;
     }
+
     // A failed block is reported at its position in the file: the bytes before it are sent first.
     let mut failed: Vec<(Cid, ContentError)> = Vec::new();
     loop {
-        request(&mut reader, &coming);
+        request(&mut reader, &in_flight);
         while let Some(bytes) = reader.next_bytes() {
             sender.send(Ok(wrap(bytes))).await.map_err(stream_closed)?;
         }
+
         let Some(next) = reader.next_wanted() else {
             return Ok(());
         };
-        if let Some(at) = failed.iter().position(|(cid, _)| *cid == next) {
-            return Err(failed.swap_remove(at).1);
+        if let Some(index) = failed.iter().position(|(cid, _)| *cid == next) {
+            return Err(failed.swap_remove(index).1);
         }
+
         // Sending bytes may have freed space in the window.
-        request(&mut reader, &coming);
-        match coming.next().await {
+        request(&mut reader, &in_flight);
+        match in_flight.next().await {
             Some((cid, Ok(bytes))) => reader.feed(&cid, &bytes)?,
             Some((cid, Err(error))) => failed.push((cid, error)),
             None => {
                 return Err(ContentError::Internal {
-                    what: format!("nothing is asked for of {root}"),
+                    what: format!("the read of {root} stalled with no pending request"),
                 });
             }
         }
@@ -152,6 +157,7 @@ impl Content {
     pub async fn stat(&self, path: &DagPath) -> Result<Stat, ContentError> {
         let source = self.source(path.root).caching();
         let cid = resolve(&source, path).await?;
+
         Ok(match node(&source, &cid, &source.get(&cid).await?).await? {
             UnixFsNode::File(file) => Stat {
                 cid,
@@ -186,21 +192,21 @@ pub(super) async fn node(
         Err(DagError::Sharded { .. }) => {}
         decoded => return Ok(decoded?),
     }
+
     let mut list = Vec::new();
     let mut found = sharded_entries(source, *cid, bytes)?;
     while let Some(entry) = found.try_next().await? {
         if list.len() == MAX_ENTRIES {
-            let count = list.len() as u64 + 1;
-            let limit = MAX_ENTRIES as u64;
             return Err(DagError::TooLarge {
                 what: "entries of a sharded directory",
-                count,
-                limit,
+                count: list.len() as u64 + 1,
+                limit: MAX_ENTRIES as u64,
             }
             .into());
         }
         list.push(entry);
     }
+
     list.sort_by(|a: &DirEntry, b| a.name.cmp(&b.name));
     Ok(UnixFsNode::Directory(list))
 }
@@ -244,16 +250,15 @@ fn shard_entries(
     slots: Vec<usize>,
 ) -> Result<Entries, ContentError> {
     if slots.len() as u64 >= MAX_SHARD_LEVELS {
-        let count = slots.len() as u64 + 1;
-        let limit = MAX_SHARD_LEVELS;
         return Err(DagError::TooLarge {
             what: "levels of a sharded directory",
-            count,
-            limit,
+            count: slots.len() as u64 + 1,
+            limit: MAX_SHARD_LEVELS,
         }
         .into());
     }
     shard.check_places(&cid, &slots)?;
+
     let fanout = shard.fanout();
     let open = move |(number, slot): (usize, Slot)| {
         let source = source.clone();
@@ -265,13 +270,15 @@ fn shard_entries(
             };
             let shard = Shard::decode(&cid, &source.get(&cid).await?)?;
             if shard.fanout() != fanout {
-                let why = format!("{cid} is not as wide as the one above it");
-                return Err(DagError::malformed("unixfs shard", why).into());
+                let reason = format!("{cid} has a different fanout than its parent");
+                return Err(DagError::malformed("unixfs shard", reason).into());
             }
+
             slots.push(number);
             shard_entries(source, cid, shard, slots)
         }
     };
+
     Ok(stream::iter(shard.numbered())
         .map(open)
         .buffered(CONCURRENT_SHARDS)
@@ -286,11 +293,11 @@ pub(super) async fn find(
     dir: &Cid,
     name: &[u8],
 ) -> Result<Option<Cid>, ContentError> {
-    let mut at = *dir;
+    let mut current = *dir;
     // Ends, as the hash has bits for a limited number of levels.
     for level in 0.. {
-        match look(&at, &source.get(&at).await?, name, level)? {
-            ControlFlow::Continue(shard) => at = shard,
+        match look(&current, &source.get(&current).await?, name, level)? {
+            ControlFlow::Continue(shard) => current = shard,
             ControlFlow::Break(found) => return Ok(found),
         }
     }

@@ -20,12 +20,12 @@ use crate::{
 };
 
 /// Blocks requested ahead of the current one.
-const AHEAD: usize = 32;
+const READ_AHEAD_BLOCKS: usize = 32;
 /// The deepest level that reads ahead: each keeps the links of those blocks while the levels below
 /// it are walked.
-const AHEAD_LEVELS: u32 = 12;
+const MAX_READ_AHEAD_DEPTH: u32 = 12;
 /// Blocks listed at a time.
-const PAGE: usize = 512;
+const PAGE_SIZE: usize = 512;
 
 /// Options of [`Content::refs`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -45,17 +45,19 @@ pub struct Reference {
     pub from: Cid,
     /// The block that it links to.
     pub to: Cid,
-    /// Its name; only DAG-PB links have one.
+    /// The link's name; only DAG-PB links have one.
     pub name: Vec<u8>,
 }
 
+/// The links of a block, each with its name.
 type Links = Vec<(Cid, Vec<u8>)>;
 
-/// The note on a queued link.
+/// A link that is queued in the walk.
 struct Link {
     name: Vec<u8>,
     /// The root's links have depth 1.
     depth: u32,
+    /// The read of the target's own links, if it has started.
     below: Option<ReadAhead<Links>>,
 }
 
@@ -69,6 +71,7 @@ impl Content {
     ) -> impl Stream<Item = Result<Reference, ContentError>> + Send + Unpin + 'static {
         let content = self.clone();
         let ahead = self.prefetch_roots(&roots, options.max_depth.is_none());
+
         let read = move |sender: Sender<Reference>| async move {
             let mut seen = VisitedCids::default();
             for root in roots {
@@ -99,14 +102,14 @@ impl Content {
         &self,
     ) -> impl Stream<Item = Result<Cid, ContentError>> + Send + Unpin + 'static {
         let blocks = self.repo.blocks().clone();
-        channel_stream(PAGE, move |sender| async move {
-            let mut at = Some(Cursor::default());
-            while let Some(from) = at {
-                let (page, next) = blocks.list(Some(from), PAGE).await?;
+        channel_stream(PAGE_SIZE, move |sender| async move {
+            let mut cursor = Some(Cursor::default());
+            while let Some(from) = cursor {
+                let (page, next) = blocks.list(Some(from), PAGE_SIZE).await?;
                 for cid in page {
                     sender.send(Ok(cid)).await.map_err(stream_closed)?;
                 }
-                at = next;
+                cursor = next;
             }
             Ok(())
         })
@@ -135,6 +138,7 @@ impl VisitedCids {
             let new = self.seen.insert(cid);
             return (new, new);
         }
+
         match self.depths.entry(*cid) {
             Entry::Occupied(known) if *known.get() <= depth => (false, false),
             Entry::Occupied(mut known) => {
@@ -209,11 +213,12 @@ impl RefsWalk<'_> {
 
     fn read_ahead(&self, walk: &mut LinkWalk<Link>, depth: u32) {
         // Deep levels request fewer blocks, as the levels above have requested theirs.
-        let ahead = if depth > AHEAD_LEVELS {
+        let ahead = if depth > MAX_READ_AHEAD_DEPTH {
             0
         } else {
-            (AHEAD >> depth).max(2) - 1
+            (READ_AHEAD_BLOCKS >> depth).max(2) - 1
         };
+
         let deeper = self.options.max_depth.is_none_or(|max| depth < max);
         for (cid, link) in walk.upcoming(ahead, |link| link.depth == depth && link.below.is_none())
         {
@@ -249,10 +254,10 @@ async fn links(source: BlockSource, cid: Cid, names: bool) -> Result<Links, Cont
             .map(|cid| (cid, Vec::new()))
             .collect());
     }
-    named(&cid, &source.get(&cid).await?)
+    named_links(&cid, &source.get(&cid).await?)
 }
 
-fn named(cid: &Cid, bytes: &Bytes) -> Result<Links, ContentError> {
+fn named_links(cid: &Cid, bytes: &Bytes) -> Result<Links, ContentError> {
     if Codec::from(cid.codec()) != Codec::DagPb {
         return Ok(dag::links(cid, bytes)?
             .into_iter()

@@ -14,11 +14,11 @@ use crate::{
 /// One block, as [`Content::node_stat`] gives it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct NodeStat {
-    /// Its CID.
+    /// The node's CID.
     pub cid: Cid,
-    /// Its codec's name in the multicodec table.
+    /// The codec's name in the multicodec table.
     pub codec: String,
-    /// Its UnixFS type.
+    /// The node's UnixFS type.
     pub kind: EntryKind,
     /// Bytes of its block.
     pub block_size: u64,
@@ -37,6 +37,7 @@ impl Content {
         let source = self.source(path.root).reading();
         let cid = resolve(&source, path).await?;
         let bytes = source.get(&cid).await?;
+
         let codec = Codec::from(cid.codec());
         let block_size = bytes.len() as u64;
         let mut stat = NodeStat {
@@ -49,8 +50,12 @@ impl Content {
             cumulative_size: Some(block_size),
             size: None,
         };
+
         match codec {
-            Codec::Raw => (stat.kind, stat.size) = (EntryKind::File, Some(block_size)),
+            Codec::Raw => {
+                stat.kind = EntryKind::File;
+                stat.size = Some(block_size);
+            }
             Codec::DagPb => {
                 let node = PbNode::decode_shared(&bytes)?;
                 stat.links = node.links.len() as u64;
@@ -59,6 +64,7 @@ impl Content {
                     .iter()
                     .fold(0u64, |sum, link| sum.saturating_add(link.tsize));
                 stat.cumulative_size = Some(below.saturating_add(block_size));
+
                 if let Some(unixfs) = node
                     .data
                     .as_ref()

@@ -1,5 +1,5 @@
-//! What a node needs to complete a DAG whose blocks a client supplies. The caller holds the root
-//! throughout.
+//! The node's side of an incremental upload: completes a DAG whose blocks a client supplies. The
+//! caller holds the root throughout.
 
 use std::{io, time::Duration};
 
@@ -19,7 +19,7 @@ use crate::base::{Cid, LinkedBlock, spawn_blocking};
 
 /// DAGs that are fetched at once. Most are small files.
 const CONCURRENT_DAGS: usize = 64;
-/// The wait for a block that the client can supply too.
+/// The timeout for fetching a block. It is short, as the client can supply the block too.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Content {
@@ -37,26 +37,25 @@ impl Content {
         let mut answers = Vec::with_capacity(roots.len());
         for (root, leaf) in roots.iter().zip(blocks.claim_leaves(roots)) {
             tokio::task::consume_budget().await;
-            if leaf.is_some() && !blocks.has_archive() {
-                answers.push(true);
+            let is_complete = if leaf.is_some() && !blocks.has_archive() {
+                true
             } else if !blocks.has(root).await? {
-                answers.push(false);
+                false
             } else {
-                answers.push(
-                    match fetch_all(&source, *root, None, &PinProgress::default()).await {
-                        Ok(()) => true,
-                        Err(
-                            ContentError::NotFoundOffline { .. } | ContentError::NotStored { .. },
-                        ) => false,
-                        Err(error) => return Err(error),
-                    },
-                );
-            }
+                match fetch_all(&source, *root, None, &PinProgress::default()).await {
+                    Ok(()) => true,
+                    Err(ContentError::NotFoundOffline { .. } | ContentError::NotStored { .. }) => {
+                        false
+                    }
+                    Err(error) => return Err(error),
+                }
+            };
+            answers.push(is_complete);
         }
         Ok(answers)
     }
 
-    /// Fetches DAGs from the providers of `origin`, without patience.
+    /// Fetches DAGs from the providers of `origin`, within [`FETCH_TIMEOUT`] for each block.
     pub(crate) async fn fetch_below(
         &self,
         origin: Cid,
@@ -81,16 +80,15 @@ impl Content {
         Ok(bytes)
     }
 
-    /// The verified blocks of a CAR in their order, some at a time.
+    /// The verified blocks of a CAR, in order and in batches.
     pub(crate) fn supplied_blocks(
         &self,
         car: BoxStream<'static, io::Result<Bytes>>,
     ) -> BoxStream<'_, Result<Vec<LinkedBlock>, ContentError>> {
         let verified = batches(car).map_ok(move |batch| async move {
-            batch
-                .sections
-                .iter()
-                .try_for_each(|section| self.check_supplied_size(section.data.len()))?;
+            for section in &batch.sections {
+                self.check_supplied_size(section.data.len())?;
+            }
             spawn_blocking(move || verify_sections(batch.sections, batch.after))
                 .await
                 .map_err(ContentError::joined)?
@@ -108,6 +106,7 @@ impl Content {
         self.pin_or_hold(&root, options).await
     }
 
+    /// A source that does not record `origin` in any root list.
     fn unlisted_source(&self, origin: Cid) -> BlockSource {
         self.with_timeout(FETCH_TIMEOUT)
             .source(origin)

@@ -19,10 +19,10 @@ pub(super) const CHUNK_BYTES: usize = 256 * 1024;
 const BURST: Duration = Duration::from_millis(250);
 /// Waiting requests pass at this interval: small ones share messages and syncs, and a refund or a
 /// new rate is noticed.
-const TICK: Duration = Duration::from_millis(25);
-/// A root that takes longer lowers the estimate, so that many which no peer has do not use up the
-/// rate.
-const UNANSWERED: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(25);
+/// A root that takes longer than this lowers the size estimate, so that requests for roots that no
+/// peer has do not use up the rate.
+const ESTIMATE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// One limit for many fetches, which pass in the order of their requests.
 #[derive(Debug)]
@@ -49,19 +49,20 @@ impl Throttle {
         declared: Option<u64>,
         fetch: impl Future<Output = Result<B, E>>,
     ) -> Result<B, E> {
-        let head = self.queue.lock().await;
+        let queue_guard = self.queue.lock().await;
         while self.pace.free_at() > time::now() + BURST {
-            tokio::time::sleep(TICK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
+
         let estimate = || self.estimate.load(Ordering::Relaxed);
         // A block that no peer has delays the others by a second at most.
-        let most = self.pace.rate().unwrap_or(0).min(CHUNK_BYTES as u64);
-        let charged = declared.unwrap_or(estimate() as u64).min(most) as usize;
+        let max_charge = self.pace.rate().unwrap_or(0).min(CHUNK_BYTES as u64);
+        let charged = declared.unwrap_or(estimate() as u64).min(max_charge) as usize;
         self.pace.pass(charged, time::now());
-        drop(head);
+        drop(queue_guard);
 
         let mut fetch = std::pin::pin!(fetch);
-        let block = match tokio::time::timeout(UNANSWERED, &mut fetch).await {
+        let block = match tokio::time::timeout(ESTIMATE_TIMEOUT, &mut fetch).await {
             Ok(block) => block?,
             Err(_) => {
                 if declared.is_none() {
@@ -70,6 +71,7 @@ impl Throttle {
                 fetch.await?
             }
         };
+
         let bytes = block.as_ref().len();
         match bytes.checked_sub(charged) {
             Some(more) => self.pace.pass(more, time::now()),
@@ -90,7 +92,7 @@ mod tests {
     use super::*;
 
     /// A guard against hanging tests.
-    const LIMIT: Duration = Duration::from_secs(30);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
     fn at_rate(rate: u64) -> Throttle {
         let throttle = Throttle::unlimited();
@@ -113,11 +115,13 @@ mod tests {
                 .now_or_never()
                 .expect("the excess is refunded");
         }
+
         fetch(&throttle, Some(1), CHUNK_BYTES).await;
         let mut next = Box::pin(fetch(&throttle, Some(1), 1));
         assert!(futures::poll!(&mut next).is_pending());
+
         throttle.pace.set_rate(0);
-        tokio::time::timeout(LIMIT, next)
+        tokio::time::timeout(TEST_TIMEOUT, next)
             .await
             .expect("lifting the limit ends the wait");
     }
@@ -131,6 +135,6 @@ mod tests {
         assert!(
             futures::poll!(&mut unanswered).is_pending() && futures::poll!(&mut next).is_pending()
         );
-        tokio::time::timeout(LIMIT, next).await.unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, next).await.unwrap();
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use super::{
     AddOptions, Added, Content, ContentError,
     add::{BlockSink, CONCURRENT_PINS, import, report_added, report_progress, split_chunks},
-    entry_sorter::{EntrySorter, SpillFile},
+    entry_sorter::{EntrySorter, SortedEntries, SpillFile},
 };
 use crate::{
     base::{Cid, LinkedBlock, MAX_MADE_BLOCK_BYTES},
@@ -28,7 +28,7 @@ use crate::{
 pub(crate) const MAX_DEPTH: usize = 128;
 /// Maximum open folders. Above it, all folders except the parents of the last item are built, and
 /// accept no more items.
-const MAX_OPEN: usize = 65_536;
+const MAX_OPEN_FOLDERS: usize = 65_536;
 /// Maximum top-level items when they are not wrapped in a folder.
 const MAX_ROOTS: usize = 65_536;
 /// Bytes of directory entries in memory before they spill to a file.
@@ -45,7 +45,7 @@ struct FinishedItem {
     tsize: u64,
     size: u64,
     blocks: u64,
-    /// Its attributes as found, preserved or not.
+    /// The item's attributes at its source, whether or not they are preserved.
     attributes: Attributes,
     folder: bool,
 }
@@ -61,10 +61,11 @@ struct OpenFolder {
     /// Content bytes and blocks of all finished items in it.
     size: u64,
     blocks: u64,
-    /// Its attributes; `None` when the folder was created implicitly by an item in it.
+    /// The folder's attributes at its source; `None` when it was created implicitly by an item in
+    /// it.
     found: Option<Attributes>,
     /// Whether any item is in it, even an empty folder that the options skip.
-    used: bool,
+    has_items: bool,
 }
 
 /// Adds files, folders and symbolic links by path; [`TreeAdder::finish`] builds the folders, syncs
@@ -81,6 +82,7 @@ pub struct TreeAdder {
     /// pinned.
     unreported: Vec<Added>,
     open_count: usize,
+    /// Bytes of directory entries in memory, over all open folders.
     memory: usize,
     spill: Option<SpillFile>,
 }
@@ -90,18 +92,14 @@ impl TreeAdder {
         options.params.validate()?;
         let sink = BlockSink::new(content, &options);
         let params = Arc::new(options.params.clone());
-        let root = OpenFolder::default();
-        let roots = BTreeMap::new();
-        let content = content.clone();
-        let unreported = Vec::new();
         Ok(TreeAdder {
-            content,
+            content: content.clone(),
             options,
             params,
             sink,
-            root,
-            roots,
-            unreported,
+            root: OpenFolder::default(),
+            roots: BTreeMap::new(),
+            unreported: Vec::new(),
             open_count: 0,
             memory: 0,
             spill: None,
@@ -147,7 +145,7 @@ impl TreeAdder {
 
     async fn import(
         &mut self,
-        shown: &str,
+        path: &str,
         found: Attributes,
         chunks: impl Stream<Item = Result<Bytes, ContentError>> + Send,
     ) -> Result<FinishedItem, ContentError> {
@@ -158,9 +156,10 @@ impl TreeAdder {
             params,
             ..
         } = self;
-        let progress = |bytes| report_progress(options, shown, bytes);
+        let progress = |bytes| report_progress(options, path, bytes);
         let attributes = options.file_attributes(&found);
         let root = import(params, &attributes, chunks, sink, progress).await?;
+
         let blocks = self.sink.count - before;
         Ok(FinishedItem {
             cid: root.cid,
@@ -185,9 +184,11 @@ impl TreeAdder {
             mode: None,
             ..self.options.attributes(&found)
         };
-        let out = symlink(&self.params, target, &attributes)?;
-        let (cid, tsize) = (*out.block.cid(), out.block.data().len() as u64);
-        self.sink.put(out).await?;
+        let node = symlink(&self.params, target, &attributes)?;
+        let cid = *node.block.cid();
+        let tsize = node.block.data().len() as u64;
+        self.sink.put(node).await?;
+
         self.place(
             &names,
             FinishedItem {
@@ -206,19 +207,21 @@ impl TreeAdder {
     /// implicitly.
     pub async fn dir(&mut self, path: &[u8], found: Attributes) -> Result<(), ContentError> {
         let names = split(path)?;
-        let (folder, new) = open_folder(&mut self.root, &names);
+        let (folder, opened) = open_folder(&mut self.root, &names);
         folder.found.get_or_insert(found);
-        self.limit_open(new, &names).await
+        self.limit_open(opened, &names).await
     }
 
+    /// Puts a finished file or link into its folder, and reports it unless it is a root.
     async fn place(
         &mut self,
         names: &[Vec<u8>],
         item: FinishedItem,
     ) -> Result<Added, ContentError> {
-        let new = self.put(names, &item)?;
-        self.limit_open(new, &names[..names.len() - 1]).await?;
-        let added = item.added(shown(names));
+        let opened = self.put(names, &item)?;
+        self.limit_open(opened, &names[..names.len() - 1]).await?;
+
+        let added = item.added(display_path(names));
         if names.len() > 1 || self.options.wrap {
             report_added(&self.options, &added).await;
         } else {
@@ -230,63 +233,65 @@ impl TreeAdder {
     /// Puts a finished item into its folder, and returns the number of folders that this opened.
     fn put(&mut self, names: &[Vec<u8>], item: &FinishedItem) -> Result<usize, ContentError> {
         let (last, parents) = names.split_last().expect("a path has a name");
-        let (folder, new) = open_folder(&mut self.root, parents);
+        let (folder, opened) = open_folder(&mut self.root, parents);
         if folder.dirs.contains_key(last) {
             return Err(clash(names));
         }
+
         if parents.is_empty() && !self.options.wrap {
             if self.roots.insert(last.clone(), *item).is_some() {
                 return Err(clash(names));
             }
             if self.roots.len() > MAX_ROOTS {
-                let count = self.roots.len() as u64;
-                let limit = MAX_ROOTS as u64;
                 return Err(DagError::TooLarge {
-                    what: "items with no folder around them",
-                    count,
-                    limit,
+                    what: "top-level items without a wrapping folder",
+                    count: self.roots.len() as u64,
+                    limit: MAX_ROOTS as u64,
                 }
                 .into());
             }
-            return Ok(new);
+            return Ok(opened);
         }
+
         self.memory += folder.put(&self.params, last, item);
         if self.memory > MEMORY_BYTES {
             self.spill()?;
         }
-        Ok(new)
+        Ok(opened)
     }
 
     /// Moves all entries from memory to the spill file.
     fn spill(&mut self) -> Result<(), ContentError> {
         let dir = self.content.repo.dir();
-        let fail = |error| ContentError::io(dir, error);
+        let io_error = |error| ContentError::io(dir, error);
         let spill = match &mut self.spill {
             Some(spill) => spill,
-            none => none.insert(SpillFile::new(dir).map_err(fail)?),
+            none => none.insert(SpillFile::new(dir).map_err(io_error)?),
         };
-        self.root.spill(spill).map_err(fail)?;
+        self.root.spill(spill).map_err(io_error)?;
         self.memory = 0;
         Ok(())
     }
 
     /// Counts newly opened folders, and builds others above the limit.
-    async fn limit_open(&mut self, new: usize, path: &[Vec<u8>]) -> Result<(), ContentError> {
-        self.open_count += new;
-        if self.open_count <= MAX_OPEN {
+    async fn limit_open(&mut self, opened: usize, path: &[Vec<u8>]) -> Result<(), ContentError> {
+        self.open_count += opened;
+        if self.open_count <= MAX_OPEN_FOLDERS {
             return Ok(());
         }
+
         for depth in 0..=path.len() {
             let (folder, _) = open_folder(&mut self.root, &path[..depth]);
             let mut rest = std::mem::take(&mut folder.dirs);
             if let Some((name, parent)) = path.get(depth).and_then(|name| rest.remove_entry(name)) {
                 folder.dirs.insert(name, parent);
             }
-            for (name, inner) in rest {
+            for (name, subfolder) in rest {
                 let names: Vec<Vec<u8>> = path[..depth].iter().cloned().chain([name]).collect();
-                self.finish_folder(&names, inner).await?;
+                self.finish_folder(&names, subfolder).await?;
             }
         }
+
         self.open_count = path.len();
         Ok(())
     }
@@ -297,8 +302,8 @@ impl TreeAdder {
         names: &[Vec<u8>],
         folder: OpenFolder,
     ) -> Result<(), ContentError> {
-        let inner = names.len() > 1 || self.options.wrap;
-        if let Some(item) = self.build(folder, shown(names), inner).await? {
+        let is_nested = names.len() > 1 || self.options.wrap;
+        if let Some(item) = self.build(folder, display_path(names), is_nested).await? {
             self.put(names, &item)?;
         }
         Ok(())
@@ -308,8 +313,8 @@ impl TreeAdder {
     pub(super) async fn close(&mut self, path: &[u8]) -> Result<(), ContentError> {
         let names = split(path)?;
         let (last, parents) = names.split_last().expect("a path has a name");
-        let (above, _) = open_folder(&mut self.root, parents);
-        let folder = above.dirs.remove(last).ok_or_else(|| clash(&names))?;
+        let (parent, _) = open_folder(&mut self.root, parents);
+        let folder = parent.dirs.remove(last).ok_or_else(|| clash(&names))?;
         self.open_count = self.open_count.saturating_sub(1);
         self.finish_folder(&names, folder).await
     }
@@ -321,23 +326,25 @@ impl TreeAdder {
         &mut self,
         mut folder: OpenFolder,
         path: String,
-        inner: bool,
+        is_nested: bool,
     ) -> BoxFuture<'_, Result<Option<FinishedItem>, ContentError>> {
         Box::pin(async move {
-            if inner && !self.options.empty_dirs && !folder.used {
+            if is_nested && !self.options.empty_dirs && !folder.has_items {
                 return Ok(None);
             }
-            for (name, inner) in std::mem::take(&mut folder.dirs) {
-                let shown = String::from_utf8_lossy(&name);
-                let below = if path.is_empty() {
-                    shown.into_owned()
+
+            for (name, subfolder) in std::mem::take(&mut folder.dirs) {
+                let display_name = String::from_utf8_lossy(&name);
+                let child_path = if path.is_empty() {
+                    display_name.into_owned()
                 } else {
-                    format!("{path}/{shown}")
+                    format!("{path}/{display_name}")
                 };
-                if let Some(item) = self.build(inner, below, true).await? {
+                if let Some(item) = self.build(subfolder, child_path, true).await? {
                     self.memory += folder.put(&self.params, &name, &item);
                 }
             }
+
             self.memory = self.memory.saturating_sub(folder.entries.memory());
             let found = folder.found.unwrap_or_default();
             let attributes = if folder.found.is_some() {
@@ -345,6 +352,7 @@ impl TreeAdder {
             } else {
                 found
             };
+
             let before = self.sink.count;
             let (cid, tsize) = self
                 .build_directory(folder.entries, folder.count, folder.bytes, attributes)
@@ -358,7 +366,8 @@ impl TreeAdder {
                 attributes: found,
                 folder: true,
             };
-            if inner {
+
+            if is_nested {
                 report_added(&self.options, &item.added(path)).await;
             }
             Ok(Some(item))
@@ -374,29 +383,29 @@ impl TreeAdder {
         attributes: Attributes,
     ) -> Result<(Cid, u64), ContentError> {
         let repo = self.content.repo.dir();
-        let fail = move |error| ContentError::io(repo, error);
+        let io_error = move |error| ContentError::io(repo, error);
         let params = self.params.clone();
         let sharded = params.must_shard(
             params.directory_bytes(&attributes).saturating_add(bytes),
             count,
         );
         let entries_bytes = entries.payload();
-        let small = entries.payload() <= INLINE_BUILD_BYTES;
-        let sorted = entries.sorted(self.spill.as_ref()).map_err(fail)?;
+        let sorted = entries.sorted(self.spill.as_ref()).map_err(io_error)?;
+
         if !sharded {
-            let size = entries_bytes;
             let limit = MAX_MADE_BLOCK_BYTES as u64;
-            if size > limit {
+            if entries_bytes > limit {
                 return Err(DagError::TooLarge {
                     what: "bytes in a directory that is not sharded",
-                    count: size,
+                    count: entries_bytes,
                     limit,
                 }
                 .into());
             }
+
             let mut dir = DirBuilder::new().with_attributes(attributes);
             for entry in sorted {
-                let entry = entry.map_err(fail)?;
+                let entry = entry.map_err(io_error)?;
                 dir.add(entry.name, entry.cid, entry.tsize)?;
             }
             let (block, tsize) = dir.build(&params)?;
@@ -404,11 +413,12 @@ impl TreeAdder {
             self.sink.put(block).await?;
             return Ok((cid, tsize));
         }
+
         let mut builder = ShardBuilder::new((*params).clone(), attributes)?;
-        if small {
+        if entries_bytes <= INLINE_BUILD_BYTES {
             let mut out = Vec::new();
             for entry in sorted {
-                builder.push(entry.map_err(fail)?, &mut out)?;
+                builder.push(entry.map_err(io_error)?, &mut out)?;
             }
             let root = builder.finish(&mut out)?;
             for block in out {
@@ -416,10 +426,17 @@ impl TreeAdder {
             }
             return Ok(root);
         }
-        // Reading spilled runs and hashing shards blocks the thread; finished shards arrive through
-        // a channel.
+        self.build_large_shards(builder, sorted).await
+    }
+
+    /// Builds shards on a blocking thread, as it reads spilled runs and hashes many blocks.
+    async fn build_large_shards(
+        &mut self,
+        mut builder: ShardBuilder,
+        sorted: SortedEntries,
+    ) -> Result<(Cid, u64), ContentError> {
         let (sender, mut shards) = mpsc::channel::<LinkedBlock>(SHARDS_AHEAD);
-        let dir = repo.to_owned();
+        let dir = self.content.repo.dir().to_owned();
         let building = crate::base::spawn_blocking(move || {
             let mut out = Vec::new();
             // The error is lost when the receiver was dropped, as the caller is gone too.
@@ -432,12 +449,14 @@ impl TreeAdder {
                     sender.blocking_send(block).map_err(stream_closed)?;
                 }
             }
+
             let root = builder.finish(&mut out)?;
             for block in out {
                 sender.blocking_send(block).map_err(stream_closed)?;
             }
             Ok(root)
         });
+
         while let Some(block) = shards.recv().await {
             self.sink.put(block).await?;
         }
@@ -461,16 +480,20 @@ impl TreeAdder {
                     return Err(clash(&[name]));
                 }
                 if let Some(item) = self
-                    .build(folder, shown(std::slice::from_ref(&name)), false)
+                    .build(folder, display_path(std::slice::from_ref(&name)), false)
                     .await?
                 {
                     self.roots.insert(name, item);
                 }
             }
             for (name, item) in std::mem::take(&mut self.roots) {
-                roots.push((item.added(shown(std::slice::from_ref(&name))), item.folder));
+                roots.push((
+                    item.added(display_path(std::slice::from_ref(&name))),
+                    item.folder,
+                ));
             }
         }
+
         self.sink.finish().await?;
         for part in roots.chunks(CONCURRENT_PINS) {
             try_join_all(
@@ -479,6 +502,7 @@ impl TreeAdder {
             )
             .await?;
         }
+
         let folders = roots
             .iter()
             .filter(|(_, folder)| *folder)
@@ -493,7 +517,7 @@ impl TreeAdder {
 impl OpenFolder {
     /// Adds an entry and returns the bytes of memory that it takes.
     fn put(&mut self, params: &ImportParams, name: &[u8], item: &FinishedItem) -> usize {
-        self.used = true;
+        self.has_items = true;
         self.count += 1;
         self.bytes = self
             .bytes
@@ -532,12 +556,14 @@ impl FinishedItem {
     }
 }
 
+/// Splits a path into its validated components.
 fn split(path: &[u8]) -> Result<Vec<Vec<u8>>, ContentError> {
     let names: Vec<Vec<u8>> = path
         .split(|b| *b == b'/')
         .filter(|name| !name.is_empty())
         .map(<[u8]>::to_vec)
         .collect();
+
     if names.is_empty() {
         return Err(DagError::BadName {
             name: printable(path),
@@ -546,25 +572,26 @@ fn split(path: &[u8]) -> Result<Vec<Vec<u8>>, ContentError> {
         .into());
     }
     if names.len() > MAX_DEPTH {
-        let count = names.len() as u64;
-        let limit = MAX_DEPTH as u64;
         return Err(DagError::TooLarge {
             what: "levels of folders",
-            count,
-            limit,
+            count: names.len() as u64,
+            limit: MAX_DEPTH as u64,
         }
         .into());
     }
+
     names.iter().try_for_each(|name| check_name(name))?;
     Ok(names)
 }
 
-fn shown(names: &[Vec<u8>]) -> String {
+fn display_path(names: &[Vec<u8>]) -> String {
     String::from_utf8_lossy(&names.join(&b'/')).into_owned()
 }
 
 fn clash(names: &[Vec<u8>]) -> ContentError {
-    ContentError::Clash { path: shown(names) }
+    ContentError::Clash {
+        path: display_path(names),
+    }
 }
 
 /// The folder at this path, and the number of folders created on the way.
@@ -572,13 +599,13 @@ fn open_folder<'a>(
     mut folder: &'a mut OpenFolder,
     names: &[Vec<u8>],
 ) -> (&'a mut OpenFolder, usize) {
-    let mut new = 0;
+    let mut opened = 0;
     for name in names {
-        folder.used = true;
+        folder.has_items = true;
         folder = folder.dirs.entry(name.clone()).or_insert_with(|| {
-            new += 1;
+            opened += 1;
             OpenFolder::default()
         });
     }
-    (folder, new)
+    (folder, opened)
 }

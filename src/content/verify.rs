@@ -55,22 +55,20 @@ impl Content {
         self.verify_with(repair, repair == Repair::Drop)
     }
 
-    /// As [`Content::verify`]; `drop` removes the damaged blocks that are not healed.
+    /// Like [`Content::verify`]; `drop_unhealed` removes the damaged blocks that are not healed.
     pub(crate) fn verify_with(
         &self,
         repair: Repair,
-        drop: bool,
+        drop_unhealed: bool,
     ) -> impl Stream<Item = Result<VerifyEvent, ContentError>> + Send + Unpin + 'static {
         let content = self.clone();
         channel_stream(64, move |sender| async move {
             let repo = content.repo.clone();
             let files = crate::base::spawn_blocking(move || repo.check_files());
             for fault in files.await.map_err(ContentError::joined)?? {
-                sender
-                    .send(Ok(VerifyEvent::Fault(Box::new(fault))))
-                    .await
-                    .map_err(stream_closed)?;
+                send_fault(&sender, fault).await?;
             }
+
             let counted = Arc::new(AtomicU64::new(0));
             let blocks = content.repo.blocks().clone();
             let mut hashing = std::pin::pin!(blocks.verify_counted(Arc::clone(&counted)));
@@ -84,20 +82,20 @@ impl Content {
                     }
                 }
             };
+
             let damaged = report.damaged.len() as u64;
             let mut gives_up = repair != Repair::Nothing;
             for damage in report.damaged {
-                let fault = content.repair(damage, repair, drop).await?;
+                let fault = content.repair(damage, repair, drop_unhealed).await?;
                 // A block that was not found can be healed later.
-                gives_up &= drop || fault.mended || fault.cid.is_none();
-                sender
-                    .send(Ok(VerifyEvent::Fault(Box::new(fault))))
-                    .await
-                    .map_err(stream_closed)?;
+                gives_up &= drop_unhealed || fault.mended || fault.cid.is_none();
+                send_fault(&sender, fault).await?;
             }
             if gives_up {
                 content.repo.blocks().give_up_unread();
             }
+
+            // The roots are checked even if a tier is unreachable.
             let archive_checked = content.check_packs(repair, &sender).await;
             content.check_roots(&sender).await?;
             archive_checked?;
@@ -108,20 +106,20 @@ impl Content {
         })
     }
 
-    /// Replaces a damaged block by a copy from the network, if one is found within `limit`.
+    /// Replaces a damaged block by a copy from the network, if one is found within `timeout`.
     pub(crate) async fn heal(
         &self,
         damage: Damage,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Fault, ContentError> {
-        self.repair(damage, Repair::Heal(limit), false).await
+        self.repair(damage, Repair::Heal(timeout), false).await
     }
 
     async fn repair(
         &self,
         damage: Damage,
         repair: Repair,
-        drop: bool,
+        drop_unhealed: bool,
     ) -> Result<Fault, ContentError> {
         let Damage {
             segment,
@@ -129,17 +127,16 @@ impl Content {
             cid,
             mut reason,
         } = damage;
+
         let mut mended = false;
         if let Some(cid) = cid {
             let blocks = self.repo.blocks();
             let outcome = match repair {
-                Repair::Heal(limit) => {
-                    match self
+                Repair::Heal(timeout) => {
+                    let repairing = self
                         .for_purpose(super::Purpose::Repair)
-                        .with_timeout(limit)
-                        .block_get(&cid)
-                        .await
-                    {
+                        .with_timeout(timeout);
+                    match repairing.block_get(&cid).await {
                         Ok(_) if blocks.has(&cid).await? => Ok(", healed"),
                         Ok(_) => {
                             Err(", failed to heal (it was fetched and could not be stored)"
@@ -152,8 +149,9 @@ impl Content {
                 Repair::Nothing => Err(String::new()),
             };
             mended = outcome.is_ok();
+
             // Otherwise the damage stays known, for a later attempt and for garbage collection.
-            if mended || drop {
+            if mended || drop_unhealed {
                 // A block that is stored again gets no tombstone.
                 blocks.forget(vec![cid]).await?;
                 blocks.sync().await?;
@@ -162,6 +160,7 @@ impl Content {
             }
             reason.push_str(&outcome.map_or_else(|failure| failure, str::to_owned));
         }
+
         Ok(Fault {
             file: format!("blocks/{segment:08}.seg"),
             offset: Some(offset),
@@ -181,10 +180,11 @@ impl Content {
         let Some(archive) = self.repo.blocks().archive() else {
             return Ok(());
         };
+
         let checked = archive.check().await;
         let faults = archive.faults();
-        if let Repair::Heal(limit) = repair {
-            Box::pin(self.heal_archived(limit)).await?;
+        if let Repair::Heal(timeout) = repair {
+            Box::pin(self.heal_archived(timeout)).await?;
         }
 
         let remaining: HashSet<String> = archive
@@ -197,33 +197,27 @@ impl Content {
                 mended: !remaining.contains(&fault.file),
                 ..fault
             };
-            sender
-                .send(Ok(VerifyEvent::Fault(Box::new(fault))))
-                .await
-                .map_err(stream_closed)?;
+            send_fault(sender, fault).await?;
         }
         Ok(checked?)
     }
 
     /// Checks that the roots of all holds are stored.
     async fn check_roots(&self, sender: &Sender<VerifyEvent>) -> Result<(), ContentError> {
-        let missing = async |cid: Cid, why: &str| {
-            let here = cid == *empty_dir().cid() || self.repo.blocks().has(&cid).await?;
+        let check = async |cid: Cid, holder: &str| {
+            if cid == *empty_dir().cid() || self.repo.blocks().has(&cid).await? {
+                return Ok(());
+            }
+
             let what = format!(
-                "{cid} {why} and is missing; fetch it by 'ipfs-kit pin add', or give it up by 'pin rm' or 'files chroot'"
+                "{cid} {holder} and is missing; fetch it with `ipfs-kit pin add`, or give it up \
+             with `pin rm` or `files chroot`"
             );
             let fault = Fault {
                 cid: Some(cid),
                 ..Fault::of("repo.redb", what)
             };
-            if here {
-                Ok(())
-            } else {
-                sender
-                    .send(Ok(VerifyEvent::Fault(Box::new(fault))))
-                    .await
-                    .map_err(stream_closed)
-            }
+            send_fault(sender, fault).await
         };
 
         let mut pages = self.hold_pages();
@@ -231,13 +225,18 @@ impl Content {
             // Unreadable rows were reported by `check_files`.
             for hold in page.unwrap_or_default() {
                 match hold.owner.kind {
-                    OwnerKind::Pin => missing(hold.root, "is pinned").await?,
-                    OwnerKind::Files => missing(hold.root, "is the root of the files tree").await?,
+                    OwnerKind::Pin => check(hold.root, "is pinned").await?,
+                    OwnerKind::Files => check(hold.root, "is the root of the files tree").await?,
                     kind if !kind.is_complete() => {}
-                    _ => missing(hold.root, &format!("is held by the {}", hold.owner)).await?,
+                    _ => check(hold.root, &format!("is held by the {}", hold.owner)).await?,
                 }
             }
         }
         Ok(())
     }
+}
+
+async fn send_fault(sender: &Sender<VerifyEvent>, fault: Fault) -> Result<(), ContentError> {
+    let event = VerifyEvent::Fault(Box::new(fault));
+    sender.send(Ok(event)).await.map_err(stream_closed)
 }

@@ -28,48 +28,50 @@ use crate::{
     routing::Routing,
 };
 
-/// The names of a sharded directory lead to its parts in any order.
+/// Sessions kept open for the parts of a pin. A sharded directory is read from its parts in any
+/// order.
 const MAX_SESSIONS: NonZeroUsize = NonZeroUsize::new(256).expect("it is not 0");
 
-/// What a source's caller needs of fetched blocks.
+/// Whether a source stores the blocks that it fetches.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Keeping {
-    /// They have to be stored.
-    Needed,
-    /// Users expect them to be stored, as after `refs -r`, unless the cluster keeps them in a large
-    /// pin.
-    Usual,
-    /// They are stored only as a cache.
+pub(super) enum StoragePolicy {
+    /// The caller relies on the blocks being stored.
+    Required,
+    /// Users expect the blocks to be stored, as after `refs -r`, unless the cluster keeps them in a
+    /// large pin.
+    Expected,
+    /// The blocks are stored only as a cache.
     Optional,
 }
 
-/// Shared by the clones of a source.
+/// The fetch state of a cluster member, shared by the clones of a source.
 pub(in crate::content) struct MemberState {
     routing: Routing,
     lineage: Arc<Lineage>,
     purpose: Purpose,
     /// Once a block has passed through, all do: the source's root would not lead to them.
-    is_transient: AtomicBool,
+    is_passing_through: AtomicBool,
     has_fetched: AtomicBool,
-    /// One for each part, so that holders are not asked for the blocks of other parts.
+    /// One session for each part, so that holders are not asked for the blocks of other parts.
     sessions: Mutex<Option<LruCache<Cid, Session>>>,
 }
 
 impl MemberState {
-    /// `None` outside a cluster.
+    /// Returns `None` outside a cluster, and for repairs.
     pub(in crate::content) fn new(
         routing: &Routing,
         lineage: &Arc<Lineage>,
         purpose: Purpose,
     ) -> Option<Arc<Self>> {
-        routing
-            .placements()
-            .filter(|_| purpose != Purpose::Repair)?;
+        if routing.placements().is_none() || purpose == Purpose::Repair {
+            return None;
+        }
+
         Some(Arc::new(MemberState {
             routing: routing.clone(),
             lineage: lineage.clone(),
             purpose,
-            is_transient: AtomicBool::new(purpose == Purpose::Job),
+            is_passing_through: AtomicBool::new(purpose == Purpose::Job),
             has_fetched: AtomicBool::new(false),
             sessions: Mutex::default(),
         }))
@@ -82,17 +84,18 @@ impl MemberState {
 
 impl BlockSource {
     /// Whether fetched blocks are known to pass through.
-    pub(super) fn is_transient(&self) -> bool {
-        self.may_pass()
+    pub(super) fn is_passing_through(&self) -> bool {
+        self.may_pass_through()
             && self
                 .member
                 .as_ref()
-                .is_some_and(|member| member.is_transient.load(Relaxed))
+                .is_some_and(|member| member.is_passing_through.load(Relaxed))
     }
 
-    /// A disk cache takes the place of the memory.
-    pub(super) fn may_pass(&self) -> bool {
-        self.member.is_some() && self.keeping != Keeping::Needed && self.reader.is_none()
+    /// Whether fetched blocks may pass through memory without being stored. With a disk cache they
+    /// go there instead.
+    pub(super) fn may_pass_through(&self) -> bool {
+        self.member.is_some() && self.storage != StoragePolicy::Required && self.reader.is_none()
     }
 
     pub(super) async fn fetch_as_member(
@@ -111,15 +114,16 @@ impl BlockSource {
 
         // Only the first block itself can tell that it is the root of a large pin.
         let is_first = !member.has_fetched.load(Relaxed) && matches!(place, Ok(None));
-        if is_first && *cid != self.root && self.may_pass() && !self.is_transient() {
+        if is_first && *cid != self.root && self.may_pass_through() && !self.is_passing_through() {
             self.decide_by_root(member).await?;
         }
+
         let is_undecided = is_first
-            && self.may_pass()
-            && !self.is_transient()
+            && self.may_pass_through()
+            && !self.is_passing_through()
             && Codec::from(cid.codec()) != Codec::Raw;
-        let is_held_back = is_undecided || self.is_transient();
-        if !is_held_back {
+        let bypasses_store = is_undecided || self.is_passing_through();
+        if !bypasses_store {
             self.release_ahead(cid).await;
         }
 
@@ -130,7 +134,7 @@ impl BlockSource {
             session = self.session_for(member, exchange, place);
         }
 
-        let expected = is_held_back.then(|| transit.expect(cid));
+        let expected = bypasses_store.then(|| transit.expect(cid));
         let bytes = match transit.get(cid) {
             Some(bytes) => bytes,
             None => self.receive(&session, cid, declared).await?,
@@ -138,10 +142,10 @@ impl BlockSource {
         drop(expected);
 
         if is_undecided {
-            self.passes_by_block(cid, &bytes).await;
+            self.decide_by_block(cid, &bytes).await;
         }
         member.has_fetched.store(true, Relaxed);
-        if self.is_transient() {
+        if self.is_passing_through() {
             return Ok(bytes);
         }
 
@@ -151,6 +155,7 @@ impl BlockSource {
         {
             cache.put(Block::verify(*cid, bytes.clone())?).await;
         }
+
         // Another reader may have kept it out of the store.
         if self.reader.is_none() && transit.was_used() && !self.blocks.has(cid).await? {
             self.release_ahead(cid).await;
@@ -161,10 +166,11 @@ impl BlockSource {
         Ok(bytes)
     }
 
-    /// For a reader that begins below its root, with CIDs that it may have from another node.
+    /// Decides whether blocks pass through for a reader that starts below its root, with CIDs that
+    /// it may have from another node.
     async fn decide_by_root(&self, member: &MemberState) -> Result<(), ContentError> {
         if let Some(bytes) = self.blocks.at_hand(&self.root) {
-            self.passes_by_block(&self.root, &bytes).await;
+            self.decide_by_block(&self.root, &bytes).await;
         } else if !self.blocks.has(&self.root).await?
             && let Some(placements) = member.routing.placements()
             && placements
@@ -172,26 +178,26 @@ impl BlockSource {
                 .await
                 .is_some_and(|placement| !placement.parts.is_empty())
         {
-            member.is_transient.store(true, Relaxed);
+            member.is_passing_through.store(true, Relaxed);
         }
         Ok(())
     }
 
-    /// Decides by a block that may be the root of a large pin; returns whether blocks pass through.
-    pub(super) async fn passes_by_block(&self, cid: &Cid, bytes: &Bytes) -> bool {
+    /// Decides whether blocks pass through, given a block that may be the root of a large pin.
+    pub(super) async fn decide_by_block(&self, cid: &Cid, bytes: &Bytes) {
         heavy::step(dag::decoding_cost(cid, bytes)).await;
-        if let Some(member) = self.member.as_deref().filter(|_| !self.is_transient())
+        if let Some(member) = &self.member
+            && !self.is_passing_through()
             && let Some(placements) = member.routing.placements()
             && let Some(node) = member.lineage.note(cid, bytes, *cid == self.root)
         {
             self.decide(member, &node.place(placements).await);
         }
-        self.is_transient()
     }
 
     /// Lets blocks pass through from now on, if a block at this place should.
     fn decide(&self, member: &MemberState, place: &Result<Option<Place>, Unanswered>) {
-        if !self.may_pass() || self.is_transient() {
+        if !self.may_pass_through() || self.is_passing_through() {
             return;
         }
 
@@ -208,17 +214,16 @@ impl BlockSource {
         // The last quarter is left to copies and uploads.
         let is_full = capacity.is_some_and(|capacity| self.blocks.free_bytes() < capacity / 4);
         let is_collected = member.purpose == Purpose::User && self.blocks.collects_garbage();
-        if is_large || self.keeping == Keeping::Optional && is_full && !is_collected {
-            member.is_transient.store(true, Relaxed);
+        if is_large || (self.storage == StoragePolicy::Optional && is_full && !is_collected) {
+            member.is_passing_through.store(true, Relaxed);
         }
     }
 
     fn session_for(&self, member: &MemberState, exchange: &Exchange, place: &Place) -> Session {
         let open = || {
-            place
-                .peers
-                .iter()
-                .for_each(|peer| member.routing.hint(&place.root, *peer, Vec::new()));
+            for peer in &place.peers {
+                member.routing.hint(&place.root, *peer, Vec::new());
+            }
             exchange.session_of(&place.root, self.request.clone())
         };
 

@@ -5,28 +5,29 @@ use std::sync::Arc;
 
 use tokio::{runtime::Handle, sync::oneshot};
 
-use super::MarkWalk;
+use super::{MarkWalk, check_caller};
 use crate::{
     base::{Cid, Kind, spawn_blocking},
     content::{
         Content, ContentError,
-        block_source::{BlockSource, stream_closed},
+        block_source::BlockSource,
         links::{LinkWalk, Repeats},
     },
     store::{Pin, PinKind, StoreError},
 };
 
-/// The most blocks that are listed at a time.
-const PAGE: usize = 1 << 17;
+/// Maximum blocks listed at a time.
+const PAGE_SIZE: usize = 1 << 17;
 
 impl Content {
-    /// About `bytes` of the coldest blocks that a collection would keep, and their bytes. Nothing
-    /// is removed.
+    /// Selects about `bytes` of the coldest blocks that a collection would keep, and returns them
+    /// with their total size. Nothing is removed.
     pub(crate) async fn cold_blocks(&self, bytes: u64) -> Result<(Vec<Cid>, u64), ContentError> {
         let lock = Arc::clone(&self.collection_lock).lock_owned().await;
         let content = self.offline();
         let runtime = Handle::current();
         let (caller, _waiting) = oneshot::channel::<()>();
+
         let choose = move || {
             let _lock = lock;
             let mut collection = content.repo.blocks().collect()?;
@@ -34,18 +35,8 @@ impl Content {
                 strict: false,
                 ..MarkWalk::strict(&content, collection.marker(), runtime)
             };
-            walk.roots(
-                &content,
-                || {
-                    if caller.is_closed() {
-                        Err(stream_closed(()))
-                    } else {
-                        Ok(())
-                    }
-                },
-                |_, _| (),
-            )?;
-            Ok(collection.coldest(bytes, PAGE)?)
+            walk.mark_roots(&content, || check_caller(&caller), |_, _| ())?;
+            Ok(collection.coldest(bytes, PAGE_SIZE)?)
         };
         spawn_blocking(choose).await.map_err(ContentError::joined)?
     }
@@ -65,7 +56,7 @@ impl Content {
 /// no archive.
 pub(crate) struct PinnedBlocks {
     source: BlockSource,
-    /// The next one is last.
+    /// The roots to visit, in reverse order.
     roots: Vec<(Cid, PinKind)>,
     walk: LinkWalk,
     skips_missing: bool,
@@ -83,7 +74,7 @@ impl PinnedBlocks {
     /// The next blocks. A missing one is an error.
     pub(crate) async fn next_page(&mut self) -> Result<Option<Vec<Cid>>, ContentError> {
         let mut page = Vec::new();
-        while page.len() < PAGE {
+        while page.len() < PAGE_SIZE {
             tokio::task::consume_budget().await;
             if let Some((cid, ())) = self.walk.pop() {
                 let links = self.links(&cid).await?;
@@ -110,7 +101,7 @@ impl PinnedBlocks {
             Err(ContentError::NotFoundOffline { .. }) if self.skips_missing => Ok(Vec::new()),
             Err(ContentError::NotFoundOffline { cid }) => Err(StoreError::tier(
                 Kind::NotFound,
-                format!("this node lacks {cid}; 'ipfs-kit pin add' fetches it"),
+                format!("block {cid} is not stored on this node; fetch it with `ipfs-kit pin add`"),
             )
             .into()),
             links => links,

@@ -45,9 +45,9 @@ use crate::{
 /// Blocks marked between two checks for cancellation.
 const MARK_STEP: usize = 4096;
 /// Pins read at a time.
-const PAGE: usize = 4096;
+const PAGE_SIZE: usize = 4096;
 /// Queue length of removed CIDs.
-const QUEUE: usize = 1024;
+const QUEUE_LENGTH: usize = 1024;
 /// How long a full queue may block a collection, per CID and in total; after that, removed CIDs are
 /// not reported.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -56,8 +56,6 @@ const TOTAL_SEND_TIMEOUT: Duration = Duration::from_secs(300);
 const SWEEP_ROUNDS: usize = 4;
 /// The share of garbage at which a segment is compacted when the limit is near, in percent.
 const NEAR_LIMIT_PERCENT: u8 = 5;
-/// The reason of the last roots whose DAGs have to be complete.
-const HELD: &str = "held for a task, a version, a pinning request or a cluster pin";
 
 /// Serialises collections.
 pub(super) type CollectionLock = Arc<Mutex<()>>;
@@ -74,7 +72,7 @@ impl Content {
         &self,
     ) -> impl Stream<Item = Result<Cid, ContentError>> + Send + Unpin + 'static {
         let content = self.clone();
-        channel_stream(QUEUE, move |sender| async move {
+        channel_stream(QUEUE_LENGTH, move |sender| async move {
             let lock = Arc::clone(&content.collection_lock).lock_owned().await;
             let runtime = Handle::current();
             let send_time_left = Cell::new(TOTAL_SEND_TIMEOUT);
@@ -85,7 +83,7 @@ impl Content {
                 send_time_left,
                 _lock: lock,
             };
-            crate::base::spawn_blocking(move || run.all())
+            crate::base::spawn_blocking(move || run.execute())
                 .await
                 .map_err(ContentError::joined)?
         })
@@ -97,6 +95,7 @@ impl Content {
         let Some(marker) = self.repo.blocks().marker() else {
             return Ok(());
         };
+
         let source = self.source(root).offline();
         let runtime = Handle::current();
         let walk = move || {
@@ -105,12 +104,13 @@ impl Content {
                 source,
                 runtime,
                 strict: false,
-                tree: false,
+                in_files_tree: false,
                 damaged: None,
             };
             walk.marker.keep(&root);
             walk.mark_reachable(|| Ok(()))
         };
+
         crate::base::spawn_blocking(walk)
             .await
             .map_err(ContentError::joined)?
@@ -131,8 +131,8 @@ impl Content {
         Ok(guard)
     }
 
-    /// Removes those of these blocks that no root reaches, and returns for the others what needs
-    /// them. Waits for a running collection.
+    /// Removes the given blocks unless a root reaches them, and returns the reason for each block
+    /// that is kept. Waits for a running collection.
     pub(super) async fn remove_unless_kept(
         &self,
         cids: Vec<Cid>,
@@ -142,36 +142,34 @@ impl Content {
         let runtime = Handle::current();
         // Closed when the caller drops this future.
         let (caller, _waiting) = oneshot::channel::<()>();
+
         let remove = move || {
             let _lock = lock;
-            let check_cancelled = || {
-                if caller.is_closed() {
-                    Err(stream_closed(()))
-                } else {
-                    Ok(())
-                }
-            };
+            let check_cancelled = || check_caller(&caller);
             let blocks = content.repo.blocks();
             let mut collection = blocks.collect()?;
-            let asked: HashSet<&Multihash> = cids.iter().map(Cid::hash).collect();
+
+            let requested: HashSet<&Multihash> = cids.iter().map(Cid::hash).collect();
             let mut kept: HashMap<Multihash, String> = HashMap::new();
-            MarkWalk::strict(&content, collection.marker(), runtime.clone()).roots(
+            MarkWalk::strict(&content, collection.marker(), runtime.clone()).mark_roots(
                 &content,
                 check_cancelled,
                 |marker, marked| match marked {
-                    Marked::Pin(pin) if asked.contains(pin.cid.hash()) => {
+                    Marked::Pin(pin) if requested.contains(pin.cid.hash()) => {
                         let PinEntry { cid, kind, .. } = pin.into();
                         kept.insert(*cid.hash(), format!("pinned: {}", kind.as_str()));
                     }
                     Marked::Pin(_) => {}
-                    Marked::All(why) => {
+                    Marked::All(roots) => {
                         for cid in cids.iter().filter(|cid| marker.keeps(cid)) {
-                            kept.entry(*cid.hash()).or_insert_with(|| why.to_owned());
+                            kept.entry(*cid.hash())
+                                .or_insert_with(|| roots.reason().to_owned());
                         }
                     }
                 },
             )?;
             check_cancelled()?;
+
             let removed: HashSet<Multihash> = {
                 let _exclusive = content.sweep_lock.blocking_write();
                 collection
@@ -185,21 +183,31 @@ impl Content {
                 runtime.block_on(blocks.sync())?;
                 blocks.tidy();
             }
+
             for cid in cids
                 .iter()
                 .filter(|cid| cid.hash().code() != 0 && !removed.contains(cid.hash()))
             {
                 if runtime.block_on(blocks.has(cid))? {
-                    let why =
-                        "something that is being added or changed may rely on it; try again later";
-                    kept.entry(*cid.hash()).or_insert_with(|| why.to_owned());
+                    let reason = "may be in use by a running add or write; try again later";
+                    kept.entry(*cid.hash()).or_insert_with(|| reason.to_owned());
                 }
             }
             Ok(kept)
         };
+
         crate::base::spawn_blocking(remove)
             .await
             .map_err(ContentError::joined)?
+    }
+}
+
+/// Fails once the caller has dropped its future, and with it the receiver of `caller`.
+fn check_caller(caller: &oneshot::Sender<()>) -> Result<(), ContentError> {
+    if caller.is_closed() {
+        Err(stream_closed(()))
+    } else {
+        Ok(())
     }
 }
 
@@ -207,8 +215,31 @@ impl Content {
 enum Marked {
     /// The DAG of this pin is marked.
     Pin(Pin),
-    /// All blocks with this reason are marked.
-    All(&'static str),
+    /// All DAGs of this class of roots are marked.
+    All(RootClass),
+}
+
+/// The classes of roots, in the order in which they are marked.
+#[derive(Clone, Copy)]
+enum RootClass {
+    Pins,
+    /// Holds whose DAGs have to be complete.
+    CompleteHolds,
+    /// Holds whose DAGs may have missing blocks.
+    PartialHolds,
+}
+
+impl RootClass {
+    /// Why `block rm` keeps a block below such a root.
+    fn reason(self) -> &'static str {
+        match self {
+            RootClass::Pins => "pinned: indirect",
+            RootClass::CompleteHolds => {
+                "held for a task, a version, a pinning request or a cluster pin"
+            }
+            RootClass::PartialHolds => "in the files tree, or part of a DAG that is being pinned",
+        }
+    }
 }
 
 /// The mark phase, and what it needs to read blocks whose links are not in the index.
@@ -219,9 +250,9 @@ struct MarkWalk<K> {
     /// A missing block is an error.
     strict: bool,
     /// The walk is in the files tree, of which only stored blocks can be marked.
-    tree: bool,
-    /// The hashes of damaged blocks, with the store's count at their reading: the walk itself may
-    /// find more.
+    in_files_tree: bool,
+    /// The store's count of damaged blocks, and their hashes at that count. They are read again
+    /// when the count changes, as the walk itself may find damage.
     damaged: Option<(usize, HashSet<Multihash>)>,
 }
 
@@ -233,14 +264,14 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
             source: content.source(*empty_dir().cid()).offline(),
             runtime,
             strict: true,
-            tree: false,
+            in_files_tree: false,
             damaged: None,
         }
     }
 
     /// Marks all blocks that roots reach. The roots are read after the collection has begun: later
     /// ones call [`Content::protect`].
-    fn roots(
+    fn mark_roots(
         mut self,
         content: &Content,
         check_cancelled: impl Fn() -> Result<(), ContentError>,
@@ -258,7 +289,7 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
 
         let mut after = None;
         loop {
-            let page = repo.pins().list(after.as_ref(), PAGE)?;
+            let page = repo.pins().list(after.as_ref(), PAGE_SIZE)?;
             let Some(last) = page.last() else { break };
             after = Some(last.cid);
             for pin in page {
@@ -270,34 +301,31 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
                 on_marked(self.marker.as_mut(), Marked::Pin(pin));
             }
         }
-        on_marked(self.marker.as_mut(), Marked::All("pinned: indirect"));
+        on_marked(self.marker.as_mut(), Marked::All(RootClass::Pins));
 
-        // A block is walked once, so the holds come first that tolerate the least.
+        // A block is walked only once, so the holds that tolerate no missing block come first.
         held.extend(others()?);
         for (_, root) in held.iter().filter(|(kind, _)| kind.is_complete()) {
             self.marker.as_mut().keep(root);
             self.mark_reachable(&check_cancelled)?;
         }
-        on_marked(self.marker.as_mut(), Marked::All(HELD));
+        on_marked(self.marker.as_mut(), Marked::All(RootClass::CompleteHolds));
 
         self.strict = false;
         held.retain(|(kind, _)| !kind.is_complete());
         held.sort_by_key(|(kind, _)| kind.is_transient());
         for (kind, root) in held {
-            self.tree = !kind.is_transient();
+            self.in_files_tree = !kind.is_transient();
             self.marker.as_mut().keep(&root);
             self.mark_reachable(&check_cancelled)?;
         }
-        on_marked(
-            self.marker.as_mut(),
-            Marked::All("in the files tree, or below what is being pinned"),
-        );
+        on_marked(self.marker.as_mut(), Marked::All(RootClass::PartialHolds));
         Ok(())
     }
 
     /// Whether a missing block may be only temporarily unreadable; then nothing may be removed.
     fn may_be_unread(&self) -> bool {
-        self.tree && self.source.blocks.has_unread()
+        self.in_files_tree && self.source.blocks.has_unread()
     }
 
     /// Whether a missing block was lost to damage and may have had links. Unlike one that was never
@@ -317,6 +345,7 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
                     .collect(),
             ));
         }
+
         let is_damaged = self
             .damaged
             .as_ref()
@@ -334,7 +363,7 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
                 MarkStep::End => return Ok(()),
                 MarkStep::More => check_cancelled()?,
                 MarkStep::Missing(cid) if cid == *empty_dir().cid() => {}
-                MarkStep::Missing(cid) if self.tree && self.is_damaged_branch(&cid)? => {
+                MarkStep::Missing(cid) if self.in_files_tree && self.is_damaged_branch(&cid)? => {
                     return Err(ContentError::KeptMissing { cid: Box::new(cid) });
                 }
                 MarkStep::Missing(_) if !self.strict && !self.may_be_unread() => {}
@@ -344,15 +373,19 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
                 MarkStep::Unread(cid) => {
                     let read = self.runtime.block_on(self.source.get(&cid));
                     match read.and_then(|bytes| Ok(dag::links(&cid, &bytes)?)) {
-                        Ok(links) => links
-                            .iter()
-                            .for_each(|link| self.marker.as_mut().keep(link)),
+                        Ok(links) => {
+                            for link in &links {
+                                self.marker.as_mut().keep(link);
+                            }
+                        }
                         Err(error) if self.strict || self.may_be_unread() => return Err(error),
                         Err(error @ ContentError::Store(StoreError::Tier { .. })) => {
                             return Err(error);
                         }
-                        Err(error @ ContentError::Store(_)) if self.tree => return Err(error),
-                        Err(_) if self.tree && self.is_damaged_branch(&cid)? => {
+                        Err(error @ ContentError::Store(_)) if self.in_files_tree => {
+                            return Err(error);
+                        }
+                        Err(_) if self.in_files_tree && self.is_damaged_branch(&cid)? => {
                             return Err(ContentError::KeptMissing { cid: Box::new(cid) });
                         }
                         Err(_) => {}
@@ -363,6 +396,7 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
     }
 }
 
+/// One garbage collection, on a blocking thread.
 struct CollectionRun {
     content: Content,
     sender: mpsc::Sender<Result<Cid, ContentError>>,
@@ -373,15 +407,18 @@ struct CollectionRun {
 }
 
 impl CollectionRun {
-    fn all(self) -> Result<(), ContentError> {
+    /// Marks, sweeps, compacts, and reclaims packs of the archive.
+    fn execute(self) -> Result<(), ContentError> {
         let blocks = self.content.repo.blocks();
         let mut collection = blocks.collect()?;
         let walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
         let mut pins_lack_blocks = false;
         let on_marked = |marker: &Marker, marked| {
-            pins_lack_blocks |= matches!(marked, Marked::All(HELD)) && marker.lacks_leaves
+            pins_lack_blocks |=
+                matches!(marked, Marked::All(RootClass::CompleteHolds)) && marker.lacks_leaves
         };
-        walk.roots(&self.content, || self.check_cancelled(), on_marked)?;
+        walk.mark_roots(&self.content, || self.check_cancelled(), on_marked)?;
+
         let removed = {
             let _exclusive = self.content.sweep_lock.blocking_write();
             self.sweep(&collection)?
@@ -390,10 +427,11 @@ impl CollectionRun {
         if removed > 0 {
             self.runtime.block_on(blocks.sync())?;
         }
-        let near = blocks
+
+        let is_near_limit = blocks
             .limit()
             .is_some_and(|limit| blocks.stat().disk_bytes > limit / 10 * 8);
-        let least = if near {
+        let min_garbage_percent = if is_near_limit {
             NEAR_LIMIT_PERCENT
         } else {
             TIDY_PERCENT
@@ -401,7 +439,7 @@ impl CollectionRun {
         // On the runtime, so that dropping the stream cancels it.
         let compacted = self.runtime.block_on(async {
             tokio::select! {
-                done = blocks.compact(least) => done,
+                done = blocks.compact(min_garbage_percent) => done,
                 () = self.sender.closed() => Ok(Default::default()),
             }
         })?;
@@ -410,15 +448,18 @@ impl CollectionRun {
             disk_bytes = compacted.removed_bytes,
             "garbage was collected"
         );
+
         if let Err(error) = self.runtime.block_on(self.content.prune_lists()) {
-            tracing::warn!(%error, "the roots of removed content stay listed");
+            tracing::warn!(%error, "failed to unlist the roots of removed content");
         }
+
         let Some(archive) = blocks.archive() else {
             return Ok(());
         };
         if pins_lack_blocks {
             tracing::warn!(
-                "no pack is reclaimed: one may have the pinned blocks that are missing; see 'ipfs-kit pin verify'"
+                "skipped reclaiming packs, as they may contain pinned blocks that are missing; \
+                 run `ipfs-kit pin verify`"
             );
             return Ok(());
         }
@@ -445,16 +486,17 @@ impl CollectionRun {
             Ok(()) => Ok(()),
             Err(TrySendError::Closed(_)) => Err(stream_closed(())),
             Err(TrySendError::Full(item)) => {
-                let begun = time::now();
-                let left = self.send_time_left.get();
-                if left.is_zero() {
+                let started = time::now();
+                let remaining = self.send_time_left.get();
+                if remaining.is_zero() {
                     return Ok(());
                 }
+
                 let sent = self
                     .runtime
-                    .block_on(self.sender.send_timeout(item, SEND_TIMEOUT.min(left)));
+                    .block_on(self.sender.send_timeout(item, SEND_TIMEOUT.min(remaining)));
                 self.send_time_left.set(if sent.is_ok() {
-                    left.saturating_sub(begun.elapsed())
+                    remaining.saturating_sub(started.elapsed())
                 } else {
                     Duration::ZERO
                 });

@@ -8,13 +8,11 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use tokio::{runtime::Handle, sync::oneshot};
 
-use super::{HELD, MarkWalk, Marked, NEAR_LIMIT_PERCENT};
+use super::{MarkWalk, Marked, NEAR_LIMIT_PERCENT, RootClass, check_caller};
 use crate::{
     base::{Cid, Codec, spawn_blocking},
     content::{
-        CidSet, Content, ContentError,
-        block_source::stream_closed,
-        by_hash,
+        CidSet, Content, ContentError, by_hash,
         links::{StoredBlocks, is_invalid_block},
     },
     dag::parts::is_manifest,
@@ -24,14 +22,15 @@ use crate::{
     },
 };
 
-/// An operation that blocks sweeps may itself be waiting for space.
+/// How long to wait for the sweep lock. Its holder may itself be waiting for space.
 const SWEEP_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
-/// The least share of garbage for which a segment is compacted when a put would fail otherwise, in
+/// The share of garbage at which a segment is compacted when a put would fail otherwise, in
 /// percent.
 const FULL_PERCENT: u8 = 1;
 
 #[derive(Default)]
 pub(crate) struct Reclaimed {
+    /// The number of removed blocks.
     pub blocks: usize,
     /// Whether [`Content::reclaim_packs`] should follow. Not while held blocks are missing, which a
     /// pack may have.
@@ -55,13 +54,13 @@ impl Content {
 
         let reclaiming = spawn_blocking(move || {
             let _lock = lock;
-            run.all(due, needed)
+            run.execute(due, needed)
         });
         reclaiming.await.map_err(ContentError::joined)?
     }
 
-    /// Returns the disk space of removed blocks, with more effort while fewer than `wanted` bytes
-    /// are free.
+    /// Frees the disk space of removed blocks, compacting more aggressively while fewer than
+    /// `wanted` bytes are free.
     pub(crate) async fn compact_for(&self, wanted: u64) -> Result<(), ContentError> {
         let blocks = self.repo.blocks();
         blocks.compact(TIDY_PERCENT).await?;
@@ -76,13 +75,13 @@ impl Content {
         Ok(())
     }
 
-    /// Returns the disk space of removed blocks as if the storage limit were near.
+    /// Frees the disk space of removed blocks as if the storage limit were near.
     pub(crate) async fn compact_closely(&self) -> Result<(), ContentError> {
         self.repo.blocks().compact(NEAR_LIMIT_PERCENT).await?;
         Ok(())
     }
 
-    /// Returns the space of removed blocks in the archive.
+    /// Frees the space of removed blocks in the archive.
     pub(crate) async fn reclaim_packs(&self) -> Result<(), ContentError> {
         let Some(archive) = self.repo.blocks().archive() else {
             return Ok(());
@@ -94,17 +93,17 @@ impl Content {
     /// Unlists the roots whose blocks are gone.
     pub(super) async fn prune_lists(&self) -> Result<(), ContentError> {
         for list in [RootList::Own, RootList::Released, RootList::Inherited] {
-            let mut gone = Vec::new();
+            let mut stale = Vec::new();
             for row in self.repo.pins().listed(list).await? {
                 let is_inline_leaf =
                     row.root.hash().code() == 0 && row.root.codec() == Codec::Raw.code();
                 let has_record = self.repo.blocks().is_archived(&row.root)
                     || self.repo.blocks().has(&row.root).await?;
                 if is_inline_leaf || !has_record {
-                    gone.push(row);
+                    stale.push(row);
                 }
             }
-            self.repo.pins().unlist(list, &gone).await?;
+            self.repo.pins().unlist(list, &stale).await?;
         }
         Ok(())
     }
@@ -118,7 +117,7 @@ struct ReclaimRun {
 }
 
 impl ReclaimRun {
-    fn all(&self, due: Vec<ListedRoot>, needed: Vec<Cid>) -> Result<Reclaimed, ContentError> {
+    fn execute(&self, due: Vec<ListedRoot>, needed: Vec<Cid>) -> Result<Reclaimed, ContentError> {
         let repo = &self.content.repo;
         let archived = repo.blocks().archived().blocks;
         let mut collection = repo.blocks().collect()?;
@@ -127,13 +126,14 @@ impl ReclaimRun {
         let walk = MarkWalk::strict(&self.content, collection.marker(), self.runtime.clone());
         let mut holds_lack_blocks = false;
         let on_marked = |marker: &Marker, marked| {
-            holds_lack_blocks |= matches!(marked, Marked::All(HELD)) && marker.lacks_leaves
+            holds_lack_blocks |=
+                matches!(marked, Marked::All(RootClass::CompleteHolds)) && marker.lacks_leaves
         };
-        walk.roots(&self.content, || self.check_cancelled(), on_marked)?;
+        walk.mark_roots(&self.content, || self.check_cancelled(), on_marked)?;
 
         // After the holds, so that a root that is released in between is in one of the two.
         let due = self.mark_listed(&mut collection, due)?;
-        let has_unlisted_keepers =
+        let has_unlisted_roots =
             !needed.is_empty() || had_operations || !repo.pins().roots_under_way().is_empty();
         self.mark(&mut collection, needed)?;
 
@@ -143,11 +143,11 @@ impl ReclaimRun {
         let candidates = self
             .runtime
             .block_on(self.unmarked_below(&mut collection, &unkept))?;
-        let spared = match has_unlisted_keepers {
-            true => self
-                .runtime
-                .block_on(self.manifests_above_marks(&mut collection, &unkept))?,
-            false => CidSet::default(),
+        let spared = if has_unlisted_roots {
+            self.runtime
+                .block_on(self.manifests_above_marks(&mut collection, &unkept))?
+        } else {
+            CidSet::default()
         };
         let removed = if candidates.is_empty() {
             0
@@ -156,8 +156,8 @@ impl ReclaimRun {
         };
         drop(collection);
 
-        // A kept root stays listed, as its keeper may be brief. An orphan has become a part of
-        // other content.
+        // A root that is still reachable stays listed, as the hold on it may be short-lived. A
+        // reachable orphan has become a part of other content.
         let adopted: Vec<_> = kept
             .into_iter()
             .filter(|row| row.state == RootState::Orphan)
@@ -175,7 +175,7 @@ impl ReclaimRun {
         })
     }
 
-    /// Marks all listed roots except those of the `due` rows that are unchanged, and returns these.
+    /// Marks all listed roots, except the `due` rows that have not changed, which it returns.
     fn mark_listed(
         &self,
         collection: &mut Collection,
@@ -196,7 +196,7 @@ impl ReclaimRun {
         Ok(unchanged)
     }
 
-    /// Marks what is stored of these DAGs.
+    /// Marks the stored blocks of these DAGs.
     fn mark(
         &self,
         collection: &mut Collection,
@@ -222,7 +222,9 @@ impl ReclaimRun {
         let mut walk = StoredBlocks::new(&self.content)
             .through_broken()
             .ignoring(is_invalid_block);
-        rows.iter().for_each(|row| walk.add_root(row.root));
+        for row in rows {
+            walk.add_root(row.root);
+        }
 
         while let Some(block) = walk.next().await? {
             self.check_cancelled()?;
@@ -258,6 +260,8 @@ impl ReclaimRun {
         Ok(manifests)
     }
 
+    /// Removes the candidates that are neither spared nor linked from other content, and returns
+    /// their number.
     fn sweep(
         &self,
         collection: &mut Collection,
@@ -303,10 +307,6 @@ impl ReclaimRun {
     }
 
     fn check_cancelled(&self) -> Result<(), ContentError> {
-        if self.caller.is_closed() {
-            Err(stream_closed(()))
-        } else {
-            Ok(())
-        }
+        check_caller(&self.caller)
     }
 }

@@ -13,7 +13,7 @@ use std::{
 
 use futures::TryStreamExt;
 
-use super::{CollectionRun, MarkWalk, Marked, TOTAL_SEND_TIMEOUT};
+use super::{CollectionRun, MarkWalk, Marked, RootClass, TOTAL_SEND_TIMEOUT};
 use crate::{
     base::{Block, Codec, HasKind, Hash, Kind, random},
     content::{
@@ -60,6 +60,7 @@ async fn reached(content: &Content) -> HashSet<Vec<u8>> {
     let pins = content.list_pins(PinFilter::Roots).await.unwrap();
     let holds = content.repo().pins().holds("").unwrap();
     let files = content.files().root().unwrap();
+
     let mut out = HashSet::new();
     for root in pins
         .iter()
@@ -152,6 +153,7 @@ async fn work(content: Content, own: Vec<u64>, mut random: Random, steps: u64) {
             .cid;
         let target = FilesPath::parse(&format!("/{number}")).unwrap();
         let name = format!("/{number}");
+
         match random.below(8) {
             0 => {
                 content
@@ -212,6 +214,7 @@ async fn work(content: Content, own: Vec<u64>, mut random: Random, steps: u64) {
             }
             _ => {}
         }
+
         if state.pinned || state.held || state.in_files {
             let read = content.cat_all(cid, u64::MAX).await;
             assert!(
@@ -229,6 +232,7 @@ async fn concurrent_changes_lose_no_reachable_block() {
         .and_then(|text| text.parse().ok());
     let seed = given.unwrap_or_else(random::u64);
     println!("GC_SEED={seed}");
+
     let mut random = Random(seed);
     let fixture = fixture();
     let content = &fixture.content;
@@ -243,6 +247,7 @@ async fn concurrent_changes_lose_no_reachable_block() {
             ))
         })
         .collect();
+
     let stop = Arc::new(AtomicBool::new(false));
     let removed = AtomicU64::new(0);
     let rounds = AtomicU64::new(0);
@@ -270,9 +275,11 @@ async fn concurrent_changes_lose_no_reachable_block() {
         }
         stop.store(true, Ordering::Relaxed);
     };
+
     tokio::join!(collecting, working);
     println!("{removed:?} blocks were removed in {rounds:?} rounds");
     assert!(removed.load(Ordering::Relaxed) > 0);
+
     // Without concurrent changes exactly the reachable blocks remain.
     content
         .files()
@@ -280,6 +287,7 @@ async fn concurrent_changes_lose_no_reachable_block() {
         .await
         .unwrap();
     collect(content).await.unwrap();
+
     let mut reached = reached(content).await;
     let stored = stored(content).await;
     reached.retain(|hash| {
@@ -305,6 +313,7 @@ async fn garbage_added_again_during_a_collection_is_kept() {
         pin,
         ..AddOptions::default()
     };
+
     let mut both = 0;
     let mut head_start = 0u64;
     for round in 0..60u64 {
@@ -313,6 +322,7 @@ async fn garbage_added_again_during_a_collection_is_kept() {
             .await
             .unwrap()
             .cid;
+
         let collecting = tokio::spawn({
             let content = content.clone();
             async move { collect(&content).await.unwrap().len() }
@@ -324,6 +334,7 @@ async fn garbage_added_again_during_a_collection_is_kept() {
             .add_bytes(bytes.clone(), options(true))
             .await
             .unwrap();
+
         let removed = collecting.await.unwrap() > 0;
         both += u64::from(removed);
         // Keeps the start of the add near the first removal, whatever the machine's speed.
@@ -332,6 +343,7 @@ async fn garbage_added_again_during_a_collection_is_kept() {
         } else {
             head_start * 2 + 1
         };
+
         assert_eq!(
             content.cat_all(cid, u64::MAX).await.unwrap(),
             bytes,
@@ -345,6 +357,7 @@ async fn garbage_added_again_during_a_collection_is_kept() {
         );
         content.unpin(&cid, None).await.unwrap();
     }
+
     // The test is only valid if some adds overlap with the collection.
     assert!(both > 0);
 }
@@ -363,6 +376,7 @@ async fn blocks_of_a_running_add_are_kept() {
         .put(vec![new("garbage"), new("found")])
         .await
         .unwrap();
+
     // Ends a generation: older blocks are not protected by adds that begin now.
     content
         .pin(block("garbage").cid(), PinKind::Direct, None)
@@ -377,9 +391,11 @@ async fn blocks_of_a_running_add_are_kept() {
         .unpin_all(vec![*block("garbage").cid(), *block("found").cid()], None)
         .await
         .unwrap();
+
     let adding = blocks.adding();
     blocks.put(vec![new("found"), new("new")]).await.unwrap();
     assert_eq!(collect(content).await.unwrap(), [*block("garbage").cid()]);
+
     // A later add does not protect more blocks.
     let later = blocks.adding();
     assert!(collect(content).await.unwrap().is_empty());
@@ -409,6 +425,7 @@ async fn a_running_add_does_not_protect_older_garbage() {
         )
         .await
         .unwrap();
+
     let blocks = content.repo().blocks();
     let _adding = blocks.adding();
     let kept = content.add_bytes("new", unpinned()).await.unwrap().cid;
@@ -437,9 +454,11 @@ async fn nothing_is_removed_when_a_pinned_block_is_missing() {
         .await
         .unwrap()
         .cid;
+
     let inner = blocks.links(&root).await.unwrap().unwrap()[0];
     blocks.remove(vec![inner]).await.unwrap();
     let before = blocks.stat().blocks;
+
     let error = collect(content).await.unwrap_err();
     assert_eq!(error.kind(), Kind::Corrupt);
     let text = error.to_string();
@@ -448,6 +467,7 @@ async fn nothing_is_removed_when_a_pinned_block_is_missing() {
         "{text}"
     );
     assert_eq!(blocks.stat().blocks, before);
+
     // The files tree may be incomplete.
     let files = FilesPath::parse("/x").unwrap();
     content
@@ -475,15 +495,19 @@ async fn pins_added_while_pins_are_listed_are_kept() {
         .unwrap()
         .cid;
     let mut under_way = Some(content.repo().pins().under_way(&root));
+
     let runtime = tokio::runtime::Handle::current();
     let walk = move || {
         let mut collection = content.repo().blocks().collect().unwrap();
         // A durable pin is no longer in progress, and its page may have been read before.
         let on_marked = |_: &_, marked| {
-            drop(matches!(marked, Marked::All("pinned: indirect")).then(|| under_way.take()))
+            if matches!(marked, Marked::All(RootClass::Pins)) {
+                under_way = None;
+            }
         };
+
         MarkWalk::strict(&content, collection.marker(), runtime)
-            .roots(&content, || Ok(()), on_marked)
+            .mark_roots(&content, || Ok(()), on_marked)
             .unwrap();
         assert!(under_way.is_none() && content.repo().pins().roots_under_way().is_empty());
         assert!(collection.marker().keeps(&root));
@@ -500,12 +524,13 @@ async fn holds_that_become_pins_while_pins_are_listed_are_kept() {
         ..unpinned()
     };
     let root = content.add_bytes(noise(9000), held).await.unwrap().cid;
+
     let runtime = tokio::runtime::Handle::current();
     let walk = move || {
         let mut collection = content.repo().blocks().collect().unwrap();
         // As when a member leaves its cluster.
         let on_marked = |_: &_, marked| {
-            if matches!(marked, Marked::All("pinned: indirect")) {
+            if matches!(marked, Marked::All(RootClass::Pins)) {
                 runtime
                     .block_on(
                         content
@@ -516,8 +541,9 @@ async fn holds_that_become_pins_while_pins_are_listed_are_kept() {
                     .unwrap();
             }
         };
+
         MarkWalk::strict(&content, collection.marker(), runtime.clone())
-            .roots(&content, || Ok(()), on_marked)
+            .mark_roots(&content, || Ok(()), on_marked)
             .unwrap();
         assert!(
             content.repo().pins().get(&root).unwrap().is_some() && collection.marker().keeps(&root)
@@ -537,6 +563,7 @@ async fn a_collection_goes_on_without_a_reader_that_pauses() {
         send_time_left: TOTAL_SEND_TIMEOUT.into(),
         _lock: fixture.content.collection_lock.clone().lock_owned().await,
     };
+
     // Not a blocking task, during which the paused clock would not advance.
     let reports = std::thread::spawn(move || {
         (0..10).try_for_each(|_| run.report_removed(Default::default()))
@@ -556,6 +583,7 @@ async fn a_sweep_blocks_new_roots() {
         .await
         .unwrap()
         .cid;
+
     let sweep = content.sweep_lock.write().await;
     let copied = content.clone();
     let copy = tokio::spawn(async move {
@@ -565,6 +593,7 @@ async fn a_sweep_blocks_new_roots() {
             .cp(&format!("/ipfs/{root}"), &to, &CpOptions::default(), true)
             .await
     });
+
     // The root is removed last, and may still be readable.
     tokio::task::yield_now().await;
     content.repo().blocks().remove(vec![root]).await.unwrap();
@@ -588,15 +617,18 @@ async fn a_block_pinned_under_two_codecs_keeps_its_links() {
         tsize: 4,
     });
     let bytes = node.encode();
+
     // Stored as a raw block; pinned directly as raw, then recursively under its own codec.
     let raw = content
         .block_put(bytes, BlockFormat::default(), false)
         .await
         .unwrap();
     let node = Cid::new_v1(Codec::DagPb.code(), *raw.hash());
+
     content.pin(&raw, PinKind::Direct, None).await.unwrap();
     content.pin(&node, PinKind::Recursive, None).await.unwrap();
     assert!(collect(content).await.unwrap().is_empty());
+
     content.unpin(&node, None).await.unwrap();
     assert_eq!(collect(content).await.unwrap(), [leaf]);
     assert!(content.repo().blocks().has(&raw).await.unwrap());
@@ -635,10 +667,12 @@ async fn block_rm_refuses_blocks_in_use() {
         .block_put("found again", BlockFormat::default(), false)
         .await
         .unwrap();
+
     // Ends the generation that protected the block since it was stored.
     drop(blocks.collect().unwrap());
     let adding = blocks.adding();
     blocks.claim(&cid).unwrap();
+
     let refused = content
         .block_remove(&[cid], true)
         .await
@@ -649,6 +683,7 @@ async fn block_rm_refuses_blocks_in_use() {
         matches!(refused, ContentError::StillKept { .. }) && blocks.has(&cid).await.unwrap(),
         "{refused}"
     );
+
     drop(adding);
     content
         .block_remove(&[cid, cid], false)
@@ -671,6 +706,7 @@ async fn block_rm_refuses_blocks_below_a_hold() {
     let root = content.add_bytes(noise(9000), options).await.unwrap().cid;
     let node = content.repo().blocks().links(&root).await.unwrap().unwrap()[0];
     let leaf = content.repo().blocks().links(&node).await.unwrap().unwrap()[0];
+
     for cid in [root, node, leaf] {
         let refused = content
             .block_remove(&[cid], false)
@@ -678,7 +714,7 @@ async fn block_rm_refuses_blocks_below_a_hold() {
             .unwrap()
             .remove(0)
             .unwrap_err();
-        assert_eq!(refused.to_string(), super::HELD);
+        assert_eq!(refused.to_string(), RootClass::CompleteHolds.reason());
     }
     assert!(collect(content).await.unwrap().is_empty());
 }

@@ -1,4 +1,4 @@
-//! The one walker of links. [`LinkWalk`] decides the order of the blocks, skips repeated ones and
+//! The shared DAG walker. [`LinkWalk`] decides the order of the blocks, skips repeated ones and
 //! bounds the memory; its caller reads each block and hands back the links.
 //!
 //! Most callers want [`StoredBlocks`], which walks what this node has, or [`DagSearch`], which
@@ -24,7 +24,7 @@ use crate::{base::Cid, dag::DagError};
 /// the memory.
 const MAX_PENDING_LINKS: usize = if cfg!(test) { 200_000 } else { 2_000_000 };
 
-/// What a walk does with a block that several links lead to.
+/// How a walk treats a block that several links lead to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Repeats {
     /// One visit, for the link that is read first. This queues the fewest links.
@@ -38,7 +38,7 @@ pub(crate) enum Repeats {
 /// A depth-first walk, with the links of a block in their order. `T` is the caller's note on a
 /// queued link.
 pub(crate) struct LinkWalk<T = ()> {
-    /// The next link is last.
+    /// The links to visit, in reverse order.
     pending: Vec<(Cid, T)>,
     seen: CidSet,
     repeats: Repeats,
@@ -78,8 +78,8 @@ impl<T> LinkWalk<T> {
         self.follow_some(links, |_| ())
     }
 
-    /// As [`LinkWalk::follow_noted`]. `prune` gets the links that are no repeats, and removes those
-    /// that need no visit.
+    /// Like [`LinkWalk::follow_noted`]. `prune` receives the links that are not repeats, and
+    /// removes those that need no visit.
     pub(super) fn follow_some(
         &mut self,
         links: impl IntoIterator<Item = (Cid, T)>,
@@ -115,8 +115,8 @@ impl<T> LinkWalk<T> {
         }
     }
 
-    /// For reading ahead: those of the next `count` queued links whose note is `wanted`, without
-    /// known repeats.
+    /// The next `count` queued links, for reading ahead. Skips known repeats, and links whose note
+    /// is not `wanted`.
     pub(crate) fn upcoming(
         &mut self,
         count: usize,
@@ -163,7 +163,7 @@ fn check_limit(links: usize, limit: usize) -> Result<(), DagError> {
         return Ok(());
     }
     Err(DagError::TooLarge {
-        what: "links of a DAG waiting",
+        what: "queued links of a DAG",
         count: links as u64,
         limit: limit as u64,
     })

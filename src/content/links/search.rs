@@ -12,6 +12,7 @@ use crate::{
 pub(in crate::content) enum Inspected<T> {
     /// The block is one of those searched for. The search does not continue below it.
     Found(T),
+    /// The search continues with these links.
     Links(Vec<Cid>),
 }
 
@@ -83,11 +84,11 @@ impl<T: Clone> DagSearch<T> {
             && let Some((cid, findings)) = path.pop()
         {
             match (path.last_mut(), &findings) {
-                (Some((_, Some(above))), Some(below)) => {
-                    let room = self.max_findings.saturating_sub(above.len());
-                    Arc::make_mut(above).extend(below.iter().take(room).cloned());
+                (Some((_, Some(parent))), Some(child)) => {
+                    let remaining = self.max_findings.saturating_sub(parent.len());
+                    Arc::make_mut(parent).extend(child.iter().take(remaining).cloned());
                 }
-                (Some((_, above)), Some(_)) => above.clone_from(&findings),
+                (Some((_, parent)), Some(_)) => parent.clone_from(&findings),
                 _ => {}
             }
             self.searched.insert(&cid, findings);

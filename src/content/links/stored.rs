@@ -12,7 +12,7 @@ use crate::{
 /// A block that a walk has reached.
 pub(crate) struct StoredBlock {
     pub cid: Cid,
-    /// In bytes; `None` if the block is missing.
+    /// The block's size in bytes; `None` if it is missing.
     pub size: Option<u32>,
     pub links: Vec<Cid>,
 }

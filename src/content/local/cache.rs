@@ -22,18 +22,19 @@ use crate::{
     content::AddOptions,
 };
 
-/// Part of the key. It changes with the format, and whenever the same options give other CIDs.
+/// The version in the cache key. Raise it when the format changes, or when the same options give
+/// other CIDs.
 const FORMAT: u32 = 1;
-/// Beyond these limits of the folder, the files that were used longest ago are removed.
+/// Limits of the cache folder, beyond which the least recently used files are removed.
 const MAX_FILES: usize = 256;
 const MAX_BYTES: u64 = 1 << 30;
 
 pub(crate) struct FileCache {
-    /// `None` for a user without a home.
+    /// The cache file; `None` for a user without a home directory.
     path: Option<PathBuf>,
     /// The root of the last upload.
     pub root: Option<Cid>,
-    /// For each file of the scan, if it is known.
+    /// The DAG of each file of the scan, if it is known.
     pub known: Vec<Option<Hashed>>,
 }
 
@@ -56,7 +57,11 @@ impl FileCache {
     pub fn save(&self, scan: &Scan) {
         let Some(path) = &self.path else { return };
         if let Err(error) = replace(path, &self.encode(scan)) {
-            tracing::info!(%error, path = %path.display(), "the cache cannot be written, so files will be read again");
+            tracing::info!(
+                %error,
+                path = %path.display(),
+                "failed to write the upload cache; the next upload will hash the files again"
+            );
         }
     }
 
@@ -68,12 +73,11 @@ impl FileCache {
         );
 
         for (file, hashed) in scan.files.iter().zip(&self.known) {
-            let Some(hashed) = hashed
-                .as_ref()
-                .filter(|_| file.stamp.is_settled(scan.began_ms))
-            else {
+            let Some(hashed) = hashed else { continue };
+            if !file.stamp.is_settled(scan.began_ms) {
                 continue;
-            };
+            }
+
             put_field(&mut out, &file.name);
             out.put_u64(file.stamp.size);
             out.put_u64(file.stamp.inode);
@@ -107,7 +111,7 @@ fn file_name(paths: &[PathBuf], options: &AddOptions) -> String {
     data_encoding::HEXLOWER.encode(&Sha256::digest(key.as_bytes())[..16])
 }
 
-/// `None` if the bytes are damaged.
+/// Decodes the last root and the entries of unchanged files; `None` if the bytes are damaged.
 fn decode(bytes: &Bytes, scan: &Scan) -> Option<(Option<Cid>, Vec<Option<Hashed>>)> {
     let (mut rest, checksum) = bytes.split_last_chunk::<4>()?;
     if crc32fast::hash(rest) != u32::from_be_bytes(*checksum) {
@@ -137,11 +141,10 @@ fn decode(bytes: &Bytes, scan: &Scan) -> Option<(Option<Cid>, Vec<Option<Hashed>
             leaves: bytes.slice_ref(field(&mut rest)?),
         };
 
-        if let Some(&at) = positions
-            .get(name)
-            .filter(|at| scan.files[**at].stamp == stamp)
+        if let Some(&index) = positions.get(name)
+            && scan.files[index].stamp == stamp
         {
-            known[at] = Some(hashed);
+            known[index] = Some(hashed);
         }
     }
     Some((root, known))
@@ -157,7 +160,7 @@ fn field<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     rest.split_off(..length)
 }
 
-/// Not synced: the checksum finds what a crash has torn.
+/// Replaces a cache file without a sync: the checksum detects a write that a crash has torn.
 fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let folder = path.parent().ok_or(io::ErrorKind::InvalidInput)?;
     fs::DirBuilder::new()
@@ -174,6 +177,7 @@ fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     trim(folder, path)
 }
 
+/// Removes the oldest cache files beyond the limits, but never `kept`.
 fn trim(folder: &Path, kept: &Path) -> io::Result<()> {
     let entries = folder.read_dir()?.flatten();
     let mut files: Vec<_> = entries

@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// Where a block comes from. Files are positions in the scan.
+/// Where a block comes from. A file is an index into [`Scan::files`].
 #[derive(Clone)]
 enum Source {
     Memory(Bytes),
@@ -31,9 +31,9 @@ enum Source {
 
 #[derive(Default)]
 struct OpenFolder {
-    found: Attributes,
+    fs_attributes: Attributes,
     entries: Vec<DirEntry>,
-    /// Whether it has a folder, even an empty one that the options skip.
+    /// Whether the folder has a subfolder, even an empty one that the options skip.
     has_folder: bool,
 }
 
@@ -76,7 +76,7 @@ impl LocalDag {
         self.cache.root
     }
 
-    /// Call it when the node has the DAG.
+    /// Records this upload in the cache. Call it once the node has the DAG.
     pub fn save_cache(&mut self) {
         self.cache.root = Some(self.root);
         self.cache.save(&self.scan);
@@ -99,7 +99,7 @@ impl LocalDag {
         bytes
     }
 
-    /// A block of the DAG. Those of a file are found only after its root was asked for.
+    /// Returns a block of the DAG. A file's blocks are known only after its root was requested.
     pub fn block(&mut self, cid: &Cid, on_read: OnRead) -> Result<Bytes, ContentError> {
         match self.sources.get(cid).cloned() {
             Some(Source::Memory(bytes)) => Ok(bytes),
@@ -114,76 +114,77 @@ impl LocalDag {
                 }
             }
             None => Err(ContentError::Internal {
-                what: format!("the node asks for {cid}, which is not in the upload"),
+                what: format!("the node requested block {cid}, which is not in the upload"),
             }),
         }
     }
 
     /// Lists the blocks of a file, and returns its root.
-    fn open_file(&mut self, at: usize, on_read: OnRead) -> Result<Bytes, ContentError> {
-        let mut hashed = self.hashed(at)?.clone();
-        let file = &self.scan.files[at];
+    fn open_file(&mut self, index: usize, on_read: OnRead) -> Result<Bytes, ContentError> {
+        let mut hashed = self.hashed(index)?.clone();
+        let file = &self.scan.files[index];
         if hashed.leaves.is_empty() {
-            let (again, only_block) = file.hash(&self.options, on_read)?;
-            if again.cid != hashed.cid {
+            let (rehashed, only_block) = file.hash(&self.options, on_read)?;
+            if rehashed.cid != hashed.cid {
                 return Err(file.changed());
             }
             if let Some(block) = only_block {
                 return Ok(block.into_data());
             }
-            self.cache.known[at] = Some(again.clone());
-            hashed = again;
+            self.cache.known[index] = Some(rehashed.clone());
+            hashed = rehashed;
         }
 
-        let attributes = self.options.file_attributes(&file.found);
+        let attributes = self.options.file_attributes(&file.fs_attributes);
         let mut tree = TreeBuilder::new(self.options.params.clone())?;
         let mut offset = 0;
         for leaf in hashed.each_leaf() {
             self.sources.insert(
                 &leaf.cid,
                 Source::Leaf {
-                    file: at,
+                    file: index,
                     offset,
                     size: leaf.size,
                 },
             );
             offset += leaf.size;
-            tree.push(leaf)?
-                .into_iter()
-                .for_each(|node| self.keep(node));
+            for node in tree.push(leaf)? {
+                self.keep_in_memory(node);
+            }
         }
-        tree.finish(&attributes)?
-            .0
-            .into_iter()
-            .for_each(|node| self.keep(node));
+
+        let (nodes, _) = tree.finish(&attributes)?;
+        for node in nodes {
+            self.keep_in_memory(node);
+        }
 
         match self.sources.get(&hashed.cid) {
             Some(Source::Memory(root)) => Ok(root.clone()),
-            _ => Err(self.scan.files[at].changed()),
+            _ => Err(self.scan.files[index].changed()),
         }
     }
 
-    /// Returns the folder around the roots.
+    /// Builds the nodes of all scanned items, and returns the folder that contains the roots.
     fn add_items(&mut self) -> Result<OpenFolder, ContentError> {
-        let mut above = Vec::new();
+        let mut ancestors = Vec::new();
         let mut folder = OpenFolder::default();
 
         for item in std::mem::take(&mut self.scan.items) {
             let entry = match item {
-                Item::Dir(found) => {
+                Item::Dir(fs_attributes) => {
                     folder.has_folder = true;
-                    above.push(std::mem::replace(
+                    ancestors.push(std::mem::replace(
                         &mut folder,
                         OpenFolder {
-                            found,
+                            fs_attributes,
                             ..OpenFolder::default()
                         },
                     ));
                     continue;
                 }
                 Item::DirEnd(path) => {
-                    let ended = std::mem::replace(&mut folder, above.pop().unwrap_or_default());
-                    let is_root = above.is_empty() && !self.options.wrap;
+                    let ended = std::mem::replace(&mut folder, ancestors.pop().unwrap_or_default());
+                    let is_root = ancestors.is_empty() && !self.options.wrap;
                     if ended.entries.is_empty()
                         && !ended.has_folder
                         && !is_root
@@ -193,20 +194,20 @@ impl LocalDag {
                     }
                     entry(&path, self.add_folder(ended)?)?
                 }
-                Item::Symlink(path, found, target) => {
+                Item::Symlink(path, fs_attributes, target) => {
                     let attributes = Attributes {
                         mode: None,
-                        ..self.options.attributes(&found)
+                        ..self.options.attributes(&fs_attributes)
                     };
                     let node = symlink(&self.options.params, &target, &attributes)?;
                     let link = (*node.block.cid(), node.block.data().len() as u64);
-                    self.keep(node);
+                    self.keep_in_memory(node);
                     entry(&path, link)?
                 }
-                Item::File(at) => {
-                    let &Hashed { cid, tsize, .. } = self.hashed(at)?;
-                    self.sources.insert(&cid, Source::File(at));
-                    entry(&self.scan.files[at].name, (cid, tsize))?
+                Item::File(index) => {
+                    let &Hashed { cid, tsize, .. } = self.hashed(index)?;
+                    self.sources.insert(&cid, Source::File(index));
+                    entry(&self.scan.files[index].name, (cid, tsize))?
                 }
             };
             folder.entries.push(entry);
@@ -214,9 +215,10 @@ impl LocalDag {
         Ok(folder)
     }
 
+    /// Builds a directory, and returns its CID and DAG size.
     fn add_folder(&mut self, folder: OpenFolder) -> Result<(Cid, u64), ContentError> {
         let params = self.options.params.clone();
-        let attributes = self.options.attributes(&folder.found);
+        let attributes = self.options.attributes(&folder.fs_attributes);
         let sizes = folder
             .entries
             .iter()
@@ -227,34 +229,32 @@ impl LocalDag {
             folder.entries.len(),
         ) {
             let mut sharded = HamtBuilder::new().with_attributes(attributes);
-            folder
-                .entries
-                .into_iter()
-                .try_for_each(|entry| sharded.add(entry.name, entry.cid, entry.tsize))?;
+            for entry in folder.entries {
+                sharded.add(entry.name, entry.cid, entry.tsize)?;
+            }
             return Ok(sharded.build(&params, &mut |shard| {
-                self.keep(shard);
+                self.keep_in_memory(shard);
                 Ok(())
             })?);
         }
 
         let mut plain = DirBuilder::new().with_attributes(attributes);
-        folder
-            .entries
-            .into_iter()
-            .try_for_each(|entry| plain.add(entry.name, entry.cid, entry.tsize))?;
+        for entry in folder.entries {
+            plain.add(entry.name, entry.cid, entry.tsize)?;
+        }
         let (node, tsize) = plain.build(&params)?;
         let cid = *node.block.cid();
-        self.keep(node);
+        self.keep_in_memory(node);
         Ok((cid, tsize))
     }
 
-    fn keep(&mut self, node: LinkedBlock) {
+    fn keep_in_memory(&mut self, node: LinkedBlock) {
         self.sources
             .insert(node.block.cid(), Source::Memory(node.block.data().clone()));
     }
 
-    fn hashed(&self, at: usize) -> Result<&Hashed, ContentError> {
-        self.cache.known[at]
+    fn hashed(&self, index: usize) -> Result<&Hashed, ContentError> {
+        self.cache.known[index]
             .as_ref()
             .ok_or_else(|| ContentError::Internal {
                 what: "a file was not hashed".into(),

@@ -25,10 +25,10 @@ use crate::{
 const MIN_READ_BYTES: usize = 64 * 1024;
 const MAX_THREADS: usize = 8;
 
-/// Gets the bytes of each read. Its error ends the work.
+/// A callback that receives the size of each read. An error from it cancels the work.
 pub(crate) type OnRead<'a> = &'a dyn Fn(u64) -> Result<(), ContentError>;
 
-/// What is known of a file's DAG.
+/// The result of hashing a file.
 #[derive(Clone)]
 pub(crate) struct Hashed {
     pub cid: Cid,
@@ -53,8 +53,8 @@ impl Hashed {
     }
 }
 
-/// Fills the gaps in `known`, which has a place for each file of the scan. What is hashed before an
-/// error stays.
+/// Hashes the files whose slots in `known` are empty; it has one for each file of the scan. Results
+/// from before an error are kept.
 pub(crate) fn hash_missing(
     scan: &Scan,
     known: &mut [Option<Hashed>],
@@ -65,7 +65,7 @@ pub(crate) fn hash_missing(
         .files
         .iter()
         .zip(known)
-        .filter(|(_, place)| place.is_none())
+        .filter(|(_, slot)| slot.is_none())
         .collect();
     let threads = std::thread::available_parallelism()
         .map_or(1, usize::from)
@@ -76,11 +76,11 @@ pub(crate) fn hash_missing(
     let failure = std::sync::OnceLock::new();
     let work = || {
         while failure.get().is_none() {
-            let Some((file, place)) = gaps.lock().next() else {
+            let Some((file, slot)) = gaps.lock().next() else {
                 return;
             };
             match file.hash(options, on_read) {
-                Ok((hashed, _)) => *place = Some(hashed),
+                Ok((hashed, _)) => *slot = Some(hashed),
                 Err(error) => drop(failure.set(error)),
             }
         }
@@ -104,7 +104,7 @@ impl LocalFile {
         on_read: OnRead,
     ) -> Result<(Hashed, Option<Block>), ContentError> {
         let params = &options.params;
-        let attributes = options.file_attributes(&self.found);
+        let attributes = options.file_attributes(&self.fs_attributes);
         let is_balanced = params.layout == Layout::Balanced;
 
         let mut only_chunk = (is_balanced && self.stamp.size == 0).then(Bytes::new);
@@ -149,10 +149,10 @@ impl LocalFile {
         let piece_bytes = options.params.chunker.max_bytes().max(MIN_READ_BYTES) as u64;
         let mut chunker = Chunker::new(options.params.chunker);
 
-        let mut left = self.stamp.size;
-        while left > 0 {
-            let piece = self.read(&file, left.min(piece_bytes))?;
-            left -= piece.len() as u64;
+        let mut remaining = self.stamp.size;
+        while remaining > 0 {
+            let piece = self.read(&file, remaining.min(piece_bytes))?;
+            remaining -= piece.len() as u64;
             on_read(piece.len() as u64)?;
 
             chunker.push(piece);
@@ -161,16 +161,19 @@ impl LocalFile {
             }
         }
 
-        let has_more = (&file).read(&mut [0]).map_err(|error| self.failed(error))? > 0;
+        let has_more = (&file)
+            .read(&mut [0])
+            .map_err(|error| self.io_error(error))?
+            > 0;
         if has_more
-            || Stamp::of(&file.metadata().map_err(|error| self.failed(error))?) != self.stamp
+            || Stamp::of(&file.metadata().map_err(|error| self.io_error(error))?) != self.stamp
         {
             return Err(self.changed());
         }
         chunker.finish().map_or(Ok(()), each)
     }
 
-    /// The leaf of these bytes. The caller compares its CID.
+    /// Reads a byte range of the file as a leaf. The caller verifies its CID.
     pub(super) fn leaf(
         &self,
         options: &AddOptions,
@@ -179,14 +182,11 @@ impl LocalFile {
     ) -> Result<Block, ContentError> {
         let mut file = self.open()?;
         file.seek(SeekFrom::Start(offset))
-            .map_err(|error| self.failed(error))?;
-        Ok(leaf_with(
-            &options.params,
-            self.read(&file, size)?,
-            &Attributes::default(),
-        )?
-        .0
-        .block)
+            .map_err(|error| self.io_error(error))?;
+        let chunk = self.read(&file, size)?;
+
+        let (leaf, _) = leaf_with(&options.params, chunk, &Attributes::default())?;
+        Ok(leaf.block)
     }
 
     fn open(&self) -> Result<File, ContentError> {
@@ -196,14 +196,14 @@ impl LocalFile {
             .read(true)
             .custom_flags(flags)
             .open(&self.path)
-            .map_err(|error| self.failed(error))
+            .map_err(|error| self.io_error(error))
     }
 
     fn read(&self, file: &File, size: u64) -> Result<Bytes, ContentError> {
         let mut piece = Vec::with_capacity(size as usize);
         file.take(size)
             .read_to_end(&mut piece)
-            .map_err(|error| self.failed(error))?;
+            .map_err(|error| self.io_error(error))?;
         if piece.len() as u64 == size {
             Ok(piece.into())
         } else {
@@ -211,16 +211,18 @@ impl LocalFile {
         }
     }
 
+    /// The error for a file that no longer matches its hash.
     pub(super) fn changed(&self) -> ContentError {
-        let why = if self.is_unchanged() {
-            "its content has changed, but not its size and times; run the command again with `--rehash`"
+        let reason = if self.is_unchanged() {
+            "the file's content has changed, but not its size or timestamps; run the command again \
+             with `--rehash`"
         } else {
-            "it has changed during the upload; run the command again when nothing writes to it"
+            "the file has changed during the upload; try again when nothing is writing to it"
         };
-        self.failed(io::Error::new(io::ErrorKind::InvalidInput, why))
+        self.io_error(io::Error::new(io::ErrorKind::InvalidInput, reason))
     }
 
-    fn failed(&self, error: io::Error) -> ContentError {
+    fn io_error(&self, error: io::Error) -> ContentError {
         ContentError::io(&self.path, error)
     }
 }

@@ -1,4 +1,4 @@
-//! [`Scan`]: the result of one walk over local files, with what tells whether each has changed.
+//! [`Scan`]: the result of one walk over local files, with a [`Stamp`] to detect changes of each.
 
 use std::{fs::Metadata, os::unix::fs::MetadataExt, path::PathBuf};
 
@@ -9,9 +9,9 @@ use crate::{
 };
 
 const SECOND_NS: i64 = 1_000_000_000;
-/// More than a tick of a file system's clock: of one that has fractions of seconds, and of one that
-/// has none.
+/// An upper bound of the timestamp resolution of file systems that record fractions of seconds.
 const FINE_TICK_NS: i64 = SECOND_NS / 10;
+/// An upper bound of the timestamp resolution of file systems that record whole seconds.
 const COARSE_TICK_NS: i64 = 3 * SECOND_NS;
 
 /// Equal stamps mean equal content, if the first one [is settled](Stamp::is_settled).
@@ -35,17 +35,17 @@ impl Stamp {
         }
     }
 
-    /// Git's rule: a file that was written just before `now_ms` may be written again within the
-    /// same tick.
+    /// Whether any later write would change the stamp. As in Git's "racy" rule, a file that was
+    /// written just before `now_ms` may be written again within the same tick.
     pub(super) fn is_settled(&self, now_ms: u64) -> bool {
         let now_ns = (now_ms as i64).saturating_mul(1_000_000);
         let is_old = |ns: i64| {
-            ns < now_ns
-                - if ns % SECOND_NS == 0 {
-                    COARSE_TICK_NS
-                } else {
-                    FINE_TICK_NS
-                }
+            let tick = if ns % SECOND_NS == 0 {
+                COARSE_TICK_NS
+            } else {
+                FINE_TICK_NS
+            };
+            ns < now_ns - tick
         };
 
         // Images and mounts without times give all files the same one.
@@ -54,11 +54,12 @@ impl Stamp {
 }
 
 pub(crate) struct LocalFile {
-    /// Its path from the root's own name on.
+    /// The path within the upload, starting with the name of its root.
     pub name: Vec<u8>,
     pub path: PathBuf,
     pub stamp: Stamp,
-    pub(super) found: Attributes,
+    /// The mode and modification time on disk, before the add options are applied.
+    pub(super) fs_attributes: Attributes,
 }
 
 impl LocalFile {
@@ -69,7 +70,7 @@ impl LocalFile {
     }
 }
 
-/// As [`WalkEvent`]; a file is a position in [`Scan::files`].
+/// A [`WalkEvent`] in which a file is an index into [`Scan::files`].
 pub(super) enum Item {
     Dir(Attributes),
     DirEnd(Vec<u8>),
@@ -96,15 +97,17 @@ impl Scan {
     pub fn step(&mut self, walker: &mut Walker) -> Result<bool, ContentError> {
         let item = match walker.step()? {
             None => return Ok(false),
-            Some(WalkEvent::Dir(_, found)) => Item::Dir(found),
+            Some(WalkEvent::Dir(_, fs_attributes)) => Item::Dir(fs_attributes),
             Some(WalkEvent::DirEnd(name)) => Item::DirEnd(name),
-            Some(WalkEvent::Symlink(name, found, target)) => Item::Symlink(name, found, target),
-            Some(WalkEvent::File(name, found, path, _)) => {
+            Some(WalkEvent::Symlink(name, fs_attributes, target)) => {
+                Item::Symlink(name, fs_attributes, target)
+            }
+            Some(WalkEvent::File(name, fs_attributes, path, _)) => {
                 self.files.push(LocalFile {
                     name,
                     path,
                     stamp: walker.last_stamp(),
-                    found,
+                    fs_attributes,
                 });
                 Item::File(self.files.len() - 1)
             }

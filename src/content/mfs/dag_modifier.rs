@@ -33,9 +33,11 @@ const MAX_GAP_BYTES: u64 = 1 << 40;
 /// Direct leaves of a trickle node before its subtrees.
 const MAX_LINKS: usize = 174;
 /// Subtrees of the same depth in a row.
-const REPEAT: usize = 4;
+const DEPTH_REPEAT: usize = 4;
 /// Maximum depth of a file DAG that can be modified.
 const MAX_DEPTH: usize = 32;
+/// Chunks that are hashed concurrently.
+const CONCURRENT_HASHES: usize = 4;
 
 /// A link to a child node, with its sizes.
 #[derive(Debug, Clone, Copy)]
@@ -53,28 +55,28 @@ pub(super) struct DagModifier<'a> {
     params: ImportParams,
     raw_leaves: bool,
     /// Offset of the next byte.
-    at: u64,
+    offset: u64,
     buffer: BytesMut,
-    touched: bool,
+    is_modified: bool,
 }
 
 /// Leaves to append, in order.
 enum Leaves {
-    Made(VecDeque<Child>),
+    Hashed(VecDeque<Child>),
     Zeros {
         leaf: Box<Child>,
         count: u64,
         last: Option<Box<Child>>,
         /// Complete subtrees of zeros by depth, with their number of leaves. They are identical, so
         /// each is built once.
-        whole: HashMap<i64, (Child, u64)>,
+        subtrees: HashMap<i64, (Child, u64)>,
     },
 }
 
 impl Leaves {
-    fn done(&self) -> bool {
+    fn is_empty(&self) -> bool {
         match self {
-            Leaves::Made(made) => made.is_empty(),
+            Leaves::Hashed(hashed) => hashed.is_empty(),
             Leaves::Zeros { count, last, .. } => *count == 0 && last.is_none(),
         }
     }
@@ -82,24 +84,27 @@ impl Leaves {
     /// Remaining full leaves of zeros.
     fn zeros(&self) -> u64 {
         match self {
-            Leaves::Made(_) => 0,
+            Leaves::Hashed(_) => 0,
             Leaves::Zeros { count, .. } => *count,
         }
     }
 
     /// A cached subtree of zeros of this depth, which replaces as many leaves.
     fn take_cached(&mut self, depth: i64) -> Option<Child> {
-        let Leaves::Zeros { count, whole, .. } = self else {
+        let Leaves::Zeros {
+            count, subtrees, ..
+        } = self
+        else {
             return None;
         };
-        let (child, leaves) = whole.get(&depth)?;
+        let (child, leaves) = subtrees.get(&depth)?;
         *count = count.checked_sub(*leaves)?;
         Some(*child)
     }
 
     fn next(&mut self) -> Option<Child> {
         match self {
-            Leaves::Made(made) => made.pop_front(),
+            Leaves::Hashed(hashed) => hashed.pop_front(),
             Leaves::Zeros { count: 0, last, .. } => last.take().map(|last| *last),
             Leaves::Zeros { leaf, count, .. } => {
                 *count -= 1;
@@ -119,16 +124,16 @@ impl<'a> DagModifier<'a> {
             root,
             params,
             raw_leaves,
-            at: 0,
+            offset: 0,
             buffer: BytesMut::new(),
-            touched: false,
+            is_modified: false,
         }
     }
 
     /// Truncates the file to 0 bytes.
     pub(super) async fn truncate(&mut self) -> Result<(), ContentError> {
         if self.root.size() > 0 {
-            self.touched = true;
+            self.is_modified = true;
             let root = self.root.clone();
             self.root = self.truncate_node(root, 0).await?;
         }
@@ -147,13 +152,14 @@ impl<'a> DagModifier<'a> {
                 }
                 .into());
             }
-            self.touched = true;
+
+            self.is_modified = true;
             let zeros = Bytes::from_static(&[0; ZEROS_BYTES as usize]);
             let rest = (gap % ZEROS_BYTES) as usize;
-            let made = self
+            let hashed = self
                 .leaves(vec![zeros.clone(), zeros.slice(..rest)])
                 .await?;
-            if let (Some(leaf), Some(last)) = (made.front(), made.back()) {
+            if let (Some(leaf), Some(last)) = (hashed.front(), hashed.back()) {
                 let last = (rest > 0).then(|| Box::new(*last));
                 let leaf = Box::new(*leaf);
                 let count = gap / ZEROS_BYTES;
@@ -161,12 +167,13 @@ impl<'a> DagModifier<'a> {
                     leaf,
                     count,
                     last,
-                    whole: HashMap::new(),
+                    subtrees: HashMap::new(),
                 })
                 .await?;
             }
         }
-        self.at = offset;
+
+        self.offset = offset;
         Ok(())
     }
 
@@ -190,16 +197,19 @@ impl<'a> DagModifier<'a> {
         attributes: Option<Attributes>,
     ) -> Result<LinkedBlock, ContentError> {
         self.flush().await?;
-        let mut own = attributes.unwrap_or(self.root.attributes());
-        if self.touched && attributes.is_none() && own.mtime.is_some() {
+
+        let mut new_attributes = attributes.unwrap_or(self.root.attributes());
+        if self.is_modified && attributes.is_none() && new_attributes.mtime.is_some() {
             let now = time::unix_ms();
-            own.mtime = Some(((now / 1000) as i64, (now % 1000) as u32 * 1_000_000));
+            new_attributes.mtime = Some(((now / 1000) as i64, (now % 1000) as u32 * 1_000_000));
         }
-        if own != self.root.attributes() {
-            self.root = self.root.with_attributes(own);
+        if new_attributes != self.root.attributes() {
+            self.root = self.root.with_attributes(new_attributes);
         }
+
         // A file of one raw leaf is that leaf, as in `add`.
-        if let (true, Body::Pb { message, links }) = (self.raw_leaves, &self.root.body)
+        if self.raw_leaves
+            && let Body::Pb { message, links } = &self.root.body
             && let [only] = links.as_slice()
             && message.attributes().is_empty()
             && only.cid.codec() == crate::base::Codec::Raw.code()
@@ -211,6 +221,7 @@ impl<'a> DagModifier<'a> {
                 links: Vec::new(),
             });
         }
+
         Ok(self.root.encode()?.0)
     }
 
@@ -233,23 +244,26 @@ impl<'a> DagModifier<'a> {
         if self.buffer.is_empty() {
             return Ok(());
         }
-        self.touched = true;
+
+        self.is_modified = true;
         let mut data = self.buffer.split().freeze();
         let written = data.len() as u64;
-        if self.at < self.root.size() {
+        if self.offset < self.root.size() {
             let mut root = self.root.clone();
-            self.overwrite(&mut root, self.at, &mut data, 0).await?;
+            self.overwrite(&mut root, self.offset, &mut data, 0).await?;
             self.root = root;
         }
+
         if !data.is_empty() {
             let mut chunks = Vec::new();
             while !data.is_empty() {
                 chunks.push(data.split_to(CHUNK_BYTES.min(data.len())));
             }
-            let made = self.leaves(chunks).await?;
-            self.append(Leaves::Made(made)).await?;
+            let hashed = self.leaves(chunks).await?;
+            self.append(Leaves::Hashed(hashed)).await?;
         }
-        self.at += written;
+
+        self.offset += written;
         Ok(())
     }
 
@@ -268,13 +282,15 @@ impl<'a> DagModifier<'a> {
                     .map_err(ContentError::from)
             }
         };
-        let made: Vec<(LinkedBlock, Child)> = stream::iter(chunks)
+
+        let encoded: Vec<(LinkedBlock, Child)> = stream::iter(chunks)
             .map(hash)
-            .buffered(4)
+            .buffered(CONCURRENT_HASHES)
             .try_collect()
             .await?;
-        let mut out = VecDeque::with_capacity(made.len());
-        for (block, child) in made {
+
+        let mut out = VecDeque::with_capacity(encoded.len());
+        for (block, child) in encoded {
             self.batch.put(block).await?;
             out.push_back(child);
         }
@@ -298,12 +314,14 @@ impl<'a> DagModifier<'a> {
                 }
                 Body::Pb { message, links } => (message, links),
             };
-            let own = message.data.as_ref().map_or(0, |own| own.len() as u64);
-            if let Some(bytes) = message.data.as_mut().filter(|_| offset < own) {
+
+            let inline_bytes = message.data.as_ref().map_or(0, |data| data.len() as u64);
+            if let Some(bytes) = message.data.as_mut().filter(|_| offset < inline_bytes) {
                 *bytes = overwrite_bytes(bytes, offset, data);
             }
-            let mut start = own;
-            let mut offset = offset.max(own);
+
+            let mut start = inline_bytes;
+            let mut offset = offset.max(inline_bytes);
             for (link, size) in links.iter_mut().zip(&message.blocksizes) {
                 let end = start.saturating_add(*size);
                 if data.is_empty() {
@@ -312,16 +330,14 @@ impl<'a> DagModifier<'a> {
                 if end > offset {
                     let mut below = self.node(&link.cid).await?;
                     if below.size() != *size {
-                        let cid = Box::new(link.cid);
-                        let declared = *size;
-                        let actual = below.size();
                         return Err(DagError::SizeMismatch {
-                            cid,
-                            declared,
-                            actual,
+                            cid: Box::new(link.cid),
+                            declared: *size,
+                            actual: below.size(),
                         }
                         .into());
                     }
+
                     self.overwrite(&mut below, offset - start, data, depth + 1)
                         .await?;
                     let (block, _) = below.encode()?;
@@ -352,25 +368,24 @@ impl<'a> DagModifier<'a> {
                 }
                 Body::Pb { message, links } => (message, links),
             };
+
             message.data = message.data.map(|_| Bytes::new());
             message.filesize = Some(0);
             if links.is_empty() {
                 // As in boxo, such a node is rewritten with default parameters.
                 return Ok(FsNode::new(ImportParams::default(), message, links));
             }
-            links.truncate(
-                1 + message
-                    .blocksizes
-                    .iter()
-                    .position(|size| *size > 0)
-                    .unwrap_or(0),
-            );
+
+            let first_non_empty = message.blocksizes.iter().position(|size| *size > 0);
+            links.truncate(1 + first_non_empty.unwrap_or(0));
             if let Some(last) = links.last_mut() {
                 let below = self.node(&last.cid).await?;
                 let (block, tsize) = self.truncate_node(below, depth + 1).await?.encode()?;
-                (last.cid, last.tsize) = (*block.block.cid(), tsize);
+                last.cid = *block.block.cid();
+                last.tsize = tsize;
                 self.batch.put(block).await?;
             }
+
             message.blocksizes = vec![0; links.len()];
             Ok(FsNode::new(node.params, message, links))
         })
@@ -380,7 +395,7 @@ impl<'a> DagModifier<'a> {
     async fn append(&mut self, mut leaves: Leaves) -> Result<(), ContentError> {
         let mut root = match std::mem::replace(&mut self.root.body, Body::Raw(Bytes::new())) {
             Body::Pb { message, links } => {
-                let mut inner = Inner::of(self.root.params.clone(), message, links);
+                let mut inner = InnerNode::of(self.root.params.clone(), message, links);
                 // Kubo skips the data of a node that has links, so the data becomes the first leaf.
                 if let Some(data) = inner.message.data.take_if(|data| !data.is_empty()) {
                     let (block, Child { cid, tsize, size }) =
@@ -402,7 +417,7 @@ impl<'a> DagModifier<'a> {
                 // A raw block cannot grow; it becomes the first leaf.
                 let size = bytes.len() as u64;
                 let block = self.root.params.raw_block(bytes)?;
-                let mut inner = Inner::new(&self.params);
+                let mut inner = InnerNode::new(&self.params);
                 inner.add(Child {
                     cid: *block.cid(),
                     tsize: size,
@@ -417,23 +432,31 @@ impl<'a> DagModifier<'a> {
                 inner
             }
         };
+
         self.grow(&mut root, &mut leaves).await?;
         self.root = FsNode::new(root.params, root.message, root.links);
         Ok(())
     }
 
     /// Continues a trickle DAG at its root.
-    async fn grow(&mut self, root: &mut Inner, leaves: &mut Leaves) -> Result<(), ContentError> {
+    async fn grow(
+        &mut self,
+        root: &mut InnerNode,
+        leaves: &mut Leaves,
+    ) -> Result<(), ContentError> {
         let (mut depth, repeat) = root.position();
         if depth == 0 {
             root.fill(leaves);
-            if leaves.done() {
+            if leaves.is_empty() {
                 return Ok(());
             }
             depth = 1;
         }
+
         self.fill_last(root, depth - 1, repeat, leaves, 0).await?;
-        depth += i64::from(!leaves.done());
+        if !leaves.is_empty() {
+            depth += 1;
+        }
         self.subtrees(root, depth, i64::MAX, leaves).await
     }
 
@@ -441,14 +464,14 @@ impl<'a> DagModifier<'a> {
     /// reached.
     async fn subtrees(
         &mut self,
-        node: &mut Inner,
+        node: &mut InnerNode,
         from: i64,
         to: i64,
         leaves: &mut Leaves,
     ) -> Result<(), ContentError> {
         for depth in from..to {
-            for _ in 0..REPEAT {
-                if leaves.done() {
+            for _ in 0..DEPTH_REPEAT {
+                if leaves.is_empty() {
                     return Ok(());
                 }
                 let child = self.subtree(depth, leaves).await?;
@@ -468,25 +491,27 @@ impl<'a> DagModifier<'a> {
             if let Some(child) = leaves.take_cached(depth) {
                 return Ok(child);
             }
+
             let before = leaves.zeros();
-            let mut node = Inner::new(&self.params);
+            let mut node = InnerNode::new(&self.params);
             node.fill(leaves);
             self.subtrees(&mut node, 1, depth, leaves).await?;
             let child = self.store_node(node).await?;
+
             // The subtree is complete if leaves remain.
             if let Leaves::Zeros {
-                count: left @ 1..,
-                whole,
+                count: remaining @ 1..,
+                subtrees,
                 ..
             } = leaves
             {
-                whole.insert(depth, (child, before - *left));
+                subtrees.insert(depth, (child, before - *remaining));
             }
             Ok(child)
         })
     }
 
-    async fn store_node(&mut self, node: Inner) -> Result<Child, ContentError> {
+    async fn store_node(&mut self, node: InnerNode) -> Result<Child, ContentError> {
         let node = FsNode::new(node.params, node.message, node.links);
         let (block, tsize) = node.encode()?;
         let child = Child {
@@ -502,7 +527,7 @@ impl<'a> DagModifier<'a> {
     /// depth.
     fn fill_last<'b>(
         &'b mut self,
-        node: &'b mut Inner,
+        node: &'b mut InnerNode,
         depth: i64,
         repeat: usize,
         leaves: &'b mut Leaves,
@@ -513,12 +538,13 @@ impl<'a> DagModifier<'a> {
             if node.links.len() <= MAX_LINKS {
                 return Ok(());
             }
+
             if let Some(last) = node.links.last().map(|link| link.cid) {
                 let FsNode { params, body, .. } = self.node(&last).await?;
                 if let Body::Pb { message, links } = body
                     && message.data.as_ref().is_none_or(Bytes::is_empty)
                 {
-                    let mut below = Inner::of(params, message, links);
+                    let mut below = InnerNode::of(params, message, links);
                     self.fill_below(&mut below, depth - 1, leaves, level + 1)
                         .await?;
                     node.remove_last();
@@ -526,9 +552,10 @@ impl<'a> DagModifier<'a> {
                     node.add(child);
                 }
             }
+
             if repeat != 0 {
-                for _ in repeat..REPEAT {
-                    if leaves.done() {
+                for _ in repeat..DEPTH_REPEAT {
+                    if leaves.is_empty() {
                         break;
                     }
                     let child = self.subtree(depth, leaves).await?;
@@ -539,42 +566,47 @@ impl<'a> DagModifier<'a> {
         })
     }
 
+    /// Continues an incomplete subtree, up to `max_depth`.
     async fn fill_below(
         &mut self,
-        node: &mut Inner,
-        most: i64,
+        node: &mut InnerNode,
+        max_depth: i64,
         leaves: &mut Leaves,
         level: usize,
     ) -> Result<(), ContentError> {
-        if most == 0 || leaves.done() {
+        if max_depth == 0 || leaves.is_empty() {
             return Ok(());
         }
+
         let (mut depth, repeat) = node.position();
         if depth == 0 {
             node.fill(leaves);
             depth = 1;
         }
-        if depth == most {
+        if depth == max_depth {
             return Ok(());
         }
+
         self.fill_last(node, depth, repeat, leaves, level).await?;
-        depth += i64::from(!leaves.done());
-        self.subtrees(node, depth, most, leaves).await
+        if !leaves.is_empty() {
+            depth += 1;
+        }
+        self.subtrees(node, depth, max_depth, leaves).await
     }
 }
 
 /// An inner node under construction.
-struct Inner {
+struct InnerNode {
     params: ImportParams,
     message: UnixFs,
     links: Vec<PbLink>,
 }
 
-impl Inner {
+impl InnerNode {
     fn new(params: &ImportParams) -> Self {
         let mut message = UnixFs::new(DataType::File);
         message.filesize = Some(0);
-        Inner {
+        InnerNode {
             params: params.clone(),
             message,
             links: Vec::new(),
@@ -583,7 +615,7 @@ impl Inner {
 
     fn of(params: ImportParams, mut message: UnixFs, links: Vec<PbLink>) -> Self {
         message.filesize = Some(message.size());
-        Inner {
+        InnerNode {
             params,
             message,
             links,
@@ -623,18 +655,17 @@ impl Inner {
     fn position(&self) -> (i64, usize) {
         match self.links.len().checked_sub(MAX_LINKS) {
             None => (0, 0),
-            Some(trees) => ((trees / REPEAT + 1) as i64, trees % REPEAT),
+            Some(trees) => ((trees / DEPTH_REPEAT + 1) as i64, trees % DEPTH_REPEAT),
         }
     }
 }
 
 fn check_depth(depth: usize) -> Result<(), DagError> {
-    let limit = MAX_DEPTH as u64;
     if depth > MAX_DEPTH {
         Err(DagError::TooLarge {
             what: "levels of a file",
             count: depth as u64,
-            limit,
+            limit: MAX_DEPTH as u64,
         })
     } else {
         Ok(())
@@ -654,9 +685,11 @@ fn leaf(params: &ImportParams, raw: bool, chunk: Bytes) -> Result<(LinkedBlock, 
         )
     } else {
         let mut message = UnixFs::new(DataType::Raw);
-        (message.data, message.filesize) = (Some(chunk), Some(size));
+        message.data = Some(chunk);
+        message.filesize = Some(size);
         FsNode::new(params.clone(), message, Vec::new()).encode()?
     };
+
     let child = Child {
         cid: *block.block.cid(),
         tsize,

@@ -1,10 +1,10 @@
 //! [`MfsError`]: all errors of the files tree.
 
-use super::path::shown;
+use super::path::display_path;
 use crate::base::{Cid, HasKind, Kind, cid};
 
 const FORCE_HINT: &str =
-    "to copy into a directory, end its path with '/'; 'files cp --force' replaces a file";
+    "to copy into a directory, end its path with `/`; to replace a file, use `files cp --force`";
 
 /// Why an operation on the files tree was refused. The tree is unchanged.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -13,15 +13,18 @@ pub enum MfsError {
     /// The path does not exist. The message begins as Kubo's, as programs match it.
     #[error("file does not exist: {path}{hint}")]
     NotFound {
-        /// Where.
+        /// The missing path.
         path: String,
         /// The remedy, if known.
         hint: &'static str,
     },
     /// The path exists.
-    #[error("file already exists: {path}; {}", if *force { FORCE_HINT } else { "remove it first" })]
+    #[error(
+        "file already exists: {path}; {}",
+        if *force { FORCE_HINT } else { "remove it first" }
+    )]
     Exists {
-        /// Where.
+        /// The existing path.
         path: String,
         /// Whether the operation supports `--force`.
         force: bool,
@@ -29,17 +32,17 @@ pub enum MfsError {
     /// A directory was needed.
     #[error("{path} is not a directory")]
     NotADirectory {
-        /// Where.
+        /// The path that is not a directory.
         path: String,
     },
     /// A file was needed.
     #[error("{path} was not a file")]
     NotAFile {
-        /// Where.
+        /// The path that is not a file.
         path: String,
     },
     /// The path is invalid.
-    #[error("'{path}' is no path of the files tree: {reason}")]
+    #[error("invalid files path `{path}`: {reason}")]
     BadPath {
         /// The given path, shortened.
         path: String,
@@ -49,11 +52,11 @@ pub enum MfsError {
     /// Removing a directory requires `recursive`.
     #[error("{path} is a directory, use -r to remove directories")]
     NeedsRecursive {
-        /// Which.
+        /// The directory.
         path: String,
     },
     /// The root cannot be removed, moved or replaced.
-    #[error("{what} the root '/' of the files tree is not possible{hint}")]
+    #[error("{what} the root `/` of the files tree is not possible{hint}")]
     Root {
         /// The operation, such as `removing`.
         what: &'static str,
@@ -63,11 +66,11 @@ pub enum MfsError {
     /// A directory was to be moved into itself.
     #[error("{path} cannot be moved into itself")]
     IntoItself {
-        /// Which.
+        /// The directory.
         path: String,
     },
     /// Not a file or directory.
-    #[error("{cid} is no file or directory: the source must be valid UnixFS (dag-pb or raw)")]
+    #[error("{cid} is not a file or directory: the source must be valid UnixFS (dag-pb or raw)")]
     NotUnixFs {
         /// The node.
         cid: Box<Cid>,
@@ -82,7 +85,8 @@ pub enum MfsError {
     },
     /// The gap between the file's end and the write offset is too large.
     #[error(
-        "the offset {offset} is {gap} bytes past the file's end; at most {limit} are filled with zeros"
+        "offset {offset} is {gap} bytes past the end of the file; at most {limit} bytes can be \
+         filled with zeros"
     )]
     Gap {
         /// The write offset.
@@ -94,15 +98,16 @@ pub enum MfsError {
     },
     /// Another change replaced the file during the write.
     #[error(
-        "{path} was replaced, moved or removed while it was written; nothing was changed, write again"
+        "{path} was replaced, moved or removed during the write; nothing was changed, so try again"
     )]
     Changed {
-        /// Which.
+        /// The path that was being written.
         path: String,
     },
     /// Too many changes are unflushed.
     #[error(
-        "reached limit of {limit} unflushed changes of the files tree; run 'ipfs-kit files flush', or leave out --flush=false"
+        "reached limit of {limit} unflushed changes of the files tree; run `ipfs-kit files flush`, \
+         or omit `--flush=false`"
     )]
     Unflushed {
         /// Maximum unflushed changes.
@@ -114,7 +119,7 @@ impl MfsError {
     /// The error for a missing path; `hint` applies unless the path is a content path.
     pub(super) fn missing(names: &[String], hint: &'static str) -> MfsError {
         MfsError::NotFound {
-            path: shown(names),
+            path: display_path(names),
             hint: Self::content_hint(names).unwrap_or(hint),
         }
     }
@@ -125,7 +130,8 @@ impl MfsError {
             return None;
         };
         (first == "ipfs" && cid::parse(root).is_ok()).then_some(
-            "; /ipfs/CID names content and no place in the files tree: 'files cp' puts it there, 'ls' and 'cat' read it as it is",
+            "; /ipfs/CID is a content path, not a path in the files tree: copy it there with \
+             `files cp`, or read it with `ls` or `cat`",
         )
     }
 }

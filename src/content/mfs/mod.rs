@@ -41,18 +41,21 @@ use working_tree::WorkingTree;
 
 /// Maximum unflushed changes, as Kubo's default.
 pub const MAX_UNFLUSHED: u32 = 256;
-/// How often a change fetches blocks, and finds that other changes have made it need further ones.
-const MAX_REHEARSALS: usize = 16;
+/// Maximum dry runs of one change. Each fetches the missing blocks, but concurrent changes may make
+/// it need others.
+const MAX_DRY_RUNS: usize = 16;
 /// Number of cached directory sizes, which save a measurement at every removal.
-const MEASURED: NonZeroUsize = NonZeroUsize::new(1024).expect("it is not zero");
+const MAX_CACHED_SIZES: NonZeroUsize = NonZeroUsize::new(1024).expect("it is not zero");
 
 /// The shared state of the tree: its root, the lock for changes, and files being written.
 pub(super) struct TreeState {
     change_lock: Arc<tokio::sync::Mutex<()>>,
     roots: Mutex<Option<Roots>>,
+    /// Known lower bounds of the entry bytes of directories.
     measured: Mutex<LruCache<Cid, u64>>,
     /// Files being written; a second write of the same file waits.
     writing: Mutex<HashSet<FilesPath>>,
+    /// Notified when a path leaves `writing`.
     written: Notify,
     tasks: Tasks,
 }
@@ -72,7 +75,7 @@ impl TreeState {
         TreeState {
             change_lock: Arc::default(),
             roots: Mutex::default(),
-            measured: Mutex::new(LruCache::new(MEASURED)),
+            measured: Mutex::new(LruCache::new(MAX_CACHED_SIZES)),
             writing: Mutex::default(),
             written: Notify::new(),
             tasks: Tasks::new(),
@@ -95,9 +98,9 @@ struct Transaction {
     tree: WorkingTree,
     roots: Roots,
     flush: bool,
-    /// Whether it only removes entries, which has to work on a full disk too.
-    removes: bool,
-    /// `None` in a rehearsal, which only fetches blocks.
+    /// Whether the change only removes entries, which has to work on a full disk too.
+    only_removes: bool,
+    /// The change lock; `None` in a dry run, which only fetches blocks.
     lock: Option<OwnedMutexGuard<()>>,
     /// Protects new blocks from garbage collection until the root is updated.
     adding: AddGuard,
@@ -127,6 +130,7 @@ impl Mfs {
         if let Some(roots) = *roots {
             return Ok(roots);
         }
+
         let durable = self.content.repo.files_root()?;
         let current = durable.unwrap_or(*empty_dir().cid());
         Ok(*roots.insert(Roots {
@@ -146,8 +150,8 @@ impl Mfs {
         ))
     }
 
-    /// Commits the change that `edit` makes. If it needs a block that is not stored, it is
-    /// rehearsed without the lock, which fetches its blocks, and begins again.
+    /// Commits the change that `edit` makes. If it needs a block that is not stored, a dry run
+    /// without the lock fetches its blocks, and the change starts again.
     async fn change<T, F>(
         &self,
         flush: bool,
@@ -159,8 +163,8 @@ impl Mfs {
         self.change_linking(None, flush, edit).await
     }
 
-    /// As [`Mfs::change`], which links to content that was found in this generation and may be
-    /// garbage until then.
+    /// Like [`Mfs::change`], for a change that links to existing content. `linked` is its root and
+    /// the generation in which it was found; it may be garbage until the commit.
     async fn change_linking<T, F>(
         &self,
         linked: Option<(Cid, RemovalGeneration)>,
@@ -170,9 +174,9 @@ impl Mfs {
     where
         F: Future<Output = Result<(Transaction, T), ContentError>>,
     {
-        // Its guard protects the fetched blocks from garbage collection.
-        let mut _rehearsal = None;
-        for _ in 0..MAX_REHEARSALS {
+        // The dry run's `AddGuard` protects the fetched blocks from garbage collection.
+        let mut _dry_run = None;
+        for _ in 0..MAX_DRY_RUNS {
             let sweep_guard = match linked {
                 Some((cid, generation)) => Some(self.content.block_sweeps(&cid, generation).await?),
                 None => None,
@@ -182,10 +186,12 @@ impl Mfs {
                 Err(ContentError::NotFoundOffline { .. }) => drop(sweep_guard),
                 Err(error) => return Err(error),
             }
-            _rehearsal = Some(edit(self.transaction(flush, None)?).await?);
+
+            _dry_run = Some(edit(self.transaction(flush, None)?).await?);
         }
+
         Err(MfsError::Changed {
-            path: "a directory of the path".into(),
+            path: "a parent directory".into(),
         }
         .into())
     }
@@ -208,6 +214,7 @@ impl Mfs {
             }
             .into());
         }
+
         let source = self.content.source(roots.current);
         let source = if lock.is_some() {
             source.offline()
@@ -215,15 +222,17 @@ impl Mfs {
             source
         };
         let mut tree = WorkingTree::new(source, ImportParams::default(), roots.current);
+
         let measured = self.state().measured.lock();
         tree.measured
             .extend(measured.iter().map(|(cid, bytes)| (*cid, *bytes)));
         drop(measured);
+
         Ok(Transaction {
             tree,
             roots,
             flush,
-            removes: false,
+            only_removes: false,
             lock,
             adding: self.content.repo.blocks().adding(),
         })
@@ -236,18 +245,21 @@ impl Mfs {
             mut tree,
             roots,
             flush,
-            removes,
+            only_removes,
             lock,
             adding,
         } = tx;
+
         let root = tree.root();
         let measured = std::mem::take(&mut tree.measured);
         let blocks = self.content.repo.blocks();
         // Both ignore the storage limit.
-        match removes {
-            true => blocks.put_replacements(tree.blocks()).await?,
-            false => blocks.put_needed(tree.blocks()).await?,
+        if only_removes {
+            blocks.put_replacements(tree.blocks()).await?;
+        } else {
+            blocks.put_needed(tree.blocks()).await?;
         }
+
         let state = self.state().clone();
         {
             let mut known = state.measured.lock();
@@ -255,6 +267,7 @@ impl Mfs {
                 known.put(cid, bytes);
             }
         }
+
         if !flush {
             let unflushed = roots.unflushed + u32::from(root != roots.current);
             state.set(Roots {
@@ -265,6 +278,7 @@ impl Mfs {
             self.content.protect(root).await?;
             return Ok(root);
         }
+
         if roots.durable == Some(root) {
             state.set(Roots {
                 current: root,
@@ -274,6 +288,7 @@ impl Mfs {
             self.content.protect(root).await?;
             return Ok(root);
         }
+
         blocks.sync().await?;
         // In its own task: when the caller drops this future, the root in memory must still follow
         // the durable one.
@@ -281,22 +296,23 @@ impl Mfs {
         let content = self.content.clone();
         let tasks = state.tasks.clone();
         tasks.spawn_graceful("files root", async move {
-            let mut moved = content
+            let mut result = content
                 .repo
                 .set_files_root(root)
                 .await
                 .map_err(ContentError::from);
-            if moved.is_ok() {
+            if result.is_ok() {
                 state.set(Roots {
                     current: root,
                     durable: Some(root),
                     unflushed: 0,
                 });
-                moved = content.protect(root).await;
+                result = content.protect(root).await;
             }
             drop((lock, adding));
-            let _ = done.send(moved);
+            let _ = done.send(result);
         });
+
         outcome.await.map_err(|_| ContentError::Internal {
             what: "the task that updates the files root ended without a result".into(),
         })??;
@@ -305,8 +321,8 @@ impl Mfs {
 
     /// Makes unflushed changes durable, if there are any.
     pub async fn settle(&self) -> Result<(), ContentError> {
-        let waiting = self.state().roots.lock().is_some_and(|r| r.unflushed > 0);
-        if waiting {
+        let has_unflushed = self.state().roots.lock().is_some_and(|r| r.unflushed > 0);
+        if has_unflushed {
             let tx = self.begin(true).await?;
             self.commit(tx).await?;
         }

@@ -71,7 +71,7 @@ impl FsNode {
         FsNode::new(params, message, Vec::new())
     }
 
-    /// Its UnixFS type.
+    /// The node's UnixFS type; `Raw` for a raw block.
     pub(super) fn kind(&self) -> DataType {
         match &self.body {
             Body::Raw(_) => DataType::Raw,
@@ -79,17 +79,16 @@ impl FsNode {
         }
     }
 
-    /// Whether it is a directory.
+    /// Whether the node is a plain or sharded directory.
     pub(super) fn is_dir(&self) -> bool {
         matches!(self.kind(), DataType::Directory | DataType::HamtShard)
     }
 
-    /// Whether it is a file whose bytes can be read and written.
+    /// Whether the node is a file whose bytes can be read and written.
     pub(super) fn is_file(&self) -> bool {
         matches!(self.kind(), DataType::Raw | DataType::File)
     }
 
-    /// Its links.
     pub(super) fn links(&self) -> &[PbLink] {
         match &self.body {
             Body::Raw(_) => &[],
@@ -109,7 +108,7 @@ impl FsNode {
         }
     }
 
-    /// Its recorded attributes.
+    /// The recorded mode and modification time.
     pub(super) fn attributes(&self) -> Attributes {
         match &self.body {
             Body::Raw(_) => Attributes::default(),
@@ -132,13 +131,14 @@ impl FsNode {
                 };
             }
             Body::Pb { message, .. } => {
-                (message.mode, message.mtime) = (attributes.mode, attributes.mtime)
+                message.mode = attributes.mode;
+                message.mtime = attributes.mtime;
             }
         }
         self
     }
 
-    /// Encodes its block; also returns the size of the whole DAG.
+    /// Encodes the node's block; also returns the size of the whole DAG.
     pub(super) fn encode(&self) -> Result<(LinkedBlock, u64), DagError> {
         match &self.body {
             Body::Raw(bytes) => {

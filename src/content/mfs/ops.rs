@@ -52,9 +52,9 @@ impl NodeStyle {
 pub struct DirOptions {
     /// Create parent directories, and accept an existing directory.
     pub parents: bool,
-    /// Its CID format.
+    /// The CID format of new directories.
     pub style: NodeStyle,
-    /// Its recorded attributes.
+    /// The mode and modification time to record.
     pub attributes: Attributes,
 }
 
@@ -73,7 +73,11 @@ pub struct CpOptions {
 /// in the tree, as in Kubo.
 pub(super) fn content_path(text: &str) -> Option<DagPath> {
     let prefixed = text.starts_with("/ipfs/") || text.starts_with("ipfs://");
-    prefixed.then(|| DagPath::parse(text).ok()).flatten()
+    if prefixed {
+        DagPath::parse(text).ok()
+    } else {
+        None
+    }
 }
 
 impl Mfs {
@@ -95,11 +99,13 @@ impl Mfs {
                 }
                 .into());
             }
+
             if options.parents {
                 tx.make_dirs(path.parent(), options.style).await?;
             } else {
                 tx.tree.parent_dir(path).await?;
             }
+
             match tx.tree.lookup(path.names()).await? {
                 Some(cid) if options.parents && tx.tree.node(&cid).await?.is_dir() => {}
                 Some(_) => {
@@ -140,12 +146,14 @@ impl Mfs {
             }
             None => (FilesPath::parse(from)?.name().map(str::to_owned), None),
         };
+
         let mut _cached = None;
         if let Some(cid) = &cid {
             // Fetched before this change takes the lock.
             FsNode::decode(cid, &self.content.block_get(cid).await?)?;
             _cached = self.content.store_cached(*cid).await?;
         }
+
         let name = name.as_deref();
         self.change_linking(
             cid.map(|cid| (cid, generation)),
@@ -189,6 +197,7 @@ impl Mfs {
                 }
                 .into());
             };
+
             let mut target = if to.names_directory() {
                 to.join(name)
             } else {
@@ -198,12 +207,14 @@ impl Mfs {
                 Some(style) => tx.make_dirs(target.parent(), style).await?,
                 None => drop(tx.tree.parent_dir(&target).await?),
             }
+
             let cid = tx.tree.at(from.names()).await?;
             if target == *from {
                 return Ok((tx, ()));
             }
-            if let Some(there) = tx.tree.lookup(target.names()).await?
-                && tx.tree.node(&there).await?.is_dir()
+
+            if let Some(existing) = tx.tree.lookup(target.names()).await?
+                && tx.tree.node(&existing).await?.is_dir()
             {
                 target = target.join(name);
                 if target == *from {
@@ -217,12 +228,14 @@ impl Mfs {
                     .into());
                 }
             }
+
             if target.names().starts_with(from.names()) {
                 return Err(MfsError::IntoItself {
                     path: from.to_string(),
                 }
                 .into());
             }
+
             tx.tree.put(target.names(), cid).await?;
             tx.tree.remove(from.names()).await?;
             Ok((tx, ()))
@@ -238,16 +251,17 @@ impl Mfs {
         recursive: bool,
         force: bool,
     ) -> Result<Vec<String>, ContentError> {
-        // A path that has failed in a rehearsal is not waited for again.
-        let rehearsed = &vec![OnceLock::<String>::new(); paths.len()];
+        // A path that has failed in a dry run is not fetched again.
+        let dry_run_failures = &vec![OnceLock::<String>::new(); paths.len()];
         self.change(true, |mut tx| async move {
             let mut failures = Vec::new();
-            for (text, failed) in paths.iter().zip(rehearsed) {
+            for (text, failed) in paths.iter().zip(dry_run_failures) {
                 heavy::step(text.len()).await;
                 if let Some(failure) = failed.get() {
                     failures.push(failure.clone());
                     continue;
                 }
+
                 let removed = match FilesPath::parse(text) {
                     Ok(path) => tx.remove(&path, recursive, force).await,
                     Err(error) => Err(error.into()),
@@ -260,7 +274,8 @@ impl Mfs {
                 }
                 tx.tree.tidy();
             }
-            tx.removes = true;
+
+            tx.only_removes = true;
             Ok((tx, failures))
         })
         .await
@@ -275,13 +290,13 @@ impl Mfs {
         flush: bool,
     ) -> Result<(), ContentError> {
         if path.is_root() {
-            let hint = "; choose a directory below it";
             return Err(MfsError::Root {
                 what: "changing the CID of",
-                hint,
+                hint: "; choose a directory below it",
             }
             .into());
         }
+
         self.change(flush, |mut tx| async move {
             let cid = tx.tree.dir(path.names()).await?;
             if let Some(style) = style {
@@ -350,15 +365,17 @@ impl Mfs {
             .content
             .block_sweeps(&root, self.content.repo().blocks().removal_generation())
             .await?;
+
         let mut tx = self.begin(true).await?;
         let node = FsNode::decode(&root, &self.content.offline().block_get(&root).await?)?;
         if !node.is_dir() {
             return Err(not_a_dir(&[]));
         }
+
         tx.tree.add_block(node.encode()?.0);
         tx.tree.set_root(root);
         let old = tx.roots.current;
-        tx.removes = true;
+        tx.only_removes = true;
         self.commit(tx).await?;
         Ok(old)
     }
@@ -366,13 +383,14 @@ impl Mfs {
     /// Sets the root of an empty tree; returns the current root when the tree has other content.
     pub async fn adopt(&self, root: Cid) -> Result<Option<Cid>, ContentError> {
         let mut tx = self.begin(true).await?;
-        let here = tx.roots.current;
-        if here != root && here != *crate::content::block_source::empty_dir().cid() {
-            return Ok(Some(here));
+        let current = tx.roots.current;
+        if current != root && current != *crate::content::block_source::empty_dir().cid() {
+            return Ok(Some(current));
         }
         if !FsNode::decode(&root, &self.content.offline().block_get(&root).await?)?.is_dir() {
             return Err(not_a_dir(&[]));
         }
+
         tx.tree.set_root(root);
         self.commit(tx).await?;
         Ok(None)
@@ -416,6 +434,7 @@ impl Transaction {
         let (block, _) = node.encode()?;
         let cid = *block.block.cid();
         self.tree.add_block(block);
+
         if names.is_empty() {
             self.tree.set_root(cid);
             return Ok(());
@@ -436,26 +455,29 @@ impl Transaction {
             (true, None) => {
                 return Err(MfsError::Root {
                     what: "replacing",
-                    hint: "; name the copy",
+                    hint: "; add a name to the destination",
                 }
                 .into());
             }
             (false, _) => to.clone(),
         };
+
         if options.parents {
             self.make_dirs(to.parent(), options.style).await?;
         } else {
             self.tree.parent_dir(&to).await?;
         }
-        if let Some(there) = self.tree.lookup(to.names()).await? {
+
+        if let Some(existing) = self.tree.lookup(to.names()).await? {
             let path = to.to_string();
             if !options.force {
                 return Err(MfsError::Exists { path, force: true }.into());
             }
-            if self.tree.node(&there).await?.is_dir() {
+            if self.tree.node(&existing).await?.is_dir() {
                 return Err(MfsError::NotAFile { path }.into());
             }
         }
+
         self.tree.put(to.names(), cid).await
     }
 
@@ -472,6 +494,7 @@ impl Transaction {
             }
             .into());
         }
+
         let found = match self.tree.lookup(path.names()).await {
             Err(ContentError::Mfs(MfsError::NotADirectory { .. })) if force => None,
             found => found?,
@@ -483,6 +506,7 @@ impl Transaction {
                 Err(MfsError::missing(path.names(), "").into())
             };
         };
+
         // `force` also removes unreadable nodes.
         if !force && !recursive && self.tree.node(&cid).await?.is_dir() {
             return Err(MfsError::NeedsRecursive {

@@ -13,11 +13,11 @@ use crate::dag::{
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct FilesPath {
     names: Vec<String>,
-    trailing: bool,
+    has_trailing_slash: bool,
 }
 
 impl FilesPath {
-    /// Reads a path.
+    /// Parses and normalises a path.
     pub fn parse(text: &str) -> Result<Self, MfsError> {
         let bad = |reason| {
             Err(MfsError::BadPath {
@@ -34,6 +34,7 @@ impl FilesPath {
         if text.len() > MAX_PATH_BYTES {
             return bad("it is longer than 8192 bytes");
         }
+
         let mut names: Vec<String> = Vec::new();
         for name in text.split('/') {
             match name {
@@ -46,10 +47,11 @@ impl FilesPath {
             }
         }
         if names.len() > MAX_SEGMENTS {
-            return bad("it has more than 256 names");
+            return bad("it has more than 256 components");
         }
+
         Ok(FilesPath {
-            trailing: text.ends_with('/') && !names.is_empty(),
+            has_trailing_slash: text.ends_with('/') && !names.is_empty(),
             names,
         })
     }
@@ -59,14 +61,14 @@ impl FilesPath {
         &self.names
     }
 
-    /// Whether it is the root.
+    /// Whether the path is `/`.
     pub fn is_root(&self) -> bool {
         self.names.is_empty()
     }
 
-    /// Whether it has a trailing slash, and so names a directory.
+    /// Whether the path has a trailing slash, and so names a directory.
     pub fn names_directory(&self) -> bool {
-        self.trailing || self.is_root()
+        self.has_trailing_slash || self.is_root()
     }
 
     /// The last name.
@@ -79,25 +81,25 @@ impl FilesPath {
         self.names.split_last().map_or(&[], |(_, parent)| parent)
     }
 
-    /// The path of an entry below it.
+    /// The path of the entry `name` in this directory.
     pub fn join(&self, name: &str) -> Self {
         let mut names = self.names.clone();
         names.push(name.to_owned());
         FilesPath {
             names,
-            trailing: false,
+            has_trailing_slash: false,
         }
     }
 }
 
 impl fmt::Display for FilesPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&shown(&self.names))
+        f.write_str(&display_path(&self.names))
     }
 }
 
 /// Formats names as a path.
-pub(super) fn shown(names: &[String]) -> String {
+pub(super) fn display_path(names: &[String]) -> String {
     format!("/{}", names.join("/"))
 }
 
@@ -124,6 +126,7 @@ mod tests {
                 "{text}"
             );
         }
+
         let long = format!("/{}", "a".repeat(256));
         let deep = "/a".repeat(300);
         for text in ["", "a", "a/b", "/a\0b", &long, &deep] {

@@ -32,17 +32,17 @@ const MAX_VISITED: usize = 4_000_000;
 /// The result of [`Mfs::stat`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FilesStat {
-    /// Its CID.
+    /// The node's CID.
     pub cid: Cid,
-    /// Its type.
+    /// The node's type.
     pub kind: EntryKind,
     /// Bytes of a file; of a symbolic link's target; 0 for directories.
     pub size: u64,
     /// Bytes of the whole DAG, as its links declare.
     pub cumulative_size: u64,
-    /// Links of its own node.
+    /// The number of links in the node itself.
     pub links: usize,
-    /// Its recorded attributes; of the mode only the permission bits.
+    /// The recorded permission bits and modification time.
     pub attributes: Attributes,
     /// Whether the whole DAG is stored, and its stored bytes, if requested.
     pub local: Option<(bool, u64)>,
@@ -51,11 +51,11 @@ pub struct FilesStat {
 /// An entry of a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FilesEntry {
-    /// Its name; bytes that are not UTF-8 are replaced.
+    /// The entry's name; bytes that are not UTF-8 are replaced.
     pub name: String,
-    /// Its CID.
+    /// The entry's CID.
     pub cid: Cid,
-    /// Its type, if requested.
+    /// The entry's type, if requested.
     pub kind: EntryKind,
     /// Bytes of a file, if requested.
     pub size: u64,
@@ -75,6 +75,7 @@ impl Content {
         let source = self.source(*cid).reading();
         let bytes = source.get(cid).await?;
         let node = FsNode::decode(cid, &bytes)?;
+
         let mut attributes = node.attributes();
         attributes.mode = attributes
             .mode
@@ -88,6 +89,7 @@ impl Content {
         } else {
             None
         };
+
         Ok(FilesStat {
             cid: *cid,
             kind: kind_of(node.kind()),
@@ -124,7 +126,8 @@ impl Mfs {
         let cid = view.at(path.names()).await?;
         let is_dir = view.node(&cid).await?.is_dir();
         let source = self.content.source(cid);
-        let own = path.name().unwrap_or_default().as_bytes().to_vec();
+        let file_name = path.name().unwrap_or_default().as_bytes().to_vec();
+
         Ok(channel_stream(
             CONCURRENT_FETCHES,
             move |sender| async move {
@@ -132,12 +135,13 @@ impl Mfs {
                     list(&source, cid)
                 } else {
                     futures::stream::iter([Ok(DirEntry {
-                        name: own,
+                        name: file_name,
                         cid,
                         tsize: 0,
                     })])
                     .boxed()
                 };
+
                 let describe_entry =
                     |entry: Result<DirEntry, ContentError>| describe_entry(&source, entry, long);
                 let mut entries = entries.map(describe_entry).buffered(CONCURRENT_FETCHES);
@@ -168,10 +172,12 @@ impl Mfs {
             }
             .into());
         }
+
         let size = node.size();
         if offset > size {
             return Err(MfsError::PastEnd { offset, size }.into());
         }
+
         let end = count.map_or(u64::MAX, |count| offset.saturating_add(count));
         let source = self.content.source(cid);
         Ok(channel_stream(4, move |sender| async move {
@@ -204,7 +210,8 @@ async fn describe_entry(
     };
     if long {
         let node = FsNode::decode(&entry.cid, &source.get(&entry.cid).await?)?;
-        (out.kind, out.size) = (kind_of(node.kind()), node.size());
+        out.kind = kind_of(node.kind());
+        out.size = node.size();
     }
     Ok(out)
 }
@@ -216,10 +223,11 @@ async fn local_size(source: &BlockSource, root: Cid) -> Result<(bool, u64), Cont
         Enter(Cid),
         Leave(Cid, u64, Vec<Cid>),
     }
+
     // The result of each distinct block is cached, so that repeated blocks cost nothing.
     let mut known: CidMap<(bool, u64)> = CidMap::default();
-    let mut open = vec![Step::Enter(root)];
-    while let Some(step) = open.pop() {
+    let mut stack = vec![Step::Enter(root)];
+    while let Some(step) = stack.pop() {
         match step {
             Step::Enter(cid) if known.contains(&cid) => {}
             Step::Enter(cid) => {
@@ -232,26 +240,30 @@ async fn local_size(source: &BlockSource, root: Cid) -> Result<(bool, u64), Cont
                     Err(error) => return Err(error),
                 };
                 let size = source.blocks.size(&cid).await?.map_or(0, u64::from);
-                if known.len() + open.len() > MAX_VISITED {
-                    let count = (known.len() + open.len()) as u64;
-                    let limit = MAX_VISITED as u64;
+
+                if known.len() + stack.len() > MAX_VISITED {
                     return Err(DagError::TooLarge {
                         what: "blocks of a DAG to be counted",
-                        count,
-                        limit,
+                        count: (known.len() + stack.len()) as u64,
+                        limit: MAX_VISITED as u64,
                     }
                     .into());
                 }
+
                 let below: Vec<Step> = links.iter().map(|cid| Step::Enter(*cid)).collect();
-                open.push(Step::Leave(cid, size, links));
-                open.extend(below);
+                stack.push(Step::Leave(cid, size, links));
+                stack.extend(below);
             }
             Step::Leave(cid, size, links) => {
-                let whole = links.iter().fold((true, size), |(all, sum), link| {
-                    let (here, bytes) = known.get(link).copied().unwrap_or((false, 0));
-                    (all && here, sum.saturating_add(bytes))
-                });
-                known.insert(&cid, whole);
+                let mut is_complete = true;
+                let mut bytes = size;
+                for link in &links {
+                    let (is_link_complete, link_bytes) =
+                        known.get(link).copied().unwrap_or((false, 0));
+                    is_complete &= is_link_complete;
+                    bytes = bytes.saturating_add(link_bytes);
+                }
+                known.insert(&cid, (is_complete, bytes));
             }
         }
     }

@@ -1,5 +1,8 @@
 //! Tests of the files tree over an offline repo.
 
+mod boxo;
+mod shapes;
+
 use std::io;
 
 use bytes::Bytes;
@@ -122,155 +125,6 @@ fn style(version: &str, hash: &str) -> NodeStyle {
     }
 }
 
-/// Runs an operation of the boxo reference program.
-async fn run(content: &Content, line: &str) -> Result<(), ContentError> {
-    let files = content.files();
-    let f: Vec<&str> = line.split_whitespace().collect();
-    match f.as_slice() {
-        ["mkdir", at, version, hash] => {
-            let options = DirOptions {
-                parents: true,
-                style: style(version, hash),
-                attributes: Attributes::default(),
-            };
-            files.mkdir(&path(at), &options, true).await
-        }
-        [
-            "write",
-            at,
-            offset,
-            truncate,
-            raw,
-            version,
-            hash,
-            seed,
-            size,
-        ] => {
-            let options = WriteOptions {
-                offset: offset.parse().unwrap(),
-                create: true,
-                parents: true,
-                truncate: *truncate == "true",
-                raw_leaves: raw.parse().ok(),
-                style: style(version, hash),
-                ..WriteOptions::default()
-            };
-            files
-                .write(
-                    &path(at),
-                    &options,
-                    pieces(noise(seed.parse().unwrap(), size.parse().unwrap())),
-                    true,
-                )
-                .await
-        }
-        ["add", at, version, raw, links, chunk, seed, size] => {
-            let params = ImportParams {
-                cid_version: version.parse().unwrap(),
-                raw_leaves: raw.parse().unwrap(),
-                max_file_links: links.parse().unwrap(),
-                chunker: Chunking::Size(chunk.parse().unwrap()),
-                ..ImportParams::default()
-            };
-            let bytes = noise(seed.parse().unwrap(), size.parse().unwrap());
-            let options = AddOptions {
-                params,
-                pin: false,
-                ..AddOptions::default()
-            };
-            let added = content.add_bytes(bytes, options).await?;
-            files
-                .cp(
-                    &format!("/ipfs/{}", added.cid),
-                    &path(at),
-                    &CpOptions::default(),
-                    true,
-                )
-                .await
-        }
-        ["folder", at, from, to] => {
-            let mut adder = content.add_tree(AddOptions {
-                pin: false,
-                ..AddOptions::default()
-            })?;
-            for n in from.parse::<u32>().unwrap()..to.parse().unwrap() {
-                adder
-                    .file(
-                        format!("top/{n:0250}").as_bytes(),
-                        Attributes::default(),
-                        pieces(""),
-                    )
-                    .await?;
-            }
-            let added = adder.finish().await?.last().unwrap().cid;
-            files
-                .cp(
-                    &format!("/ipfs/{added}"),
-                    &path(at),
-                    &CpOptions::default(),
-                    true,
-                )
-                .await
-        }
-        [change @ ("fill" | "drain"), at, from, to] => {
-            let added = content
-                .add_bytes(
-                    Bytes::new(),
-                    AddOptions {
-                        pin: false,
-                        ..AddOptions::default()
-                    },
-                )
-                .await?;
-            let from: u32 = from.parse().unwrap();
-            let to: u32 = to.parse().unwrap();
-            for n in from..to {
-                let at = format!("{at}/{n:0250}");
-                let flush = n % 100 == 0 || n + 1 == to;
-                if *change == "fill" {
-                    files
-                        .cp(
-                            &format!("/ipfs/{}", added.cid),
-                            &path(&at),
-                            &CpOptions::default(),
-                            flush,
-                        )
-                        .await?;
-                } else {
-                    assert_eq!(files.rm(&[at], false, false).await?, [] as [String; 0]);
-                }
-            }
-            Ok(())
-        }
-        ["cp", from, to] => files.cp(from, &path(to), &CpOptions::default(), true).await,
-        ["mv", from, to] => files.mv(&path(from), &path(to), true).await,
-        ["rm", at] => files
-            .rm(&[at.to_string()], true, false)
-            .await
-            .map(|failures| assert!(failures.is_empty())),
-        ["chcid", at, version, hash] => {
-            files
-                .chcid(&path(at), Some(style(version, hash)), true)
-                .await
-        }
-        ["chmod", at, mode] => {
-            files
-                .chmod(&path(at), u32::from_str_radix(mode, 8).unwrap(), true)
-                .await
-        }
-        ["touch", at, seconds, nanos] => {
-            files
-                .touch(
-                    &path(at),
-                    (seconds.parse().unwrap(), nanos.parse().unwrap()),
-                    true,
-                )
-                .await
-        }
-        other => panic!("{other:?}"),
-    }
-}
-
 #[tokio::test]
 async fn flushed_changes_survive_a_crash() {
     let fixture = fixture();
@@ -280,6 +134,7 @@ async fn flushed_changes_survive_a_crash() {
         "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn"
     );
     assert!(names(&files, "/").await.is_empty());
+
     put(&files, "/a/kept", "kept").await;
     let durable = files.root().unwrap();
     let lazy = DirOptions::default();
@@ -294,11 +149,13 @@ async fn flushed_changes_survive_a_crash() {
         Some(durable),
         "and not yet durable"
     );
+
     drop(files);
     let fixture = fixture.reopen().await;
     let files = fixture.files();
     assert_eq!(files.root().unwrap(), durable);
     assert_eq!(get(&files, "/a/kept").await, b"kept");
+
     // A flushed change also makes earlier ones durable.
     files.mkdir(&path("/later"), &lazy, false).await.unwrap();
     put(&files, "/now", "now").await;
@@ -311,6 +168,7 @@ async fn flushed_changes_survive_a_crash() {
         names(&fixture.files(), "/").await,
         ["a", "later", "latest", "now"]
     );
+
     for n in 0..MAX_UNFLUSHED {
         fixture
             .files()
@@ -334,6 +192,7 @@ async fn flushed_changes_survive_a_crash() {
         matches!(refused, ContentError::Mfs(MfsError::Unflushed { .. })),
         "{refused}"
     );
+
     fixture
         .files()
         .mkdir(&path("/one-more"), &lazy, true)
@@ -353,6 +212,7 @@ async fn refused_operations_change_nothing() {
     put(&files, "/d/f", "content").await;
     put(&files, "/other", "other").await;
     let root = files.root().unwrap();
+
     let p = path;
     let dir = DirOptions::default();
     let cp = CpOptions::default();
@@ -367,6 +227,7 @@ async fn refused_operations_change_nothing() {
             Err(io::Error::other("it broke off")),
         ])
     };
+
     let refused = [
         (
             "a directory above is missing",
@@ -489,10 +350,12 @@ async fn refused_operations_change_nothing() {
             Kind::Invalid,
         ),
     ];
+
     for (why, outcome, kind) in refused {
         assert_eq!(outcome.expect_err(why).kind(), kind, "{why}");
         assert_eq!(files.root().unwrap(), root, "{why}");
     }
+
     assert_eq!(
         files
             .read(&p("/d/f"), 8, None)
@@ -506,6 +369,7 @@ async fn refused_operations_change_nothing() {
         files.read(&p("/d"), 0, None).await.err().unwrap().kind(),
         Kind::Invalid
     );
+
     let failures = files
         .rm(
             &["/d".into(), "/nothing".into(), "/".into(), "d".into()],
@@ -516,6 +380,7 @@ async fn refused_operations_change_nothing() {
         .unwrap();
     assert_eq!(failures.len(), 4, "{failures:?}");
     assert_eq!(files.root().unwrap(), root);
+
     // Removable paths are removed even if others fail.
     let failures = files
         .rm(&["/d".into(), "/other".into()], false, false)
@@ -545,6 +410,7 @@ async fn files_are_read_and_written_in_parts() {
     let fixture = fixture();
     let files = fixture.files();
     let model = |at: usize, len: usize| noise(7, 3_000_000).slice(at..at + len).to_vec();
+
     let create = WriteOptions {
         create: true,
         count: Some(2_500_000),
@@ -564,6 +430,7 @@ async fn files_are_read_and_written_in_parts() {
         part.try_collect::<Vec<_>>().await.unwrap().concat(),
         model(262_140, 10)
     );
+
     let over = WriteOptions {
         offset: 1_000_000,
         ..WriteOptions::default()
@@ -575,6 +442,7 @@ async fn files_are_read_and_written_in_parts() {
     let mut want = model(0, 2_500_000);
     want[1_000_000..1_000_004].copy_from_slice(b"over");
     assert_eq!(get(&files, "/f").await, want);
+
     // A small file from `add` has its bytes in the root node; appended bytes are in child nodes,
     // and both can be overwritten.
     put(&files, "/g", "").await;
@@ -598,6 +466,7 @@ async fn files_are_read_and_written_in_parts() {
         )
         .await
         .unwrap();
+
     for (offset, bytes, after) in [
         (5, " world", "hello world"),
         (7, "X", "hello wXrld"),
@@ -613,6 +482,7 @@ async fn files_are_read_and_written_in_parts() {
             .unwrap();
         assert_eq!(get(&files, "/h").await, after.as_bytes());
     }
+
     let options = WriteOptions {
         offset: 10_000,
         create: true,
@@ -626,6 +496,7 @@ async fn files_are_read_and_written_in_parts() {
         get(&files, "/sparse").await,
         [&[0; 10_000][..], b"end"].concat()
     );
+
     let far = WriteOptions {
         offset: u64::MAX - 1,
         create: true,
@@ -646,6 +517,7 @@ async fn files_are_read_and_written_in_parts() {
 async fn writing_far_past_the_end_is_fast() {
     let fixture = fixture();
     let files = fixture.files();
+
     for (version, offset, cid) in [
         (
             "0",
@@ -695,6 +567,7 @@ async fn writing_far_past_the_end_is_fast() {
             "{at}"
         );
     }
+
     let far = WriteOptions {
         offset: 1 << 40,
         create: true,
@@ -722,6 +595,7 @@ async fn concurrent_writes_lose_nothing() {
     let fixture = fixture();
     let files = fixture.files();
     put(&files, "/log", "").await;
+
     let (slow, held) = tokio::sync::mpsc::channel::<io::Result<Bytes>>(1);
     let writer = {
         let files = files.clone();
@@ -732,6 +606,7 @@ async fn concurrent_writes_lose_nothing() {
         };
         async move { files.write(&path("/slow"), &options, body, true).await }
     };
+
     let others = async {
         slow.send(Ok(Bytes::from_static(b"one"))).await.unwrap();
         let appends = (0..20u64).map(|n| {
@@ -758,6 +633,7 @@ async fn concurrent_writes_lose_nothing() {
         slow.send(Ok(Bytes::from_static(b"two"))).await.unwrap();
         drop(slow);
     };
+
     let (written, ()) = tokio::join!(writer, others);
     written.unwrap();
     assert_eq!(get(&files, "/slow").await, b"onetwo");
@@ -766,6 +642,7 @@ async fn concurrent_writes_lose_nothing() {
     for n in 0..20u64 {
         assert_eq!(log[n as usize * 4..][..4], *format!("{n:>4}").as_bytes());
     }
+
     // A write does not overwrite a file that was replaced meanwhile.
     let (body, held) = tokio::sync::mpsc::channel::<io::Result<Bytes>>(1);
     let options = WriteOptions::default();
@@ -784,6 +661,7 @@ async fn concurrent_writes_lose_nothing() {
         );
         drop(body);
     };
+
     let (written, ()) = tokio::join!(writer, replacing);
     assert!(matches!(
         written,
@@ -796,6 +674,7 @@ async fn stat_reports_type_and_local_size() {
     let fixture = fixture();
     let files = fixture.files();
     put(&files, "/d/f", "content").await;
+
     let stat = files.stat("/d", true).await.unwrap();
     assert_eq!(
         (stat.kind, stat.size, stat.links),
@@ -803,6 +682,7 @@ async fn stat_reports_type_and_local_size() {
     );
     let bytes = stat.cumulative_size;
     assert_eq!(stat.local, Some((true, bytes)));
+
     let leaf = files.stat("/d/f", false).await.unwrap();
     let below = crate::dag::links(
         &leaf.cid,
@@ -816,6 +696,7 @@ async fn stat_reports_type_and_local_size() {
         .remove(vec![below])
         .await
         .unwrap();
+
     let stat = files.stat("/d", true).await.unwrap();
     assert!(
         stat.local
@@ -842,7 +723,7 @@ async fn every_root_equals_boxos() {
         .filter(|line| !line.starts_with('#'))
     {
         let (cid, operation) = line.split_once(' ').unwrap();
-        run(&fixture.content, operation)
+        boxo::run(&fixture.content, operation)
             .await
             .unwrap_or_else(|error| panic!("{operation}: {error}"));
         assert_eq!(
@@ -851,6 +732,7 @@ async fn every_root_equals_boxos() {
             "{operation}"
         );
     }
+
     let stat = fixture.files().stat("/deep", false).await.unwrap();
     assert_eq!(stat.size, 67_000_000);
     assert_eq!(
@@ -864,104 +746,4 @@ async fn every_root_equals_boxos() {
             .damaged,
         []
     );
-}
-
-/// Stores a node of a file, without a declared size.
-async fn file_node(content: &Content, data: &'static str, children: &[(Cid, u64)]) -> Cid {
-    let mut message = UnixFs::new(DataType::File);
-    (message.data, message.blocksizes) = (
-        Some(data.into()),
-        children.iter().map(|child| child.1).collect(),
-    );
-    let links = children
-        .iter()
-        .map(|child| PbLink {
-            cid: child.0,
-            name: Vec::new(),
-            tsize: 0,
-        })
-        .collect();
-    let format = BlockFormat {
-        codec: Codec::DagPb,
-        hash: Hash::Sha2_256,
-        version: 1,
-    };
-    content
-        .block_put(
-            PbNode {
-                data: Some(message.encode().into()),
-                links,
-            }
-            .encode(),
-            format,
-            false,
-        )
-        .await
-        .unwrap()
-}
-
-/// Reads a file as Kubo does, which skips the data of a node with links.
-async fn leaves_of(content: &Content, cid: Cid) -> Vec<u8> {
-    let block = content.block_get(&cid).await.unwrap();
-    let UnixFsNode::File(node) = UnixFsNode::decode(&cid, &block).unwrap() else {
-        panic!("{cid} is no file")
-    };
-    let mut bytes = if node.children.is_empty() {
-        node.data.to_vec()
-    } else {
-        Vec::new()
-    };
-    for (child, _) in node.children {
-        bytes.extend(Box::pin(leaves_of(content, child)).await);
-    }
-    bytes
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_file_of_any_shape_grows_by_leaves() {
-    let fixture = fixture();
-    let content = &fixture.content;
-    let files = fixture.files();
-    let leaf = (file_node(content, "abc", &[]).await, 3);
-    let inner = (file_node(content, "", &[leaf, leaf]).await, 6);
-    // A root with over 174 links grows below its last one.
-    let roots = [
-        leaf.0,
-        file_node(content, "own", &[leaf]).await,
-        file_node(content, "", &[leaf; 200]).await,
-        file_node(content, "", &[inner; 175]).await,
-        file_node(content, "", &[inner; 200]).await,
-    ];
-    for root in roots {
-        let name = format!("/{root}");
-        files
-            .cp(
-                &format!("/ipfs/{root}"),
-                &path(&name),
-                &CpOptions::default(),
-                true,
-            )
-            .await
-            .unwrap();
-        let mut expected = get(&files, &name).await;
-        let offset = expected.len() as u64;
-        assert_eq!(
-            content.node_stat(&root.into()).await.unwrap().size,
-            Some(offset)
-        );
-        let options = WriteOptions {
-            offset,
-            ..WriteOptions::default()
-        };
-        files
-            .write(&path(&name), &options, pieces("def"), true)
-            .await
-            .unwrap();
-        expected.extend(b"def");
-        assert_eq!(get(&files, &name).await, expected);
-        assert_eq!(
-            leaves_of(content, files.stat(&name, false).await.unwrap().cid).await,
-            expected
-        );
-    }
 }

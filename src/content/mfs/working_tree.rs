@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use super::{
     MfsError,
     node::FsNode,
-    path::{FilesPath, shown},
+    path::{FilesPath, display_path},
 };
 use crate::{
     base::{Cid, LinkedBlock, heavy},
@@ -82,10 +82,10 @@ impl WorkingTree {
 
     /// The entry of this name in a directory.
     async fn find(&self, dir: &Cid, name: &str) -> Result<Option<Cid>, ContentError> {
-        let mut at = *dir;
+        let mut current = *dir;
         for level in 0.. {
-            match look(&at, &self.get(&at).await?, name.as_bytes(), level)? {
-                ControlFlow::Continue(shard) => at = shard,
+            match look(&current, &self.get(&current).await?, name.as_bytes(), level)? {
+                ControlFlow::Continue(shard) => current = shard,
                 ControlFlow::Break(found) => return Ok(found),
             }
         }
@@ -102,7 +102,7 @@ impl WorkingTree {
                     DagError::NotADirectory { .. } | DagError::NotUnixFs { .. },
                 )) => {
                     return Err(MfsError::NotADirectory {
-                        path: shown(&names[..depth]),
+                        path: display_path(&names[..depth]),
                     }
                     .into());
                 }
@@ -143,10 +143,10 @@ impl WorkingTree {
     pub(super) async fn parent_dir(&self, path: &FilesPath) -> Result<Cid, ContentError> {
         self.dir(path.parent()).await.map_err(|error| match error {
             ContentError::Mfs(MfsError::NotFound { .. }) => {
-                let hint =
-                    MfsError::content_hint(path.names()).unwrap_or("; make it by 'files mkdir -p'");
+                let hint = MfsError::content_hint(path.names())
+                    .unwrap_or("; create it with `files mkdir -p`");
                 MfsError::NotFound {
-                    path: shown(path.parent()),
+                    path: display_path(path.parent()),
                     hint,
                 }
                 .into()
@@ -170,7 +170,8 @@ impl WorkingTree {
         self.set(names, None).await
     }
 
-    /// Updates an entry and every directory up to the root.
+    /// Sets an entry to the CID and DAG size in `put`, or removes it, and updates every directory
+    /// up to the root.
     async fn set(
         &mut self,
         names: &[String],
@@ -182,47 +183,52 @@ impl WorkingTree {
         if dirs.len() < names.len() {
             return Err(MfsError::missing(&names[..dirs.len()], "").into());
         }
+
         for (dir, name) in dirs.into_iter().zip(names).rev() {
             let params = self.params.clone();
             let edit = match put {
                 Some((cid, tsize)) => Edit::put(params, dir, name.as_bytes(), cid, tsize)?,
                 None => Edit::remove(params, dir, name.as_bytes())?,
             };
-            put = Some(
-                self.run(edit.knowing(self.measured.get(&dir).copied().unwrap_or(0)))
-                    .await?,
-            );
+            let known_bytes = self.measured.get(&dir).copied().unwrap_or(0);
+            put = Some(self.apply(edit.knowing(known_bytes)).await?);
         }
-        if let Some((root, _)) = put.filter(|_| !names.is_empty()) {
+
+        if let Some((root, _)) = put
+            && !names.is_empty()
+        {
             self.root = root;
         }
         Ok(())
     }
 
-    async fn run(&mut self, mut edit: Edit) -> Result<(Cid, u64), ContentError> {
+    /// Feeds an edit the blocks that it needs, and returns the new directory's CID and DAG size.
+    async fn apply(&mut self, mut edit: Edit) -> Result<(Cid, u64), ContentError> {
         loop {
             let needs = edit.needs();
             if needs.is_empty() {
                 break;
             }
+
             let this = &*self;
             let get = |cid: Cid| async move { Ok::<_, ContentError>((cid, this.get(&cid).await?)) };
-            let got: Vec<(Cid, Bytes)> = stream::iter(needs)
+            let blocks: Vec<(Cid, Bytes)> = stream::iter(needs)
                 .map(get)
                 .buffered(CONCURRENT_FETCHES)
                 .try_collect()
                 .await?;
-            got.iter()
-                .try_for_each(|(cid, bytes)| edit.feed(cid, bytes))?;
+            for (cid, bytes) in &blocks {
+                edit.feed(cid, bytes)?;
+            }
         }
+
         let unfinished = || ContentError::Internal {
-            what: "a directory's change needs nothing and is not done".into(),
+            what: "a directory edit has all its blocks but did not finish".into(),
         };
         let edited = edit.finish().ok_or_else(unfinished)?;
-        edited
-            .blocks
-            .into_iter()
-            .for_each(|block| self.add_block(block));
+        for block in edited.blocks {
+            self.add_block(block);
+        }
         if let Some(bytes) = edited.at_least {
             self.measured.insert(edited.cid, bytes);
         }
@@ -250,11 +256,11 @@ impl WorkingTree {
     }
 
     fn take_reachable(&mut self) -> Vec<LinkedBlock> {
-        let mut open = vec![self.root];
+        let mut stack = vec![self.root];
         let mut out = Vec::new();
-        while let Some(cid) = open.pop() {
+        while let Some(cid) = stack.pop() {
             if let Some(block) = self.new_blocks.remove(&cid) {
-                open.extend(&block.links);
+                stack.extend(&block.links);
                 out.push(block);
             }
         }
@@ -263,5 +269,8 @@ impl WorkingTree {
 }
 
 pub(super) fn not_a_dir(names: &[String]) -> ContentError {
-    MfsError::NotADirectory { path: shown(names) }.into()
+    MfsError::NotADirectory {
+        path: display_path(names),
+    }
+    .into()
 }

@@ -104,6 +104,7 @@ impl Mfs {
         let state = self.state().clone();
         let _writing = FileWriteLock::begin(&state, path).await;
         let _adding = self.content.repo.blocks().adding();
+
         let view = self.view()?;
         let before = self.writable(&view, path, options).await?;
         let node = match before {
@@ -142,6 +143,7 @@ impl Mfs {
                 }
                 .into());
             }
+
             if before != Some(cid) {
                 tx.tree.put(path.names(), cid).await?;
             }
@@ -163,6 +165,7 @@ impl Mfs {
             }
             .into());
         }
+
         let found = view.lookup(path.names()).await?;
         match found {
             Some(cid) if !view.node(&cid).await?.is_file() => Err(MfsError::NotAFile {
@@ -171,7 +174,7 @@ impl Mfs {
             .into()),
             Some(cid) => Ok(Some(cid)),
             None if !options.create => {
-                Err(MfsError::missing(path.names(), "; --create makes it").into())
+                Err(MfsError::missing(path.names(), "; pass `--create` to create it").into())
             }
             None if options.parents => Ok(None),
             None => view.parent_dir(path).await.map(|_| None),
@@ -179,6 +182,7 @@ impl Mfs {
     }
 }
 
+/// Writes `source` into the file `node`, and returns its new root block.
 async fn fill(
     batch: &mut BlockBuffer,
     node: FsNode,
@@ -191,16 +195,18 @@ async fn fill(
         file.truncate().await?;
     }
     file.seek(offset).await?;
-    let mut left = options.count.unwrap_or(u64::MAX);
+
+    let mut remaining = options.count.unwrap_or(u64::MAX);
     let mut source = pin!(source);
-    while left > 0 {
+    while remaining > 0 {
         let Some(piece) = source.next().await else {
             break;
         };
         let mut piece = piece.map_err(ContentError::Input)?;
-        piece.truncate(usize::try_from(left).unwrap_or(usize::MAX));
-        left -= piece.len() as u64;
+        piece.truncate(usize::try_from(remaining).unwrap_or(usize::MAX));
+        remaining -= piece.len() as u64;
         file.write(piece).await?;
     }
+
     file.finish(options.attributes).await
 }

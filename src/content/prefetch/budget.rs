@@ -12,15 +12,15 @@ use crate::{
     content::{Content, ContentError, PinProgress, Purpose, pins::fetch_all},
 };
 
-/// The declared bytes of the DAGs that are fetched at once. They are wasted if their readers start
-/// elsewhere, which on a slow link they do.
+/// Maximum declared bytes of the DAGs that are fetched at once. The bytes are wasted if their
+/// readers start on another node, as happens on a slow link.
 pub(super) const BUDGET_BYTES: u32 = 512 * 1024;
 
 /// Roots that [`Content::prefetch_roots`] fetches at once.
 const CONCURRENT_ROOTS: usize = 32;
 
-/// The budget of concurrent calls of [`Content::prefetch`], which get it in their order. Clones
-/// share it.
+/// The budget of concurrent calls of [`Content::prefetch`], granted in the order of the calls.
+/// Clones share it.
 #[derive(Clone)]
 pub(crate) struct PrefetchBudget(pub(super) Arc<Semaphore>);
 
@@ -32,16 +32,17 @@ impl Default for PrefetchBudget {
 
 impl Content {
     /// For a reader of several roots: fetches the missing ones after the first, with the small DAGs
-    /// below them if it reads those `whole`. The reader meets every error itself.
+    /// below them if it reads those `whole`. Errors are left for the reader to find.
     pub(in crate::content) fn prefetch_roots(
         &self,
         roots: &[Cid],
         whole: bool,
     ) -> Option<BoxFuture<'static, ()>> {
-        let later = roots
-            .get(1..)
-            .filter(|later| !later.is_empty() && self.exchange.is_some())?
-            .to_vec();
+        if roots.len() < 2 || self.exchange.is_none() {
+            return None;
+        }
+        let later = roots[1..].to_vec();
+
         let content = self.clone();
         let budget = PrefetchBudget::default();
         let fetch = move |root: Cid| {
@@ -55,6 +56,7 @@ impl Content {
                 }
             }
         };
+
         Some(
             stream::iter(later)
                 .for_each_concurrent(CONCURRENT_ROOTS, fetch)
@@ -71,21 +73,23 @@ impl Content {
         budget: &PrefetchBudget,
     ) -> Result<(), ContentError> {
         let source = self.source(root);
+        let (_, links) = open(&source.clone().reading(), root, Follow::Links).await?;
+
+        // A link without a declared size may lead to a DAG of any size.
         let mut missing = 0u64;
-        for (cid, bytes) in open(&source.clone().reading(), root, Follow::Links)
-            .await?
-            .1
-        {
+        for (cid, bytes) in links {
             if !source.blocks.has(&cid).await? {
                 missing = missing.saturating_add(if bytes == 0 { u64::MAX } else { bytes });
             }
         }
+
         if missing == 0 || missing > BUDGET_BYTES.into() {
             return Ok(());
         }
         if self.purpose == Purpose::User && Box::pin(self.is_in_spread_pin(root)).await {
             return Ok(());
         }
+
         let _share = budget.0.acquire_many(missing as u32).await;
         fetch_all(
             &source.with_fetch_limit(missing),

@@ -34,19 +34,19 @@ use crate::{
     },
 };
 
-/// The reader moves the window in such steps.
+/// Bytes that the reader consumes between two moves of the window.
 const STEP_BYTES: u64 = WINDOW_BYTES / 32;
 
 /// The links that a reader follows.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Follow {
-    /// All, in the order of their node.
+    /// All links, in the order of their node.
     Links,
-    /// The same, down to this many levels below the root.
+    /// All links, down to this many levels below the root.
     Levels(u32),
-    /// Those of a UnixFS tree, with the entries of a sharded directory sorted by name.
+    /// The links of a UnixFS tree, with the entries of a sharded directory sorted by name.
     Entries,
-    /// Those between the shards of one directory.
+    /// The links between the shards of one directory.
     Shards,
 }
 
@@ -83,6 +83,7 @@ impl BlockPrefetch {
         let Some(session) = source.unpaced_session() else {
             return;
         };
+
         self.task.get_or_init(|| {
             let source = source.without_prefetch();
             let reader = self.reader.clone();
@@ -90,10 +91,11 @@ impl BlockPrefetch {
             let follow = self.follow;
             session.spawn("prefetch", async move {
                 if let Err(error) = run(&source, &reader, root, follow).await {
-                    tracing::debug!(%root, %error, "the prefetch ends; the reader fetches the rest itself");
+                    tracing::debug!(%root, %error, "prefetch stopped; the reader fetches the rest");
                 }
             })
         });
+
         if before % STEP_BYTES + bytes >= STEP_BYTES {
             self.reader.advanced.notify_one();
         }
@@ -109,6 +111,7 @@ async fn run(
     let Some(session) = source.unpaced_session() else {
         return Ok(());
     };
+
     // Deeper levels than a UnixFS tree may have are left to the reader: positions grow with the
     // depth.
     let levels = if let Follow::Levels(levels) = follow {
@@ -117,18 +120,20 @@ async fn run(
         MAX_DEPTH
     };
     let mut window = PrefetchWindow::new(root, levels, time::now());
-    let mut coming = FuturesUnordered::new();
+    let mut in_flight = FuturesUnordered::new();
+
     loop {
         let read = reader.bytes.load(Ordering::Relaxed);
         let PrefetchStep {
             fetch: requests,
             open: node,
         } = window.step(read, session.block_bytes() as u64, time::now());
-        coming.extend(
+        in_flight.extend(
             requests
                 .into_iter()
                 .map(|(position, cid)| fetch(source, cid).map(|block| (position, block))),
         );
+
         let mut arrived = None;
         if let Some((position, cid)) = node {
             let (bytes, links) = open(source, cid, follow).await?;
@@ -138,14 +143,15 @@ async fn run(
         } else {
             tokio::select! {
                 biased;
-                Some(block) = coming.next() => arrived = Some(block),
+                Some(block) = in_flight.next() => arrived = Some(block),
                 () = reader.advanced.notified() => {}
             }
         }
-        // All that have arrived share one pass over the window.
+
+        // All blocks that have arrived share one pass over the window.
         while let Some((position, block)) = arrived
             .take()
-            .or_else(|| coming.next().now_or_never().flatten())
+            .or_else(|| in_flight.next().now_or_never().flatten())
         {
             window.arrived(position, block?);
         }
@@ -175,6 +181,7 @@ async fn open(
     follow: Follow,
 ) -> Result<(u64, Vec<SizedLink>), ContentError> {
     let bytes = source.get(&cid).await?;
+
     let links = match follow {
         Follow::Links | Follow::Levels(_) if Codec::from(cid.codec()) == Codec::DagPb => {
             PbNode::decode_shared(&bytes)?
@@ -192,8 +199,8 @@ async fn open(
                 .into_iter()
                 .map(|entry| (entry.cid, entry.tsize))
                 .collect(),
-            // Its reader has a window of its own, and gets the blocks without a read from the
-            // store.
+            // The reader of a large file has its own window, which saves reading the blocks back
+            // from the store.
             UnixFsNode::File(file) if file.size > WINDOW_BYTES => {
                 return Ok((file.size, Vec::new()));
             }

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// A guard against hanging tests.
-const LIMIT: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn online(tasks: &Tasks) -> (Fixture, Net) {
     let options = NetOptions::new(Keypair::generate_ed25519());
@@ -27,10 +27,11 @@ async fn online(tasks: &Tasks) -> (Fixture, Net) {
     let net = Net::start(options, Arc::new(MemoryDhtStore::default()), tasks)
         .await
         .unwrap();
+
     let repo = fixture.content.repo().clone();
     let routing = Routing::start(net.clone(), repo.soft().clone(), tasks);
     let exchange = Exchange::start(net.clone(), routing, repo.blocks().clone(), tasks);
-    fixture.content = Content::new(repo, Some(exchange), None).with_timeout(2 * LIMIT);
+    fixture.content = Content::new(repo, Some(exchange), None).with_timeout(2 * TEST_TIMEOUT);
     (fixture, net)
 }
 
@@ -74,6 +75,7 @@ async fn tree(content: &Content) -> Vec<Cid> {
         .await
         .unwrap();
     }
+
     let root = tree.finish().await.unwrap().pop().unwrap().cid;
     let below = content
         .refs(vec![root], RefsOptions::default())
@@ -102,6 +104,7 @@ async fn read_around(provider: &(Fixture, Net), read: Read, root: Cid, late: Cid
     let expected = read(provider.offline(), root).await;
     let block = Block::verify(late, provider.block_get(&late).await.unwrap()).unwrap();
     provider.repo().blocks().remove(vec![late]).await.unwrap();
+
     let reader = connected_to(net, &tasks).await;
     let releasing = async {
         let mut pause = tokio::time::interval(Duration::from_millis(10));
@@ -118,9 +121,10 @@ async fn read_around(provider: &(Fixture, Net), read: Read, root: Cid, late: Cid
             .await
             .unwrap();
     };
+
     let both = async { tokio::join!(read(reader.content.clone(), root), releasing).0 };
     assert_eq!(
-        tokio::time::timeout(LIMIT, both)
+        tokio::time::timeout(TEST_TIMEOUT, both)
             .await
             .expect("later blocks are fetched"),
         expected
@@ -133,6 +137,7 @@ async fn readers_of_a_whole_dag_fetch_below_later_links() {
     let tasks = Tasks::new();
     let provider = online(&tasks).await;
     let blocks = tree(&provider.0.content).await;
+
     let readers: [Read; 4] = [
         |content, root| output(content.walk(root)),
         |content, root| output(content.export(root, ExportOptions::default())),
@@ -147,6 +152,7 @@ async fn readers_of_a_whole_dag_fetch_below_later_links() {
             ))
         },
     ];
+
     for read in readers {
         read_around(&provider, read, blocks[0], blocks[1], &blocks[2..]).await;
     }
@@ -164,6 +170,7 @@ async fn a_listing_fetches_below_later_shards() {
             shards.push(cid);
         }
     }
+
     let children = dag::links(&shards[0], &content.block_get(&shards[0]).await.unwrap()).unwrap();
     let second = shards
         .iter()
@@ -173,6 +180,7 @@ async fn a_listing_fetches_below_later_shards() {
         shards.len() - second > children.len(),
         "there is a third level"
     );
+
     let list: Read = |content, root| {
         output(content.ls_stream(
             root,
@@ -193,12 +201,14 @@ async fn a_store_at_its_limit_does_not_get_every_block_twice() {
     let blocks = tree(&provider.content).await;
     let reader = connected_to(&net, &tasks).await;
     reader.content.repo().blocks().set_limit(Some(1), 90);
+
     let export =
         async |content: &Content| output(content.export(blocks[0], ExportOptions::default())).await;
     assert_eq!(
         export(&reader.content).await,
         export(&provider.content).await
     );
+
     let received = reader
         .content
         .exchange
@@ -225,6 +235,7 @@ async fn a_small_dag_waits_for_the_budget_of_its_missing_part() {
     let mut others = budget.0.acquire_many(BUDGET_BYTES).await.unwrap();
     // Enough for the file `a`, and too little for the folder `b`.
     drop(others.split(100));
+
     let waits = async {
         let mut pause = tokio::time::interval(Duration::from_millis(10));
         while budget.0.available_permits() > 0 {
@@ -233,10 +244,11 @@ async fn a_small_dag_waits_for_the_budget_of_its_missing_part() {
     };
     tokio::select! {
         ended = content.prefetch(blocks[0], &budget) => panic!("beyond the budget: {ended:?}"),
-        waited = tokio::time::timeout(LIMIT, waits) => waited.unwrap(),
+        waited = tokio::time::timeout(TEST_TIMEOUT, waits) => waited.unwrap(),
     }
+
     content.fetch(&blocks[2]).await.unwrap();
-    tokio::time::timeout(LIMIT, content.prefetch(blocks[0], &budget))
+    tokio::time::timeout(TEST_TIMEOUT, content.prefetch(blocks[0], &budget))
         .await
         .unwrap()
         .unwrap();
@@ -255,13 +267,15 @@ async fn a_dag_beyond_the_budget_is_left_to_its_reader() {
         .unwrap()
         .cid;
     let reader = connected_to(&net, &tasks).await;
+
     tokio::time::timeout(
-        LIMIT,
+        TEST_TIMEOUT,
         reader.content.prefetch(root, &PrefetchBudget::default()),
     )
     .await
     .unwrap()
     .unwrap();
+
     assert!(reader.content.repo().blocks().has(&root).await.unwrap());
     let leaves: Vec<_> = provider
         .content
@@ -292,8 +306,9 @@ async fn a_dag_that_understates_its_size_is_left_to_its_reader() {
         .put_directory(&[entry], &ImportParams::default())
         .await
         .unwrap();
+
     let ended = tokio::time::timeout(
-        LIMIT,
+        TEST_TIMEOUT,
         reader.content.prefetch(root, &PrefetchBudget::default()),
     )
     .await

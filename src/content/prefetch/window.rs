@@ -10,12 +10,12 @@ pub(super) const WINDOW_BYTES: u64 = 32 * 1024 * 1024;
 pub(super) const MIN_BLOCK_BYTES: u64 = 8 * 1024;
 /// The expected size of the first block of a larger DAG.
 const CHUNK_BYTES: u64 = 256 * 1024;
-/// Pending requests: as many as one peer gets.
+/// Maximum pending requests: as many as one peer is sent.
 const MAX_REQUESTS: usize = 768;
-/// Pending requests are for the bytes that arrive in this time, but for two chunks at least. A peer
+/// Pending requests cover the bytes that arrive in this time, and at least two chunks. A peer
 /// answers in order, so a link that is found late waits behind them, and the reader with it.
 const QUEUE_SECONDS: f64 = 2.0;
-const LEAST_QUEUE_BYTES: u64 = 2 * CHUNK_BYTES;
+const MIN_QUEUE_BYTES: u64 = 2 * CHUNK_BYTES;
 
 /// A block's place in the DAG: the number of the link on each level. Positions sort in depth-first
 /// order.
@@ -55,15 +55,18 @@ pub(super) struct PrefetchWindow {
     parts: BTreeMap<Position, WindowPart>,
     /// The bytes of all blocks before `parts`.
     passed: u64,
-    /// The links in `parts`.
+    /// The number of links in `parts` that are not requested yet.
     pub(super) links: usize,
     /// The pending requests, and their expected bytes.
     requests: usize,
-    queued: u64,
-    /// The bytes that have arrived, which fade exponentially in [`QUEUE_SECONDS`], as of a time.
-    recent: (f64, Instant),
+    queued_bytes: u64,
+    /// The bytes that have arrived, decaying exponentially with the time constant
+    /// [`QUEUE_SECONDS`].
+    recent_bytes: f64,
+    /// When the decay was last applied to `recent_bytes`.
+    decayed_at: Instant,
     seen: CidSet,
-    /// The levels below the root.
+    /// Maximum depth below the root.
     levels: usize,
 }
 
@@ -78,8 +81,9 @@ impl PrefetchWindow {
             passed: 0,
             links: 1,
             requests: 0,
-            queued: 0,
-            recent: (0.0, now),
+            queued_bytes: 0,
+            recent_bytes: 0.0,
+            decayed_at: now,
             seen: CidSet::default(),
             levels,
         }
@@ -89,6 +93,8 @@ impl PrefetchWindow {
     /// have `usual` bytes.
     pub(super) fn step(&mut self, read: u64, usual: u64, now: Instant) -> PrefetchStep {
         let add = |offset: u64, bytes: u64| offset.saturating_add(bytes.max(MIN_BLOCK_BYTES));
+
+        // Drop the finished start of the window.
         while let Some(first) = self.parts.first_entry() {
             match first.get() {
                 WindowPart::Done(bytes) => self.passed = add(self.passed, *bytes),
@@ -97,20 +103,22 @@ impl PrefetchWindow {
             }
             first.remove();
         }
-        let (recent, since) = self.recent;
-        self.recent = (
-            recent * (-now.saturating_duration_since(since).as_secs_f64() / QUEUE_SECONDS).exp(),
-            now,
-        );
+
+        let elapsed = now.saturating_duration_since(self.decayed_at);
+        self.recent_bytes *= (-elapsed.as_secs_f64() / QUEUE_SECONDS).exp();
+        self.decayed_at = now;
+
         let end = read.min(self.passed) + WINDOW_BYTES;
-        let queue = LEAST_QUEUE_BYTES.max(self.recent.0 as u64);
-        let has_capacity =
-            |offset, requests, queued| offset < end && requests < MAX_REQUESTS && queued < queue;
+        let queue = MIN_QUEUE_BYTES.max(self.recent_bytes as u64);
+        let has_capacity = |offset, requests, queued_bytes| {
+            offset < end && requests < MAX_REQUESTS && queued_bytes < queue
+        };
+
         let mut offset = self.passed;
         let mut step = PrefetchStep::default();
         let mut requested = Vec::new();
         for (position, part) in &mut self.parts {
-            if !has_capacity(offset, self.requests, self.queued) {
+            if !has_capacity(offset, self.requests, self.queued_bytes) {
                 break;
             }
             match part {
@@ -122,20 +130,23 @@ impl PrefetchWindow {
                     break;
                 }
                 WindowPart::Links(links) => {
-                    while has_capacity(offset, self.requests, self.queued)
+                    while has_capacity(offset, self.requests, self.queued_bytes)
                         && let Some((number, (cid, declared))) = links.next()
                     {
                         self.links -= 1;
                         if !self.seen.insert(&cid) {
                             continue;
                         }
+
                         let bytes = if declared == 0 {
                             usual
                         } else {
                             declared.min(CHUNK_BYTES)
                         };
-                        (offset, self.requests, self.queued) =
-                            (add(offset, bytes), self.requests + 1, self.queued + bytes);
+                        offset = add(offset, bytes);
+                        self.requests += 1;
+                        self.queued_bytes += bytes;
+
                         let position = [&position[..position.len() - 1], &[number]].concat();
                         requested.push((position.clone(), WindowPart::Requested(bytes)));
                         step.fetch.push((position, cid));
@@ -143,11 +154,12 @@ impl PrefetchWindow {
                 }
             }
         }
+
         self.parts.extend(requested);
         step
     }
 
-    /// Takes a block of [`PrefetchStep::fetch`].
+    /// Records the arrival of a block of [`PrefetchStep::fetch`].
     pub(super) fn arrived(&mut self, position: Position, block: FetchedBlock) {
         let part = if block.is_leaf {
             WindowPart::Done(block.bytes)
@@ -155,14 +167,15 @@ impl PrefetchWindow {
             WindowPart::Closed(block.cid.into())
         };
         if let Some(WindowPart::Requested(bytes)) = self.parts.insert(position, part) {
-            (self.requests, self.queued) = (self.requests - 1, self.queued - bytes);
+            self.requests -= 1;
+            self.queued_bytes -= bytes;
         }
         if block.was_missing {
-            self.recent.0 += block.bytes as f64;
+            self.recent_bytes += block.bytes as f64;
         }
     }
 
-    /// Takes the links of [`PrefetchStep::open`].
+    /// Records the links of the block in [`PrefetchStep::open`].
     pub(super) fn opened(&mut self, position: Position, bytes: u64, links: Vec<SizedLink>) {
         if !links.is_empty() && position.len() <= self.levels {
             self.links += links.len();
@@ -199,7 +212,7 @@ mod tests {
 
     fn next(window: &mut PrefetchWindow, read: u64) -> (Vec<Position>, Vec<Cid>) {
         window
-            .step(read, BLOCK, window.recent.1)
+            .step(read, BLOCK, window.decayed_at)
             .fetch
             .into_iter()
             .unzip()
@@ -228,11 +241,13 @@ mod tests {
         let mut window = opened(1, links(1..100, 0), 100 * BLOCK);
         let (positions, requested) = next(&mut window, 0);
         assert_eq!(requested, cids(1..8));
+
         // These links are one level too deep.
         positions
             .into_iter()
             .for_each(|position| window.opened(position, BLOCK, links(100..110, 0)));
         assert_eq!(next(&mut window, 0).1, []);
+
         let (positions, requested) = next(&mut window, 2 * BLOCK);
         assert_eq!(requested, cids(8..10));
         window.arrived(positions[1].clone(), block(requested[1], BLOCK, true));
@@ -247,15 +262,18 @@ mod tests {
             .into_iter()
             .zip(nodes)
             .for_each(|(position, cid)| window.arrived(position, block(cid, BLOCK, false)));
-        let (position, first) = window.step(0, BLOCK, window.recent.1).open.unwrap();
+
+        let (position, first) = window.step(0, BLOCK, window.decayed_at).open.unwrap();
         assert_eq!([first], cids(1..2)[..]);
+
         // The block 7 has been requested already.
         window.opened(
             position,
             BLOCK,
             [links(7..8, 0), links(100..200, 0)].concat(),
         );
-        let step = window.step(0, BLOCK, window.recent.1);
+
+        let step = window.step(0, BLOCK, window.decayed_at);
         assert_eq!(
             step.fetch
                 .into_iter()
@@ -268,7 +286,7 @@ mod tests {
 
     #[test]
     fn pending_requests_double_on_a_fast_link_and_stay_few_on_a_slow_one() {
-        let bytes = LEAST_QUEUE_BYTES / 4;
+        let bytes = MIN_QUEUE_BYTES / 4;
         for (round_trip_s, was_missing, expected) in [
             (0, true, [4, 4, 8, 16, 32]),
             (10, true, [4; 5]),
@@ -278,7 +296,11 @@ mod tests {
             let requests = [(); 5].map(|()| {
                 // The session has seen small blocks only.
                 let fetch = window
-                    .step(0, 100, window.recent.1 + Duration::from_secs(round_trip_s))
+                    .step(
+                        0,
+                        100,
+                        window.decayed_at + Duration::from_secs(round_trip_s),
+                    )
                     .fetch;
                 for (position, cid) in &fetch {
                     window.arrived(
@@ -291,6 +313,7 @@ mod tests {
                 }
                 fetch.len()
             });
+
             assert_eq!(requests, expected);
         }
     }

@@ -2,14 +2,14 @@
 
 use std::path::PathBuf;
 
-use crate::base::{Cid, HasKind, Kind};
+use crate::base::{Cid, HasKind, Kind, units::format_size};
 
 /// Why an export or import failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransferError {
     /// The source is unreachable or unreadable. Blocks imported so far are kept.
-    #[error("{from}: {reason}; fix that and run the same again: it continues where it stopped")]
+    #[error("{from}: {reason}; fix the cause, then run the import again to resume")]
     Origin {
         /// The folder or address of the source.
         from: String,
@@ -26,8 +26,8 @@ pub enum TransferError {
     },
     /// A running Kubo has locked the folder.
     #[error(
-        "a Kubo runs on {}; stop it with 'ipfs shutdown', or import from it while it runs: --from-kubo with its API's \
-         address instead of the folder",
+        "Kubo is running on {}; stop it with `ipfs shutdown`, or pass its API address to \
+         `--from-kubo` instead of the folder",
         dir.display()
     )]
     KuboRuns {
@@ -36,8 +36,8 @@ pub enum TransferError {
     },
     /// The local files tree is not empty, and the import has another one.
     #[error(
-        "the files tree here is not empty, and the imported one ({theirs}) would replace it: --files-to /DIR puts it \
-         into a directory of this one, --without-files leaves it out"
+        "the local files tree is not empty, and the imported one ({theirs}) would replace it; \
+         pass `--files-to /DIR` to import it into a directory, or `--without-files` to skip it"
     )]
     FilesHere {
         /// The root of the imported tree.
@@ -45,8 +45,8 @@ pub enum TransferError {
     },
     /// The target directory for the imported files tree exists with other content.
     #[error(
-        "{path} is in the files tree here already, and the import would replace it: name a directory that is not there, or remove \
-         it with 'ipfs-kit files rm -r {path}'"
+        "{path} already exists in the local files tree; choose a new directory, or remove it with \
+         `ipfs-kit files rm -r {path}`"
     )]
     FilesTaken {
         /// The directory.
@@ -54,8 +54,11 @@ pub enum TransferError {
     },
     /// The storage limit is reached.
     #[error(
-        "blocks take {used} of the {limit} bytes that they may: raise the setting storage.max, restart the daemon if one runs, and \
-         run the same again: it continues where it stopped. Collecting garbage before that removes the imported blocks"
+        "storage is full: {} of {} used. Raise `storage.max`, restart the daemon if it is \
+         running, and run the import again to resume. Do not collect garbage before that, as it \
+         removes the imported blocks",
+        format_size(*.used),
+        format_size(*.limit)
     )]
     Room {
         /// Bytes used by blocks.
@@ -66,14 +69,15 @@ pub enum TransferError {
     /// A file of the export is damaged.
     #[error("{what} is damaged: {reason}; repeat the export")]
     Damaged {
-        /// Which file of it.
+        /// The damaged file.
         what: String,
         /// The cause.
         reason: String,
     },
     /// Blocks were removed during every attempt to read the pins.
     #[error(
-        "blocks were removed each of the {tries} times that the pins were read; export again when fewer blocks are removed"
+        "failed to export a consistent repo: blocks were removed during each of {tries} attempts \
+         to read the pins; try again when no garbage collection is running"
     )]
     Restless {
         /// Number of attempts.

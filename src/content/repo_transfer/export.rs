@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{PinRow, TransferError};
 use crate::{
-    base::{Cid, Kind},
+    base::{Cid, Kind, backoff::Backoff, retry::Retry},
     content::{
         Content, ContentError,
         block_source::{Sender, channel_stream, empty_dir, stream_closed},
@@ -25,15 +25,18 @@ use crate::{
 /// Approximate size of the pieces of the archive.
 const PIECE_BYTES: usize = 256 * 1024;
 /// Blocks listed at a time.
-const PAGE: usize = 1024;
+const PAGE_SIZE: usize = 1024;
 /// Blocks read ahead of the one being sent.
-const AHEAD: usize = 16;
+const READ_AHEAD_BLOCKS: usize = 16;
 /// Pins per piece.
-const PINS: usize = 1024;
-/// Maximum attempts to read the roots; the delay between them doubles.
+const PINS_PER_PIECE: usize = 1024;
+/// Maximum attempts to read the roots.
 const MAX_ATTEMPTS: u32 = 10;
-const FIRST_DELAY: Duration = Duration::from_millis(100);
-const MAX_DELAY: Duration = Duration::from_secs(20);
+/// The attempts span about a minute, so that they outlast the sweep of a garbage collection.
+const ROOTS_BACKOFF: Backoff = Backoff {
+    base: Duration::from_millis(130),
+    max: Duration::from_secs(26),
+};
 /// Read errors after which the export fails, as the disk is probably broken.
 const MAX_READ_ERRORS: usize = 10_000;
 /// Maximum damaged blocks that are listed.
@@ -57,15 +60,15 @@ pub enum ExportPiece {
 pub struct Exported {
     /// Sections of the archive. A block that compaction moves during the export may occur twice.
     pub blocks: u64,
-    /// Bytes of their data.
+    /// Total size of the blocks.
     pub bytes: u64,
     /// Pins.
     pub pins: u64,
     /// The root of the files tree, when it is not empty.
     pub files_root: Option<String>,
-    /// Number of damaged blocks, and of lost pinned ones, that are missing in it.
+    /// The number of blocks that the export lacks: damaged ones, and lost ones below a pin.
     pub damaged: u64,
-    /// The first thousand of them.
+    /// The CIDs of the first thousand such blocks.
     pub left_out: Vec<String>,
 }
 
@@ -73,12 +76,12 @@ struct Exporter {
     content: Content,
     sender: Sender<ExportPiece>,
     piece: BytesMut,
-    done: Exported,
+    totals: Exported,
     /// The cursor and the CIDs of the last listed page.
     last: Cursor,
     page: Vec<Cid>,
     /// Blocks that were removed between listing and reading.
-    gone: Vec<Cid>,
+    removed: Vec<Cid>,
     /// Blocks with a read error.
     unread: HashSet<Cid>,
 }
@@ -90,24 +93,26 @@ impl Content {
         channel_stream(4, move |sender| async move {
             // Blocks of the files tree that were read by their CID may be in the disk cache only.
             let _files = content.hold(content.files().root()?).await?;
-            let mut out = Exporter {
+            let mut exporter = Exporter {
                 content,
                 sender,
                 piece: BytesMut::with_capacity(PIECE_BYTES),
-                done: Exported::default(),
+                totals: Exported::default(),
                 last: Cursor::default(),
                 page: Vec::new(),
-                gone: Vec::new(),
+                removed: Vec::new(),
                 unread: HashSet::new(),
             };
+
             // The CAR has no roots: they are sent as pins.
-            out.piece.put_slice(&car::header(&[]));
-            out.blocks().await?;
-            out.roots().await?;
-            out.count_damaged().await?;
-            out.count_missing().await?;
-            let done = std::mem::take(&mut out.done);
-            out.send(ExportPiece::Done(done)).await
+            exporter.piece.put_slice(&car::header(&[]));
+            exporter.send_blocks().await?;
+            exporter.send_roots().await?;
+            exporter.count_damaged().await?;
+            exporter.count_missing().await?;
+
+            let totals = std::mem::take(&mut exporter.totals);
+            exporter.send(ExportPiece::Done(totals)).await
         })
         .boxed()
     }
@@ -119,13 +124,14 @@ impl Exporter {
     }
 
     /// Sends all blocks from the last page on.
-    async fn blocks(&mut self) -> Result<(), ContentError> {
+    async fn send_blocks(&mut self) -> Result<(), ContentError> {
         let blocks = self.content.repo().blocks().clone();
         let mut from = Some(self.last);
         let mut already_sent: Vec<Cid> = std::mem::take(&mut self.page);
         already_sent.sort_unstable();
-        while let Some(at) = from {
-            let (mut page, next) = blocks.list(Some(at), PAGE).await?;
+
+        while let Some(cursor) = from {
+            let (mut page, next) = blocks.list(Some(cursor), PAGE_SIZE).await?;
             let new: Vec<Cid> = page
                 .iter()
                 .filter(|cid| already_sent.binary_search(cid).is_err())
@@ -135,16 +141,18 @@ impl Exporter {
                 let blocks = blocks.clone();
                 async move { (cid, blocks.get(&cid).await) }
             });
-            let mut read = read.buffered(AHEAD).boxed();
+            let mut read = read.buffered(READ_AHEAD_BLOCKS).boxed();
+
             while let Some((cid, data)) = read.next().await {
                 match data {
-                    Ok(Some(data)) => self.section(&cid, &data).await?,
+                    Ok(Some(data)) => self.write_section(&cid, &data).await?,
                     // Removed meanwhile, or damaged.
                     Ok(None) => {
                         // It may be stored again.
                         page.retain(|listed| *listed != cid);
-                        self.gone
-                            .extend((self.gone.len() < MAX_LISTED).then_some(cid));
+                        if self.removed.len() < MAX_LISTED {
+                            self.removed.push(cid);
+                        }
                     }
                     // Skips unreadable blocks, up to a limit.
                     Err(
@@ -159,14 +167,15 @@ impl Exporter {
                     Err(error) => return Err(error.into()),
                 }
             }
-            (self.last, self.page) = (at, page);
-            already_sent = if next.is_some() {
-                Vec::new()
-            } else {
-                already_sent
-            };
+
+            self.last = cursor;
+            self.page = page;
+            if next.is_some() {
+                already_sent.clear();
+            }
             from = next;
         }
+
         let piece = self.piece.split().freeze();
         if !piece.is_empty() {
             self.send(ExportPiece::Car(piece)).await?;
@@ -174,11 +183,12 @@ impl Exporter {
         Ok(())
     }
 
-    async fn section(&mut self, cid: &Cid, data: &Bytes) -> Result<(), ContentError> {
+    async fn write_section(&mut self, cid: &Cid, data: &Bytes) -> Result<(), ContentError> {
         self.piece.put_slice(&car::section_head(cid, data.len()));
         self.piece.put_slice(data);
-        self.done.blocks += 1;
-        self.done.bytes += data.len() as u64;
+        self.totals.blocks += 1;
+        self.totals.bytes += data.len() as u64;
+
         if self.piece.len() >= PIECE_BYTES {
             let piece = self.piece.split().freeze();
             self.send(ExportPiece::Car(piece)).await?;
@@ -190,10 +200,10 @@ impl Exporter {
     /// Counts and lists all known damaged blocks that were not restored.
     async fn count_damaged(&mut self) -> Result<(), ContentError> {
         let blocks = self.content.repo().blocks().clone();
-        self.unread
-            .clone()
-            .iter()
-            .for_each(|cid| self.leave_out(cid));
+        for cid in self.unread.clone() {
+            self.record_damaged(&cid);
+        }
+
         let unread: HashSet<_> = self.unread.iter().map(|cid| *cid.hash()).collect();
         for damage in blocks.lost().await? {
             if let Some(cid) = &damage.cid {
@@ -202,15 +212,15 @@ impl Exporter {
                 }
                 // The store only has hashes; the listing had the CID.
                 let name = self
-                    .gone
+                    .removed
                     .iter()
-                    .find(|gone| gone.hash() == cid.hash())
+                    .find(|removed| removed.hash() == cid.hash())
                     .unwrap_or(cid);
-                if self.done.left_out.len() < MAX_LISTED {
-                    self.done.left_out.push(name.to_string());
+                if self.totals.left_out.len() < MAX_LISTED {
+                    self.totals.left_out.push(name.to_string());
                 }
             }
-            self.done.damaged += 1;
+            self.totals.damaged += 1;
         }
         Ok(())
     }
@@ -249,7 +259,7 @@ impl Exporter {
                         let unsure = repo.blocks().removed_since(generation)
                             && repo.pins().get(&pin.cid)?.is_none();
                         if !unsure && counted.insert(*block.cid.hash()) {
-                            self.leave_out(&block.cid);
+                            self.record_damaged(&block.cid);
                         }
                     }
                     next = walk.next().await?;
@@ -259,37 +269,40 @@ impl Exporter {
         Ok(())
     }
 
-    fn leave_out(&mut self, cid: &Cid) {
-        self.done.damaged += 1;
-        if self.done.left_out.len() < MAX_LISTED {
-            self.done.left_out.push(cid.to_string());
+    fn record_damaged(&mut self, cid: &Cid) {
+        self.totals.damaged += 1;
+        if self.totals.left_out.len() < MAX_LISTED {
+            self.totals.left_out.push(cid.to_string());
         }
     }
 
     /// Sends the roots, and the blocks stored since the last listing.
-    async fn roots(&mut self) -> Result<(), ContentError> {
-        let mut delay = FIRST_DELAY;
+    async fn send_roots(&mut self) -> Result<(), ContentError> {
+        let mut retry = Retry::new(ROOTS_BACKOFF);
         for _ in 0..MAX_ATTEMPTS {
             let generation = self.content.repo().blocks().removal_generation();
             let files = self.content.files().root()?;
-            self.done.files_root = (files != *empty_dir().cid()).then(|| files.to_string());
-            self.done.pins = 0;
+            self.totals.files_root = (files != *empty_dir().cid()).then(|| files.to_string());
+
+            self.totals.pins = 0;
             let mut pages = self.content.kept_roots();
             while let Some(page) = pages.try_next().await? {
-                for some in page.chunks(PINS) {
-                    self.done.pins += some.len() as u64;
-                    self.send(ExportPiece::Pins(some.iter().map(PinRow::from).collect()))
+                for pins in page.chunks(PINS_PER_PIECE) {
+                    self.totals.pins += pins.len() as u64;
+                    self.send(ExportPiece::Pins(pins.iter().map(PinRow::from).collect()))
                         .await?;
                 }
             }
-            self.blocks().await?;
+
+            self.send_blocks().await?;
             if !self.content.repo().blocks().removed_since(generation) {
                 return Ok(());
             }
+
             self.send(ExportPiece::Again).await?;
-            tokio::time::sleep(delay).await;
-            delay = (delay * 2).min(MAX_DELAY);
+            retry.wait().await;
         }
+
         Err(TransferError::Restless {
             tries: MAX_ATTEMPTS,
         }

@@ -80,7 +80,7 @@ pub struct Manifest {
     pub pins: u64,
     /// Sections of `blocks.car`.
     pub blocks: u64,
-    /// Bytes of their data.
+    /// Total size of the blocks.
     pub bytes: u64,
     /// The first thousand damaged blocks, which are not in the export.
     pub left_out: Vec<String>,
@@ -107,8 +107,10 @@ impl Manifest {
         if manifest.format == FORMAT && manifest.version == VERSION {
             return Ok(manifest);
         }
+
         let reason = format!(
-            "it is a {:?} of version {}, and this program reads {FORMAT:?} of version {VERSION}; use the program that made it",
+            "unsupported export format {:?} version {}, expected {FORMAT:?} version {VERSION}; \
+             import it with the program that created it",
             manifest.format, manifest.version
         );
         Err(TransferError::NotOne {
@@ -125,7 +127,7 @@ pub struct PinRow {
     pub cid: String,
     /// `recursive` or `direct`.
     pub kind: PinKind,
-    /// Its name.
+    /// The name of the pin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
 }
@@ -172,47 +174,44 @@ impl ExportWriter {
     pub fn begin(to: &Path) -> Result<ExportWriter, ContentError> {
         let name = to.file_name().ok_or_else(|| TransferError::NotOne {
             dir: to.into(),
-            reason: "it has no name of its own; name a new folder".into(),
+            reason: "the path does not end in a folder name; choose a new folder".into(),
         })?;
+
         // Removes an empty target now, so that a mount point or link, which cannot be replaced,
         // fails here and not at the end.
-        match fs::remove_dir(to).map_err(|e| (e.kind(), e)) {
-            Ok(()) | Err((io::ErrorKind::NotFound, _)) => {}
-            Err((
+        if let Err(error) = fs::remove_dir(to) {
+            match error.kind() {
+                io::ErrorKind::NotFound => {}
                 io::ErrorKind::DirectoryNotEmpty
                 | io::ErrorKind::NotADirectory
-                | io::ErrorKind::ResourceBusy,
-                _,
-            )) => {
-                let found = "not an empty folder that can be replaced";
-                return Err(ContentError::Exists {
-                    path: to.into(),
-                    found,
-                });
+                | io::ErrorKind::ResourceBusy => {
+                    return Err(ContentError::Exists {
+                        path: to.into(),
+                        found: "not an empty folder that can be replaced",
+                    });
+                }
+                _ => return Err(ContentError::io(to, error)),
             }
-            Err((_, e)) => return Err(ContentError::io(to, e)),
         }
+
         let mut partial = name.to_owned();
         partial.push(".partial");
         let partial = to.with_file_name(partial);
         remove_interrupted(&partial)?;
+
         let error = file_error(&partial);
         let mut builder = fs::DirBuilder::new();
         std::os::unix::fs::DirBuilderExt::mode(&mut builder, 0o700)
             .create(&partial)
             .map_err(&error)?;
         let car = File::create_new(partial.join(BLOCKS)).map_err(&error)?;
-        // The lock marks the export as running; `remove_interrupted` removes an unlocked one as
-        // interrupted.
-        let locked = flock(&car, FlockOperation::NonBlockingLockExclusive);
-        // File systems without locks are accepted.
-        locked.or_else(|e| {
-            if e == Errno::WOULDBLOCK {
-                Err(error(e.into()))
-            } else {
-                Ok(())
-            }
-        })?;
+
+        // The lock marks the export as running; `remove_interrupted` removes an unlocked one. Other
+        // errors are ignored, as some file systems have no locks.
+        if flock(&car, FlockOperation::NonBlockingLockExclusive) == Err(Errno::WOULDBLOCK) {
+            return Err(error(Errno::WOULDBLOCK.into()));
+        }
+
         let pins = File::create_new(partial.join(PINS)).map_err(&error)?;
         Ok(ExportWriter {
             to: to.into(),
@@ -222,7 +221,7 @@ impl ExportWriter {
         })
     }
 
-    /// Where the caller writes and syncs the [`STATE_FILE`].
+    /// The path at which the caller writes and syncs the [`STATE_FILE`].
     pub(crate) fn state_path(&self) -> PathBuf {
         self.partial.join(STATE_FILE)
     }
@@ -263,6 +262,7 @@ impl ExportWriter {
                 to.put(name, &key)?;
             }
         }
+
         write_own_key(&self.partial, &own_key(repo)?)?;
         Ok(names)
     }
@@ -280,12 +280,14 @@ impl ExportWriter {
             bytes: done.bytes,
             left_out: done.left_out.clone(),
         };
+
         let error = file_error(&self.partial);
         self.pins
             .flush()
             .and_then(|()| self.pins.get_ref().sync_all())
             .map_err(&error)?;
         self.car.sync_all().map_err(&error)?;
+
         let whole = ManifestFile {
             manifest: manifest.clone(),
             state: self.state_path().exists(),
@@ -296,14 +298,15 @@ impl ExportWriter {
         file.write_all(&text)
             .and_then(|()| file.sync_all())
             .map_err(&error)?;
+
         sync_dir(&self.partial).map_err(&error)?;
         fs::rename(&self.partial, &self.to).map_err(file_error(&self.to))?;
-        let above = self
+        let parent = self
             .to
             .parent()
-            .filter(|above| !above.as_os_str().is_empty())
+            .filter(|parent| !parent.as_os_str().is_empty())
             .unwrap_or(Path::new("."));
-        sync_dir(above).map_err(file_error(above))?;
+        sync_dir(parent).map_err(file_error(parent))?;
         Ok(manifest)
     }
 }
@@ -318,6 +321,7 @@ fn remove_interrupted(partial: &Path) -> Result<(), ContentError> {
             found: "being written by another export",
         });
     }
+
     let entries = match fs::read_dir(partial) {
         Ok(entries) => entries,
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -332,10 +336,11 @@ fn remove_interrupted(partial: &Path) -> Result<(), ContentError> {
         {
             return Err(ContentError::Exists {
                 path: partial.into(),
-                found: "no export that was interrupted",
+                found: "not an interrupted export",
             });
         }
     }
+
     fs::remove_dir_all(partial).map_err(file_error(partial))
 }
 
@@ -355,19 +360,20 @@ impl ExportFolder {
     /// Opens the export in `dir`.
     pub fn open(dir: &Path) -> Result<ExportFolder, ContentError> {
         let path = dir.join(MANIFEST);
-        let not_one = |reason: String| {
+        let unusable = |reason: String| {
             ContentError::from(TransferError::NotOne {
                 dir: dir.into(),
                 reason,
             })
         };
+
         let file = match open(&path) {
             Ok(file) => file,
             Err(e)
                 if e.kind() == io::ErrorKind::NotFound && dir.join("datastore_spec").exists() =>
             {
-                return Err(not_one(
-                    "it is a Kubo repo; import it with --from-kubo".into(),
+                return Err(unusable(
+                    "it is a Kubo repo; import it with `--from-kubo`".into(),
                 ));
             }
             Err(e)
@@ -376,12 +382,13 @@ impl ExportFolder {
                     io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
                 ) =>
             {
-                return Err(not_one(format!(
-                    "it has no {MANIFEST}; name a folder that 'repo export' made"
+                return Err(unusable(format!(
+                    "it has no {MANIFEST}; expected a folder created by `repo export`"
                 )));
             }
             Err(e) => return Err(ContentError::io(path, e)),
         };
+
         let mut text = Vec::new();
         file.take(MAX_MANIFEST_BYTES)
             .read_to_end(&mut text)
@@ -389,6 +396,7 @@ impl ExportFolder {
         let manifest = Manifest::read(dir, &text)?;
         let has_state = serde_json::from_slice(&text).is_ok_and(|file: ManifestFile| file.state)
             || dir.join(STATE_FILE).exists();
+
         Ok(ExportFolder {
             dir: dir.into(),
             manifest,
@@ -416,11 +424,12 @@ impl ExportFolder {
         pin.kind == PinKind::Recursive && self.ignored_pins.contains(&(pin.cid, pin.name.clone()))
     }
 
-    /// Its [`STATE_FILE`]; exports of older builds have none.
+    /// Opens the export's [`STATE_FILE`]; exports of older builds have none.
     pub(crate) fn state(&self) -> Result<Option<File>, ContentError> {
-        self.has_state
-            .then(|| self.open_file(STATE_FILE))
-            .transpose()
+        if !self.has_state {
+            return Ok(None);
+        }
+        self.open_file(STATE_FILE).map(Some)
     }
 
     /// The manifest.
@@ -428,12 +437,12 @@ impl ExportFolder {
         &self.manifest
     }
 
-    /// Its named keys.
+    /// The named keys in the export.
     pub fn keys(&self) -> Keys {
         Keys::at(&self.dir.join(KEYS))
     }
 
-    /// Its identity, if included.
+    /// The exported node's identity key, if it is included.
     pub fn identity(&self) -> Result<Option<Keypair>, ContentError> {
         Ok(own_key_if_any(&self.dir)?)
     }
@@ -463,7 +472,7 @@ impl ExportFolder {
     }
 
     /// Stores the valid blocks of the archive; returns the others.
-    async fn pour(
+    async fn store_blocks(
         &self,
         content: &Content,
         counts: &ImportCounters,
@@ -479,64 +488,75 @@ impl ExportFolder {
                     new.push(section);
                 }
             }
-            let here = count - new.len();
+            let existing = count - new.len();
+
             let (valid, bad) = crate::base::spawn_blocking(move || verify_all(new))
                 .await
                 .map_err(ContentError::joined)?;
-            let brought = valid.len();
+            let imported = valid.len();
             let bytes = valid
                 .iter()
                 .map(|new| new.block.data().len())
                 .sum::<usize>();
             blocks.put(valid).await?;
+
             counts
                 .0
                 .blocks_here
-                .fetch_add(here as u64, Ordering::Relaxed);
-            counts.0.blocks.fetch_add(brought as u64, Ordering::Relaxed);
+                .fetch_add(existing as u64, Ordering::Relaxed);
+            counts
+                .0
+                .blocks
+                .fetch_add(imported as u64, Ordering::Relaxed);
             counts.0.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
             Ok::<_, ContentError>((count as u64, bad))
         });
         let mut sections = std::pin::pin!(sections.try_buffered(CONCURRENT_BATCHES));
-        let left = |what: &str, name, reason| Skipped {
+
+        let skip = |what: &str, name, reason| Skipped {
             what: what.into(),
             name,
             reason,
         };
-        let archive = |reason| left("archive", BLOCKS.into(), reason);
+        let archive = |reason| skip("archive", BLOCKS.into(), reason);
+
         let mut skipped = std::mem::take(&mut *self.bad_pins.lock());
-        let mut unnamed = 0;
+        let mut unlisted = 0;
         let mut count = 0;
-        let mut cut = false;
-        while let Some(some) = sections.next().await {
-            match some {
-                Ok((some, bad)) => {
-                    count += some;
+        let mut is_truncated = false;
+        while let Some(batch) = sections.next().await {
+            match batch {
+                Ok((batch_blocks, bad)) => {
+                    count += batch_blocks;
                     let remaining = MAX_LISTED.saturating_sub(skipped.len());
-                    unnamed += bad.len().saturating_sub(remaining);
+                    unlisted += bad.len().saturating_sub(remaining);
                     let named = bad.into_iter().take(remaining);
                     skipped
-                        .extend(named.map(|(cid, reason)| left("block", cid.to_string(), reason)));
+                        .extend(named.map(|(cid, reason)| skip("block", cid.to_string(), reason)));
                 }
                 Err(ContentError::Import { after, source }) => {
-                    cut = true;
-                    let behind = after.map_or("its beginning".into(), |cid| format!("block {cid}"));
+                    is_truncated = true;
+                    let position = after.map_or("its start".into(), |cid| format!("block {cid}"));
                     skipped.push(archive(format!(
-                        "what comes behind {behind} cannot be read: {source}"
+                        "failed to read the archive after {position}: {source}"
                     )));
                 }
                 Err(error) => return Err(error),
             }
         }
-        if unnamed > 0 {
-            skipped.push(archive(format!("{unnamed} more of its blocks are damaged")));
-        }
-        if !cut && count != self.manifest.blocks {
+
+        if unlisted > 0 {
             skipped.push(archive(format!(
-                "it has {count} blocks, and {MANIFEST} says {}",
+                "{unlisted} more of its blocks are damaged"
+            )));
+        }
+        if !is_truncated && count != self.manifest.blocks {
+            skipped.push(archive(format!(
+                "it has {count} blocks, but {MANIFEST} says {}",
                 self.manifest.blocks
             )));
         }
+
         blocks.sync().await?;
         Ok(skipped)
     }
@@ -582,41 +602,35 @@ impl ImportSource for ExportFolder {
     }
 
     fn pins(&self) -> BoxStream<'_, Result<Pin, ContentError>> {
-        let rows = self.open_file(PINS).map(|file| {
-            (
-                PinReader::new(file, self.dir.join(PINS).display().to_string()),
-                0,
-            )
-        });
-        let (rows, error) = match rows {
-            Ok(rows) => (Some(rows), None),
-            Err(error) => (None, Some(Err(error))),
+        let rows = match self.open_file(PINS) {
+            Ok(file) => PinReader::new(file, self.dir.join(PINS).display().to_string()),
+            Err(error) => return stream::iter([Err(error)]).boxed(),
         };
-        let pins = stream::iter(rows).flat_map(move |state| {
-            stream::try_unfold(state, move |(mut rows, mut count)| async move {
-                loop {
-                    match rows.next() {
-                        Ok(Some(pin)) if self.ignores(&pin) => count += 1,
-                        Ok(Some(pin)) => return Ok(Some((pin, (rows, count + 1)))),
-                        Ok(None) => break,
-                        // The other lines are valid.
-                        Err(ContentError::Move(TransferError::Damaged { reason, .. })) => {
-                            count += 1;
-                            self.bad_pin(reason);
-                        }
-                        Err(error) => return Err(error),
+
+        stream::try_unfold((rows, 0), move |(mut rows, mut count)| async move {
+            loop {
+                match rows.next() {
+                    Ok(Some(pin)) if self.ignores(&pin) => count += 1,
+                    Ok(Some(pin)) => return Ok(Some((pin, (rows, count + 1)))),
+                    Ok(None) => break,
+                    // The other lines are valid.
+                    Err(ContentError::Move(TransferError::Damaged { reason, .. })) => {
+                        count += 1;
+                        self.bad_pin(reason);
                     }
+                    Err(error) => return Err(error),
                 }
-                if count != self.manifest.pins {
-                    self.bad_pin(format!(
-                        "it has {count} pins, and {MANIFEST} says {}",
-                        self.manifest.pins
-                    ));
-                }
-                Ok(None)
-            })
-        });
-        stream::iter(error).chain(pins).boxed()
+            }
+
+            if count != self.manifest.pins {
+                self.bad_pin(format!(
+                    "it has {count} pins, but {MANIFEST} says {}",
+                    self.manifest.pins
+                ));
+            }
+            Ok(None)
+        })
+        .boxed()
     }
 
     fn files_root(&self) -> BoxFuture<'_, Result<Option<Cid>, ContentError>> {
@@ -653,6 +667,6 @@ impl ImportSource for ExportFolder {
         content: &'a Content,
         counts: &'a ImportCounters,
     ) -> BoxFuture<'a, Result<Vec<Skipped>, ContentError>> {
-        ExportFolder::pour(self, content, counts).boxed()
+        self.store_blocks(content, counts).boxed()
     }
 }

@@ -12,13 +12,13 @@ use bytes::Bytes;
 use data_encoding::BASE32_NOPAD;
 use prost::Message;
 
-use super::{SourceBlock, kubo::RUN_IT, open};
+use super::{SourceBlock, kubo::USE_API_HINT, open};
 use crate::base::{Block, Cid, MAX_BLOCK_BYTES};
 
 /// Key prefix of references, before the multihash.
 const PREFIX: &str = "/filestore/";
 /// Maximum characters of a URL in messages.
-const SHOWN: usize = 300;
+const MAX_URL_CHARS: usize = 300;
 
 /// Where a block's bytes are: Kubo's message `DataObj`.
 #[derive(Clone, PartialEq, Message)]
@@ -37,36 +37,42 @@ pub(super) fn key(cid: &Cid) -> Vec<u8> {
     format!("{PREFIX}{}", BASE32_NOPAD.encode(&cid.hash().to_bytes())).into_bytes()
 }
 
-/// Reads the block that `record` refers to; blocks. `beside` is the parent folder of the repo. URLs
-/// are never fetched.
-pub(super) fn read(cid: &Cid, record: &[u8], beside: &Path) -> SourceBlock {
+/// Reads the block that `record` refers to, with blocking I/O. URLs are never fetched.
+pub(super) fn read(cid: &Cid, record: &[u8], repo_parent: &Path) -> SourceBlock {
     let Reference { path, offset, size } = match Reference::decode(record) {
         Ok(reference) => reference,
         Err(error) => {
-            return SourceBlock::Bad(format!("Kubo's reference to it is damaged: {error}"));
+            return SourceBlock::Bad(format!("invalid filestore reference: {error}"));
         }
     };
+
     if path.starts_with(b"http://") || path.starts_with(b"https://") {
-        let url: String = String::from_utf8_lossy(&path).chars().take(SHOWN).collect();
+        let url: String = String::from_utf8_lossy(&path)
+            .chars()
+            .take(MAX_URL_CHARS)
+            .collect();
         return SourceBlock::Bad(format!(
-            "Kubo has it at {url} alone, which is not fetched from here; {RUN_IT}"
+            "Kubo stores only a reference to {url}, which is not fetched; {USE_API_HINT}"
         ));
     }
     if size > MAX_BLOCK_BYTES as u64 {
         return SourceBlock::Bad(format!(
-            "it is over the {MAX_BLOCK_BYTES} bytes that a block may have"
+            "it exceeds the block size limit of {MAX_BLOCK_BYTES} bytes"
         ));
     }
+
     // `Path::join` with an absolute path would leave the folder.
-    let below = path
+    let start = path
         .iter()
         .position(|byte| *byte != b'/')
         .unwrap_or(path.len());
-    let path = beside.join(OsStr::from_bytes(&path[below..]));
+    let path = repo_parent.join(OsStr::from_bytes(&path[start..]));
+
     let mut data = vec![0; size as usize];
     let read = open(&path).and_then(|file| file.read_exact_at(&mut data, offset));
     // Verified here, so that the message names a changed file.
     let block = read.map(|()| Block::verify(*cid, Bytes::from(data)));
+
     let file = path.display();
     match block {
         Ok(Ok(block)) => SourceBlock::Bytes(block.into_data()),
@@ -77,14 +83,16 @@ pub(super) fn read(cid: &Cid, record: &[u8], beside: &Path) -> SourceBlock {
             ) =>
         {
             SourceBlock::Bad(format!(
-                "Kubo has it in the file {file} alone, which is gone; put it back, and import again"
+                "Kubo stores only a reference to the file {file}, which is missing; restore it, \
+                 then import again"
             ))
         }
         Err(e) if e.kind() != io::ErrorKind::UnexpectedEof => {
             SourceBlock::Bad(format!("{file}: {e}"))
         }
         _ => SourceBlock::Bad(format!(
-            "Kubo has it in the file {file} alone, which has changed; put the old one back, and import again"
+            "Kubo stores only a reference to the file {file}, which has changed; restore the \
+             original, then import again"
         )),
     }
 }

@@ -31,13 +31,14 @@ pub(super) enum ShardFunction {
 
 impl ShardFunction {
     pub fn parse(text: &str) -> Result<ShardFunction, String> {
-        let known = "this program knows prefix, suffix and next-to-last of version 1";
         let unknown = || {
             format!(
-                "its SHARDING says {:?}; {known}",
+                "unsupported shard function {:?} in SHARDING: expected prefix, suffix or \
+                 next-to-last of version 1",
                 text.trim().chars().take(80).collect::<String>()
             )
         };
+
         let (name, width) = text
             .trim()
             .strip_prefix(PREFIX)
@@ -48,6 +49,7 @@ impl ShardFunction {
             .ok()
             .filter(|width| (1..=MAX_WIDTH).contains(width))
             .ok_or_else(unknown)?;
+
         match name {
             "prefix" => Ok(ShardFunction::Prefix(width)),
             "suffix" => Ok(ShardFunction::Suffix(width)),
@@ -87,6 +89,7 @@ impl FlatFs {
         file.take(MAX_SHARDING_BYTES)
             .read_to_string(&mut text)
             .map_err(|e| ContentError::io(&path, e))?;
+
         let shard = ShardFunction::parse(&text).map_err(|reason| TransferError::NotOne {
             dir: dir.into(),
             reason,
@@ -104,7 +107,7 @@ impl FlatFs {
             .join(format!("{key}.data"))
     }
 
-    /// Reads a block's file; blocks.
+    /// Reads a block's file, with blocking I/O.
     pub fn read(&self, cid: &Cid) -> SourceBlock {
         let read = |path: &Path| -> io::Result<Vec<u8>> {
             let mut data = Vec::new();
@@ -113,10 +116,11 @@ impl FlatFs {
                 .read_to_end(&mut data)?;
             Ok(data)
         };
+
         let path = self.path(cid);
         match read(&path) {
             Ok(data) if data.len() > MAX_BLOCK_BYTES => SourceBlock::Bad(format!(
-                "{} is over the {MAX_BLOCK_BYTES} bytes that a block may have",
+                "{} exceeds the block size limit of {MAX_BLOCK_BYTES} bytes",
                 path.display()
             )),
             Ok(data) => SourceBlock::Bytes(data.into()),
@@ -141,10 +145,12 @@ mod tests {
             ("next-to-last/2", "A", "__"),
             ("next-to-last/2", "AB", "_A"),
         ];
+
         for (shard, key, folder) in cases {
             let shard = ShardFunction::parse(&format!("{PREFIX}{shard}\n")).unwrap();
             assert_eq!(shard.folder(key), folder, "{shard:?}");
         }
+
         for bad in [
             "",
             "next-to-last/2",

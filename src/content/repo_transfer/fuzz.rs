@@ -36,6 +36,7 @@ fn index(mut input: Input<'_>) {
     let bit = input.byte() % 8;
     let mut table = leveldb_checksums::with_index(input.0);
     let _ = leveldb_checksums::check_table(&table);
+
     // The footer of 48 bytes has no checksum.
     let blocks = table.len() - 48;
     let first = blocks - input.0.len() - 5;
@@ -60,10 +61,12 @@ fn log(mut input: Input<'_>) {
     if log.is_empty() {
         return;
     }
+
     let at = at % log.len();
     leveldb_checksums::check_log(&log)
         .and_then(|()| leveldb_checksums::check_log(&log[..at]))
         .expect("what was written is read");
+
     log[at] ^= 1 << bit;
     assert!(
         leveldb_checksums::check_log(&log).is_err(),
@@ -74,7 +77,7 @@ fn log(mut input: Input<'_>) {
 /// A pin decoded from Kubo survives a round trip through the pin list.
 fn record(bytes: &[u8]) {
     if let Ok(Some(pin)) = leveldb::decode_pin(bytes) {
-        same(&[pin]);
+        assert_round_trip(&[pin]);
     }
 }
 
@@ -86,6 +89,7 @@ fn rule(text: &str) {
     let (ShardFunction::Prefix(width)
     | ShardFunction::Suffix(width)
     | ShardFunction::NextToLast(width)) = rule;
+
     for key in [
         "",
         "C",
@@ -132,7 +136,7 @@ fn identity(settings: &[u8]) {
 
 fn pins(lines: &[u8]) {
     if let Ok(pins) = read(lines) {
-        same(&pins);
+        assert_round_trip(&pins);
     }
 }
 
@@ -141,7 +145,7 @@ fn read(lines: &[u8]) -> Result<Vec<Pin>, ContentError> {
 }
 
 /// Checks that pins survive a round trip as lines of valid length.
-fn same(pins: &[Pin]) {
+fn assert_round_trip(pins: &[Pin]) {
     let mut lines = Vec::new();
     for pin in pins {
         let line = serde_json::to_vec(&PinRow::from(pin)).expect("plain data becomes JSON");

@@ -22,7 +22,7 @@ use crate::{
 /// Concurrent block requests.
 const CONCURRENT_FETCHES: usize = 32;
 /// Pins that are imported together and share one sync.
-const BATCH: usize = 256;
+const BATCH_PINS: usize = 256;
 /// Blocks above this size are hashed on a blocking thread.
 const INLINE_HASH_BYTES: usize = 16 * 1024;
 /// Interval of progress events.
@@ -49,7 +49,7 @@ impl BlockFailure {
 
 struct Importer {
     content: Content,
-    origin: Arc<dyn ImportSource>,
+    source: Arc<dyn ImportSource>,
     counts: ImportCounters,
     sender: Sender<ImportEvent>,
     /// Shared by all roots, so that a DAG that was copied completely is not visited again.
@@ -58,40 +58,44 @@ struct Importer {
 
 pub(super) async fn run(
     content: Content,
-    origin: Arc<dyn ImportSource>,
+    source: Arc<dyn ImportSource>,
     files: FilesImport,
     sender: Sender<ImportEvent>,
 ) -> Result<(), ContentError> {
     // Protects imported blocks from garbage collection until their root is recorded.
     let _adding = content.repo().blocks().adding();
+
     let counts = ImportCounters::default();
     let progress = sender.clone();
     let counted = counts.clone();
     let importer = Importer {
         content,
-        origin,
+        source,
         counts,
         sender,
         links: LinkWalk::new(Repeats::SkipQueued),
     };
-    let mut work = Box::pin(importer.all(files));
+    let mut work = Box::pin(importer.execute(files));
+
     let mut tick = tokio::time::interval(PROGRESS_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
             done = &mut work => return done.map_err(explain_limit),
             // Dropped when the queue is full; the next event has newer counts.
-            _ = tick.tick() => drop(progress.try_send(Ok(ImportEvent::Progress(counted.snapshot(None))))),
+            _ = tick.tick() => {
+                let _ = progress.try_send(Ok(ImportEvent::Progress(counted.snapshot(None))));
+            }
         }
     }
 }
 
 impl Importer {
-    async fn all(mut self, files: FilesImport) -> Result<(), ContentError> {
+    async fn execute(mut self, files: FilesImport) -> Result<(), ContentError> {
         let root = match files {
             FilesImport::No => None,
             _ => self
-                .origin
+                .source
                 .files_root()
                 .await?
                 .filter(|root| root != empty_dir().cid()),
@@ -100,33 +104,38 @@ impl Importer {
         if let Some(root) = &root {
             self.check_files_target(root, &files).await?;
         }
+
         self.content.repo().blocks().check_archive().await;
-        for left in self.origin.left().await? {
-            self.report_skipped(left).await?;
+        for skipped in self.source.left().await? {
+            self.report_skipped(skipped).await?;
         }
+
         let mut spool = PinSpool::new(&self.content.repo().scratch()?)?;
-        let origin = self.origin.clone();
-        let mut pins = origin.pins();
+        let source = self.source.clone();
+        let mut pins = source.pins();
         while let Some(pin) = pins.try_next().await? {
             spool.push(&pin)?;
             self.counts.0.pins.store(spool.count(), Ordering::Relaxed);
         }
         drop(pins);
-        for left in origin.pour(&self.content, &self.counts).await? {
-            self.report_skipped(left).await?;
+
+        for skipped in source.pour(&self.content, &self.counts).await? {
+            self.report_skipped(skipped).await?;
         }
         let mut rows = spool.read()?;
         loop {
-            let page = rows.page(BATCH)?;
+            let page = rows.page(BATCH_PINS)?;
             if page.is_empty() {
                 break;
             }
-            self.pins(page).await?;
+            self.import_pins(page).await?;
         }
+
         let root = match root {
             Some(root) => self.import_files(root, files).await?,
             None => None,
         };
+
         // Also syncs blocks that no root reaches.
         self.content.repo().blocks().sync().await?;
         self.sender
@@ -135,16 +144,16 @@ impl Importer {
             .map_err(stream_closed)
     }
 
-    async fn report_skipped(&self, left: Skipped) -> Result<(), ContentError> {
+    async fn report_skipped(&self, skipped: Skipped) -> Result<(), ContentError> {
         self.counts.0.left_behind.fetch_add(1, Ordering::Relaxed);
         self.sender
-            .send(Ok(ImportEvent::LeftBehind(left)))
+            .send(Ok(ImportEvent::LeftBehind(skipped)))
             .await
             .map_err(stream_closed)
     }
 
     /// Imports a batch of pins: their blocks, one sync, then the pins.
-    async fn pins(&mut self, page: Vec<Pin>) -> Result<(), ContentError> {
+    async fn import_pins(&mut self, page: Vec<Pin>) -> Result<(), ContentError> {
         let mut new = Vec::with_capacity(page.len());
         let mut known = Vec::new();
         for pin in page {
@@ -155,26 +164,31 @@ impl Importer {
         }
 
         // A tier may have lost blocks of the pins that are here already.
-        let (known, unrepaired) = match self.content.repo().blocks().has_archive() {
-            true => self.blocks_of(known).await?,
-            false => (known, Vec::new()),
+        let (known, unrepaired) = if self.content.repo().blocks().has_archive() {
+            self.copy_dags(known).await?
+        } else {
+            (known, Vec::new())
         };
         self.counts
             .0
             .pins_here
             .fetch_add(known.len() as u64, Ordering::Relaxed);
 
-        let kept = self.content.repo().pins().clone();
+        let pin_store = self.content.repo().pins().clone();
         // Protects the blocks of these pins from running garbage collections.
-        let _under_way: Vec<_> = new.iter().map(|pin| kept.under_way(&pin.cid)).collect();
-        let (complete, incomplete) = self.blocks_of(new).await?;
+        let _under_way: Vec<_> = new
+            .iter()
+            .map(|pin| pin_store.under_way(&pin.cid))
+            .collect();
+        let (complete, incomplete) = self.copy_dags(new).await?;
         self.content.repo().blocks().sync().await?;
+
         // Concurrently, so that they share syncs.
         let added = stream::iter(complete).map(|pin| {
-            let kept = kept.clone();
+            let pin_store = pin_store.clone();
             let content = self.content.clone();
             async move {
-                match kept.add(&pin.cid, pin.kind, pin.name).await {
+                match pin_store.add(&pin.cid, pin.kind, pin.name).await {
                     // Another caller has pinned it recursively meanwhile, which includes this pin.
                     Ok(_) | Err(StoreError::PinnedRecursively { .. }) => {
                         content.announce(&pin.cid).await
@@ -184,10 +198,11 @@ impl Importer {
                 Ok(())
             }
         });
-        let mut added = added.buffer_unordered(BATCH);
+        let mut added = added.buffer_unordered(BATCH_PINS);
         while added.try_next().await?.is_some() {
             self.counts.0.pins_brought.fetch_add(1, Ordering::Relaxed);
         }
+
         for (pin, failure) in incomplete.into_iter().chain(unrepaired) {
             let reason = format!("block {}: {}", failure.cid, failure.reason);
             self.report_skipped(Skipped {
@@ -202,20 +217,21 @@ impl Importer {
 
     /// The pin to record; `None` when an existing pin covers it. An existing name is kept.
     fn merge_pin(&self, mut pin: Pin) -> Result<Option<Pin>, ContentError> {
-        let Some(here) = self.content.repo().pins().get(&pin.cid)? else {
+        let Some(existing) = self.content.repo().pins().get(&pin.cid)? else {
             return Ok(Some(pin));
         };
-        if here.kind == PinKind::Recursive {
+
+        if existing.kind == PinKind::Recursive {
             pin.kind = PinKind::Recursive;
         }
-        let same = here.kind == pin.kind && (pin.name.is_none() || here.name.is_some());
-        pin.name = here.name.or(pin.name);
+        let same = existing.kind == pin.kind && (pin.name.is_none() || existing.name.is_some());
+        pin.name = existing.name.or(pin.name);
         Ok((!same).then_some(pin))
     }
 
     /// Copies the DAGs of these pins; returns the complete ones, and the others with the failed
     /// block.
-    async fn blocks_of(
+    async fn copy_dags(
         &mut self,
         pins: Vec<Pin>,
     ) -> Result<(Vec<Pin>, Vec<(Pin, BlockFailure)>), ContentError> {
@@ -230,11 +246,13 @@ impl Importer {
                 Err(failure) => incomplete.push((pin, failure)),
             }
         }
+
         let roots: Vec<Cid> = recursive.iter().map(|pin| pin.cid).collect();
         if self.walk(&roots, false).await?.is_ok() {
             complete.extend(recursive);
             return Ok((complete, incomplete));
         }
+
         // At least one is incomplete: try each alone. `walk` has reset `links`, as visited DAGs may
         // be incomplete.
         for pin in recursive {
@@ -255,10 +273,11 @@ impl Importer {
     ) -> Result<Result<(), BlockFailure>, ContentError> {
         self.links.follow(roots)?;
         let content = self.content.clone();
-        let origin = self.origin.clone();
+        let source = self.source.clone();
         let counts = self.counts.clone();
         let mut running = FuturesUnordered::new();
-        let visit = |cid, ()| copy_and_link(&content, &*origin, &counts, cid);
+        let visit = |cid, ()| copy_and_link(&content, &*source, &counts, cid);
+
         loop {
             let Some(copied) = self
                 .links
@@ -299,17 +318,19 @@ impl Importer {
             self.counts.0.blocks_here.fetch_add(1, Ordering::Relaxed);
             return Ok(Ok(()));
         }
-        let data = match self.origin.block(cid).await? {
+
+        let data = match self.source.block(cid).await? {
             SourceBlock::Bytes(data) => data,
             SourceBlock::Missing if cid == *empty_dir().cid() => empty_dir().data().clone(),
             other => return Ok(Err(failure(cid, other))),
         };
+
         let bytes = data.len() as u64;
-        let made = Block::verify(cid, data).and_then(|block| {
+        let verified = Block::verify(cid, data).and_then(|block| {
             let links = dag::links(block.cid(), block.data()).ok();
             dag::with_links(block, links)
         });
-        match made {
+        match verified {
             Ok(new) => {
                 blocks.put(vec![new]).await?;
                 self.counts.count_block(bytes);
@@ -326,16 +347,16 @@ impl Importer {
         files: &FilesImport,
     ) -> Result<(), ContentError> {
         let tree = self.content.files();
-        let here = tree.root()?;
+        let existing = tree.root()?;
         match files {
-            FilesImport::AsRoot if here != *empty_dir().cid() && here != *root => {
+            FilesImport::AsRoot if existing != *empty_dir().cid() && existing != *root => {
                 Err(TransferError::FilesHere {
                     theirs: Box::new(*root),
                 }
                 .into())
             }
             FilesImport::Into(path) => match tree.stat(&path.to_string(), false).await {
-                Ok(there) if there.cid != *root => Err(TransferError::FilesTaken {
+                Ok(target) if target.cid != *root => Err(TransferError::FilesTaken {
                     path: path.to_string(),
                 }
                 .into()),
@@ -354,20 +375,23 @@ impl Importer {
     ) -> Result<Option<Cid>, ContentError> {
         let _under_way = self.content.repo().pins().under_way(&root);
         if let Err(failure) = self.copy_block(root).await? {
-            let left = Skipped {
+            let skipped = Skipped {
                 what: "files".into(),
                 name: root.to_string(),
                 reason: failure.reason,
             };
-            self.report_skipped(left).await?;
+            self.report_skipped(skipped).await?;
             return Ok(None);
         }
+
         self.links = LinkWalk::new(Repeats::SkipQueued);
         if let Err(failure) = self.walk(&[root], true).await? {
             return Err(DagError::malformed("files tree", failure.reason).into());
         }
+
         let _cached = self.content.store_cached(root).await?;
         self.content.repo().blocks().sync().await?;
+
         let tree = self.content.files();
         match files {
             // The local tree may have changed since the first check.
@@ -407,6 +431,7 @@ async fn copy_tree(tree: &Mfs, root: Cid, path: &FilesPath) -> Result<(), Conten
     {
         return Ok(());
     }
+
     let options = CpOptions {
         parents: true,
         ..CpOptions::default()
@@ -418,7 +443,7 @@ async fn copy_tree(tree: &Mfs, root: Cid, path: &FilesPath) -> Result<(), Conten
 /// Copies a block unless it is stored, and returns its links or the reason for a failure.
 async fn copy_and_link(
     content: &Content,
-    origin: &dyn ImportSource,
+    source: &dyn ImportSource,
     counts: &ImportCounters,
     cid: Cid,
 ) -> Result<Result<Vec<Cid>, BlockFailure>, ContentError> {
@@ -426,6 +451,7 @@ async fn copy_and_link(
     if let Err(error) = cid::admit(&cid) {
         return Ok(Err(BlockFailure::bad(cid, error)));
     }
+
     blocks.claim(&cid);
     let is_trusted = !blocks.is_in_doubt(&cid).await?;
     if is_trusted && let Some(links) = blocks.links(&cid).await? {
@@ -437,11 +463,13 @@ async fn copy_and_link(
         counts.0.blocks_here.fetch_add(1, Ordering::Relaxed);
         return Ok(dag::links(&cid, &data).map_err(|error| BlockFailure::bad(cid, error)));
     }
-    let data = match origin.block(cid).await? {
+
+    let data = match source.block(cid).await? {
         SourceBlock::Bytes(data) => data,
         SourceBlock::Missing if cid == *empty_dir().cid() => empty_dir().data().clone(),
         other => return Ok(Err(failure(cid, other))),
     };
+
     let bytes = data.len();
     let check = move || -> Result<LinkedBlock, DagError> {
         let block = Block::verify(cid, data)?;
@@ -450,12 +478,14 @@ async fn copy_and_link(
             block,
         })
     };
-    let checked = match bytes > INLINE_HASH_BYTES {
-        true => crate::base::spawn_blocking(check)
+    let checked = if bytes > INLINE_HASH_BYTES {
+        crate::base::spawn_blocking(check)
             .await
-            .map_err(ContentError::joined)?,
-        false => check(),
+            .map_err(ContentError::joined)?
+    } else {
+        check()
     };
+
     match checked {
         Ok(new) => {
             let links = new.links.clone();
@@ -472,7 +502,7 @@ fn failure(cid: Cid, block: SourceBlock) -> BlockFailure {
         SourceBlock::Bad(reason) => BlockFailure::bad(cid, reason),
         SourceBlock::Missing | SourceBlock::Bytes(_) => BlockFailure {
             cid,
-            reason: "it is not there".into(),
+            reason: "not found in the source".into(),
             missing: true,
         },
     }

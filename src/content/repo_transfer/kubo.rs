@@ -36,7 +36,10 @@ const MAX_SMALL_BYTES: u64 = 1 << 20;
 /// known.
 const VERSIONS: std::ops::RangeInclusive<u32> = 12..=18;
 /// The advice for an unsupported datastore.
-pub(super) const RUN_IT: &str = "run Kubo on it, and import from its API: --from-kubo ADDRESS";
+pub(super) const USE_API_HINT: &str =
+    "start Kubo on the repo and import from its API with `--from-kubo ADDRESS`";
+const NOT_A_REPO: &str =
+    "it has no datastore_spec; expected the folder of a Kubo repo, such as ~/.ipfs";
 
 /// The folder of a Kubo repo.
 pub struct KuboFolder {
@@ -66,7 +69,7 @@ fn read_small_file(path: &Path) -> Result<Option<Vec<u8>>, ContentError> {
     }
 }
 
-fn not_one(dir: &Path, reason: impl Into<String>) -> ContentError {
+fn unusable(dir: &Path, reason: impl Into<String>) -> ContentError {
     TransferError::NotOne {
         dir: dir.into(),
         reason: reason.into(),
@@ -82,6 +85,7 @@ fn lock(dir: &Path) -> Result<Option<File>, ContentError> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(ContentError::io(path, e)),
     };
+
     match fcntl_lock(&file, FlockOperation::NonBlockingLockShared) {
         Ok(()) => Ok(Some(file)),
         Err(rustix::io::Errno::AGAIN | rustix::io::Errno::ACCESS) => {
@@ -94,34 +98,43 @@ fn lock(dir: &Path) -> Result<Option<File>, ContentError> {
 /// The folders of the block store and the LevelDB, as in its `datastore_spec`.
 pub(super) fn datastore_paths(dir: &Path, spec: &[u8]) -> Result<(PathBuf, PathBuf), ContentError> {
     let spec: Value = serde_json::from_slice(spec)
-        .map_err(|e| not_one(dir, format!("its datastore_spec: {e}")))?;
+        .map_err(|e| unusable(dir, format!("invalid datastore_spec: {e}")))?;
     let mounts = match spec["type"].as_str() {
         Some("mount") => spec["mounts"].as_array().cloned().unwrap_or_default(),
         other => {
             let kind = other.unwrap_or("unknown");
-            return Err(not_one(
+            return Err(unusable(
                 dir,
-                format!("its datastore is {kind:?}, not flatfs with leveldb; {RUN_IT}"),
+                format!("its datastore is {kind:?}, not flatfs with leveldb; {USE_API_HINT}"),
             ));
         }
     };
-    let find = |at: &str, kind: &str| -> Result<PathBuf, ContentError> {
-        let mount = mounts.iter().find(|mount| mount["mountpoint"] == at);
+
+    let find = |mountpoint: &str, kind: &str| -> Result<PathBuf, ContentError> {
+        let mount = mounts
+            .iter()
+            .find(|mount| mount["mountpoint"] == mountpoint);
         let found = mount
             .and_then(|mount| mount["type"].as_str())
             .unwrap_or("nothing");
         if found != kind {
-            return Err(not_one(
+            return Err(unusable(
                 dir,
-                format!("its datastore at {at} is {found:?}, not {kind:?}; {RUN_IT}"),
+                format!("its datastore at {mountpoint} is {found:?}, not {kind:?}; {USE_API_HINT}"),
             ));
         }
+
         let path = mount
             .and_then(|mount| mount["path"].as_str())
             .filter(|path| !path.is_empty());
-        path.map(|path| dir.join(path))
-            .ok_or_else(|| not_one(dir, format!("its datastore_spec has no path for {at}")))
+        path.map(|path| dir.join(path)).ok_or_else(|| {
+            unusable(
+                dir,
+                format!("its datastore_spec has no path for {mountpoint}"),
+            )
+        })
     };
+
     Ok((find("/blocks", "flatfs")?, find("/", "levelds")?))
 }
 
@@ -131,28 +144,25 @@ impl KuboFolder {
         let dir = dir.to_owned();
         let task = crate::base::spawn_blocking(move || {
             let Some(spec) = read_small_file(&dir.join("datastore_spec"))? else {
-                return Err(not_one(
-                    &dir,
-                    "it has no datastore_spec; name the folder of a Kubo repo, such as ~/.ipfs",
-                ));
+                return Err(unusable(&dir, NOT_A_REPO));
             };
             let (blocks, datastore) = datastore_paths(&dir, &spec)?;
+
             let version = read_small_file(&dir.join("version"))?.unwrap_or_default();
             let version = String::from_utf8_lossy(&version).trim().to_owned();
             if !version
                 .parse()
                 .is_ok_and(|version: u32| VERSIONS.contains(&version))
             {
-                let least = VERSIONS.start();
-                let most = VERSIONS.end();
-                let known = format!(
-                    "it is a Kubo repo of version {version:?}, and {least} to {most} are known"
+                let reason = format!(
+                    "unsupported Kubo repo version {version:?}, expected {} to {}; run \
+                 `ipfs repo migrate`, or {USE_API_HINT}",
+                    VERSIONS.start(),
+                    VERSIONS.end()
                 );
-                return Err(not_one(
-                    &dir,
-                    format!("{known}; bring it there with 'ipfs repo migrate', or {RUN_IT}"),
-                ));
+                return Err(unusable(&dir, reason));
             }
+
             let lock = lock(&dir)?;
             let blocks = FlatFs::open(&blocks)?;
             let datastore = Arc::new(Datastore::copy(&datastore, &scratch)?);
@@ -200,6 +210,7 @@ impl ImportSource for KuboFolder {
             if !matches!(stored, SourceBlock::Missing) {
                 return Ok(stored);
             }
+
             let Some(record) = self.datastore.row(filestore::key(&cid)).await? else {
                 return Ok(SourceBlock::Missing);
             };
@@ -216,14 +227,15 @@ impl ImportSource for KuboFolder {
             if self.keys_taken {
                 return Ok(Vec::new());
             }
-            let (keys, mut left) = KuboKeys {
+
+            let (keys, mut skipped) = KuboKeys {
                 dir: self.dir.clone(),
             }
             .named()?;
-            left.extend(skipped_keys(
+            skipped.extend(skipped_keys(
                 keys.into_iter().map(|(name, _)| name).collect(),
             ));
-            Ok(left)
+            Ok(skipped)
         }
         .boxed()
     }
@@ -241,10 +253,7 @@ impl KuboKeys {
     /// The keys of the repo in `dir`; anything but a Kubo repo is refused.
     pub fn open(dir: &Path) -> Result<KuboKeys, ContentError> {
         if read_small_file(&dir.join("datastore_spec"))?.is_none() {
-            return Err(not_one(
-                dir,
-                "it has no datastore_spec; name the folder of a Kubo repo, such as ~/.ipfs",
-            ));
+            return Err(unusable(dir, NOT_A_REPO));
         }
         Ok(KuboKeys { dir: dir.into() })
     }
@@ -258,8 +267,9 @@ impl KuboKeys {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok((Vec::new(), Vec::new())),
             Err(e) => return Err(ContentError::io(dir, e)),
         };
+
         let mut keys = Vec::new();
-        let mut left = Vec::new();
+        let mut skipped = Vec::new();
         for entry in entries {
             let path = entry.map_err(|e| ContentError::io(&dir, e))?.path();
             let file = path
@@ -273,8 +283,9 @@ impl KuboKeys {
                     .ok()?;
                 String::from_utf8(name).ok()
             });
+
             let read = || {
-                let name = name.clone().ok_or("its file is not named like a key's")?;
+                let name = name.clone().ok_or("invalid name for a key file")?;
                 check_key_name(&name).map_err(|e| e.to_string())?;
                 let bytes = read_small_file(&path)
                     .map_err(|e| e.to_string())?
@@ -284,15 +295,16 @@ impl KuboKeys {
             };
             match read() {
                 Ok(key) => keys.push(key),
-                Err(reason) => left.push(Skipped {
+                Err(reason) => skipped.push(Skipped {
                     what: "key".into(),
                     name: name.clone().unwrap_or(file),
                     reason,
                 }),
             }
         }
+
         keys.sort_by(|a, b| a.0.cmp(&b.0));
-        Ok((keys, left))
+        Ok((keys, skipped))
     }
 
     /// The node's own key.
@@ -302,7 +314,7 @@ impl KuboKeys {
             .ok_or_else(|| "the file is missing".to_owned())
             .and_then(|text| identity_from_config(&text));
         key.map_err(|reason| {
-            not_one(
+            unusable(
                 &self.dir,
                 format!("its config has no identity to import: {reason}"),
             )
@@ -317,12 +329,14 @@ pub(super) fn identity_from_config(settings: &[u8]) -> Result<Keypair, String> {
     struct Settings {
         identity: Identity,
     }
+
     #[derive(Deserialize)]
     #[serde(rename_all = "PascalCase")]
     struct Identity {
         #[serde(default)]
         priv_key: String,
     }
+
     let settings: Settings = serde_json::from_slice(settings).map_err(|e| e.to_string())?;
     let bytes = BASE64
         .decode(settings.identity.priv_key.as_bytes())

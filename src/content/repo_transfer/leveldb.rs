@@ -37,7 +37,7 @@ const MAX_FILE_BYTES: u64 = 256 << 20;
 const DATA_EXTENSIONS: [&str; 3] = ["ldb", "sst", "log"];
 
 /// Queue length of the datastore's thread.
-const QUEUE: usize = 64;
+const QUEUE_LENGTH: usize = 64;
 
 /// A job for the datastore's thread. It receives the database, or the reason why it could not be
 /// opened.
@@ -62,14 +62,15 @@ struct Record {
 }
 
 impl Datastore {
-    /// Copies the datastore in `dir` to a new folder in `scratch`; blocks.
+    /// Copies the datastore in `dir` to a new folder in `scratch`, with blocking I/O.
     pub fn copy(dir: &Path, scratch: &Path) -> Result<Datastore, ContentError> {
         let copy = tempfile::Builder::new()
             .prefix("import-")
             .tempdir_in(scratch);
         let copy = copy.map_err(|e| ContentError::io(scratch, e))?;
+
         let entries = fs::read_dir(dir).map_err(|e| ContentError::io(dir, e))?;
-        let mut current = false;
+        let mut has_current = false;
         for entry in entries {
             let path = entry.map_err(|e| ContentError::io(dir, e))?.path();
             let Some(name) = path.file_name().and_then(|name| name.to_str()) else {
@@ -79,13 +80,14 @@ impl Datastore {
                 .extension()
                 .and_then(|extension| extension.to_str())
                 .unwrap_or_default();
-            current |= name == "CURRENT";
+            has_current |= name == "CURRENT";
             if name != "CURRENT"
                 && !name.starts_with("MANIFEST-")
                 && !DATA_EXTENSIONS.contains(&extension)
             {
                 continue;
             }
+
             let error = |e| ContentError::io(&path, e);
             let file = open(&path).map_err(error)?;
             if file.metadata().map_err(error)?.len() > MAX_FILE_BYTES {
@@ -98,6 +100,7 @@ impl Datastore {
             file.take(MAX_FILE_BYTES)
                 .read_to_end(&mut bytes)
                 .map_err(error)?;
+
             let checked = match extension {
                 "ldb" | "sst" => leveldb_checksums::check_table(&bytes),
                 _ if name == "CURRENT" => Ok(()),
@@ -107,14 +110,16 @@ impl Datastore {
             fs::write(copy.path().join(name), bytes)
                 .map_err(|e| ContentError::io(copy.path(), e))?;
         }
-        if !current {
-            let reason = "it has no file CURRENT, so that it is no LevelDB".into();
+
+        if !has_current {
+            let reason = "it is not a LevelDB: the file CURRENT is missing".into();
             return Err(TransferError::NotOne {
                 dir: dir.into(),
                 reason,
             }
             .into());
         }
+
         Ok(Datastore {
             original: dir.into(),
             copy: Arc::new(copy),
@@ -124,7 +129,7 @@ impl Datastore {
 
     fn damaged(original: &Path, reason: impl ToString) -> ContentError {
         let reason = format!(
-            "{}; start Kubo on it, which repairs what can be, then import again",
+            "{}; start Kubo on the repo to let it repair the datastore, then import again",
             reason.to_string()
         );
         TransferError::NotOne {
@@ -136,7 +141,7 @@ impl Datastore {
 
     fn thread(&self) -> &mpsc::Sender<Job> {
         self.thread.get_or_init(|| {
-            let (sender, mut waiting) = mpsc::channel::<Job>(QUEUE);
+            let (sender, mut jobs) = mpsc::channel::<Job>(QUEUE_LENGTH);
             let copy = Arc::clone(&self.copy);
             crate::base::spawn_blocking(move || {
                 let options = Options {
@@ -144,7 +149,7 @@ impl Datastore {
                     ..Options::default()
                 };
                 let mut db = DB::open(copy.path(), options).map_err(|e| e.to_string());
-                while let Some(job) = waiting.blocking_recv() {
+                while let Some(job) = jobs.blocking_recv() {
                     job(db.as_mut().map_err(|reason| &**reason));
                 }
             });
@@ -165,6 +170,7 @@ impl Datastore {
                 .and_then(|db| job(db, &original));
             drop(done.send(result));
         });
+
         // After a panic both the send and the receive fail.
         let _ = self.thread().send(job).await;
         outcome
@@ -186,7 +192,7 @@ impl Datastore {
             };
             cid::from_bytes(&bytes)
                 .map(Some)
-                .map_err(|e| Self::damaged(original, format!("the files tree's root: {e}")))
+                .map_err(|e| Self::damaged(original, format!("invalid files root: {e}")))
         })
         .await
     }
@@ -201,6 +207,7 @@ impl Datastore {
             let broken = |e: rusty_leveldb::Status| Self::damaged(original, e);
             let mut recursive = 0u64;
             let mut direct = 0u64;
+
             let mut rows = db.new_iter().map_err(broken)?;
             for_each_row(&mut rows, PINS, |_, value| {
                 let Some(pin) =
@@ -215,6 +222,7 @@ impl Datastore {
                 // A dropped receiver ends the iteration without an error.
                 Ok(sender.blocking_send(Ok(pin)).is_ok())
             })?;
+
             // After a crash Kubo rebuilds its index at the next start; until then it is not
             // reliable.
             if db.get(DIRTY).is_some_and(|flag| flag.first() == Some(&1)) {
@@ -230,7 +238,7 @@ impl Datastore {
                 if listed != found {
                     return Err(Self::damaged(
                         original,
-                        format!("{found} pins can be read, and its index has {listed}"),
+                        format!("{found} pins can be read, but the index has {listed}"),
                     ));
                 }
             }
@@ -262,8 +270,9 @@ fn for_each_row(
 /// Decodes a pin record; `None` for kinds other than recursive and direct.
 pub(super) fn decode_pin(bytes: &[u8]) -> Result<Option<Pin>, String> {
     let record: Record = cbor::from_slice(bytes, MAX_RECORD_BYTES)
-        .map_err(|e| format!("the record of a pin: {e}"))?;
-    let cid = cid::from_bytes(&record.cid).map_err(|e| format!("the record of a pin: {e}"))?;
+        .map_err(|e| format!("invalid pin record: {e}"))?;
+    let cid = cid::from_bytes(&record.cid).map_err(|e| format!("invalid pin record: {e}"))?;
+
     let kind = match record.mode {
         0 => PinKind::Recursive,
         1 => PinKind::Direct,
@@ -313,6 +322,7 @@ mod tests {
     async fn damaged_files_never_lose_a_pin_silently() {
         let dir = unpacked();
         assert_eq!(pins(dir.path()).await.unwrap(), 5);
+
         let mut noticed = 0;
         let mut tried = 0;
         for entry in fs::read_dir(dir.path().join("kubo/datastore")).unwrap() {
@@ -330,6 +340,7 @@ mod tests {
             }
             fs::write(&path, bytes).unwrap();
         }
+
         assert!(noticed * 5 > tried * 3, "{noticed} of {tried}");
         assert_eq!(pins(dir.path()).await.unwrap(), 5);
     }
@@ -352,6 +363,7 @@ mod tests {
                 .to_string()
                 .contains("longer")
         );
+
         fs::remove_file(&log).unwrap();
         assert!(Command::new("mkfifo").arg(&log).status().unwrap().success());
         assert!(
@@ -359,7 +371,7 @@ mod tests {
                 .await
                 .unwrap_err()
                 .to_string()
-                .contains("no file")
+                .contains("not a regular file")
         );
     }
 
@@ -373,6 +385,7 @@ mod tests {
                 .to_bytes(),
         );
         record.extend([0x64, b'm', b'o', b'd', b'e', 0]);
+
         assert_eq!(
             decode_pin(&record).unwrap().unwrap().kind,
             PinKind::Recursive

@@ -8,6 +8,8 @@
 
 /// Bytes of the footer: two block handles, padding and the magic number.
 const FOOTER_BYTES: usize = 48;
+/// Where the magic number begins in the footer.
+const MAGIC_OFFSET: usize = 40;
 const MAGIC: u64 = 0xdb47_7524_8b80_fb57;
 /// Block trailer: compression and checksum.
 const TRAILER_BYTES: usize = 5;
@@ -18,44 +20,57 @@ const LOG_BLOCK_BYTES: usize = 32 * 1024;
 /// Record header: checksum, length and type.
 const RECORD_HEADER_BYTES: usize = 7;
 
+const TRUNCATED_INDEX: &str = "the table's index is truncated";
+
+/// The location of a block in a table, without its trailer.
+#[derive(Clone, Copy)]
+struct BlockHandle {
+    offset: usize,
+    len: usize,
+}
+
 /// Verifies every block of a table; the error says which check failed.
 pub(super) fn check_table(table: &[u8]) -> Result<(), String> {
     let footer = table
         .len()
         .checked_sub(FOOTER_BYTES)
         .map(|at| &table[at..])
-        .ok_or("it is cut off")?;
-    if footer[40..] != MAGIC.to_le_bytes() {
-        return Err("it does not end like a table".into());
+        .ok_or("the table is truncated")?;
+    if footer[MAGIC_OFFSET..] != MAGIC.to_le_bytes() {
+        return Err("the table has an invalid magic number".into());
     }
-    let mut rest = &footer[..40];
+
+    let mut rest = &footer[..MAGIC_OFFSET];
     let meta = read_handle(&mut rest)?;
     let index = read_handle(&mut rest)?;
     block(table, meta)?;
     let index = block(table, index)?;
+
     // The index has entries, restart offsets, and the number of restarts.
     let count = index
         .last_chunk()
         .map(|count| u32::from_le_bytes(*count) as usize)
-        .ok_or("its index is cut off")?;
+        .ok_or(TRUNCATED_INDEX)?;
     let entries = count
         .checked_mul(4)
         .and_then(|bytes| index.len().checked_sub(bytes.checked_add(4)?));
-    let mut rest = &index[..entries.ok_or("its index is cut off")?];
+    let mut rest = &index[..entries.ok_or(TRUNCATED_INDEX)?];
+
     let mut end = 0;
     while !rest.is_empty() {
         let _shared = varint(&mut rest)?;
-        let own = varint(&mut rest)?;
+        let unshared = varint(&mut rest)?;
         let value = varint(&mut rest)?;
-        take(&mut rest, own)?;
+        take(&mut rest, unshared)?;
         let mut value = take(&mut rest, value)?;
-        let at = read_handle(&mut value)?;
+        let handle = read_handle(&mut value)?;
+
         // Blocks are stored in index order. This also bounds the work on a malicious index that
         // repeats a block.
-        if at.0 < end {
-            return Err("its blocks do not lie in their order".into());
+        if handle.offset < end {
+            return Err("the table's blocks are out of order".into());
         }
-        end = at.0 + block(table, at)?.len() + TRAILER_BYTES;
+        end = handle.offset + block(table, handle)?.len() + TRAILER_BYTES;
     }
     Ok(())
 }
@@ -72,11 +87,11 @@ pub(super) fn check_log(log: &[u8]) -> Result<(), String> {
             let len = usize::from(u16::from_le_bytes([low, high]));
             let sum = crc32c::crc32c(&[kind]);
             rest = match body.split_at_checked(len) {
-                Some((data, left)) if masked(crc32c::crc32c_append(sum, data)) == stored => left,
+                Some((data, tail)) if masked(crc32c::crc32c_append(sum, data)) == stored => tail,
                 None if block.len() < LOG_BLOCK_BYTES && !prefix_matches(body, sum, stored) => {
                     return Ok(());
                 }
-                _ => return Err("a record of it does not have its checksum".into()),
+                _ => return Err("checksum mismatch in a log record".into()),
             };
         }
     }
@@ -98,43 +113,47 @@ fn masked(sum: u32) -> u32 {
 }
 
 /// A block's bytes, if its checksum is valid.
-fn block(table: &[u8], (at, len): (usize, usize)) -> Result<&[u8], String> {
-    let whole = at
+fn block(table: &[u8], BlockHandle { offset, len }: BlockHandle) -> Result<&[u8], String> {
+    let whole = offset
         .checked_add(len)
-        .and_then(|end| table.get(at..end.checked_add(TRAILER_BYTES)?));
-    let whole = whole.ok_or("it says of a block that it lies behind its end")?;
+        .and_then(|end| table.get(offset..end.checked_add(TRAILER_BYTES)?));
+    let whole = whole.ok_or("a block extends past the end of the table")?;
+
     let (body, sum) = whole.split_at(len + 1);
     let stored = u32::from_le_bytes(sum.try_into().expect("a trailer is a byte and a checksum"));
     if stored != masked(crc32c::crc32c(body)) {
-        return Err(format!("the block at byte {at} does not have its checksum"));
+        return Err(format!("checksum mismatch in the block at byte {offset}"));
     }
     if body[len] != 0 {
-        return Err("it is compressed, which Kubo's is not".into());
+        return Err("compressed tables are not supported".into());
     }
     Ok(&body[..len])
 }
 
-fn read_handle(rest: &mut &[u8]) -> Result<(usize, usize), String> {
-    Ok((varint(rest)?, varint(rest)?))
+fn read_handle(rest: &mut &[u8]) -> Result<BlockHandle, String> {
+    Ok(BlockHandle {
+        offset: varint(rest)?,
+        len: varint(rest)?,
+    })
 }
 
 fn take<'a>(rest: &mut &'a [u8], len: usize) -> Result<&'a [u8], String> {
-    let (taken, left) = rest.split_at_checked(len).ok_or("its index is cut off")?;
-    *rest = left;
+    let (taken, tail) = rest.split_at_checked(len).ok_or(TRUNCATED_INDEX)?;
+    *rest = tail;
     Ok(taken)
 }
 
 fn varint(rest: &mut &[u8]) -> Result<usize, String> {
     let mut value = 0u64;
     for shift in (0..63).step_by(7) {
-        let (byte, left) = rest.split_first().ok_or("a number in it is cut off")?;
-        *rest = left;
+        let (byte, tail) = rest.split_first().ok_or("a varint is truncated")?;
+        *rest = tail;
         value |= u64::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             return usize::try_from(value).map_err(|e| e.to_string());
         }
     }
-    Err("a number in it has no end".into())
+    Err("a varint is too long".into())
 }
 
 /// A table with one block of 9 bytes and this index block.
@@ -147,6 +166,7 @@ pub(super) fn with_index(index: &[u8]) -> Vec<u8> {
     };
     let data = seal(b"some rows");
     let meta = seal(&[0, 0, 0, 0, 1, 0, 0, 0]);
+
     let mut footer = vec![data.len() as u8, 8, (data.len() + meta.len()) as u8];
     let mut len = index.len();
     while len > 0x7f {
@@ -154,7 +174,7 @@ pub(super) fn with_index(index: &[u8]) -> Vec<u8> {
         len >>= 7;
     }
     footer.push(len as u8);
-    footer.resize(40, 0);
+    footer.resize(MAGIC_OFFSET, 0);
     footer.extend(MAGIC.to_le_bytes());
     [data, meta, seal(index), footer].concat()
 }
@@ -195,6 +215,7 @@ mod tests {
     fn every_flipped_bit_of_a_table_block_is_found() {
         let whole = table();
         check_table(&whole).unwrap();
+
         let blocks = whole.len() - FOOTER_BYTES;
         for at in 0..blocks {
             for bit in 0..8 {
@@ -203,6 +224,7 @@ mod tests {
                 assert!(check_table(&bent).is_err(), "byte {at}, bit {bit}");
             }
         }
+
         // The footer has no checksum; a changed byte must not cause a panic.
         for at in blocks..whole.len() {
             for byte in [0, 1, 0x55, 0x80, 0xff] {
@@ -211,6 +233,7 @@ mod tests {
                 let _ = check_table(&bent);
             }
         }
+
         for len in 0..whole.len() {
             assert!(check_table(&whole[..len]).is_err(), "{len}");
         }
@@ -221,6 +244,7 @@ mod tests {
         let records = [record(b"first"), record(b""), record(b"the last one")];
         let whole = records.concat();
         check_log(&whole).unwrap();
+
         for at in 0..whole.len() {
             for bit in 0..8 {
                 let mut bent = whole.clone();
@@ -229,6 +253,7 @@ mod tests {
             }
             check_log(&whole[..at]).unwrap();
         }
+
         // Padding ends a block, and records of the next block are verified too.
         let mut two = record(&[7; LOG_BLOCK_BYTES - 2 * RECORD_HEADER_BYTES + 1]);
         two.resize(LOG_BLOCK_BYTES, 0);

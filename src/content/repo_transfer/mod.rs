@@ -62,31 +62,34 @@ fn open(path: &Path) -> io::Result<File> {
     if file.metadata()?.is_file() {
         Ok(file)
     } else {
-        Err(io::Error::new(io::ErrorKind::InvalidInput, "it is no file"))
+        Err(io::Error::new(
+            io::ErrorKind::InvalidInput,
+            "not a regular file",
+        ))
     }
 }
 
 /// A block of the source repo.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SourceBlock {
-    /// Its bytes, not yet verified.
+    /// The block's bytes, not yet verified.
     Bytes(Bytes),
-    /// The source does not have it.
+    /// The source does not have the block.
     Missing,
-    /// The source has it, but it cannot be used; the reason.
+    /// The source has the block, but it cannot be used for this reason.
     Bad(String),
 }
 
 /// The source repo of an import. An error ends the import; a problem with one block is
 /// [`SourceBlock::Bad`].
 pub trait ImportSource: Send + Sync {
-    /// Its name in messages.
+    /// The source's name in messages.
     fn name(&self) -> String;
 
-    /// Its recursive and direct pins.
+    /// The source's recursive and direct pins.
     fn pins(&self) -> BoxStream<'_, Result<Pin, ContentError>>;
 
-    /// The root of its files tree.
+    /// The root of the source's files tree.
     fn files_root(&self) -> BoxFuture<'_, Result<Option<Cid>, ContentError>>;
 
     /// Reads one block.
@@ -124,22 +127,23 @@ pub enum FilesImport {
 /// An item that was not imported.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Skipped {
-    /// `pin`, `files`, `key`, `block`, `state`, or `archive` for what has no CID.
+    /// The type of the item: `pin`, `files`, `key`, `block`, `state`, or `archive` for damage that
+    /// has no CID.
     pub what: String,
-    /// Its CID or name.
+    /// The item's CID or name.
     pub name: String,
-    /// Why, and what to do.
+    /// Why the item was skipped, and what to do.
     pub reason: String,
 }
 
 /// Skipped items for keys that the import does not include.
 fn skipped_keys(names: Vec<String>) -> Vec<Skipped> {
-    let left = |name| Skipped {
+    let skipped = |name| Skipped {
         what: "key".into(),
         name,
-        reason: "take it too with --with-keys".into(),
+        reason: "pass `--with-keys` to import it".into(),
     };
-    names.into_iter().map(left).collect()
+    names.into_iter().map(skipped).collect()
 }
 
 /// Progress of an import, and its final totals.
@@ -153,7 +157,7 @@ pub struct ImportProgress {
     pub pins_here: u64,
     /// Blocks stored by this import.
     pub blocks: u64,
-    /// Their bytes.
+    /// Total size of the stored blocks.
     pub bytes: u64,
     /// Links to blocks that were already stored.
     pub blocks_here: u64,

@@ -41,12 +41,16 @@ impl PinSpool {
     pub fn push(&mut self, pin: &Pin) -> Result<(), ContentError> {
         let mut line = serde_json::to_vec(&PinRow::from(pin)).expect("plain data becomes JSON");
         line.push(b'\n');
+
         self.bytes += line.len() as u64;
         if self.bytes > MAX_LIST_BYTES {
-            let what = "the list of pins".into();
-            let reason = format!("it has no end within {MAX_LIST_BYTES} bytes");
-            return Err(TransferError::Damaged { what, reason }.into());
+            return Err(TransferError::Damaged {
+                what: "the list of pins".into(),
+                reason: format!("it is longer than {MAX_LIST_BYTES} bytes"),
+            }
+            .into());
         }
+
         self.file.write_all(&line).map_err(write_error)?;
         self.count += 1;
         Ok(())
@@ -68,7 +72,7 @@ impl PinSpool {
 }
 
 fn write_error(error: io::Error) -> ContentError {
-    StoreError::io("writing down the pins that come")(error).into()
+    StoreError::io("writing the list of pins to import")(error).into()
 }
 
 /// A pin list being read.
@@ -93,8 +97,9 @@ impl<R: io::Read> PinReader<R> {
         let mut line = Vec::new();
         let limit = MAX_LINE_BYTES as u64;
         let read = io::Read::take(&mut self.file, limit).read_until(b'\n', &mut line);
-        let read = read.map_err(StoreError::io("reading the pins that come"))?;
+        let read = read.map_err(StoreError::io("reading the list of pins to import"))?;
         self.line += 1;
+
         let damaged = |reason: String| {
             let what = self.what.clone();
             ContentError::from(TransferError::Damaged {
@@ -107,9 +112,10 @@ impl<R: io::Read> PinReader<R> {
         }
         if line.pop() != Some(b'\n') {
             return Err(damaged(format!(
-                "it is cut off, or longer than {limit} bytes"
+                "it is truncated, or longer than {limit} bytes"
             )));
         }
+
         let row: PinRow = serde_json::from_slice(&line).map_err(|e| damaged(e.to_string()))?;
         Pin::try_from(row).map(Some).map_err(damaged)
     }

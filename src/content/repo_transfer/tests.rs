@@ -49,6 +49,7 @@ async fn filled(dir: &Path) -> Content {
         ..AddOptions::default()
     };
     content.add_path(&tree, true, options).await.unwrap();
+
     let direct = content
         .block_put("direct", BlockFormat::default(), false)
         .await
@@ -61,6 +62,7 @@ async fn filled(dir: &Path) -> Content {
         .block_put("nothing keeps this", BlockFormat::default(), false)
         .await
         .unwrap();
+
     let file = content
         .block_put("in the files tree", BlockFormat::default(), false)
         .await
@@ -135,6 +137,7 @@ async fn an_import_copies_everything_and_nothing_twice() {
         (blocks(&from).await.len() as u64, 2, 0)
     );
     assert!(!dir.path().join("export.partial").exists());
+
     let to = content(&dir.path().join("to"));
     let folder = || Arc::new(ExportFolder::open(&out).unwrap());
     let (moved, left) = import(&to, folder(), FilesImport::AsRoot).await.unwrap();
@@ -145,11 +148,13 @@ async fn an_import_copies_everything_and_nothing_twice() {
     assert_eq!(blocks(&to).await, blocks(&from).await);
     assert_eq!(pins(&to), pins(&from));
     assert_eq!(to.files().root().unwrap(), from.files().root().unwrap());
+
     let (again, _) = import(&to, folder(), FilesImport::AsRoot).await.unwrap();
     assert_eq!(
         (again.blocks, again.pins_brought, again.pins_here),
         (0, 0, 2)
     );
+
     // Existing files are not overwritten.
     assert!(ExportWriter::begin(&out).is_err());
 }
@@ -165,6 +170,7 @@ fn an_export_replaces_only_an_empty_folder() {
     let refused = ExportWriter::begin(&link).err().unwrap().to_string();
     assert!(refused.contains("choose another output"), "{refused}");
     assert!(!dir.path().join("link.partial").exists());
+
     let first = ExportWriter::begin(&empty).unwrap();
     let refused = ExportWriter::begin(&empty).err().unwrap().to_string();
     assert!(refused.contains("another export"), "{refused}");
@@ -178,6 +184,7 @@ async fn valid_blocks_of_a_damaged_export_are_imported() {
     let from = filled(dir.path()).await;
     let out = dir.path().join("export");
     export(&from, &out).await;
+
     let car = out.join("blocks.car");
     let whole = fs::read(&car).unwrap();
     let mut bent = whole.clone();
@@ -186,6 +193,7 @@ async fn valid_blocks_of_a_damaged_export_are_imported() {
     let few = whole[..whole.len() / 3].to_vec();
     let pins_path = out.join("pins.jsonl");
     let rows = fs::read(&pins_path).unwrap();
+
     for (n, (what, bytes, said)) in [
         ("a bit flipped", bent, "block "),
         ("cut off", few, "archive "),
@@ -222,6 +230,7 @@ async fn valid_blocks_of_a_damaged_export_are_imported() {
             );
         }
     }
+
     let cases: [(&str, Vec<u8>); 2] = [
         (
             "a pin missing",
@@ -251,6 +260,7 @@ async fn valid_blocks_of_a_damaged_export_are_imported() {
             "{what}"
         );
     }
+
     fs::write(&pins_path, rows).unwrap();
     let to = content(&dir.path().join("to-0"));
     let (moved, _) = import(
@@ -264,6 +274,7 @@ async fn valid_blocks_of_a_damaged_export_are_imported() {
         (moved.pins_brought + moved.pins_here, pins(&to)),
         (2, pins(&from))
     );
+
     fs::write(out.join("repo.json"), "{").unwrap();
     assert!(ExportFolder::open(&out).is_err());
     assert!(
@@ -290,6 +301,7 @@ async fn local_files_trees_are_not_replaced() {
         )
         .await
         .unwrap();
+
     let folder = || Arc::new(ExportFolder::open(&out).unwrap());
     let error = import(&to, folder(), FilesImport::AsRoot)
         .await
@@ -298,6 +310,7 @@ async fn local_files_trees_are_not_replaced() {
     assert!(error.contains("--files-to"), "{error}");
     // It was refused before any copy.
     assert!(pins(&to).is_empty());
+
     let (moved, _) = import(&to, folder(), FilesImport::No).await.unwrap();
     assert_eq!((moved.pins_brought, moved.files_root), (2, None));
     let path = FilesPath::parse("/theirs").unwrap();
@@ -309,6 +322,7 @@ async fn local_files_trees_are_not_replaced() {
         assert_eq!(stat.cid, from.files().root().unwrap());
         to.files().stat("/mine", false).await.unwrap();
     }
+
     // A different existing directory is detected before any copy.
     let mine = FilesPath::parse("/mine").unwrap();
     let error = import(&to, folder(), FilesImport::Into(mine))
@@ -385,17 +399,19 @@ async fn an_interrupted_import_continues() {
     let dir = tempfile::tempdir().unwrap();
     let from = filled(dir.path()).await;
     let to = content(&dir.path().join("to"));
+
     let whole = FaultySource::of(&from);
     whole.breaks_after.store(40, Ordering::Relaxed);
     let error = import(&to, Arc::new(whole), FilesImport::AsRoot)
         .await
         .unwrap_err()
         .to_string();
-    assert!(error.contains("run the same again"), "{error}");
+    assert!(error.contains("run the import again"), "{error}");
     assert!(pins(&to).is_empty());
     let had = blocks(&to).await;
     // At the 41st request at most 32 are in flight.
     assert!(had.len() >= 9, "{}", had.len());
+
     let rest = Arc::new(FaultySource::of(&from));
     let (moved, left) = import(&to, rest.clone(), FilesImport::AsRoot)
         .await
@@ -440,6 +456,7 @@ async fn incomplete_roots_are_skipped() {
         .await
         .unwrap();
     let leaf = *below.last().unwrap();
+
     let lies = [
         SourceBlock::Missing,
         SourceBlock::Bytes("other bytes".into()),
@@ -468,6 +485,7 @@ async fn incomplete_roots_are_skipped() {
             name: None,
         });
         let count = fake.pins.len() as u64;
+
         let (moved, left) = import(&to, Arc::new(fake), FilesImport::AsRoot)
             .await
             .unwrap();
@@ -495,6 +513,7 @@ async fn bad_blocks_of_a_files_tree_are_reported_and_missing_ones_counted() {
     let from = filled(dir.path()).await;
     let file = from.files().stat("/kept/file", false).await.unwrap().cid;
     let empty = *crate::content::block_source::empty_dir().cid();
+
     for (n, lie) in [
         SourceBlock::Missing,
         SourceBlock::Bad("it cannot be read".into()),
@@ -513,6 +532,7 @@ async fn bad_blocks_of_a_files_tree_are_reported_and_missing_ones_counted() {
             pins: directly,
             ..FaultySource::of(&from)
         };
+
         let (moved, left) = import(&to, Arc::new(fake), FilesImport::AsRoot)
             .await
             .unwrap();
@@ -539,6 +559,7 @@ async fn existing_pins_keep_their_name_and_kind() {
     to.pin(&cid, PinKind::Recursive, Some("mine".into()))
         .await
         .unwrap();
+
     let pin = |kind, name: &str| Pin {
         cid,
         kind,
@@ -556,6 +577,7 @@ async fn existing_pins_keep_their_name_and_kind() {
         (moved.pins_here, pins(&to)),
         (2, vec![pin(PinKind::Recursive, "mine")])
     );
+
     // A block of an unknown codec can only be pinned directly.
     let odd = from
         .block_put(
@@ -587,6 +609,7 @@ async fn existing_pins_keep_their_name_and_kind() {
     .await
     .unwrap();
     assert_eq!(left.len(), 1);
+
     let (moved, _) = import(
         &to,
         Arc::new(FaultySource {
@@ -616,6 +639,7 @@ async fn blocks_removed_during_an_export_leave_no_incomplete_root() {
 async fn export_with_removals() -> (u32, usize, u64) {
     let dir = tempfile::tempdir().unwrap();
     let from = filled(dir.path()).await;
+
     let mut pieces = from.export_repo();
     let mut again = 0;
     let mut rows = Vec::new();
@@ -661,6 +685,7 @@ async fn a_block_that_is_removed_and_pinned_again_during_an_export_is_in_it() {
         put(n, false).await;
     }
     let victim = put(VICTIM, false).await;
+
     let mut pieces = from.export_repo();
     let mut count = 0;
     let mut found = false;
@@ -686,6 +711,7 @@ async fn damaged_blocks_are_listed_and_others_exported() {
         .unwrap();
     from.repo().close().await;
     drop(from);
+
     let files = fs::read_dir(dir.path().join("repo/blocks"))
         .unwrap()
         .map(|file| file.unwrap().path());
@@ -700,12 +726,14 @@ async fn damaged_blocks_are_listed_and_others_exported() {
         .unwrap();
     bytes[at] ^= 1;
     fs::write(&segment, bytes).unwrap();
+
     let from = content(&dir.path().join("repo"));
     let done = export(&from, &dir.path().join("out")).await;
     assert_eq!((done.damaged, done.left_out), (1, vec![victim.to_string()]));
     // Damage that was found earlier is still reported.
     let again = export(&from, &dir.path().join("again")).await;
     assert_eq!((again.damaged, again.left_out.len()), (1, 1));
+
     let to = content(&dir.path().join("to"));
     let folder = Arc::new(ExportFolder::open(&dir.path().join("out")).unwrap());
     let (moved, left) = import(&to, folder, FilesImport::AsRoot).await.unwrap();
@@ -730,6 +758,7 @@ async fn copies_that_a_member_holds_for_the_cluster_are_exported_as_pins() {
     let copy = add("pin:a", false).await;
     let own = add("pin:b", true).await;
     let _output = add("task:c", false).await;
+
     let out = dir.path().join("export");
     assert_eq!(export(&from, &out).await.pins, 2);
     let to = content(&dir.path().join("to"));
@@ -759,6 +788,7 @@ async fn an_export_lists_pinned_blocks_that_the_store_has_lost() {
         .unwrap()[0];
     let lost = [child, pin(PinKind::Direct)];
     from.repo().blocks().remove(lost.into()).await.unwrap();
+
     let done = export(&from, &dir.path().join("export")).await;
     assert_eq!(
         (done.damaged, BTreeSet::from_iter(done.left_out)),
