@@ -1,7 +1,8 @@
 //! Submits this member's specs by RPC, many in one call when they queue up.
 //!
-//! A batch is sent once, to one master. A task that it leaves open continues alone in [`submit`],
-//! whose calls every master knows; the same spec is the same task.
+//! A batch is sent once, to one master. A task that the batch does not settle is resubmitted
+//! individually by [`submit`], whose calls masters of all releases support. That is safe because
+//! equal specs have the same task id.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -25,8 +26,8 @@ use crate::cluster::model::{
     progress::Progress,
 };
 
-/// The pause under load, in which the next call fills.
-pub(super) const LINGER: Duration = Duration::from_millis(1);
+/// How long submissions are collected for the next call, under load.
+pub(super) const LINGER_DELAY: Duration = Duration::from_millis(1);
 
 /// The submission of one task.
 #[derive(Clone)]
@@ -37,7 +38,7 @@ pub(crate) struct Call {
     pub wait_ms: Option<u32>,
 }
 
-/// What a batch has settled for one task.
+/// The result of a batch call for one task.
 pub(super) enum Answer {
     Receipt(Box<Receipt>),
     Progress(Box<Progress>),
@@ -52,6 +53,7 @@ pub(crate) struct Ticket {
     answer: oneshot::Receiver<Answer>,
 }
 
+/// Queues calls for the next batch.
 pub(crate) fn enqueue(author: &Submitter, calls: Vec<Call>) -> Vec<Ticket> {
     let answers = author.calls.push(calls.iter().cloned());
     calls
@@ -68,7 +70,7 @@ impl Ticket {
         author: &Arc<Submitter>,
         limit: Duration,
     ) -> Result<Receipt, ClusterError> {
-        let began = time::timer_now();
+        let started = time::timer_now();
         match timeout(limit / 2, self.answer).await {
             Ok(Ok(Answer::Receipt(receipt))) => Ok(*receipt),
             Ok(Ok(Answer::Refused(error))) => Err(error.into()),
@@ -76,7 +78,7 @@ impl Ticket {
                 Box::pin(send_alone(
                     author,
                     &self.call.spec,
-                    limit.saturating_sub(began.elapsed()),
+                    limit.saturating_sub(started.elapsed()),
                 ))
                 .await
             }
@@ -96,7 +98,7 @@ impl Ticket {
         } = self.call;
         let wait_ms = wait_ms.unwrap_or(0);
         let wait = Duration::from_millis(wait_ms.into());
-        let began = time::timer_now();
+        let started = time::timer_now();
 
         match timeout(limit / 2 + wait, self.answer).await {
             Ok(Ok(Answer::Progress(progress))) => {
@@ -117,16 +119,17 @@ impl Ticket {
             _ => {}
         }
 
-        let left = limit.saturating_sub(began.elapsed()).max(limit / 2);
-        Box::pin(send_alone(author, &spec, left)).await?;
+        let remaining = limit.saturating_sub(started.elapsed()).max(limit / 2);
+        Box::pin(send_alone(author, &spec, remaining)).await?;
 
-        // The record tells whether it has ended.
+        // The result is ignored, because the record shows whether the task has ended.
         let _ = Box::pin(submit::outcome(author, task, None, wait)).await;
         let _permit = timeout(limit, author.inquiries.acquire()).await;
         Box::pin(submit::record(&author.link, task, limit)).await
     }
 }
 
+/// Signs a spec and submits it outside a batch.
 async fn send_alone(
     author: &Arc<Submitter>,
     spec: &TaskSpec,
@@ -167,8 +170,8 @@ pub(super) async fn run(author: Arc<Submitter>, mut queue: Batches<Call, Answer>
     }
 }
 
-/// The master to call. One of an earlier release would end the stream of pipelined calls at the
-/// first batch.
+/// The master to send batches to, if it supports them. A master of an earlier release would close
+/// the stream of pipelined calls at the first batch.
 fn master_for_batches(link: &Link) -> Option<PeerId> {
     if link.master.is_some() {
         return Some(link.peer);
@@ -179,7 +182,7 @@ fn master_for_batches(link: &Link) -> Option<PeerId> {
         .filter(|master| link.net.peers().speaks(master, PROTOCOL_1_4))
 }
 
-/// Sends one batch, and asks again for the tasks that have not ended with the first ones.
+/// Sends one batch. The master responds when the first task ends, so this polls again for the rest.
 async fn send(
     link: Arc<Link>,
     master: PeerId,
@@ -197,25 +200,27 @@ async fn send(
     };
 
     loop {
-        let asked = calls.len();
-        let Some(response) = ask(&link, master, request).await else {
+        let pending_before = calls.len();
+        let Some(response) = call_master(&link, master, request).await else {
             return;
         };
+
         calls = deliver(&link, calls, response);
-        if calls.is_empty() || calls.len() == asked || wait_ms.is_none() {
+        if calls.is_empty() || calls.len() == pending_before || wait_ms.is_none() {
             return;
         }
 
-        let left = deadline.saturating_duration_since(time::timer_now());
+        let remaining = deadline.saturating_duration_since(time::timer_now());
         let tasks = calls.iter().map(|(call, _)| call.task).collect();
         request = BatchRequest::Wait {
             tasks,
-            wait_ms: left.as_millis() as u32,
+            wait_ms: remaining.as_millis() as u32,
         };
     }
 }
 
-async fn ask(link: &Link, master: PeerId, request: BatchRequest) -> Option<BatchResponse> {
+/// Sends a batch request; `None` if the call fails or the response does not cover every task.
+async fn call_master(link: &Link, master: PeerId, request: BatchRequest) -> Option<BatchResponse> {
     let count = request.count();
     let limit = REQUEST_TIMEOUT + Duration::from_millis(request.wait_ms().unwrap_or(0).into());
     let response = match link.master {
@@ -235,7 +240,7 @@ async fn ask(link: &Link, master: PeerId, request: BatchRequest) -> Option<Batch
     }
 }
 
-/// Answers the callers whose tasks are settled; returns those that wait for accepted ones.
+/// Answers the callers whose tasks are settled; returns the calls whose tasks are still running.
 fn deliver(
     link: &Link,
     calls: Items<Call, Answer>,

@@ -21,13 +21,16 @@ use crate::cluster::model::{
 };
 use crate::cluster::state::{Command, Reply};
 
+/// A task's submission in the Raft log.
 struct Acceptance {
     index: u64,
+    /// False if the same spec had been submitted before.
     is_new: bool,
 }
 
 type Verdict = Result<Acceptance, ClusterError>;
 
+/// Handles a batch request of the member `from`.
 pub async fn answer(server: &TaskServer, from: &Certificate, request: BatchRequest) -> Response {
     batch::check_count(request.count())?;
 
@@ -38,13 +41,16 @@ pub async fn answer(server: &TaskServer, from: &Certificate, request: BatchReque
             receipts: None,
         },
         BatchRequest::Wait { tasks, wait_ms } => BatchResponse {
-            tasks: Ends::of(server, &tasks).first(true, wait_ms).await?,
+            tasks: TaskEnds::subscribe(server, &tasks)
+                .wait_for_first(true, wait_ms)
+                .await?,
             receipts: None,
         },
     };
     Ok(RpcResponse::Batch(response))
 }
 
+/// Accepts tasks, and signs their receipts as one batch.
 async fn submit(
     server: &TaskServer,
     from: &Certificate,
@@ -63,13 +69,15 @@ async fn submit(
         }
     }
 
-    let receipts = match bodies.is_empty() {
-        true => None,
-        false => Some(Box::new(Batch::sign(
+    let receipts = if bodies.is_empty() {
+        None
+    } else {
+        let link = &server.link;
+        Some(Box::new(Batch::sign(
             bodies,
-            server.link.certificate(),
-            server.link.repo.keypair(),
-        )?)),
+            link.certificate(),
+            link.repo.keypair(),
+        )?))
     };
     Ok(BatchResponse {
         tasks: verdicts.iter().map(to_answer).collect(),
@@ -77,6 +85,7 @@ async fn submit(
     })
 }
 
+/// Accepts tasks, and waits up to `wait_ms` for the first to end. A refusal is returned at once.
 async fn run(
     server: &TaskServer,
     from: &Certificate,
@@ -84,18 +93,18 @@ async fn run(
     wait_ms: u32,
 ) -> Result<Vec<TaskAnswer>, ClusterError> {
     let tasks: Vec<TaskId> = specs.iter().map(TaskSpec::id).collect();
-    let ends = Ends::of(server, &tasks);
+    let ends = TaskEnds::subscribe(server, &tasks);
 
     let verdicts = accept_all(server, from, &tasks, specs).await;
     if verdicts.iter().any(Result::is_err) {
         return Ok(verdicts.iter().map(to_answer).collect());
     }
 
-    let has_repeats = verdicts
+    let has_duplicates = verdicts
         .iter()
         .flatten()
         .any(|acceptance| !acceptance.is_new);
-    ends.first(has_repeats, wait_ms).await
+    ends.wait_for_first(has_duplicates, wait_ms).await
 }
 
 fn to_answer(verdict: &Verdict) -> TaskAnswer {
@@ -112,25 +121,25 @@ async fn accept_all(
     specs: &[TaskSpec],
 ) -> Vec<Verdict> {
     let now_ms = server.link.log_ms();
-    let leads = server.raft.watch().borrow().is_leader;
+    let is_leader = server.raft.watch().borrow().is_leader;
 
     let mut accepting = Vec::with_capacity(specs.len());
     for (task, spec) in tasks.iter().zip(specs) {
         accepting.push(async move {
             check_own(server, from, spec, now_ms)?;
-            accept(server, leads, *task, spec).await
+            accept(server, is_leader, *task, spec).await
         });
     }
     join_all(accepting).await
 }
 
-async fn accept(server: &TaskServer, leads: bool, task: TaskId, spec: &TaskSpec) -> Verdict {
+async fn accept(server: &TaskServer, is_leader: bool, task: TaskId, spec: &TaskSpec) -> Verdict {
     let submission = |answer| LeaderMsg::Submit {
         task,
         spec: Box::new(spec.clone()),
         answer,
     };
-    let reply = if leads && let Ok(Ok(reply)) = server.ask(submission).await {
+    let reply = if is_leader && let Ok(Ok(reply)) = server.ask(submission).await {
         reply
     } else {
         // One by one, since a leader applies its quotas to forwarded proposals of a single task
@@ -154,21 +163,21 @@ async fn accept(server: &TaskServer, leads: bool, task: TaskId, spec: &TaskSpec)
         }),
         Reply::Refused { kind, message } => Err(refused(kind, message)),
         other => Err(ClusterError::Raft {
-            reason: format!("a submission was answered with {other:?}"),
+            reason: format!("unexpected reply to a task submission: {other:?}"),
         }),
     }
 }
 
-/// Hears of the ends of tasks, from its creation on.
-struct Ends<'a> {
+/// A subscription to the ends of some tasks. It misses ends from before its creation.
+struct TaskEnds<'a> {
     server: &'a TaskServer,
     tasks: &'a [TaskId],
     signals: Vec<Subscription<'a>>,
 }
 
-impl<'a> Ends<'a> {
-    fn of(server: &'a TaskServer, tasks: &'a [TaskId]) -> Self {
-        Ends {
+impl<'a> TaskEnds<'a> {
+    fn subscribe(server: &'a TaskServer, tasks: &'a [TaskId]) -> Self {
+        TaskEnds {
             server,
             tasks,
             signals: tasks
@@ -179,7 +188,7 @@ impl<'a> Ends<'a> {
     }
 
     /// Waits for the first end, not the last: tasks of unrelated callers share a batch.
-    async fn first(
+    async fn wait_for_first(
         mut self,
         mut may_have_ended: bool,
         wait_ms: u32,
@@ -209,10 +218,10 @@ impl<'a> Ends<'a> {
         signals.next().await;
     }
 
-    /// The progress of the tasks that have ended, or of `all`.
-    fn read(&self, all: bool) -> Result<Vec<TaskAnswer>, ClusterError> {
+    /// The progress of the tasks that have ended, and with `include_running` of the others too.
+    fn read(&self, include_running: bool) -> Result<Vec<TaskAnswer>, ClusterError> {
         let answer = |task| match self.server.raft.state().task(task).map_err(storage)? {
-            Some(record) if all || record.state.is_final() => {
+            Some(record) if include_running || record.state.is_final() => {
                 Ok(TaskAnswer::Progress(Box::new(Progress::of(&record))))
             }
             _ => Ok(TaskAnswer::Accepted),

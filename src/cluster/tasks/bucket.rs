@@ -7,22 +7,22 @@ use crate::base::PeerId;
 
 /// Messages per second forwarded for one publisher.
 pub const RATE_PER_SECOND: f64 = 200.0;
-/// Most messages in a burst.
+/// The maximum number of messages in a burst.
 pub const BURST: f64 = 800.0;
-/// Most publishers with a bucket.
+/// The maximum number of publishers with a bucket.
 const MAX_PUBLISHERS: usize = 4_096;
 
 #[derive(Clone, Copy, Debug)]
 struct Bucket {
     tokens: f64,
-    at_ms: u64,
+    refilled_ms: u64,
 }
 
 impl Bucket {
     fn refill(&mut self, now_ms: u64) {
-        let passed = now_ms.saturating_sub(self.at_ms) as f64 / 1000.0;
-        self.tokens = (self.tokens + passed * RATE_PER_SECOND).min(BURST);
-        self.at_ms = self.at_ms.max(now_ms);
+        let elapsed_secs = now_ms.saturating_sub(self.refilled_ms) as f64 / 1000.0;
+        self.tokens = (self.tokens + elapsed_secs * RATE_PER_SECOND).min(BURST);
+        self.refilled_ms = self.refilled_ms.max(now_ms);
     }
 }
 
@@ -37,19 +37,21 @@ impl Buckets {
     /// active.
     pub fn take(&mut self, publisher: PeerId, cost: f64, now_ms: u64) -> bool {
         if !self.map.contains_key(&publisher) && self.map.len() >= MAX_PUBLISHERS {
-            self.map.retain(|_, b| {
-                b.refill(now_ms);
-                b.tokens < BURST
+            self.map.retain(|_, bucket| {
+                bucket.refill(now_ms);
+                bucket.tokens < BURST
             });
             if self.map.len() >= MAX_PUBLISHERS {
                 return false;
             }
         }
+
         let bucket = self.map.entry(publisher).or_insert(Bucket {
             tokens: BURST,
-            at_ms: now_ms,
+            refilled_ms: now_ms,
         });
         bucket.refill(now_ms);
+
         let enough = bucket.tokens >= cost;
         if enough {
             bucket.tokens -= cost;
@@ -67,9 +69,11 @@ mod tests {
         let mut buckets = Buckets::default();
         let a = PeerId::random();
         let b = PeerId::random();
+
         let taken = (0..10_000).filter(|_| buckets.take(a, 1.0, 0)).count();
         assert_eq!(taken, BURST as usize);
         assert!(buckets.take(b, 1.0, 0), "others are not affected");
+
         let taken = (0..10_000).filter(|_| buckets.take(a, 1.0, 1_000)).count();
         assert_eq!(taken, RATE_PER_SECOND as usize);
         assert!(!buckets.take(a, 1.0, 500), "time does not go back");
@@ -82,6 +86,7 @@ mod tests {
             assert!(buckets.take(PeerId::random(), 1.0, 0));
         }
         assert!(!buckets.take(PeerId::random(), 1.0, 0));
+
         // Full buckets are dropped, so that a flood does not lock others out for long.
         assert!(buckets.take(PeerId::random(), 1.0, 1_000));
         assert_eq!(buckets.map.len(), 1);

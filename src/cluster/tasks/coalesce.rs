@@ -5,16 +5,17 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
-/// So many items at once are load. One task has two receipts.
-pub(super) const LOAD: usize = 3;
-/// The most submissions that are joined.
+/// The number of simultaneous items that counts as load. Two do not: one task has two receipts.
+pub(super) const LOAD_THRESHOLD: usize = 3;
+/// The maximum number of submissions in one batch.
 const MAX_JOINED: usize = 256;
-/// The most submissions that wait.
+/// The maximum number of submissions in the queue.
 const MAX_QUEUED: usize = 4_096;
 
 /// Items, each with the sender of its answer.
 pub(super) type Items<T, A> = Vec<(T, oneshot::Sender<A>)>;
 
+/// A queue of items of type `T`, each of which gets an answer of type `A`.
 pub(super) struct Queue<T, A> {
     sender: mpsc::Sender<Items<T, A>>,
     receiver: Mutex<Option<mpsc::Receiver<Items<T, A>>>>,
@@ -57,9 +58,11 @@ impl<T, A> Queue<T, A> {
     }
 }
 
+/// The receiving end of a [`Queue`].
 pub(super) struct Batches<T, A> {
     receiver: mpsc::Receiver<Items<T, A>>,
     linger: Duration,
+    /// Whether the last batch showed load but was not full, so that lingering pays.
     is_loaded: bool,
 }
 
@@ -81,7 +84,7 @@ impl<T, A> Batches<T, A> {
             joined += 1;
         }
 
-        self.is_loaded = (LOAD..MAX_JOINED).contains(&joined);
+        self.is_loaded = (LOAD_THRESHOLD..MAX_JOINED).contains(&joined);
         items.retain(|(_, answer)| !answer.is_closed());
         Some(items)
     }

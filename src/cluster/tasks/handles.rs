@@ -21,7 +21,7 @@ use crate::cluster::model::ClusterError;
 use crate::cluster::raft::{ProposeError, Raft};
 use crate::cluster::state::{Command, PinId, Reply, Request};
 
-/// Concurrent questions about single tasks of a batch; each takes a stream.
+/// The maximum number of concurrent requests about single tasks of a batch; each takes a stream.
 const MAX_INQUIRIES: usize = 16;
 
 /// Submits tasks and collects their receipts, on every member.
@@ -33,6 +33,7 @@ pub struct Submitter {
     pub(super) specs: Queue<Publication, bool>,
     /// Specs to send to a master.
     pub(super) calls: Queue<Call, Answer>,
+    /// Enforces [`MAX_INQUIRIES`].
     pub(super) inquiries: Semaphore,
     /// `Some` on masters only.
     pub server: Option<Arc<TaskServer>>,
@@ -52,12 +53,12 @@ impl Submitter {
 
     /// Sends queued specs until the membership ends.
     pub(crate) fn start(self: &Arc<Self>) {
-        let specs = self.specs.batches(publisher::LINGER);
+        let specs = self.specs.batches(publisher::LINGER_DELAY);
         self.link
             .tasks
             .spawn("own task specs", publisher::run(self.clone(), specs));
 
-        let calls = self.calls.batches(batch_calls::LINGER);
+        let calls = self.calls.batches(batch_calls::LINGER_DELAY);
         self.link
             .tasks
             .spawn("own task calls", batch_calls::run(self.clone(), calls));
@@ -72,11 +73,11 @@ pub struct Worker {
     pub server: Option<Arc<TaskServer>>,
     /// Cancelled when this node is about to stop, and is to take no more tasks.
     pub stopping: CancellationToken,
-    /// Cancelled when it has returned its tasks to the leader.
+    /// Cancelled when this node has returned its tasks to the leader.
     pub tasks_returned: CancellationToken,
 }
 
-/// Tells on which members a pin is placed, from memory.
+/// Looks up, in memory, the members on which a pin is placed.
 pub type PinPlacement = Arc<dyn Fn(&PinId) -> Vec<NodeId> + Send + Sync>;
 
 /// Accepts tasks and serves sessions, on a master.
@@ -117,11 +118,18 @@ impl TaskServer {
             && let Command::Submit { task, spec } = &request.command
             && request.client == [0; 16]
             && self.raft.watch().borrow().is_leader
-// The leader's task drops it when leadership has just been lost or won.
-&& let Ok(reply) = self.ask(|answer| LeaderMsg::Submit { task: *task, spec: Box::new(spec.clone()), answer }).await
         {
-            return reply.map(|reply| vec![reply]);
+            let submission = |answer| LeaderMsg::Submit {
+                task: *task,
+                spec: Box::new(spec.clone()),
+                answer,
+            };
+            // The leader's task drops the message when leadership has just been lost or won.
+            if let Ok(reply) = self.ask(submission).await {
+                return reply.map(|reply| vec![reply]);
+            }
         }
+
         self.raft.propose(requests).await
     }
 }

@@ -1,4 +1,4 @@
-//! The leader's questions to members about their handlers and inputs, and the members' answers.
+//! The leader's requests to members about their handlers and inputs, and the members' responses.
 
 use std::{cmp::Reverse, time::Duration};
 
@@ -14,32 +14,31 @@ use crate::cluster::local::options::DataPlane;
 use crate::cluster::model::{Certificate, ClusterError, handlers::HandlerInfo};
 
 /// Time limit for a member's answer. The leader's own callers try another master after 3 s.
-const LIMIT: Duration = Duration::from_millis(2_500);
-/// How long the leader waits for a member to announce a new handler, and how often it looks.
-const ANNOUNCE: Duration = Duration::from_secs(2);
-const LOOK: Duration = Duration::from_millis(100);
-/// Members that are asked at once.
-const AT_ONCE: usize = 64;
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(2_500);
+/// How long the leader waits for a member to announce a new handler.
+const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
+const ANNOUNCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_CONCURRENT_REQUESTS: usize = 64;
 
 /// Answers a request, on any member.
 pub async fn answer(worker: &Worker, from: &Certificate, request: WorkerRequest) -> Response {
     let WorkerRequest::Handlers { kind, author } = request else {
         from.require(Role::Master)?;
-        return Ok(RpcResponse::Worker(own(&*worker.data, request).await));
+        return Ok(RpcResponse::Worker(
+            answer_locally(&*worker.data, request).await,
+        ));
     };
-    match worker
-        .server
-        .as_ref()
-        .filter(|server| server.raft.watch().borrow().is_leader)
-    {
-        Some(server) => Ok(RpcResponse::Worker(WorkerResponse::Handlers(
-            handlers(server, kind, author).await?,
-        ))),
-        None => Ok(worker.link.redirect()),
+
+    match &worker.server {
+        Some(server) if server.raft.watch().borrow().is_leader => {
+            let versions = handler_versions(server, kind, author).await?;
+            Ok(RpcResponse::Worker(WorkerResponse::Handlers(versions)))
+        }
+        _ => Ok(worker.link.redirect()),
     }
 }
 
-async fn own(data: &dyn DataPlane, request: WorkerRequest) -> WorkerResponse {
+async fn answer_locally(data: &dyn DataPlane, request: WorkerRequest) -> WorkerResponse {
     match request {
         WorkerRequest::Handler(kind) | WorkerRequest::Handlers { kind, .. } => {
             WorkerResponse::Handlers(data.handler(kind).await.into_iter().collect())
@@ -63,10 +62,11 @@ pub(super) async fn ask(
     request: WorkerRequest,
 ) -> Result<WorkerResponse, ClusterError> {
     if member == link.peer {
-        return Ok(own(data, request).await);
+        return Ok(answer_locally(data, request).await);
     }
+
     match link
-        .call_member(member, RpcRequest::Worker(request), LIMIT)
+        .call_member(member, RpcRequest::Worker(request), RESPONSE_TIMEOUT)
         .await?
     {
         RpcResponse::Worker(response) => Ok(response),
@@ -74,8 +74,8 @@ pub(super) async fn ask(
     }
 }
 
-/// The members that would run the tasks. If there is none, an operator may have changed that a
-/// moment ago.
+/// The members that would run `author`'s tasks of this kind, each with its number of slots. If the
+/// handler was installed so recently that no member has announced it, waits for the announcement.
 async fn runners(
     server: &TaskServer,
     kind: &str,
@@ -88,15 +88,16 @@ async fn runners(
             answer,
         })
     };
-    let is_none =
+    let has_no_runner =
         |found: &Result<Vec<_>, _>| !found.as_ref().is_ok_and(|members| !members.is_empty());
+
     let mut found = announced().await?;
-    let began = time::now();
-    if is_none(&found)
-        && tokio::time::timeout(ANNOUNCE, is_installed(server, kind)).await == Ok(true)
+    let started = time::now();
+    if has_no_runner(&found)
+        && tokio::time::timeout(ANNOUNCE_TIMEOUT, is_installed(server, kind)).await == Ok(true)
     {
-        while is_none(&found) && began.elapsed() < ANNOUNCE {
-            tokio::time::sleep(LOOK).await;
+        while has_no_runner(&found) && started.elapsed() < ANNOUNCE_TIMEOUT {
+            tokio::time::sleep(ANNOUNCE_POLL_INTERVAL).await;
             found = announced().await?;
         }
     }
@@ -104,16 +105,14 @@ async fn runners(
 }
 
 /// Whether any member has a handler of this kind in its settings.
-async fn is_installed(
-    TaskServer {
+async fn is_installed(server: &TaskServer, kind: &str) -> bool {
+    let TaskServer {
         link, raft, data, ..
-    }: &TaskServer,
-    kind: &str,
-) -> bool {
-    let mut asking = Vec::new();
+    } = server;
+    let mut requests = Vec::new();
     for member in raft.state().members().unwrap_or_default() {
         if member.peer == link.peer || link.net.peers().is_connected(&member.peer) {
-            asking.push(ask(
+            requests.push(ask(
                 link,
                 &**data,
                 member.peer,
@@ -121,35 +120,41 @@ async fn is_installed(
             ));
         }
     }
-    let mut answers = stream::iter(asking).buffer_unordered(AT_ONCE);
+
+    let mut answers = stream::iter(requests).buffer_unordered(MAX_CONCURRENT_REQUESTS);
     while let Some(answer) = answers.next().await {
-        if matches!(answer, Ok(WorkerResponse::Handlers(own)) if !own.is_empty()) {
+        if matches!(answer, Ok(WorkerResponse::Handlers(installed)) if !installed.is_empty()) {
             return true;
         }
     }
     false
 }
 
-/// The sessions have the versions too, but would miss an edit that was made a moment ago.
-async fn handlers(
+/// Describes each installed version of a handler, the one with the most slots first.
+///
+/// The members are queried, because the versions in their sessions would miss a recent edit.
+async fn handler_versions(
     server: &TaskServer,
     kind: String,
     author: PeerId,
 ) -> Result<Vec<HandlerInfo>, ClusterError> {
     let members = runners(server, &kind, author).await?;
+
     let describe = |(member, slots): (PeerId, u32)| {
-        let asking = ask(
+        let request = ask(
             &server.link,
             &*server.data,
             member,
             WorkerRequest::Handler(kind.clone()),
         );
         async move {
-            match asking.await {
-                Ok(WorkerResponse::Handlers(mut own)) => own.pop().map(|own| HandlerInfo {
-                    slots: own.slots.min(slots),
-                    ..own
-                }),
+            match request.await {
+                Ok(WorkerResponse::Handlers(mut installed)) => {
+                    installed.pop().map(|handler| HandlerInfo {
+                        slots: handler.slots.min(slots),
+                        ..handler
+                    })
+                }
                 Err(ClusterError::Outdated { .. }) => Some(HandlerInfo {
                     slots,
                     ..HandlerInfo::default()
@@ -160,9 +165,10 @@ async fn handlers(
     };
     let answers: Vec<_> = stream::iter(members)
         .map(describe)
-        .buffer_unordered(AT_ONCE)
+        .buffer_unordered(MAX_CONCURRENT_REQUESTS)
         .collect()
         .await;
+
     let mut versions: Vec<HandlerInfo> = Vec::new();
     for handler in answers.into_iter().flatten() {
         match versions
@@ -180,6 +186,7 @@ async fn handlers(
             None => versions.push(handler),
         }
     }
+
     versions.sort_by_key(|handler| Reverse((handler.slots, handler.version.clone())));
     Ok(versions)
 }

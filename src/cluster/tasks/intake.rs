@@ -14,7 +14,10 @@ use super::{
         submissions_topic, tasks_topic, time_of_check, unpack, verify_spec,
     },
 };
-use crate::base::{HasKind, Kind};
+use crate::base::{
+    HasKind, Kind,
+    retry::{self, Retry},
+};
 use crate::cluster::link::Link;
 use crate::cluster::local::{
     boot_ms,
@@ -23,25 +26,33 @@ use crate::cluster::local::{
 use crate::cluster::model::{SignedSpec, refusal::RefusalBody};
 use crate::net::{Incoming, NetError};
 
-/// Most messages that wait for validation; further ones are not forwarded.
-const BOUND: usize = 1_024;
-/// What a spec for the masters alone takes from its publisher's bucket: 5,000 a second.
+/// The maximum number of messages that wait for validation; further ones are not forwarded.
+const MAX_QUEUED_MESSAGES: usize = 1_024;
+/// The rate-limit tokens that a spec on the masters' topic costs; allows 5,000 a second.
 const SUBMISSION_COST: f64 = 0.04;
-/// What each further spec of a batch takes: 20,000 a second.
+/// The tokens that each spec of a batch costs after the first; allows 20,000 a second.
 const BATCHED_COST: f64 = 0.01;
 /// A follower reads batches up to this size, a few specs. It keeps them only to save their author a
 /// repetition after an election, which is not worth its time under load.
 const MAX_FOLLOWED_BYTES: usize = 1_536;
-const RETRY: std::time::Duration = std::time::Duration::from_secs(1);
+/// The reason in the refusal of a spec that exceeds its author's rate limit.
+const RATE_LIMITED: &str = "its author publishes too many tasks per second";
 
+/// Subscribes to a topic, retrying on failure; `None` once the network has stopped.
 async fn subscribe(link: &Link, topic: &str) -> Option<mpsc::Receiver<Incoming>> {
+    let mut retry = Retry::new(retry::SERVICE);
     loop {
-        match link.net.gossip().subscribe(topic, BOUND).await {
+        match link
+            .net
+            .gossip()
+            .subscribe(topic, MAX_QUEUED_MESSAGES)
+            .await
+        {
             Ok(incoming) => return Some(incoming),
             Err(NetError::Stopped) => return None,
-            Err(e) => tracing::warn!(topic, "cannot subscribe to the topic: {e}"),
+            Err(e) => tracing::warn!(topic, "failed to subscribe to the topic: {e}"),
         }
-        tokio::time::sleep(RETRY).await;
+        retry.wait().await;
     }
 }
 
@@ -50,32 +61,39 @@ async fn subscribe(link: &Link, topic: &str) -> Option<mpsc::Receiver<Incoming>>
 pub async fn specs(submitter: Arc<Submitter>) {
     let tasks = &submitter.link.tasks;
     if submitter.server.is_some() {
-        tasks.spawn("task submissions", specs_of(submitter.clone(), true));
+        tasks.spawn("task submissions", receive_specs(submitter.clone(), true));
         tasks.spawn("task batches", batches(submitter.clone()));
     }
-    specs_of(submitter, false).await;
+    receive_specs(submitter, false).await;
 }
 
-async fn specs_of(submitter: Arc<Submitter>, masters_only: bool) {
+/// Reads the masters' topic of specs, or the topic that all members forward.
+async fn receive_specs(submitter: Arc<Submitter>, masters_only: bool) {
     let link = &submitter.link;
-    let (topic, cost) = match masters_only {
-        true => (submissions_topic(&link.cluster), SUBMISSION_COST),
-        false => (tasks_topic(&link.cluster), 1.0),
+    let (topic, cost) = if masters_only {
+        (submissions_topic(&link.cluster), SUBMISSION_COST)
+    } else {
+        (tasks_topic(&link.cluster), 1.0)
     };
     let Some(mut incoming) = subscribe(link, &topic).await else {
         return;
     };
+
     let mut buckets = Buckets::default();
     while let Some(message) = incoming.recv().await {
-        let judged = judge(&submitter, &message, masters_only, &mut |specs| {
+        let validated = validate_specs(&submitter, &message, masters_only, &mut |specs| {
             buckets.take(message.author, specs as f64 * cost, boot_ms())
         });
-        match judged {
+        match validated {
             Ok(specs) => {
                 link.metrics.judged(TASKS, MessageVerdict::Accepted);
                 message.accept();
-                for signed in specs.into_iter().filter(|_| submitter.server.is_some()) {
-                    tell_leader(
+                if submitter.server.is_none() {
+                    continue;
+                }
+
+                for signed in specs {
+                    notify_leader(
                         &submitter,
                         LeaderMsg::Spec {
                             task: signed.spec.id(),
@@ -97,8 +115,9 @@ async fn specs_of(submitter: Arc<Submitter>, masters_only: bool) {
     }
 }
 
-/// The specs of a valid message; `allow` says whether so many more are within its publisher's rate.
-fn judge(
+/// Returns the specs of a valid message. `allow` charges a number of specs to the publisher's rate
+/// limit, and returns whether they are within it.
+fn validate_specs(
     submitter: &Submitter,
     message: &Incoming,
     masters_only: bool,
@@ -107,45 +126,45 @@ fn judge(
     let cluster = &submitter.link.cluster;
     let now_ms = submitter.link.log_ms();
     let rejected = |e| {
-        tracing::debug!(author = %message.author, via = %message.via, "a task message is refused: {e}");
+        tracing::debug!(author = %message.author, via = %message.via, "rejected a task message: {e}");
         MessageVerdict::Rejected
     };
-    // Only for a member's own message: another peer could have altered the signature.
-    let refuse = |SignedSpec {
-                      spec, certificate, ..
-                  }: &SignedSpec,
-                  kind,
-                  why| {
+
+    // A refusal is sent only if the author published the message itself: another peer could have
+    // altered the signature.
+    let refuse = |signed: &SignedSpec, kind, reason| {
+        let SignedSpec {
+            spec, certificate, ..
+        } = signed;
         if spec.author == message.author
             && certificate
                 .verify_shown_by(spec.author, cluster, certificate.issued_ms)
                 .is_ok()
         {
-            tell_leader(
+            notify_leader(
                 submitter,
                 LeaderMsg::Refuse(
                     spec.author,
                     RefusalBody {
                         task: spec.id(),
                         kind,
-                        message: why,
+                        message: reason,
                     },
                 ),
             );
         }
     };
+
+    // The first spec is charged before decoding, so that a flood costs little.
     if !allow(1) {
         return Err(MessageVerdict::Ignored);
     }
     let specs: Vec<SignedSpec> = unpack(&message.data).map_err(rejected)?;
     if !allow(specs.len() - 1) {
-        refuse(
-            &specs[0],
-            Kind::Busy,
-            "its author publishes too many tasks a second".into(),
-        );
+        refuse(&specs[0], Kind::Busy, RATE_LIMITED.into());
         return Err(MessageVerdict::Ignored);
     }
+
     for signed in &specs {
         // On the common topic, members of earlier releases must come to the same verdict.
         verify_spec(
@@ -170,16 +189,16 @@ async fn batches(submitter: Arc<Submitter>) {
 
     let mut buckets = Buckets::default();
     while let Some(message) = incoming.recv().await {
-        let leads = submitter
+        let is_leader = submitter
             .server
             .as_ref()
             .is_some_and(|server| server.raft.watch().borrow().is_leader);
-        if !leads && message.data.len() > MAX_FOLLOWED_BYTES {
+        if !is_leader && message.data.len() > MAX_FOLLOWED_BYTES {
             message.ignore();
             continue;
         }
 
-        let verdict = take_batch(&submitter, &message, &mut buckets);
+        let verdict = validate_batch(&submitter, &message, &mut buckets);
         match verdict {
             MessageVerdict::Rejected => message.reject(),
             // Not even a valid batch is forwarded: its author sends it to every master, and each
@@ -190,7 +209,12 @@ async fn batches(submitter: Arc<Submitter>) {
     }
 }
 
-fn take_batch(submitter: &Submitter, message: &Incoming, buckets: &mut Buckets) -> MessageVerdict {
+/// Validates a batch, and hands each of its specs, or a refusal of it, to the leader task.
+fn validate_batch(
+    submitter: &Submitter,
+    message: &Incoming,
+    buckets: &mut Buckets,
+) -> MessageVerdict {
     if !buckets.take(message.author, SUBMISSION_COST, boot_ms()) {
         return MessageVerdict::Ignored;
     }
@@ -200,7 +224,7 @@ fn take_batch(submitter: &Submitter, message: &Incoming, buckets: &mut Buckets) 
     let specs = match read_batch(&message.data, &link.cluster, now_ms) {
         Ok(specs) => specs,
         Err(e) => {
-            tracing::debug!(author = %message.author, via = %message.via, "a batch of tasks is refused: {e}");
+            tracing::debug!(author = %message.author, via = %message.via, "rejected a task batch: {e}");
             return MessageVerdict::Rejected;
         }
     };
@@ -215,7 +239,7 @@ fn take_batch(submitter: &Submitter, message: &Incoming, buckets: &mut Buckets) 
     link.note_member(certificate);
 
     let refuse = |task, kind, message| {
-        tell_leader(
+        notify_leader(
             submitter,
             LeaderMsg::Refuse(
                 author,
@@ -228,11 +252,7 @@ fn take_batch(submitter: &Submitter, message: &Incoming, buckets: &mut Buckets) 
         )
     };
     if !buckets.take(author, (specs.len() - 1) as f64 * BATCHED_COST, boot_ms()) {
-        refuse(
-            *first,
-            Kind::Busy,
-            "its author publishes too many tasks a second".into(),
-        );
+        refuse(*first, Kind::Busy, RATE_LIMITED.into());
         return MessageVerdict::Ignored;
     }
 
@@ -241,7 +261,7 @@ fn take_batch(submitter: &Submitter, message: &Incoming, buckets: &mut Buckets) 
             .spec
             .check(&link.cluster, time_of_check(&signed.spec, now_ms))
         {
-            Ok(()) => tell_leader(
+            Ok(()) => notify_leader(
                 submitter,
                 LeaderMsg::Spec {
                     task,
@@ -255,15 +275,13 @@ fn take_batch(submitter: &Submitter, message: &Incoming, buckets: &mut Buckets) 
     MessageVerdict::Accepted
 }
 
-/// Does nothing unless this member is a master. A full queue drops the message: the author
-/// publishes its spec again.
-fn tell_leader(submitter: &Submitter, message: LeaderMsg) {
-    if submitter
-        .server
-        .as_ref()
-        .is_some_and(|server| server.leader_task.try_send(message).is_err())
+/// Queues a message for the leader task, if this member is a master. A full queue drops the
+/// message: the author publishes its spec again.
+fn notify_leader(submitter: &Submitter, message: LeaderMsg) {
+    if let Some(server) = &submitter.server
+        && server.leader_task.try_send(message).is_err()
     {
-        tracing::debug!("the leader task's queue is full; a spec is dropped");
+        tracing::debug!("dropped a spec: the leader task's queue is full");
     }
 }
 
@@ -282,13 +300,14 @@ async fn refusals(Submitter { link, receipts, .. }: &Submitter) {
     else {
         return;
     };
+
     while let Some(message) = incoming.recv().await {
         match read_refusals(&message.data, &link.cluster, link.clock.now_ms()) {
             Ok(refusals) => {
                 message.accept();
-                refusals
-                    .into_iter()
-                    .for_each(|refusal| receipts.note_refusal(refusal.body));
+                for refusal in refusals {
+                    receipts.note_refusal(refusal.body);
+                }
             }
             Err(_) => message.reject(),
         }
@@ -296,32 +315,25 @@ async fn refusals(Submitter { link, receipts, .. }: &Submitter) {
 }
 
 async fn receipts_for(submitter: &Submitter, audience: Audience) {
-    let Some(mut incoming) =
-        subscribe(&submitter.link, &audience.topic(&submitter.link.cluster)).await
-    else {
+    let link = &submitter.link;
+    let Some(mut incoming) = subscribe(link, &audience.topic(&link.cluster)).await else {
         return;
     };
+
     while let Some(message) = incoming.recv().await {
         let publisher = (audience != Audience::Everyone).then_some(message.author);
-        match read_receipts_of(
-            publisher,
-            &message.data,
-            &submitter.link.cluster,
-            submitter.link.clock.now_ms(),
-        ) {
+        match read_receipts_of(publisher, &message.data, &link.cluster, link.clock.now_ms()) {
             Err(e) => {
-                tracing::debug!(author = %message.author, via = %message.via, "a receipt message is refused: {e}");
-                submitter
-                    .link
-                    .metrics
-                    .judged(RECEIPTS, MessageVerdict::Rejected);
+                tracing::debug!(
+                    author = %message.author,
+                    via = %message.via,
+                    "rejected a receipt message: {e}"
+                );
+                link.metrics.judged(RECEIPTS, MessageVerdict::Rejected);
                 message.reject();
             }
             Ok(receipts) => {
-                submitter
-                    .link
-                    .metrics
-                    .judged(RECEIPTS, MessageVerdict::Accepted);
+                link.metrics.judged(RECEIPTS, MessageVerdict::Accepted);
                 message.accept();
                 for receipt in receipts {
                     submitter.receipts.note(receipt);

@@ -1,26 +1,30 @@
 //! Sans-IO: the error message for a task kind that no member runs.
 
-/// Most kinds named in one message.
+/// The maximum number of kinds that one message lists.
 const MAX_NAMED: usize = 20;
+/// A kind is suggested if its similarity, from 0 to 1, exceeds this.
+const MIN_SIMILARITY: f64 = 0.6;
 
 /// The known kind with the most similar spelling, if any is close.
 pub fn nearest<'a>(kind: &str, known: &'a [String]) -> Option<&'a str> {
     let score = |known: &str| strsim::normalized_damerau_levenshtein(known, kind);
-    let best = known
+    let (similarity, best) = known
         .iter()
         .map(|known| (score(known), known))
         .max_by(|a, b| a.0.total_cmp(&b.0))?;
-    (best.0 > 0.6).then_some(best.1)
+    (similarity > MIN_SIMILARITY).then_some(best)
 }
 
-/// The message, with a suggestion and the known kinds.
+/// The message for a kind that no member runs, with a suggestion and the known kinds.
 pub fn unknown(kind: &str, known: &[String]) -> String {
     if known.iter().any(|other| other == kind) {
         return format!(
             "no member that runs tasks of kind '{kind}' is connected to the leader now"
         );
     }
-    let meant = nearest(kind, known).map_or(".".into(), |near| format!("; did you mean '{near}'?"));
+
+    let suggestion =
+        nearest(kind, known).map_or(".".into(), |near| format!("; did you mean '{near}'?"));
     let mut named = known
         .iter()
         .take(MAX_NAMED)
@@ -33,7 +37,10 @@ pub fn unknown(kind: &str, known: &[String]) -> String {
     if known.is_empty() {
         named.push_str("none");
     }
-    format!("no member of this cluster runs tasks of kind '{kind}'{meant} Known kinds: {named}")
+
+    format!(
+        "no member of this cluster runs tasks of kind '{kind}'{suggestion} Known kinds: {named}"
+    )
 }
 
 #[cfg(test)]
@@ -57,6 +64,7 @@ mod tests {
                 "{text}"
             );
         }
+
         assert_eq!(nearest("rendering", &known), None);
         let text = unknown("rendering", &known);
         assert_eq!(
@@ -68,6 +76,7 @@ mod tests {
             unknown("noop", &known),
             "no member that runs tasks of kind 'noop' is connected to the leader now"
         );
+
         let many: Vec<String> = (0..1_000).map(|n| format!("kind-{n}")).collect();
         assert!(unknown("x", &many).len() < 400);
     }

@@ -1,7 +1,7 @@
 //! Tasks: specs and receipts travel by gossipsub or by RPC to a master, and the leader assigns them
 //! over sessions.
 //!
-//! A spec is published again and again until a receipt arrives that verifies against the cluster
+//! A spec is published repeatedly until a receipt arrives that verifies against the cluster
 //! id; only the log decides whether a task is accepted. Start with [`submit`], the submitter's
 //! side; `server` is the masters' side, [`intake`] validates messages of both topics, `leader`
 //! schedules by the rules of [`plan`], and [`session`] runs tasks on workers. Concurrent
@@ -18,6 +18,7 @@ pub(in crate::cluster) mod inquiry;
 pub mod intake;
 pub(in crate::cluster) mod kinds;
 pub(super) mod leader;
+mod offer;
 pub mod plan;
 pub(in crate::cluster) mod publisher;
 pub mod receipt_cache;

@@ -18,14 +18,15 @@ use crate::cluster::model::{
 };
 use crate::net::NetError;
 
-/// The pause under load, in which the next message fills: each costs every master two signature
-/// checks.
-pub(super) const LINGER: Duration = Duration::from_millis(4);
+/// How long specs are collected for the next message, under load. Each message costs every master
+/// two signature checks.
+pub(super) const LINGER_DELAY: Duration = Duration::from_millis(4);
 
 /// A spec to publish.
 #[derive(Clone)]
 pub(crate) enum Publication {
-    /// It is published as it is, and gets receipts with signatures of their own.
+    /// A spec that is already signed. It is published unchanged, and its receipts are signed
+    /// individually.
     Signed(Arc<SignedSpec>),
     /// A spec of this member, which is signed with its batch.
     Own(Arc<TaskSpec>),
@@ -113,10 +114,9 @@ async fn publish_batch(author: &Submitter, specs: Vec<TaskSpec>) -> Result<bool,
             hand_over(author, task, signed, true).await?;
         }
     }
-    Ok(
-        publish(link, &batches_topic(&link.cluster), vec![payload]).await?
-            || author.server.is_some(),
-    )
+
+    let is_received = publish(link, &batches_topic(&link.cluster), vec![payload]).await?;
+    Ok(is_received || author.server.is_some())
 }
 
 async fn publish_signed(
@@ -132,11 +132,12 @@ async fn publish_signed(
     }
 
     let topic = if masters_only {
-        topic(link).await
+        preferred_topic(link).await
     } else {
         tasks_topic(&link.cluster)
     };
-    Ok(publish(link, &topic, Payload::pack(specs, random::u64)).await? || author.server.is_some())
+    let is_received = publish(link, &topic, Payload::pack(specs, random::u64)).await?;
+    Ok(is_received || author.server.is_some())
 }
 
 /// Hands a spec to this master's own leader task, because gossipsub does not deliver to the sender.
@@ -149,6 +150,7 @@ async fn hand_over(
     let Some(server) = &author.server else {
         return Ok(());
     };
+
     let message = LeaderMsg::Spec {
         task,
         signed: Box::new(signed),
@@ -171,17 +173,18 @@ async fn masters_take_batches(link: &Link) -> bool {
         .await;
     let leader = link.leader();
 
-    let hears = |master| master == link.peer || subscribers.contains(&master);
+    let is_subscribed = |master| master == link.peer || subscribers.contains(&master);
     let is_absent = |master| {
         leader.is_some_and(|leader| leader != master) && !link.net.peers().is_connected(&master)
     };
     link.masters()
         .iter()
-        .all(|master| hears(master.peer) || is_absent(master.peer))
+        .all(|master| is_subscribed(master.peer) || is_absent(master.peer))
 }
 
-/// The masters' topic needs a connection to the leader, since no member forwards its answers.
-async fn topic(link: &Link) -> String {
+/// The masters' topic if it reaches the leader directly, since no member forwards the leader's
+/// receipts; otherwise the topic of all members.
+async fn preferred_topic(link: &Link) -> String {
     if reaches(link, link.leader()).await {
         submissions_topic(&link.cluster)
     } else {
@@ -189,18 +192,23 @@ async fn topic(link: &Link) -> String {
     }
 }
 
-/// Whether the masters' topic reaches this master directly, or without one all of them.
+/// Whether the masters' topic reaches `master` directly; with `None`, whether it reaches all
+/// masters.
 pub async fn reaches(link: &Link, master: Option<PeerId>) -> bool {
     let subscribers = link
         .net
         .gossip()
         .subscribers(&submissions_topic(&link.cluster))
         .await;
-    let hears = |master| master == link.peer || subscribers.contains(&master);
-    master.map_or_else(
-        || link.masters().iter().all(|master| hears(master.peer)),
-        hears,
-    )
+    let is_subscribed = |master| master == link.peer || subscribers.contains(&master);
+
+    match master {
+        Some(master) => is_subscribed(master),
+        None => link
+            .masters()
+            .iter()
+            .all(|master| is_subscribed(master.peer)),
+    }
 }
 
 /// Publishes messages; false if no peer received any.

@@ -8,19 +8,19 @@ use crate::cluster::model::{Receipt, ReceiptBody, SignedSpec, TaskId};
 #[allow(deprecated)]
 pub use super::compat::{ReceiptBook, Receipts, Unaccepted};
 
-/// Most tasks with cached receipts.
+/// The maximum number of tasks with cached receipts.
 const MAX_TASKS: usize = 4_096;
 /// How long a master keeps a spec that it has not seen accepted, in milliseconds.
 pub const REMEMBER_MS: u64 = 30_000;
-/// Most specs that a master keeps.
+/// The maximum number of specs that a master keeps.
 const MAX_SPECS: usize = 4_096;
 
 /// The receipts of one task that have arrived.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskReceipts {
-    /// The task is in the log.
+    /// The receipt that confirms that the task is in the log.
     pub accepted: Option<Receipt>,
-    /// The task has ended.
+    /// The receipt that reports how the task has ended.
     pub outcome: Option<Receipt>,
 }
 
@@ -43,16 +43,17 @@ impl ReceiptCache {
             }
             self.order.push_back(task);
         }
+
         let entry = self.tasks.entry(task).or_default();
         let slot = match receipt.body {
             ReceiptBody::Accepted { .. } => &mut entry.accepted,
             ReceiptBody::Outcome { .. } => &mut entry.outcome,
         };
-        let new = slot.is_none();
-        if new {
+        let is_new = slot.is_none();
+        if is_new {
             *slot = Some(receipt);
         }
-        new
+        is_new
     }
 
     /// The receipts of a task.
@@ -64,6 +65,7 @@ impl ReceiptCache {
 /// Specs from the topic that a follower has not seen accepted, in case it becomes the leader.
 #[derive(Clone, Debug, Default)]
 pub struct UnacceptedSpecs {
+    /// Each spec with its time of arrival, in milliseconds.
     specs: BTreeMap<TaskId, (u64, SignedSpec)>,
     /// No spec expires before this time.
     next_expiry_ms: u64,
@@ -73,19 +75,19 @@ impl UnacceptedSpecs {
     /// Stores a verified spec. A full cache drops it, since its author publishes it again.
     pub fn remember(&mut self, task: TaskId, spec: SignedSpec, now_ms: u64) {
         if self.specs.len() >= MAX_SPECS && now_ms >= self.next_expiry_ms {
-            self.forget_old(now_ms);
+            self.remove_expired(now_ms);
         }
         if self.specs.len() < MAX_SPECS {
             self.specs.entry(task).or_insert((now_ms, spec));
         }
     }
 
-    /// The task is in the log.
+    /// Forgets a spec, because its task is now in the log.
     pub fn accepted(&mut self, task: &TaskId) {
         self.specs.remove(task);
     }
 
-    fn forget_old(&mut self, now_ms: u64) {
+    fn remove_expired(&mut self, now_ms: u64) {
         self.specs
             .retain(|_, (at, _)| now_ms.saturating_sub(*at) < REMEMBER_MS);
         self.next_expiry_ms = self
@@ -98,7 +100,7 @@ impl UnacceptedSpecs {
 
     /// The specs that a new leader should propose.
     pub fn all(&mut self, now_ms: u64) -> Vec<SignedSpec> {
-        self.forget_old(now_ms);
+        self.remove_expired(now_ms);
         self.specs.values().map(|(_, spec)| spec.clone()).collect()
     }
 }
@@ -142,8 +144,10 @@ mod tests {
                 log_index,
             })
         };
+
         assert!(cache.note(accepted(0, 1)));
         assert!(!cache.note(accepted(0, 2)));
+
         let outcome = receipt(ReceiptBody::Outcome {
             task: task(0),
             state: TaskState::Completed,
@@ -160,6 +164,7 @@ mod tests {
                 outcome: Some(outcome)
             }
         );
+
         for n in 1..=MAX_TASKS as u32 {
             cache.note(accepted(n, 1));
         }
@@ -183,11 +188,13 @@ mod tests {
             };
             (spec.id(), spec.sign(certificate.clone(), &key).unwrap())
         };
+
         let mut cache = UnacceptedSpecs::default();
         for n in 0..3 {
             let (id, spec) = spec(n);
             cache.remember(id, spec, u64::from(n) * 10_000);
         }
+
         cache.accepted(&spec(1).0);
         assert_eq!(cache.all(20_000).len(), 2);
         assert_eq!(cache.all(30_000), vec![spec(2).1]);

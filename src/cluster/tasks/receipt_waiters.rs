@@ -13,14 +13,14 @@ use crate::cluster::model::{Receipt, TaskId, refusal::RefusalBody};
 #[allow(deprecated)]
 pub use super::compat::ReceiptDesk;
 
-/// Most refusals that are kept.
+/// The maximum number of refusals that are kept.
 const MAX_REFUSALS: usize = 64;
 
 /// A [`ReceiptCache`] that submitters can wait on.
 #[derive(Default)]
 pub struct ReceiptWaiters {
     cache: Mutex<ReceiptCache>,
-    /// The latest first.
+    /// Recent refusals, the latest first.
     refusals: Mutex<VecDeque<RefusalBody>>,
     changes: TaskSignals,
 }
@@ -29,8 +29,8 @@ impl ReceiptWaiters {
     /// Stores a verified receipt and wakes the waiters.
     pub fn note(&self, receipt: Receipt) {
         let task = receipt.body.task();
-        let new = self.cache.lock().note(receipt);
-        if new {
+        let is_new = self.cache.lock().note(receipt);
+        if is_new {
             self.changes.wake(&task);
         }
     }

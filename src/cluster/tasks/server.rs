@@ -5,7 +5,11 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::{TaskServer, inquiry, leader::LeaderMsg};
-use crate::base::{Kind, Role, cbor, time};
+use crate::base::{
+    Kind, Role, cbor,
+    retry::{self, Retry},
+    time,
+};
 use crate::cluster::link::{
     LOG_TIMEOUT, Response, RpcRequest, RpcResponse,
     server::status_limit,
@@ -22,16 +26,15 @@ use crate::cluster::state::{Command, Event, Reply};
 /// How long a read waits for the leader to confirm that a task does not exist. Callers try another
 /// master after 3 s.
 const LEADER_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// The same for the output of an attempt, from its worker.
+/// How long a read of an attempt's output waits for the worker.
 const WORKER_TIMEOUT: Duration = LEADER_TIMEOUT;
 /// How long a worker has to say whether it has fetched an input.
 const INPUT_TIMEOUT: Duration = Duration::from_secs(1);
-const LEADER_PAUSE: Duration = Duration::from_millis(100);
 /// How long a master waits for its own log before it asks the leader about an unknown task.
-const APPLY_WAIT: Duration = Duration::from_millis(250);
-/// Most tasks in one answer, and the size at which it ends early, so that it passes a slow link in
-/// time.
-const PAGE: usize = 256;
+const APPLY_TIMEOUT: Duration = Duration::from_millis(250);
+/// The maximum number of tasks in one page.
+const MAX_PAGE_TASKS: usize = 256;
+/// The size at which a page ends early, so that it crosses a slow link in time.
 const PAGE_BYTES: usize = 128 * 1024;
 
 /// Accepts a task; answers with the signed receipt.
@@ -43,36 +46,28 @@ pub async fn submit(server: &TaskServer, from: &Certificate, signed: SignedSpec)
         signed.verify(&server.link.cluster, server.link.log_ms())?
     };
     check_author(signed.certificate.role, &signed.spec.kind)
-        .map_err(|why| refused(Kind::Denied, why))?;
+        .map_err(|reason| refused(Kind::Denied, reason))?;
 
-    match server
-        .link
-        .propose_one(
-            Command::Submit {
-                task,
-                spec: signed.spec,
-            },
-            LOG_TIMEOUT,
-        )
-        .await?
-    {
+    let command = Command::Submit {
+        task,
+        spec: signed.spec,
+    };
+    match server.link.propose_one(command, LOG_TIMEOUT).await? {
         Reply::Task { id, index, .. } => {
             let body = ReceiptBody::Accepted {
                 task: id,
                 log_index: index,
             };
-            Ok(RpcResponse::Receipt(Box::new(body.sign(
-                server.link.certificate(),
-                server.link.repo.keypair(),
-            )?)))
+            let receipt = body.sign(server.link.certificate(), server.link.repo.keypair())?;
+            Ok(RpcResponse::Receipt(Box::new(receipt)))
         }
         other => Err(ClusterError::Raft {
-            reason: format!("a submission was answered with {other:?}"),
+            reason: format!("unexpected reply to a task submission: {other:?}"),
         }),
     }
 }
 
-/// Checks a spec that has no signature.
+/// Checks an unsigned spec, which only its own author may submit.
 pub(super) fn check_own(
     server: &TaskServer,
     from: &Certificate,
@@ -82,11 +77,14 @@ pub(super) fn check_own(
     if spec.author != from.peer {
         return Err(refused(
             Kind::Denied,
-            format!("a task of {} needs its signature", spec.author),
+            format!(
+                "a task submitted on behalf of {} needs its signature",
+                spec.author
+            ),
         ));
     }
     spec.check(&server.link.cluster, now_ms)?;
-    check_author(from.role, &spec.kind).map_err(|why| refused(Kind::Denied, why))
+    check_author(from.role, &spec.kind).map_err(|reason| refused(Kind::Denied, reason))
 }
 
 /// Accepts a task of the caller; answers with its record at its end, or as it is after `wait_ms`.
@@ -104,7 +102,9 @@ pub async fn run(
         .link
         .propose_one(Command::Submit { task, spec }, LOG_TIMEOUT)
         .await?;
+
     let waiting = async {
+        // Only a duplicate can have ended before the subscription.
         if matches!(
             reply,
             Reply::Task {
@@ -121,6 +121,7 @@ pub async fn run(
             }
         }
     };
+
     let known = match tokio::time::timeout(Duration::from_millis(u64::from(wait_ms)), waiting).await
     {
         Ok(ended) => ended,
@@ -132,17 +133,19 @@ pub async fn run(
 /// A task's record. A follower's state may be stale, so only the leader, after a read barrier,
 /// reports that a task does not exist or has not ended.
 pub async fn record(server: &TaskServer, task: TaskId) -> Result<Option<TaskRecord>, ClusterError> {
-    let own = || server.raft.state().task(&task).map_err(storage);
-    let sure = async {
+    let read_local = || server.raft.state().task(&task).map_err(storage);
+    let confirmed = async {
+        let mut retry = Retry::new(retry::REQUEST);
         loop {
-            let record = own()?;
+            let record = read_local()?;
             if record.as_ref().is_some_and(|r| r.state.is_final()) {
                 return Ok(record);
             }
+
             let raft = server.raft.watch().borrow().clone();
             if raft.is_leader {
                 if server.raft.read_barrier().await.is_ok() {
-                    return own();
+                    return read_local();
                 }
             } else if let Some(leader) = raft
                 .leader_info
@@ -158,13 +161,15 @@ pub async fn record(server: &TaskServer, task: TaskId) -> Result<Option<TaskReco
             {
                 return Ok(record.map(|record| *record));
             }
-            tokio::time::sleep(LEADER_PAUSE).await;
+
+            retry.wait().await;
         }
     };
-    match tokio::time::timeout(LEADER_TIMEOUT, sure).await {
+
+    match tokio::time::timeout(LEADER_TIMEOUT, confirmed).await {
         Ok(record) => record,
         // A stale record is better than none, but a missing one proves nothing.
-        Err(_) => match own()? {
+        Err(_) => match read_local()? {
             Some(record) => Ok(Some(record)),
             None => Err(ClusterError::NoLeader {
                 reason: format!("only a leader can tell whether task {task} exists"),
@@ -181,9 +186,9 @@ pub async fn waits(server: &TaskServer, task: TaskId) -> Response {
             .ask(|answer| LeaderMsg::PendingReason { task, answer })
             .await
         {
-            let runs = waits.is_some()
+            let is_running = waits.is_some()
                 && tokio::time::timeout(INPUT_TIMEOUT, has_input(server, task)).await == Ok(true);
-            return Ok(RpcResponse::Waits(waits.filter(|_| !runs)));
+            return Ok(RpcResponse::Waits(waits.filter(|_| !is_running)));
         }
     } else if let Some(leader) = raft
         .leader_info
@@ -198,24 +203,26 @@ pub async fn waits(server: &TaskServer, task: TaskId) -> Response {
             )
             .await;
     }
+
     Ok(RpcResponse::Waits(Some(
-        "the masters are electing a leader; a majority of them must run".into(),
+        "the masters are electing a leader; a majority of them must be running".into(),
     )))
 }
 
 /// Whether a task is assigned, and its worker has all of its input by now.
 async fn has_input(server: &TaskServer, task: TaskId) -> bool {
-    let record = server
-        .raft
-        .state()
-        .task(&task)
-        .ok()
-        .flatten()
-        .filter(|record| record.state == TaskState::Assigned);
-    let Some((worker, input)) = record.and_then(|record| record.worker.zip(record.spec.input))
-    else {
-        return false;
+    let (worker, input) = match server.raft.state().task(&task) {
+        Ok(Some(TaskRecord {
+            state: TaskState::Assigned,
+            worker: Some(worker),
+            spec: TaskSpec {
+                input: Some(input), ..
+            },
+            ..
+        })) => (worker, input),
+        _ => return false,
     };
+
     let answer = Box::pin(inquiry::ask(
         &server.link,
         &*server.data,
@@ -226,6 +233,7 @@ async fn has_input(server: &TaskServer, task: TaskId) -> bool {
     matches!(answer, Ok(WorkerResponse::Holds(true)))
 }
 
+/// Waits up to `wait_ms` for a task to end; answers with the signed receipt of its outcome.
 pub async fn outcome(server: &TaskServer, task: TaskId, wait_ms: u32) -> Response {
     let limit = Duration::from_millis(u64::from(wait_ms));
     let mut changes = server.task_changes.subscribe(task);
@@ -235,7 +243,7 @@ pub async fn outcome(server: &TaskServer, task: TaskId, wait_ms: u32) -> Respons
                 Some(record) if record.state.is_final() => return Ok(record),
                 Some(_) => {}
                 // A follower may be about to apply the submission.
-                None if tokio::time::timeout(APPLY_WAIT.min(limit / 2), changes.woken())
+                None if tokio::time::timeout(APPLY_TIMEOUT.min(limit / 2), changes.woken())
                     .await
                     .is_ok() =>
                 {
@@ -251,6 +259,7 @@ pub async fn outcome(server: &TaskServer, task: TaskId, wait_ms: u32) -> Respons
             changes.woken().await;
         }
     };
+
     match tokio::time::timeout(limit, waiting).await {
         Ok(record) => {
             let receipt = ReceiptBody::of(&record?)
@@ -270,6 +279,7 @@ pub async fn follow_log(server: Arc<TaskServer>) {
     let signals = [&server.task_changes, &server.task_ends];
     // Calls may have begun before the subscription.
     signals.iter().for_each(|signals| signals.wake_all());
+
     loop {
         match events.recv().await.map(|(_, event)| event) {
             Ok(
@@ -301,17 +311,19 @@ pub async fn changed(
     let mut known = record(server, task)
         .await?
         .ok_or(ClusterError::NoTask { task })?;
-    let limit = tokio::time::sleep(Duration::from_millis(u64::from(wait_ms)));
-    tokio::pin!(limit);
+
+    let deadline = tokio::time::sleep(Duration::from_millis(u64::from(wait_ms)));
+    tokio::pin!(deadline);
     while known.changed_index <= after {
         tokio::select! {
             () = changes.woken() => {}
-            () = &mut limit => break,
+            () = &mut deadline => break,
         }
+
         // The leader, which was asked above, may be ahead of this master.
-        let now = server.raft.state().task(&task).map_err(storage)?;
-        if let Some(now) = now.filter(|now| now.changed_index > known.changed_index) {
-            known = now;
+        let latest = server.raft.state().task(&task).map_err(storage)?;
+        if let Some(latest) = latest.filter(|latest| latest.changed_index > known.changed_index) {
+            known = latest;
         }
     }
     Ok(known)
@@ -324,7 +336,7 @@ pub fn page(server: &TaskServer, state: TaskState, after: Option<(u64, TaskId)>)
     for record in server
         .raft
         .state()
-        .tasks_in(state, after, PAGE)
+        .tasks_in(state, after, MAX_PAGE_TASKS)
         .map_err(storage)?
     {
         bytes += cbor::to_vec(&record).len();
@@ -343,10 +355,11 @@ pub async fn cancel(server: &TaskServer, from: &Certificate, task: TaskId) -> Re
         .ok_or(ClusterError::NoTask { task })?;
     if known.spec.author != from.peer && from.role != Role::Master {
         let author = known.spec.author;
-        let why =
+        let reason =
             format!("only the node that submitted the task, {author}, and masters can cancel it");
-        return Err(refused(Kind::Denied, why));
+        return Err(refused(Kind::Denied, reason));
     }
+
     match server
         .link
         .propose_one(Command::Cancel { task }, LOG_TIMEOUT)
@@ -363,15 +376,15 @@ pub async fn cancel(server: &TaskServer, from: &Certificate, task: TaskId) -> Re
         })))),
         Reply::Completed { state, .. } => Err(refused(
             Kind::Conflict,
-            format!("task {task} has ended already: it is {state}"),
+            format!("task {task} has already ended: it is {state}"),
         )),
         other => Err(ClusterError::Raft {
-            reason: format!("a cancellation was answered with {other:?}"),
+            reason: format!("unexpected reply to a task cancellation: {other:?}"),
         }),
     }
 }
 
-/// Why a task runs where it does, or why nowhere; on the leader.
+/// Explains why a task was assigned to its worker, or why it has none. Only for the leader.
 pub async fn explain(server: &TaskServer, task: TaskId) -> Response {
     if let Some(found) = server
         .ask(|answer| LeaderMsg::Explain { task, answer })
@@ -380,18 +393,18 @@ pub async fn explain(server: &TaskServer, task: TaskId) -> Response {
     {
         return Ok(RpcResponse::Explanation(Box::new(found)));
     }
-    Err(
-        match server
-            .ask(|answer| LeaderMsg::PendingReason { task, answer })
-            .await?
-        {
-            Some(why) => ClusterError::Refused {
-                kind: Kind::NotFound,
-                message: format!("task {task} is not accepted: {why}"),
-            },
-            None => ClusterError::NoTask { task },
-        },
-    )
+
+    // The task is not in the log, but the leader may know why it has not accepted it.
+    let reason = server
+        .ask(|answer| LeaderMsg::PendingReason { task, answer })
+        .await?;
+    match reason {
+        Some(reason) => Err(ClusterError::Refused {
+            kind: Kind::NotFound,
+            message: format!("task {task} is not accepted: {reason}"),
+        }),
+        None => Err(ClusterError::NoTask { task }),
+    }
 }
 
 /// The log of a task's last attempt, from the member that runs or ran it. `offset` counts from the
@@ -409,26 +422,29 @@ pub async fn output(
     if known.fence.is_none() && !known.state.is_final() {
         known = changed(server, task, known.changed_index, wait_ms).await?;
     }
+
     let running = !known.state.is_final();
-    let (Some(last), Some(worker)) = (known.fence, known.worker) else {
+    let (Some(last_fence), Some(worker)) = (known.fence, known.worker) else {
         return Ok(RpcResponse::Output(Box::new(TaskOutput {
             running,
             ..TaskOutput::default()
         })));
     };
-    let offset = if fence.is_none_or(|fence| fence == last) {
+
+    let offset = if fence.is_none_or(|fence| fence == last_fence) {
         offset
     } else {
         0
     };
+
     let read = if worker == server.link.peer {
-        own_output(&*server.data, task, last, offset, wait_ms).await
+        own_output(&*server.data, task, last_fence, offset, wait_ms).await
     } else {
-        let began = time::now();
+        let started = time::now();
         let wait = Duration::from_millis(u64::from(wait_ms));
         let request = RpcRequest::Output {
             task,
-            fence: Some(last),
+            fence: Some(last_fence),
             offset,
             wait_ms,
         };
@@ -441,7 +457,7 @@ pub async fn output(
             Err(error @ ClusterError::Outdated { .. }) => return Err(error),
             // A caller that waits continues until the worker is back, or until the next attempt.
             Err(_) if running && wait_ms > 0 => {
-                tokio::time::sleep(wait.saturating_sub(began.elapsed())).await;
+                tokio::time::sleep(wait.saturating_sub(started.elapsed())).await;
                 RpcResponse::Output(Box::new(TaskOutput {
                     offset,
                     printed: offset,
@@ -450,7 +466,8 @@ pub async fn output(
             }
             Err(error) => {
                 let message = format!(
-                    "only {worker} has what the task printed, and it does not answer ({error}); start it again"
+                    "failed to read the task's output: only {worker} has it, and that worker does \
+                     not answer ({error}); restart the worker"
                 );
                 return Err(ClusterError::Refused {
                     kind: Kind::NotFound,
@@ -459,11 +476,12 @@ pub async fn output(
             }
         }
     };
+
     let RpcResponse::Output(read) = read else {
         return Err(unexpected(worker));
     };
     Ok(RpcResponse::Output(Box::new(TaskOutput {
-        fence: Some(last),
+        fence: Some(last_fence),
         worker: Some(worker),
         running,
         ..*read
@@ -482,7 +500,7 @@ pub async fn own_output(
     RpcResponse::Output(Box::new(data.output(task, fence, offset, wait).await))
 }
 
-/// Has the attempts of a member that stops run elsewhere, on the leader.
+/// Reschedules the attempts of a member that is shutting down. Only for the leader.
 pub async fn stopping(server: &TaskServer, from: &Certificate) -> Response {
     if let Some(node) = from.node {
         server

@@ -11,11 +11,11 @@ use crate::cluster::model::TaskId;
 #[derive(Default)]
 pub struct TaskSignals(Mutex<HashMap<TaskId, watch::Sender<()>>>);
 
-/// Receives the signals of a task from its creation on.
+/// Receives the signals of one task that are sent after subscribing.
 pub struct Subscription<'a> {
     signals: &'a TaskSignals,
     task: TaskId,
-    /// `None` only while it is dropped.
+    /// `None` only during `drop`.
     receiver: Option<watch::Receiver<()>>,
 }
 
@@ -78,13 +78,16 @@ mod tests {
         let signals = TaskSignals::default();
         let [mut one, same, mut other] = [1, 1, 2].map(|n| signals.subscribe(TaskId([n; 32])));
         drop(same);
+
         signals.wake(&TaskId([1; 32]));
         assert_eq!(
             (one.woken().now_or_never(), other.woken().now_or_never()),
             (Some(()), None)
         );
+
         signals.wake_all();
         assert_eq!(other.woken().now_or_never(), Some(()));
+
         drop((one, other));
         assert!(signals.lock().is_empty());
     }

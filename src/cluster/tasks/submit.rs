@@ -6,7 +6,13 @@ use super::{
     Submitter,
     publisher::{self, Publication, Sent},
 };
-use crate::base::{Cid, Kind, backoff::Backoff, random, time};
+use crate::base::{
+    Cid, Kind,
+    backoff::Backoff,
+    random,
+    retry::{self, Retry},
+    time,
+};
 use crate::cluster::link::{
     Link, Response, RpcRequest, RpcResponse, calls::LAST_ATTEMPT, server::MAX_WAIT_MS, unexpected,
 };
@@ -16,25 +22,27 @@ use crate::cluster::model::{
     view::Submitted,
 };
 
-/// The backoff between publications of the same spec.
-const REPEAT: Backoff = Backoff {
+/// The backoff between publications of the same spec. Each one costs every master a signature
+/// check.
+const REPUBLISH_BACKOFF: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: Duration::from_secs(15),
 };
-/// After so many publications without a receipt, all members forward the spec if the leader may be
-/// out of reach.
+/// After this many publications without a receipt, the spec is published to all members, which
+/// forward it, unless all masters are directly reachable.
 const DIRECT_PUBLICATIONS: u32 = 3;
-/// The retry interval while no peer subscribes to the topic or no leader is known.
-const RETRY: Duration = Duration::from_millis(100);
-/// The backoff between calls while the cluster has no capacity for a task.
-const NO_ROOM: Backoff = Backoff {
-    base: RETRY,
+/// The backoff between calls while the cluster has no capacity for a task. It grows further than
+/// [`retry::REQUEST`], to relieve a leader that is already busy.
+const BUSY_BACKOFF: Backoff = Backoff {
+    base: Duration::from_millis(100),
     max: Duration::from_secs(1),
 };
-/// Timeout of the question why a task is pending; masters of version 1.0 never answer it.
-const WAITS_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// How long to wait for the reason why a task is pending; masters of version 1.0 never send it.
+const PENDING_REASON_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long a master may hold one request for an outcome.
 const OUTCOME_WAIT_MS: u32 = 5_000;
+/// A spec is not republished once its deadline is this close.
+const EXPIRY_MARGIN_MS: u64 = 1_000;
 
 /// Creates and signs a spec with this node as its author.
 pub fn sign(
@@ -119,47 +127,11 @@ pub(in crate::cluster) async fn until_accepted(
     author: &Arc<Submitter>,
     id: TaskId,
     spec: &Publication,
-    mut queued: Option<Sent>,
+    queued: Option<Sent>,
     limit: Duration,
 ) -> Result<Submitted, ClusterError> {
-    let repeating = async {
-        let mut sent = 0;
-        loop {
-            let is_heard = sent < DIRECT_PUBLICATIONS
-                || author.receipts.refusal(&id).is_some()
-                || publisher::reaches(&author.link, None).await;
-            let is_received = match queued.take() {
-                Some(queued) => queued.await == Ok(true),
-                None => Box::pin(publisher::publish_one(author, spec, is_heard)).await?,
-            };
-            let wait = if is_received {
-                sent += 1;
-                REPEAT.wait(sent, random::fraction() / 4.0)
-            } else {
-                RETRY
-            };
-            tokio::time::sleep(wait).await;
-        }
-    };
-    let timing_out = async {
-        let deadline = tokio::time::sleep(limit);
-        let asking = WAITS_TIMEOUT.min(limit / 2);
-        tokio::time::sleep(limit - asking).await;
-        let inquiry = async {
-            let _permit = author.inquiries.acquire().await;
-            waits(&author.link, id).await
-        };
-        let why = tokio::time::timeout(asking, Box::pin(inquiry))
-            .await
-            .ok()
-            .flatten();
-        deadline.await;
-        let what = match why {
-            Some(why) => format!("{why}. The accepted receipt of task {id}"),
-            None => format!("the accepted receipt of task {id}"),
-        };
-        ClusterError::Timeout { what, limit }
-    };
+    let repeating = republish(author, id, spec, queued);
+    let timing_out = acceptance_timeout(author, id, limit);
     let refused = || {
         let refusal = author
             .receipts
@@ -170,25 +142,84 @@ pub(in crate::cluster) async fn until_accepted(
             message: format!("task {id} is refused: {}", refusal.message),
         }))
     };
+
     tokio::select! {
         answer = author.receipts.wait(&id, |r| r.accepted.map(Ok).or_else(refused)) => {
             answer.map(|accepted| Submitted { id, accepted })
         }
-        failed = repeating => failed,
+        error = repeating => Err(error),
         ended = membership_ended(&author.link) => Err(ended),
         timed_out = timing_out => Err(timed_out),
     }
+}
+
+/// Publishes a spec repeatedly; returns only with an error.
+async fn republish(
+    author: &Submitter,
+    id: TaskId,
+    spec: &Publication,
+    mut queued: Option<Sent>,
+) -> ClusterError {
+    let mut sent = 0;
+    let mut retry = Retry::new(retry::REQUEST);
+    loop {
+        let masters_only = sent < DIRECT_PUBLICATIONS
+            || author.receipts.refusal(&id).is_some()
+            || publisher::reaches(&author.link, None).await;
+        let published = match queued.take() {
+            Some(queued) => Ok(queued.await == Ok(true)),
+            None => Box::pin(publisher::publish_one(author, spec, masters_only)).await,
+        };
+
+        let delay = match published {
+            Ok(true) => {
+                sent += 1;
+                republish_delay(sent)
+            }
+            // No peer has received the spec, perhaps because none subscribes yet.
+            Ok(false) => retry.next_delay(),
+            Err(error) => return error,
+        };
+        tokio::time::sleep(delay).await;
+    }
+}
+
+/// The wait after a number of publications of one spec, with a quarter of the usual jitter.
+fn republish_delay(publications: u32) -> Duration {
+    REPUBLISH_BACKOFF.wait(publications, random::fraction() / 4.0)
+}
+
+/// Returns a timeout error after `limit`. Shortly before, asks the leader why it has not accepted
+/// the task, to include the reason.
+async fn acceptance_timeout(author: &Submitter, id: TaskId, limit: Duration) -> ClusterError {
+    let deadline = tokio::time::sleep(limit);
+    let inquiry_timeout = PENDING_REASON_TIMEOUT.min(limit / 2);
+    tokio::time::sleep(limit - inquiry_timeout).await;
+
+    let inquiry = async {
+        let _permit = author.inquiries.acquire().await;
+        waits(&author.link, id).await
+    };
+    let reason = tokio::time::timeout(inquiry_timeout, Box::pin(inquiry)).await;
+    deadline.await;
+
+    let what = match reason {
+        Ok(Some(reason)) => format!("the accepted receipt of task {id}: {reason}"),
+        _ => format!("the accepted receipt of task {id}"),
+    };
+    ClusterError::Timeout { what, limit }
 }
 
 /// Waits until this membership has ended, after which no receipt arrives; returns the reason as an
 /// error.
 async fn membership_ended(link: &Link) -> ClusterError {
     link.tasks.stopped().await;
+
     let (kind, message) = match link.next_role() {
         Some(next) => (
             Kind::Offline,
             format!(
-                "this node is becoming a {}; try again when it is one",
+                "this node is becoming a {}; try again after the role switch",
                 next.role
             ),
         ),
@@ -218,40 +249,47 @@ pub(in crate::cluster) async fn send(
     signed: SignedSpec,
     limit: Duration,
 ) -> Result<Submitted, ClusterError> {
-    let began = time::timer_now();
-    let mut refusals = 0;
+    let started = time::timer_now();
+    let mut retry = Retry::new(BUSY_BACKOFF);
     loop {
-        let called = time::timer_now();
-        let error = match offer(author, &signed, limit.saturating_sub(called - began)).await {
+        let call_started = time::timer_now();
+        let error = match offer(
+            author,
+            &signed,
+            limit.saturating_sub(call_started - started),
+        )
+        .await
+        {
             Err(
                 error @ ClusterError::Refused {
                     kind: Kind::Busy, ..
                 },
             ) if author.link.master.is_none() => error,
-            ended => return ended.map_err(|error| with_task(error, &signed.spec, limit)),
+            result => return result.map_err(|error| with_task(error, &signed.spec, limit)),
         };
-        refusals += 1;
-        let pause = NO_ROOM.wait(refusals, random::fraction());
-        // A call that the limit cuts short could be accepted unseen.
-        if began.elapsed() + pause + called.elapsed() + LAST_ATTEMPT >= limit {
+
+        let delay = retry.next_delay();
+        // If `limit` cut the next call short, the task could be accepted without the caller
+        // knowing.
+        if started.elapsed() + delay + call_started.elapsed() + LAST_ATTEMPT >= limit {
             return Err(error);
         }
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(delay).await;
     }
 }
 
 /// Names the task in an error that leaves open whether it was accepted within `limit`.
 fn with_task(error: ClusterError, spec: &TaskSpec, limit: Duration) -> ClusterError {
-    let unsure = format!(
-        "'ipfs-kit task status {}' shows later whether the task was accepted all the same",
+    let hint = format!(
+        "the task may still be accepted; check with `ipfs-kit task status {}`",
         spec.id()
     );
     match error {
         ClusterError::NoLeader { reason } => ClusterError::NoLeader {
-            reason: format!("{reason}; {unsure}"),
+            reason: format!("{reason}; {hint}"),
         },
         ClusterError::Timeout { what, .. } => ClusterError::Timeout {
-            what: format!("{what} ({unsure})"),
+            what: format!("{what}; {hint}"),
             limit,
         },
         error => error,
@@ -265,19 +303,16 @@ pub(crate) async fn offer(
     limit: Duration,
 ) -> Result<Submitted, ClusterError> {
     let id = signed.spec.id();
-    let RpcResponse::Receipt(receipt) = ask(
-        &author.link,
-        RpcRequest::Submit(Box::new(signed.clone())),
-        limit,
-    )
-    .await?
-    else {
+    let request = RpcRequest::Submit(Box::new(signed.clone()));
+    let RpcResponse::Receipt(receipt) = call_master(&author.link, request, limit).await? else {
         return Err(unexpected(author.link.peer));
     };
-    check(&author.link, &receipt)?;
+
+    verify_receipt(&author.link, &receipt)?;
     if receipt.body.task() != id {
         return Err(unexpected(receipt.certificate.peer));
     }
+
     author.receipts.note((*receipt).clone());
     Ok(Submitted {
         id,
@@ -287,7 +322,7 @@ pub(crate) async fn offer(
 
 /// Verifies the receipt of a call. A master answers its own calls, so it has signed the receipt
 /// itself.
-fn check(link: &Link, receipt: &Receipt) -> Result<(), ClusterError> {
+fn verify_receipt(link: &Link, receipt: &Receipt) -> Result<(), ClusterError> {
     if link.master.is_none() {
         receipt.verify(&link.cluster, link.clock.now_ms())?;
     }
@@ -326,24 +361,26 @@ pub(in crate::cluster) async fn outcome_of(
         } else {
             0
         };
-        let alive = |spec: &TaskSpec| spec.not_after_ms > author.link.log_ms() + 1_000;
+        let is_valid =
+            |spec: &TaskSpec| spec.not_after_ms > author.link.log_ms() + EXPIRY_MARGIN_MS;
         if let Some(published) = published {
-            // No receipt arrives after this membership, but a master still answers, or says why
-            // not.
-            while alive(published.spec()) && !author.link.tasks.is_stopped() {
-                tokio::time::sleep(REPEAT.wait(round, random::fraction() / 4.0)).await;
+            // No receipt arrives by gossip once the membership has ended, but the call below still
+            // gets the outcome or an error.
+            while is_valid(published.spec()) && !author.link.tasks.is_stopped() {
+                tokio::time::sleep(republish_delay(round)).await;
                 Box::pin(publisher::publish_one(author, &published, true)).await?;
                 round += 1;
             }
         }
+
         loop {
-            let question = RpcRequest::Outcome {
+            let request = RpcRequest::Outcome {
                 task,
                 wait_ms: OUTCOME_WAIT_MS.min(MAX_WAIT_MS),
             };
-            match Box::pin(ask(&author.link, question, limit)).await {
+            match Box::pin(call_master(&author.link, request, limit)).await {
                 Ok(RpcResponse::Receipt(receipt)) => {
-                    check(&author.link, &receipt)?;
+                    verify_receipt(&author.link, &receipt)?;
                     if receipt.body.task() == task {
                         author.receipts.note(*receipt);
                     }
@@ -361,6 +398,7 @@ pub(in crate::cluster) async fn outcome_of(
             }
         }
     };
+
     tokio::select! {
         // A receipt that has arrived is not asked for again.
         biased;
@@ -373,24 +411,29 @@ pub(in crate::cluster) async fn outcome_of(
 }
 
 /// As [`Link::call_any_master`], but repeats the request until `limit` while there is no leader.
-async fn ask(link: &Arc<Link>, question: RpcRequest, limit: Duration) -> Response {
+async fn call_master(link: &Arc<Link>, request: RpcRequest, limit: Duration) -> Response {
     // Other members repeat their calls anyway, and know the last error.
     if link.master.is_none() {
-        return link.call_any_master(question, limit).await;
+        return link.call_any_master(request, limit).await;
     }
-    let mut leaderless = "no master has answered".to_owned();
-    let asking = async {
+
+    let mut last_reason = "no master has answered".to_owned();
+    let calling = async {
+        let mut retry = Retry::new(retry::REQUEST);
         loop {
-            match link.call_any_master(question.clone(), limit).await {
-                Err(ClusterError::NoLeader { reason }) => leaderless = reason,
+            match link.call_any_master(request.clone(), limit).await {
+                Err(ClusterError::NoLeader { reason }) => last_reason = reason,
                 answer => return answer,
             }
-            tokio::time::sleep(RETRY).await;
+            retry.wait().await;
         }
     };
-    match tokio::time::timeout(limit, asking).await {
+
+    match tokio::time::timeout(limit, calling).await {
         Ok(answer) => answer,
-        Err(_) => Err(ClusterError::NoLeader { reason: leaderless }),
+        Err(_) => Err(ClusterError::NoLeader {
+            reason: last_reason,
+        }),
     }
 }
 
@@ -398,7 +441,7 @@ async fn ask(link: &Arc<Link>, question: RpcRequest, limit: Duration) -> Respons
 /// answers.
 pub async fn waits(link: &Arc<Link>, task: TaskId) -> Option<String> {
     match link
-        .call_any_master(RpcRequest::Waits(task), WAITS_TIMEOUT)
+        .call_any_master(RpcRequest::Waits(task), PENDING_REASON_TIMEOUT)
         .await
     {
         Ok(RpcResponse::Waits(waits)) => waits,
@@ -412,7 +455,7 @@ pub async fn record(
     task: TaskId,
     limit: Duration,
 ) -> Result<TaskRecord, ClusterError> {
-    match ask(link, RpcRequest::Task(task), limit).await? {
+    match call_master(link, RpcRequest::Task(task), limit).await? {
         RpcResponse::Task(Some(record)) => Ok(*record),
         RpcResponse::Task(None) => Err(ClusterError::NoTask { task }),
         _ => Err(unexpected(link.peer)),

@@ -14,8 +14,12 @@ use crate::cluster::{
 
 /// The largest payload, in bytes; gossipsub's own limit is 64 KiB a message.
 pub const MAX_PAYLOAD_BYTES: usize = 60 * 1024;
-/// The most specs or receipts in one payload.
+/// The maximum number of specs or receipts in one payload.
 pub const MAX_ITEMS: usize = 64;
+/// The space reserved for a payload's fields other than its items.
+const ENVELOPE_BYTES: usize = 64;
+/// The format version of a [`Payload`].
+const PAYLOAD_VERSION: u8 = 1;
 
 /// The topic on which specs are submitted.
 pub fn tasks_topic(cluster: &ClusterId) -> String {
@@ -78,45 +82,47 @@ impl<T: Serialize> Payload<T> {
     /// Encodes `items` into as few payloads as fit the limits; `salt` gives a random number for
     /// each.
     pub fn pack(items: Vec<T>, mut salt: impl FnMut() -> u64) -> Vec<Vec<u8>> {
-        let mut out = Vec::new();
+        let mut encode = |items: Vec<T>| {
+            cbor::to_vec(&Payload {
+                v: PAYLOAD_VERSION,
+                salt: salt(),
+                items,
+            })
+        };
+
+        let mut payloads = Vec::new();
         let mut batch = Vec::new();
         let mut bytes = 0;
         for item in items {
             let size = cbor::to_vec(&item).len();
             if batch.len() == MAX_ITEMS
-                || (bytes + size > MAX_PAYLOAD_BYTES - 64 && !batch.is_empty())
+                || (bytes + size > MAX_PAYLOAD_BYTES - ENVELOPE_BYTES && !batch.is_empty())
             {
-                out.push(cbor::to_vec(&Payload {
-                    v: 1,
-                    salt: salt(),
-                    items: std::mem::take(&mut batch),
-                }));
+                payloads.push(encode(std::mem::take(&mut batch)));
                 bytes = 0;
             }
             bytes += size;
             batch.push(item);
         }
+
         if !batch.is_empty() {
-            out.push(cbor::to_vec(&Payload {
-                v: 1,
-                salt: salt(),
-                items: batch,
-            }));
+            payloads.push(encode(batch));
         }
-        out
+        payloads
     }
 }
 
+/// Decodes the items of a [`Payload`], of which there is at least one. Verifies no signature.
 pub(super) fn unpack<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<Vec<T>, SpecError> {
     let malformed = |why: String| SpecError::Malformed { why };
     let payload: Payload<T> =
         cbor::from_slice(bytes, MAX_PAYLOAD_BYTES).map_err(|e| malformed(e.to_string()))?;
+    if payload.v != PAYLOAD_VERSION {
+        return Err(malformed(format!("unknown payload version {}", payload.v)));
+    }
+
     match payload.items.len() {
-        _ if payload.v != 1 => Err(malformed(format!(
-            "version {} of the payload is not known",
-            payload.v
-        ))),
-        0 => Err(malformed("it holds nothing".into())),
+        0 => Err(malformed("the payload is empty".into())),
         n if n > MAX_ITEMS => Err(malformed(format!(
             "{n} items, at most {MAX_ITEMS} are allowed"
         ))),
@@ -133,6 +139,7 @@ struct BatchPayload<B> {
     batch: B,
 }
 
+/// The format version of a [`BatchPayload`].
 const BATCH_VERSION: u8 = 2;
 
 pub(super) fn pack_batch<T: Serialize>(batch: &Batch<T>, salt: u64) -> Vec<u8> {
@@ -146,7 +153,7 @@ pub(super) fn pack_batch<T: Serialize>(batch: &Batch<T>, salt: u64) -> Vec<u8> {
 fn unpack_batch<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<Batch<T>, SpecError> {
     let why = match cbor::from_slice::<BatchPayload<Batch<T>>>(bytes, MAX_PAYLOAD_BYTES) {
         Ok(payload) if payload.v == BATCH_VERSION => return Ok(payload.batch),
-        Ok(payload) => format!("version {} of the payload is not known", payload.v),
+        Ok(payload) => format!("unknown payload version {}", payload.v),
         Err(error) => error.to_string(),
     };
     Err(SpecError::Malformed { why })
@@ -161,16 +168,16 @@ pub(crate) fn read_batch(
     unpack_batch::<TaskSpec>(bytes)?.into_specs(cluster, now_ms)
 }
 
-/// The time at which a published spec has to be valid: before its deadline, for as long as its
-/// record is kept.
+/// The time as of which a published spec is validated. While its record may still be kept, an
+/// expired spec is validated as of just before its deadline.
 pub(super) fn time_of_check(spec: &TaskSpec, now_ms: u64) -> u64 {
     let last_ms = spec.not_after_ms.saturating_sub(1);
     let is_kept = now_ms.saturating_sub(last_ms) <= TASK_KEPT_MS;
     if is_kept { now_ms.min(last_ms) } else { now_ms }
 }
 
-/// Fails for a proof in a payload of version 1, on which members of all releases must come to the
-/// same verdict.
+/// Rejects a batch's Merkle proof in place of a signature. Members of all releases must reach the
+/// same verdict on a payload of version 1.
 fn refuse_proof(signature: &[u8]) -> Result<(), SpecError> {
     if is_proof(signature) {
         return Err(SpecError::Malformed {
@@ -195,8 +202,8 @@ pub fn read_specs(
     Ok(specs)
 }
 
-/// `publisher` has signed the whole message, as gossipsub has verified, so its own specs need no
-/// second signature check.
+/// Verifies one spec of a message. `publisher` has signed the whole message, as gossipsub has
+/// verified, so its own specs need no second signature check.
 pub(super) fn verify_spec(
     signed: &SignedSpec,
     publisher: Option<PeerId>,
@@ -303,11 +310,13 @@ mod tests {
     fn specs_are_packed_within_the_limits_and_read_back() {
         let id = cluster().0.id();
         let specs: Vec<SignedSpec> = (0..40).map(|n| spec(n, 5_000)).collect();
+
         let mut salts = 0;
         let payloads = Payload::pack(specs.clone(), || {
             salts += 1;
             salts
         });
+
         assert_eq!(salts as usize, payloads.len());
         assert!(payloads.len() > 1 && payloads.iter().all(|p| p.len() <= MAX_PAYLOAD_BYTES));
         let back: Vec<SignedSpec> = payloads
@@ -321,14 +330,17 @@ mod tests {
     fn one_forged_or_long_expired_spec_invalidates_the_message() {
         let id = cluster().0.id();
         let pack = |items| Payload::pack(items, || 1).remove(0);
+
         let expired = pack(vec![spec(1, 5_000), spec(2, 900)]);
         assert!(
             read_specs(&expired, &id, 1_000).is_ok()
                 && read_specs(&expired, &id, 900 + TASK_KEPT_MS).is_err()
         );
+
         let mut forged = spec(3, 5_000);
         forged.spec.priority = 9;
         assert!(read_specs(&pack(vec![spec(1, 5_000), forged]), &id, 1_000).is_err());
+
         assert!(read_specs(b"", &id, 0).is_err());
         assert!(read_specs(&vec![0xff; 70_000], &id, 0).is_err());
         let empty = cbor::to_vec(&Payload::<SignedSpec> {
@@ -337,6 +349,7 @@ mod tests {
             items: Vec::new(),
         });
         assert!(read_specs(&empty, &id, 0).is_err());
+
         let future = cbor::to_vec(&Payload {
             v: 2,
             salt: 0,
@@ -367,6 +380,7 @@ mod tests {
             || 1,
         )
         .remove(0);
+
         for (publisher, id, is_valid) in [
             (own, cluster.id(), true),
             (PeerId::random(), cluster.id(), false),
@@ -392,10 +406,12 @@ mod tests {
         };
         let good = body.clone().sign(certificate.clone(), &key).unwrap();
         let pack = |items| Payload::pack(items, || 1).remove(0);
+
         assert_eq!(
             read_receipts(&pack(vec![good.clone()]), &cluster.id(), 0).unwrap(),
             vec![good.clone()]
         );
+
         let other_key = Keypair::ed25519_from_bytes([2; 32]).unwrap();
         let forged = body.sign(certificate, &other_key).unwrap();
         assert!(read_receipts(&pack(vec![good, forged]), &cluster.id(), 0).is_err());

@@ -18,12 +18,14 @@ impl Leader {
         if spec.params.contains_key(BULK) {
             self.prefetch.bulk_submitted(boot_ms());
         }
+
         let node = self.choose_idle_member(&task, &spec);
         let author = spec.author;
         let audience = self.audiences.get(&task).copied().unwrap_or_default();
         if let Some(node) = node {
             self.reserve(task, node, &spec);
         }
+
         let mut commands = vec![Command::Submit { task, spec }];
         if let Some(node) = node {
             self.pending.in_flight.insert(task, node);
@@ -33,6 +35,7 @@ impl Leader {
                 attempt: 1,
             });
         }
+
         let submission = Submission {
             task,
             author,
@@ -54,8 +57,8 @@ impl Leader {
         self.choose_at_once(Demand::of(spec), boot_ms())
     }
 
-    /// A spec's proposal ended: a submitter by RPC gets the reply, one by gossip a receipt. If the
-    /// assignment failed, the task is queued.
+    /// Handles the result of a spec's proposal: a submitter by RPC gets the reply, one by gossip a
+    /// receipt. If the assignment in the same entry failed, the task is queued.
     pub(super) fn submitted(
         &mut self,
         submission: Submission,
@@ -68,6 +71,7 @@ impl Leader {
             placed,
             answer,
         } = submission;
+
         let mut replies = replies.map(Vec::into_iter);
         let reply = match &mut replies {
             Ok(replies) => replies.next().ok_or(ProposeError::Timeout),
@@ -80,6 +84,7 @@ impl Leader {
         if placed {
             self.assigned(vec![task], replies.map(Iterator::collect));
         }
+
         match (answer, reply) {
             // A submitter that no longer waits submits again.
             (Some(answer), reply) => drop(answer.send(reply)),
@@ -96,7 +101,7 @@ impl Leader {
                 self.refuse_spec(author, task, kind, &message)
             }
             (None, Ok(_)) => {}
-            (None, Err(e)) => tracing::debug!(%task, "a spec was not proposed: {e}"),
+            (None, Err(e)) => tracing::debug!(%task, "failed to propose a spec: {e}"),
         }
     }
 
@@ -109,6 +114,7 @@ impl Leader {
         {
             return;
         }
+
         let chosen = self.run_round(boot_ms());
         self.assign(chosen);
     }
@@ -117,21 +123,28 @@ impl Leader {
         if chosen.is_empty() {
             return;
         }
-        let tasks: Vec<TaskId> = chosen.iter().map(|(task, ..)| *task).collect();
+
+        let tasks: Vec<TaskId> = chosen.iter().map(|choice| choice.task).collect();
         let mut commands = Vec::with_capacity(chosen.len());
-        for (task, node, attempt) in chosen {
+        for Choice {
+            task,
+            node,
+            attempt,
+        } in chosen
+        {
             commands.push(Command::Assign {
                 task,
                 node,
                 attempt,
             });
         }
+
         let proposal = self.propose(commands);
         self.start(async move { Completion::Assigned(tasks, proposal.await) });
     }
 
-    /// A proposal of assignments ended. Log events announce those that succeeded; the other tasks
-    /// are queued again.
+    /// Handles the result of proposed assignments. Log events announce those that succeeded; the
+    /// other tasks are queued again.
     pub(super) fn assigned(
         &mut self,
         tasks: Vec<TaskId>,
@@ -140,21 +153,25 @@ impl Leader {
         let replies = match replies {
             Ok(replies) => replies,
             Err(e) => {
-                tracing::debug!("assignments were not proposed: {e}");
+                tracing::debug!("failed to propose assignments: {e}");
                 Vec::new()
             }
         };
+
         for (i, task) in tasks.iter().enumerate() {
-            if !matches!(replies.get(i), Some(Reply::Assigned { .. })) {
-                if let Some(Reply::Refused { message, .. }) = replies.get(i) {
-                    tracing::debug!(%task, "an assignment is refused: {message}");
+            match replies.get(i) {
+                Some(Reply::Assigned { .. }) => continue,
+                Some(Reply::Refused { message, .. }) => {
+                    tracing::debug!(%task, "an assignment was refused: {message}")
                 }
-                self.pending.in_flight.remove(task);
-                if self.leases().current(task).is_none() {
-                    self.reservations.release(task);
-                }
-                self.enqueue(*task);
+                _ => {}
             }
+
+            self.pending.in_flight.remove(task);
+            if self.leases().current(task).is_none() {
+                self.reservations.release(task);
+            }
+            self.enqueue(*task);
         }
     }
 }
@@ -196,7 +213,9 @@ mod tests {
             .leases()
             .grant(ended, Fence { epoch: 1, index: 5 }, node, boot_ms());
         leader.pending.in_flight = HashMap::from([(ended, node), (submitting, node)]);
+
         leader.reload();
+
         assert_eq!(
             (leader.leases().len(), leader.reservations.load(node)),
             (0, 0)
@@ -205,6 +224,7 @@ mod tests {
             leader.pending.in_flight,
             HashMap::from([(submitting, node)])
         );
+
         drop(leader);
         master.stop().await;
     }

@@ -10,7 +10,8 @@ use super::{
 };
 use crate::base::{NodeId, Role};
 use crate::cluster::membership::detector::MemberHealth;
-use crate::cluster::model::{MemberState, Outcome, TaskRecord};
+use crate::cluster::model::{MemberState, Outcome, TaskId, TaskRecord};
+use crate::cluster::raft::{ProposeError, Raft};
 use crate::cluster::state::{Command, Reply, Request};
 use crate::cluster::tasks::kinds;
 
@@ -19,7 +20,7 @@ use crate::cluster::tasks::kinds;
 pub(super) enum AbsentWorkers {
     /// Every worker has a session.
     None,
-    /// A worker was heard lately: it restarts, or is connecting to a new leader.
+    /// A worker was heard from recently: it is restarting, or connecting to a new leader.
     Returning,
     /// Some workers are offline.
     Away,
@@ -58,13 +59,13 @@ impl Leader {
             && self.members.health(node, now) == MemberHealth::Alive
     }
 
-    /// Whether a member gets such a task when it has a free slot.
+    /// Whether a member is eligible for tasks with this demand, once it has a free slot.
     pub(super) fn is_candidate(&mut self, node: NodeId, demand: &Arc<Demand>, now: u64) -> bool {
         let role = self.role_for(&demand.kind, now);
         self.index(demand, role, now).able.contains_key(&node) && self.is_open(node, now)
     }
 
-    /// Whether a worker without a session was heard or admitted lately.
+    /// Whether a worker without a session was heard from or admitted recently.
     pub(super) fn is_returning(&self, node: NodeId, now: u64) -> bool {
         self.view.expected.contains(&node)
             && self
@@ -113,66 +114,81 @@ impl Leader {
         names.into_iter().map(str::to_owned).collect()
     }
 
-    /// The error when no member runs this kind. `None` when one may: a worker that has not reported
-    /// its kinds yet or, in a cluster without workers, the first to join, unless the kind looks
-    /// like a misspelling.
-    pub(super) fn refusal(&self, kind: &str) -> Option<String> {
+    /// The error for a kind that no member runs, if that is certain.
+    ///
+    /// It is not certain while a worker has yet to report its kinds. Nor is it in a cluster without
+    /// workers, whose first worker may run the kind, unless the kind looks like a misspelling.
+    pub(super) fn unknown_kind_error(&self, kind: &str) -> Option<String> {
         if !self.ready || self.runs(kind) {
             return None;
         }
+
         let known = self.known_kinds();
-        let sure = match self.view.workers.is_empty() {
-            true => kinds::nearest(kind, &known).is_some(),
-            false => self.view.unreported.is_empty(),
+        let is_certain = if self.view.workers.is_empty() {
+            kinds::nearest(kind, &known).is_some()
+        } else {
+            self.view.unreported.is_empty()
         };
-        (sure && !known.iter().any(|k| k == kind)).then(|| kinds::unknown(kind, &known))
+        if !is_certain || known.iter().any(|k| k == kind) {
+            return None;
+        }
+        Some(kinds::unknown(kind, &known))
     }
 
     /// Fails an accepted task that no member runs: this master assigns it to itself, so that the
-    /// log records the reason.
-    pub(super) fn refuse(&mut self, record: &TaskRecord, why: String) -> bool {
+    /// log records the reason. Returns false if this master cannot do that now.
+    pub(super) fn fail_task(&mut self, record: &TaskRecord, reason: String) -> bool {
         let Some(node) = self.link.node.filter(|node| !self.draining.contains(node)) else {
             return false;
         };
         if self.work() >= MAX_WORK / 2 {
             return false;
         }
+
         let task = record.id;
         let attempt = record.attempts + 1;
         let raft = self.raft.clone();
         self.pending.take(task, node);
         self.start(async move {
-            let one = |command| raft.propose(vec![Request::once(command)]);
-            let failing = async {
-                if let Some(Reply::Assigned { fence, .. }) = one(Command::Assign {
-                    task,
-                    node,
-                    attempt,
-                })
-                .await?
-                .first()
-                {
-                    let outcome = Outcome::Failure {
-                        message: why,
-                        retryable: false,
-                    };
-                    one(Command::Complete {
-                        task,
-                        fence: *fence,
-                        node,
-                        outcome,
-                        holders: Vec::new(),
-                    })
-                    .await?;
-                }
-                Ok::<_, crate::cluster::raft::ProposeError>(())
-            };
             // On an error the task returns when its lease expires, or with the next refill.
-            if let Err(e) = failing.await {
-                tracing::debug!(%task, "a task of an unknown kind could not be failed yet: {e}");
+            if let Err(e) = assign_and_fail(&raft, task, node, attempt, reason).await {
+                tracing::debug!(%task, "failed to end a task that no member can run: {e}");
             }
             Completion::Refused(task)
         });
         true
     }
+}
+
+/// Commits an attempt on `node`, and then its permanent failure with `message`.
+async fn assign_and_fail(
+    raft: &Raft,
+    task: TaskId,
+    node: NodeId,
+    attempt: u32,
+    message: String,
+) -> Result<(), ProposeError> {
+    let assign = Command::Assign {
+        task,
+        node,
+        attempt,
+    };
+    let replies = raft.propose(vec![Request::once(assign)]).await?;
+    let Some(&Reply::Assigned { fence, .. }) = replies.first() else {
+        return Ok(());
+    };
+
+    let outcome = Outcome::Failure {
+        message,
+        retryable: false,
+    };
+    let complete = Command::Complete {
+        task,
+        fence,
+        node,
+        outcome,
+        holders: Vec::new(),
+    };
+    raft.propose(vec![Request::once(complete)]).await?;
+    Ok(())
 }

@@ -1,7 +1,7 @@
 //! Explains to a user why a task runs where it does, or what keeps each member from running it.
 
 use super::leader_core::Leader;
-use crate::base::{Role, time};
+use crate::base::{Role, time, units::plural};
 use crate::cluster::local::boot_ms;
 use crate::cluster::model::{
     Member, Needs, TaskId, TaskRecord, TaskState,
@@ -9,15 +9,17 @@ use crate::cluster::model::{
 };
 use crate::cluster::state::StateError;
 
-/// Most members that are named.
+/// The maximum number of members that an explanation lists.
 const MAX_MEMBERS: usize = 1_000;
 
 impl Leader {
-    /// Why a task runs where it does, or why nowhere; `None` when there is no such task.
+    /// Explains why a task was assigned to its worker, or why it has none; `None` when there is no
+    /// such task.
     pub(super) fn explain(&mut self, task: &TaskId) -> Result<Option<TaskExplanation>, StateError> {
         let Some(record) = self.raft.state().task(task)? else {
             return Ok(None);
         };
+
         let mut members = Vec::new();
         let reason = match (record.state, record.worker) {
             (TaskState::Pending, _) => {
@@ -33,7 +35,8 @@ impl Leader {
                 });
                 match slots.filter(|(load, slots)| load > slots) {
                     Some((load, slots)) => format!(
-                        "{worker} has attempt {attempt}, which may wait for a slot ({load} tasks, {slots} at a time): {choice}"
+                        "{worker} has attempt {attempt}, which may wait for a slot ({load} tasks, \
+                         {slots} at a time): {choice}"
                     ),
                     None => format!("{worker} runs attempt {attempt}: {choice}"),
                 }
@@ -47,18 +50,18 @@ impl Leader {
                     .as_ref()
                     .map(|error| format!("; {error}"))
                     .unwrap_or_default();
-                format!(
-                    "it is {state} after {} attempts; {ran}{error}",
-                    record.attempts
-                )
+                let attempts = plural(record.attempts, "attempt");
+                format!("it is {state} after {attempts}; {ran}{error}")
             }
         };
+
         let accepted = time::utc(record.accepted_ms);
         let changed = time::utc(record.changed_ms);
         let reason = format!(
             "{reason}. Accepted {accepted}; {} since {changed}",
             record.state
         );
+
         let failures = self.raft.state().task_failures(task)?;
         Ok(Some(TaskExplanation {
             state: record.state,
@@ -88,13 +91,15 @@ impl Leader {
         let now = boot_ms();
         let needs = Needs::of(&record.spec.params).unwrap_or_default();
         let tried = self.raft.state().task_tried(&record.id)?;
-        let worker_can = self.runs_on_workers(kind);
+        let runs_on_workers = self.runs_on_workers(kind);
+
         let note = |member: &Member| {
             let Some(session) = self.sessions.get(&member.node) else {
                 return "is away: it has no session with the leader".into();
             };
             let load = self.reservations.load(member.node);
             let capacity = session.capacity;
+
             if session.suspends(kind) {
                 return "has suspended this kind, because its last attempts failed there".into();
             }
@@ -105,30 +110,34 @@ impl Leader {
                 return "is drained".into();
             }
             if !self.is_open(member.node, now) {
-                return "is silent".into();
+                return "is not responding".into();
             }
-            if session.role == Role::Master && worker_can {
+            if session.role == Role::Master && runs_on_workers {
                 return "is a master, and masters run tasks only while no worker can".into();
             }
+
             let missing = needs.missing(&session.kinds);
             if !missing.is_empty() {
                 return format!("has no {missing}");
             }
-            if let Some(what) = self.reservations.obstacle(member.node, kind, &needs) {
-                return format!("has reserved its {what} for other tasks");
+            if let Some(resource) = self.reservations.obstacle(member.node, kind, &needs) {
+                return format!("has reserved its {resource} for other tasks");
             }
-            let again = match tried.contains(&member.node) {
-                true => ", but an attempt failed there",
-                false if self.reliability.is_unreliable(member.node, now) => {
-                    ", but its last attempts at tasks failed"
-                }
-                false => "",
+
+            let caveat = if tried.contains(&member.node) {
+                ", but an attempt failed there"
+            } else if self.reliability.is_unreliable(member.node, now) {
+                ", but its last attempts at tasks failed"
+            } else {
+                ""
             };
-            match load < capacity {
-                true => format!("can take it: it has {load} of at most {capacity} tasks{again}"),
-                false => format!("is full: it has {load} tasks{again}"),
+            if load < capacity {
+                format!("can take it: it has {load} of at most {capacity} tasks{caveat}")
+            } else {
+                format!("is full: it has {}{caveat}", plural(load, "task"))
             }
         };
+
         let members = self.raft.state().members()?;
         let fit = |member: &Member| MemberFit {
             peer: member.peer,

@@ -1,23 +1,23 @@
-//! What the leader knows of members' handlers: which would run a task, which version is gone, which
-//! kind is suspended.
+//! The leader's view of members' handlers: which members would run a task, which versions are no
+//! longer installed, and which kinds are suspended.
 
 use super::{
     candidates::AbsentWorkers,
     leader_core::{Leader, MemberSession},
 };
 use crate::base::{Kind, PeerId, Role};
-use crate::cluster::local::{boot_ms, options::SUSPENDED};
+use crate::cluster::local::boot_ms;
 use crate::cluster::model::{
     ClusterError, TaskRecord,
     alerts::{self, Alert},
     handlers::{self, OTHER_VERSION, SENT_KIND},
-    needs::FEATURE,
     refused,
 };
+use crate::cluster::tasks::offer::Offer;
 
-/// A member announces a new version with its next heartbeat; a task may name it this much earlier,
-/// in milliseconds.
-const ANNOUNCE_MS: u64 = 4_000;
+/// How long a task may name a version that no member has announced, in milliseconds. A member
+/// announces a new version with its next heartbeat.
+const ANNOUNCE_TIMEOUT_MS: u64 = 4_000;
 
 impl Leader {
     /// The members that would run an author's tasks of a kind, with their capacities.
@@ -27,19 +27,23 @@ impl Leader {
         author: PeerId,
     ) -> Result<Vec<(PeerId, u32)>, ClusterError> {
         let now = boot_ms();
-        let is_sent = kind == SENT_KIND;
-        let missing = self.absent_workers(now);
-        if let Some(why) = self.refusal(kind).filter(|_| !is_sent) {
-            return Err(refused(Kind::Invalid, why));
+        let is_sent_program = kind == SENT_KIND;
+        let absent = self.absent_workers(now);
+        if let Some(reason) = self.unknown_kind_error(kind)
+            && !is_sent_program
+        {
+            return Err(refused(Kind::Invalid, reason));
         }
-        let is_allowed = |kinds: &[String]| !is_sent || handlers::allows(kinds, author);
+
+        let is_allowed = |kinds: &[String]| !is_sent_program || handlers::allows(kinds, author);
         if self.ready
-            && missing != AbsentWorkers::Returning
+            && absent != AbsentWorkers::Returning
             && !is_allowed(&self.data.offers())
             && !self.view.reported.values().any(|kinds| is_allowed(kinds))
         {
             return Err(refused(Kind::Denied, handlers::not_allowed(author)));
         }
+
         let open = self
             .view
             .offering(self.role_for(kind, now), kind)
@@ -52,20 +56,22 @@ impl Leader {
             .collect())
     }
 
-    /// The error of a task that would wait in vain for a version of its handler.
-    pub(super) fn version_gone(&self, record: &TaskRecord) -> Option<String> {
+    /// The error for a task that requires a version of its handler that no member has any more.
+    pub(super) fn missing_version_error(&self, record: &TaskRecord) -> Option<String> {
         let feature = handlers::version_feature(handlers::required_version(&record.spec.params)?);
-        let offer = format!("{FEATURE}{feature}");
+        let offer = Offer::Feature(&feature).to_string();
         // Masters run tasks only while no worker can.
-        let is_offered = match self.runs_on_workers(&record.spec.kind) {
-            true => self.view.is_offered_by(Role::Worker, &offer),
-            false => self.view.is_offered(&offer),
+        let is_offered = if self.runs_on_workers(&record.spec.kind) {
+            self.view.is_offered_by(Role::Worker, &offer)
+        } else {
+            self.view.is_offered(&offer)
         };
-        let is_gone = !is_offered
-            && self.raft.now_ms().saturating_sub(record.accepted_ms) >= ANNOUNCE_MS
+
+        let is_missing = !is_offered
+            && self.raft.now_ms().saturating_sub(record.accepted_ms) >= ANNOUNCE_TIMEOUT_MS
             && self.runs(&record.spec.kind)
             && self.absent_workers(boot_ms()) != AbsentWorkers::Returning;
-        is_gone.then(|| {
+        is_missing.then(|| {
             format!(
                 "{OTHER_VERSION}: no connected member has that version of '{}'",
                 record.spec.kind
@@ -73,16 +79,19 @@ impl Leader {
         })
     }
 
-    /// The problems of tasks.
+    /// The alerts about suspended kinds and about the number of task records.
     pub(super) fn problems(&self) -> Vec<Alert> {
         let suspension = |session: &MemberSession| {
             let kinds: Vec<&str> = session
-                .kinds
-                .iter()
-                .filter_map(|kind| kind.strip_prefix(SUSPENDED))
+                .offers()
+                .filter_map(|offer| match offer {
+                    Offer::Suspended(kind) => Some(kind),
+                    Offer::Kind(_) | Offer::Feature(_) => None,
+                })
                 .collect();
             (!kinds.is_empty()).then(|| alerts::suspended(session.peer, &kinds))
         };
+
         self.sessions
             .values()
             .filter_map(suspension)

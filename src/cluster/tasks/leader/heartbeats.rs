@@ -14,12 +14,13 @@ use crate::cluster::tasks::plan::lease::{Leases, Reconciled};
 
 /// An assignment sent this long ago that the worker does not list as running is sent again, in
 /// milliseconds.
-pub(super) const RESEND_MS: u64 = 3_000;
+pub(super) const RESEND_DELAY_MS: u64 = 3_000;
 /// Heartbeats are acknowledged this long after a majority confirmed the leader, in milliseconds.
 /// With the worker's 7.5 s it stays below the lease, so a replaced leader cannot renew a worker's
 /// leases.
-const CONFIRMED_MS: u64 = 2_000;
+const CONFIRMATION_TTL_MS: u64 = 2_000;
 
+/// The conditions under which this leader may renew leases.
 #[derive(Debug, Default)]
 struct Authority {
     /// Whether the leases of the attempts in the log have been granted.
@@ -28,7 +29,7 @@ struct Authority {
     until_ms: u64,
 }
 
-/// Shared by the leader task and its sessions.
+/// Renews leases on heartbeats; shared by the leader task and its sessions.
 #[derive(Debug, Default)]
 pub struct Heartbeats {
     leases: Mutex<Leases>,
@@ -54,10 +55,10 @@ impl Heartbeats {
     pub(super) async fn keep_confirmed(self: Arc<Self>, raft: Raft) {
         loop {
             self.confirmation_wanted.notified().await;
-            let asked_ms = boot_ms();
-            if !self.is_confirmed(asked_ms) && raft.read_barrier().await.is_ok() {
+            let started_ms = boot_ms();
+            if !self.is_confirmed(started_ms) && raft.read_barrier().await.is_ok() {
                 self.authority
-                    .send_modify(|authority| authority.until_ms = asked_ms + CONFIRMED_MS);
+                    .send_modify(|authority| authority.until_ms = started_ms + CONFIRMATION_TTL_MS);
             }
         }
     }
@@ -76,7 +77,8 @@ impl Heartbeats {
                 .wait_for(|authority| authority.has_leases && arrived_ms < authority.until_ms)
                 .await,
         );
+
         self.leases()
-            .reconcile(node, running, RESEND_MS, true, boot_ms())
+            .reconcile(node, running, RESEND_DELAY_MS, true, boot_ms())
     }
 }

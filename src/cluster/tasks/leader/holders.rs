@@ -18,21 +18,23 @@ use crate::cluster::settings;
 use crate::cluster::state::StateError;
 use crate::cluster::tasks::plan::{prefetch::MAX_WINDOW, scheduler::PATIENCE_MS};
 
-/// Most members that are asked for one input. If no more can run the task, all are.
+/// The maximum number of members that are queried for one input. If no more than this can run the
+/// task, all are queried.
 pub(super) const MAX_ASKED: usize = 8;
 /// How long a task without a known holder waits for a likely one's answer, in milliseconds. Only
 /// busy machines need that long, and waiting costs less than moving the input. No task waits for a
 /// member that has answered nothing for so long.
 const ANSWER_TIMEOUT_MS: u64 = 1_000;
-/// How long it waits for other answers: of a less loaded member once a holder is known, or of one
-/// asked by chance.
+/// How long a task waits for less important answers, in milliseconds: that of a less loaded member
+/// once a holder is known, or of a member that was only a guess.
 const GRACE_MS: u64 = 50;
 /// Slots of a session's queue that holder queries leave free for other messages.
 const RESERVED_SLOTS: usize = 3 * MAX_WINDOW;
-/// Most pin records that are read for one input.
+/// The maximum number of pin records that are read for one input.
 const MAX_PINS: usize = 3;
-/// The inputs and the authors whose holders are remembered, and how many of each.
+/// The maximum number of inputs, and of authors, whose holders are remembered.
 const MAX_RECENT: NonZeroUsize = NonZeroUsize::new(16_384).expect("it is not zero");
+/// How many holders are remembered for each input or author.
 const RECENT_HOLDERS: usize = 3;
 
 /// The latest members that had an input, by its CID or by the task's author.
@@ -58,8 +60,7 @@ impl<K: Hash + Eq> RecentHolders<K> {
     }
 }
 
-/// The question which members store a task's input. Answers count for as long as the task is
-/// queued.
+/// A query for the members that store a task's input. Answers stay valid while the task is queued.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Query {
     pub id: u64,
@@ -86,10 +87,10 @@ impl Leader {
     pub(super) fn review(&mut self, key: QueueKey, now: u64) -> Option<Wait> {
         let task = self.pending.queue.get(&key)?;
         if task.not_before_ms > 0
-            && let left_ms @ 1.. = task.not_before_ms.saturating_sub(self.raft.now_ms())
+            && let remaining_ms @ 1.. = task.not_before_ms.saturating_sub(self.raft.now_ms())
         {
             // The log's clock may jump.
-            return Some(Wait::until(now + left_ms.min(ANSWER_TIMEOUT_MS)));
+            return Some(Wait::until(now + remaining_ms.min(ANSWER_TIMEOUT_MS)));
         }
 
         let anywhere = Wait {
@@ -107,7 +108,8 @@ impl Leader {
                 .filter(|node| Some(*node) != task.avoid),
         );
 
-        // The workers that it has waited for are back, or others run the task in their place.
+        // A query is repeated once no worker that it waited for is returning any more: they are
+        // back, or others run the task in their place.
         let is_outdated = |query: &Query| {
             let has_waited = holders.is_empty() && !query.returning.is_empty();
             has_waited
@@ -116,16 +118,17 @@ impl Leader {
                     .iter()
                     .any(|node| self.is_returning(*node, now))
         };
-        if task.query.as_ref().is_none_or(is_outdated) && self.ask(key, input, now).is_none() {
+        if task.query.as_ref().is_none_or(is_outdated) && self.send_query(key, input, now).is_none()
+        {
             return Some(Wait::until(now + GRACE_MS));
         }
 
         holders.retain(|node| self.is_worth_waiting_for(*node, &demand, now));
-        if let Some(until_ms) =
-            self.answers_due(self.pending.queue.get(&key)?.query.as_ref()?, &holders, now)
-        {
+        let query = self.pending.queue.get(&key)?.query.as_ref()?;
+        if let Some(until_ms) = self.answers_due(query, &holders, now) {
             return Some(Wait::until(until_ms));
         }
+
         if holders.is_empty() {
             Some(anywhere)
         } else {
@@ -143,7 +146,7 @@ impl Leader {
         self.is_candidate(node, demand, now) && !self.reliability.is_unreliable(node, now)
     }
 
-    /// Until when a task waits for further answers, if it does.
+    /// The time until which a task waits for further answers; `None` if it waits no longer.
     fn answers_due(&self, query: &Query, holders: &[NodeId], now: u64) -> Option<u64> {
         if holders.is_empty()
             && query
@@ -167,6 +170,7 @@ impl Leader {
             let silent_since_ms = self.sessions.get(node)?.unanswered_since_ms.unwrap_or(now);
             Some((query.asked_ms + timeout_ms).min(silent_since_ms + ANSWER_TIMEOUT_MS))
         };
+
         query
             .unanswered
             .iter()
@@ -175,6 +179,7 @@ impl Leader {
             .filter(|due_ms| *due_ms > now)
     }
 
+    /// Makes a task wait for a slot on its holders, and after a while on other members too.
     fn wait_for_holders(&mut self, key: QueueKey, holders: &[NodeId], now: u64) -> Option<Wait> {
         let task = self.pending.queue.get(&key)?;
         if task.size == InputSize::Unasked {
@@ -187,7 +192,7 @@ impl Leader {
             .iter()
             .map(|node| self.prefetch.stalled_ms(*node, now))
             .fold(waited_ms, u64::min);
-        let (other, review_ms) = if stalled_ms >= PATIENCE_MS {
+        let (fallback, review_ms) = if stalled_ms >= PATIENCE_MS {
             (Some(Target::Any), now + PATIENCE_MS)
         } else if waited_ms >= task.size.patience_ms() {
             (Some(Target::Spare), now + PATIENCE_MS - stalled_ms)
@@ -199,7 +204,7 @@ impl Leader {
             .iter()
             .copied()
             .map(Target::Holder)
-            .chain(other)
+            .chain(fallback)
             .collect();
         Some(Wait {
             targets,
@@ -207,11 +212,11 @@ impl Leader {
         })
     }
 
-    /// Sends a task's query; `None` if a member first has to read earlier ones.
-    fn ask(&mut self, key: QueueKey, cid: Cid, now: u64) -> Option<()> {
+    /// Sends a task's query; `None` if a member's queue is too full for it yet.
+    fn send_query(&mut self, key: QueueKey, cid: Cid, now: u64) -> Option<()> {
         let task = self.pending.queue.get(&key)?;
         let demand = task.demand.clone();
-        let mut query = self.address_query(&demand, &cid, task.author, now);
+        let mut query = self.plan_query(&demand, &cid, task.author, now);
 
         for node in mem::take(&mut query.unanswered) {
             let session = self.sessions.get_mut(&node)?;
@@ -242,13 +247,7 @@ impl Leader {
     }
 
     /// Chooses the members to ask.
-    fn address_query(
-        &mut self,
-        demand: &Arc<Demand>,
-        cid: &Cid,
-        author: PeerId,
-        now: u64,
-    ) -> Query {
+    fn plan_query(&mut self, demand: &Arc<Demand>, cid: &Cid, author: PeerId, now: u64) -> Query {
         let role = self.role_for(&demand.kind, now);
         let mut query = Query {
             asked_ms: now,
@@ -267,19 +266,19 @@ impl Leader {
 
         let recorded = self.recorded_holders(cid);
         let mut likely = recorded
-            .inspect_err(|e| tracing::error!("the pins cannot be read: {e}"))
+            .inspect_err(|e| tracing::error!("failed to read the pins of a task's input: {e}"))
             .unwrap_or_default();
         let is_recorded = !likely.is_empty();
         if is_recorded {
-            // Of many copies, each gets its share of the queries.
+            // Spread the queries evenly over the replicas.
             let first = self.pending.next_query as usize % likely.len();
             likely.rotate_left(first);
         }
         likely.extend(self.view.nodes.get(&author));
         likely.extend(self.input_holders.of(cid));
 
-        // The log does not name what is inside a pin. But the inputs of one job tend to have the
-        // same holders, and asking all members in turn finds those.
+        // The log records only the roots of pins. But the inputs of one job tend to have the same
+        // holders, and querying all members in rotation finds those.
         let mut guessed = Vec::new();
         if !is_recorded {
             guessed.extend(self.author_holders.of(&author));
@@ -294,7 +293,7 @@ impl Leader {
                 query.unanswered.push(node);
             }
         }
-        if let Some(last) = query.unanswered.last().filter(|_| !is_recorded) {
+        if !is_recorded && let Some(last) = query.unanswered.last() {
             self.next_guess = NodeId(last.0 + 1);
         }
 
@@ -339,6 +338,7 @@ impl Leader {
         else {
             return;
         };
+
         query.unanswered.retain(|other| *other != node);
         if is_held {
             task.holders.insert(node);
@@ -369,7 +369,9 @@ impl Leader {
                     Some(likely) => likely.iter().any(|node| new.contains(node)),
                     None => new.len() > MAX_ASKED || new.iter().any(is_able),
                 });
-            outdated.extend(is_outdated.then_some(*key));
+            if is_outdated {
+                outdated.push(*key);
+            }
         }
 
         for key in outdated {

@@ -15,22 +15,27 @@ use crate::base::NodeId;
 /// The slots that a task may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Target {
-    /// Those of any member.
+    /// The slots of any member.
     Any,
-    /// Those that all other tasks leave free: the input has to move there.
+    /// The slots that all other tasks leave free; the input has to be transferred there.
     Spare,
-    /// Those of a member that stores its input.
+    /// The slots of a member that stores the task's input.
     Holder(NodeId),
 }
 
-pub(super) type Lane = (Target, TaskClass);
+/// Identifies the tasks of one class that wait for the same slots.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) struct Lane {
+    pub target: Target,
+    pub class: TaskClass,
+}
 
-/// What one task waits for.
+/// The slots and the time that one task waits for.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Wait {
-    /// Empty while it cannot be assigned.
+    /// The slots that the task may take; empty while it cannot be assigned.
     pub targets: Vec<Target>,
-    /// When that is decided again, in milliseconds since boot.
+    /// When the targets are decided again, in milliseconds since boot.
     pub review_ms: Option<u64>,
 }
 
@@ -43,6 +48,7 @@ impl Wait {
     }
 }
 
+/// An index of the queued tasks by lane and by time of review.
 #[derive(Debug, Default)]
 pub(super) struct Lanes {
     lanes: BTreeMap<Target, BTreeMap<TaskClass, BTreeSet<QueueKey>>>,
@@ -74,20 +80,21 @@ impl Lanes {
             let Some(classes) = self.lanes.get_mut(target) else {
                 continue;
             };
-            if classes
-                .get_mut(&class)
-                .is_some_and(|keys| keys.remove(&key) && keys.is_empty())
+            if let Some(keys) = classes.get_mut(&class)
+                && keys.remove(&key)
+                && keys.is_empty()
             {
                 classes.remove(&class);
             }
             if classes.is_empty() {
                 self.lanes.remove(target);
             }
-            // Later tasks may take what was kept for this one.
+            // Later tasks may take the resources that were earmarked for this one.
             self.wake_target(*target);
         }
     }
 
+    /// Makes the next round try the tasks that wait for this holder.
     pub fn wake(&mut self, node: NodeId) {
         if self.lanes.contains_key(&Target::Holder(node)) {
             self.woken.insert(node);
@@ -118,15 +125,15 @@ impl Lanes {
     /// The first task of each lane with this target.
     pub fn heads(&self, target: Target) -> impl Iterator<Item = (QueueKey, Lane)> {
         let classes = self.lanes.get(&target).into_iter().flatten();
-        classes.filter_map(move |(class, keys)| Some((*keys.first()?, (target, *class))))
+        classes.filter_map(move |(&class, keys)| Some((*keys.first()?, Lane { target, class })))
     }
 
     /// The tasks of a lane behind `key`.
-    pub fn after(&self, (target, class): Lane, key: QueueKey) -> impl Iterator<Item = QueueKey> {
+    pub fn after(&self, lane: Lane, key: QueueKey) -> impl Iterator<Item = QueueKey> {
         let keys = self
             .lanes
-            .get(&target)
-            .and_then(|classes| classes.get(&class));
+            .get(&lane.target)
+            .and_then(|classes| classes.get(&lane.class));
         keys.into_iter()
             .flat_map(move |keys| keys.range((Bound::Excluded(key), Bound::Unbounded)))
             .copied()

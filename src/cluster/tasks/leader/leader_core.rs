@@ -13,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{
     LeaderMsg, NewSession,
-    heartbeats::{Heartbeats, RESEND_MS},
+    heartbeats::{Heartbeats, RESEND_DELAY_MS},
     holders::{MAX_ASKED, RecentHolders},
     member_view::MemberView,
     queue::PendingTasks,
@@ -25,14 +25,10 @@ use super::{
 };
 use crate::base::{Cid, HasKind, Kind, NodeId, PeerId, Role};
 use crate::cluster::link::{Link, session::ToWorker};
-use crate::cluster::local::{
-    boot_ms,
-    options::{DataPlane, SUSPENDED},
-};
+use crate::cluster::local::{boot_ms, options::DataPlane};
 use crate::cluster::membership::Members;
 use crate::cluster::model::{
     Fence, Member, MemberState, Needs, ReceiptBody, TaskId, TaskSpec, TaskState,
-    needs::FEATURE,
     spec::{IN_JOB, RETRY},
     view::Via,
 };
@@ -42,18 +38,22 @@ use crate::cluster::tasks::{
     TaskServer,
     bucket::Buckets,
     handles::PinPlacement,
+    offer::Offer,
     plan::{
         lease::{self, Leases},
-        prefetch::{PREFETCHES, Prefetch, RETURNED},
+        prefetch::{PREFETCHES, Prefetch, RequeueCause},
         reliability::Reliability,
     },
     topics::Audience,
 };
 
-/// Proposals and other background work at once; specs beyond it are dropped.
+/// The maximum number of concurrent proposals and other background work; specs beyond it are
+/// refused.
 pub(super) const MAX_WORK: usize = 2_048;
-/// Most refused specs whose reasons are remembered.
+/// The maximum number of refused specs whose reasons are remembered.
 const MAX_REFUSED_SPECS: NonZeroUsize = NonZeroUsize::new(4_096).expect("it is not zero");
+/// How many assigned tasks a reload reads at once.
+const PAGE_SIZE: usize = 1_000;
 
 /// The result of background work that [`Leader::start`] began.
 pub(super) enum Completion {
@@ -67,7 +67,7 @@ pub(super) enum Completion {
     Expired,
     /// The attempts of a member that stops were ended.
     Returned,
-    /// Old records were forgotten.
+    /// Old records were deleted.
     Forgotten,
     /// Task records were pruned; if the state is still full, the authors to refuse.
     Pruned(Option<Vec<PeerId>>),
@@ -98,14 +98,19 @@ pub(super) struct MemberSession {
     pub id: u64,
     pub peer: PeerId,
     pub role: Role,
+    /// The member's [`Offer`]s, in their wire form.
     pub kinds: Vec<String>,
     pub capacity: u32,
     pub down: mpsc::Sender<ToWorker>,
-    /// When it got the first holder query after its last answer.
+    /// When the member was sent the first holder query since its last answer.
     pub unanswered_since_ms: Option<u64>,
 }
 
 impl MemberSession {
+    pub fn offers(&self) -> impl Iterator<Item = Offer<'_>> {
+        Offer::parse_all(&self.kinds)
+    }
+
     /// Whether the member runs tasks of this kind now.
     pub fn runs(&self, kind: &str) -> bool {
         self.kinds.iter().any(|k| k == kind)
@@ -113,9 +118,13 @@ impl MemberSession {
 
     /// Whether the member has suspended this kind.
     pub fn suspends(&self, kind: &str) -> bool {
-        self.kinds
-            .iter()
-            .any(|k| k.strip_prefix(SUSPENDED) == Some(kind))
+        self.offers().any(|offer| offer == Offer::Suspended(kind))
+    }
+
+    /// Whether the member queues the attempts beyond its capacity.
+    fn prefetches(&self) -> bool {
+        self.offers()
+            .any(|offer| offer == Offer::Feature(PREFETCHES))
     }
 }
 
@@ -126,7 +135,8 @@ pub(super) struct Leader {
     pub data: Arc<dyn DataPlane>,
     pub members: Arc<Members>,
     pub placed_on: PinPlacement,
-    pub bodies: mpsc::Sender<Notice>,
+    /// The queue of receipts and refusals to publish.
+    pub notices: mpsc::Sender<Notice>,
     pub sessions: BTreeMap<NodeId, MemberSession>,
     /// The members that have opened a session since the queued tasks' holders were asked.
     pub new_sessions: BTreeSet<NodeId>,
@@ -143,23 +153,28 @@ pub(super) struct Leader {
     pub deadlines: BTreeSet<(u64, TaskId)>,
     /// How the tasks that this leader proposed were submitted, until they end.
     pub submitted_via: HashMap<TaskId, Via>,
-    /// The receivers of the receipts of those that were published.
+    /// The receivers of the receipts of tasks that were submitted by gossip.
     pub audiences: HashMap<TaskId, Audience>,
-    /// Limits the refusals for each author, and under this master's own ID all together.
+    /// The rate limit on refusals for each author. The bucket of this master's own id limits their
+    /// total.
     pub refusals: Buckets,
     /// Why the latest specs from the tasks topic were refused.
     pub refused_specs: LruCache<TaskId, String>,
     pub draining: BTreeSet<NodeId>,
-    /// Members that said that they stop, until their next session.
+    /// Members that have announced their shutdown, until their next session.
     pub stopped: BTreeSet<NodeId>,
     pub quota: Quota,
     pub retention: Retention,
     pub reliability: Reliability,
     pub prefetch: Prefetch,
     pub ticks: u64,
+    /// Whether a confirmation of the leadership is in progress.
     pub confirming: bool,
+    /// Whether the leadership is confirmed and the replicated state has been read.
     pub ready: bool,
+    /// Whether a proposal that expires leases and tasks is in progress.
     pub expiring: bool,
+    /// Whether old records are being deleted.
     pub forgetting: bool,
     pub last_forget_ms: u64,
     pub last_refill_ms: u64,
@@ -167,14 +182,14 @@ pub(super) struct Leader {
 }
 
 impl Leader {
-    pub fn new(server: &TaskServer, bodies: mpsc::Sender<Notice>) -> Self {
+    pub fn new(server: &TaskServer, notices: mpsc::Sender<Notice>) -> Self {
         Leader {
             link: server.link.clone(),
             raft: server.raft.clone(),
             data: server.data.clone(),
             members: server.members.clone(),
             placed_on: server.placed_on.clone(),
-            bodies,
+            notices,
             sessions: BTreeMap::new(),
             new_sessions: BTreeSet::new(),
             view: MemberView::default(),
@@ -223,6 +238,7 @@ impl Leader {
         self.work.len()
     }
 
+    /// Starts background work, whose result goes to [`Leader::handle_completion`].
     pub fn start(&mut self, work: impl Future<Output = Completion> + Send + 'static) {
         self.work.push(work.boxed());
     }
@@ -240,6 +256,7 @@ impl Leader {
         if self.confirming {
             return;
         }
+
         self.confirming = true;
         let raft = self.raft.clone();
         self.start(async move { Completion::Confirmed(raft.read_barrier().await.is_ok()) });
@@ -253,7 +270,7 @@ impl Leader {
     /// start anew. After an error it is read again when the leadership is next confirmed.
     pub fn reload(&mut self) {
         if let Err(e) = self.read_state() {
-            tracing::error!("the cluster's state cannot be read and is read again later: {e}");
+            tracing::error!("failed to read the cluster's state, retrying later: {e}");
             self.ready = false;
             self.heartbeats.set_ready(false);
         }
@@ -269,6 +286,7 @@ impl Leader {
         self.audiences
             .retain(|task, _| self.submitted_via.contains_key(task));
         self.deadlines.clear();
+
         // Attempts whose end was missed must not count as load for ever.
         self.pending.settle(|task| {
             state
@@ -281,21 +299,29 @@ impl Leader {
 
         let members = state.members()?;
         let current = BTreeSet::from_iter(members.iter().map(|member| member.node));
-        for removed in Vec::from_iter(
-            self.view
-                .workers
-                .keys()
-                .copied()
-                .filter(|node| !current.contains(node)),
-        ) {
-            self.forget_member(removed);
+        let workers = self.view.workers.keys().copied();
+        let removed: Vec<_> = workers.filter(|node| !current.contains(node)).collect();
+        for node in removed {
+            self.forget_member(node);
         }
-        members.iter().for_each(|member| self.watch(member));
+        for member in &members {
+            self.watch(member);
+        }
 
+        self.restore_attempts()?;
+        self.heartbeats.set_ready(true);
+
+        self.refill();
+        Ok(())
+    }
+
+    /// Reserves slots and grants new leases for the attempts in the replicated state.
+    fn restore_attempts(&mut self) -> Result<(), StateError> {
+        let state = self.raft.state().clone();
         let mut attempts = Vec::new();
         let mut after = None;
         loop {
-            let page = state.tasks(Some(TaskState::Assigned), after.as_ref(), 1_000)?;
+            let page = state.tasks(Some(TaskState::Assigned), after.as_ref(), PAGE_SIZE)?;
             let Some(last) = page.last() else { break };
             after = Some(last.id);
             for record in page {
@@ -310,22 +336,20 @@ impl Leader {
         // Sessions renew leases meanwhile, so the new ones begin under the lock.
         let mut leases = self.leases();
         *leases = Leases::extended(lease::extension_ms(self.raft.timing().election_max_ms));
-        attempts
-            .into_iter()
-            .for_each(|(task, fence, node)| leases.grant(task, fence, node, boot_ms()));
-        drop(leases);
-        self.heartbeats.set_ready(true);
-
-        self.refill();
+        for (task, fence, node) in attempts {
+            leases.grant(task, fence, node, boot_ms());
+        }
         Ok(())
     }
 
+    /// Updates the views with a member's record from the log.
     fn watch(&mut self, member: &Member) {
         // The next assignment may come before the failure detector has read the log itself.
         self.members.watch(member);
         self.view
             .update(member, self.sessions.contains_key(&member.node));
         self.reservations.changed.insert(member.node);
+
         if member.state == MemberState::Draining {
             self.draining.insert(member.node);
         } else {
@@ -335,9 +359,9 @@ impl Leader {
 
     pub fn handle_completion(&mut self, done: Completion) {
         match done {
-            Completion::Confirmed(sure) => {
+            Completion::Confirmed(is_confirmed) => {
                 self.confirming = false;
-                if sure && !self.ready {
+                if is_confirmed && !self.ready {
                     self.ready = true;
                     self.reload();
                 }
@@ -354,6 +378,7 @@ impl Leader {
         }
     }
 
+    /// Reserves a slot and the task's needs on a member.
     pub fn reserve(&mut self, task: TaskId, node: NodeId, spec: &TaskSpec) {
         self.reservations.reserve(
             task,
@@ -365,24 +390,19 @@ impl Leader {
 
     /// A verified spec submitted by RPC: a known task is answered at once, a new one is proposed.
     fn submit_direct(&mut self, task: TaskId, spec: TaskSpec, answer: SubmitReply) {
-        let known = self.raft.state().task(&task);
-        let refusal = if matches!(known, Ok(None)) {
-            self.refusal(&spec.kind)
-        } else {
-            None
-        };
-        let reply = match known {
-            Ok(None) if refusal.is_some() => {
-                Ok(Reply::refused(Kind::Invalid, refusal.unwrap_or_default()))
-            }
-            Ok(None) if self.work.len() < MAX_WORK => match self.over_quota(&spec.author) {
-                Some(why) => Ok(Reply::refused(Kind::Busy, why)),
-                None => {
+        let reply = match self.raft.state().task(&task) {
+            Ok(None) => {
+                if let Some(reason) = self.unknown_kind_error(&spec.kind) {
+                    Ok(Reply::refused(Kind::Invalid, reason))
+                } else if self.work.len() >= MAX_WORK {
+                    Err(ProposeError::Busy)
+                } else if let Some(reason) = self.over_quota(&spec.author) {
+                    Ok(Reply::refused(Kind::Busy, reason))
+                } else {
                     self.submitted_via.entry(task).or_insert(Via::Direct);
                     return self.submit(task, spec, Some(answer));
                 }
-            },
-            Ok(None) => Err(ProposeError::Busy),
+            }
             Ok(Some(record)) => Ok(Reply::Task {
                 id: task,
                 index: record.accepted_index,
@@ -390,6 +410,7 @@ impl Leader {
             }),
             Err(e) => Ok(Reply::refused(e.kind(), e.to_string())),
         };
+
         // A submitter that no longer waits submits again.
         let _ = answer.send(reply);
     }
@@ -408,7 +429,8 @@ impl Leader {
                 };
                 self.submit_gossiped(task, *signed, audience);
             }
-            // An accepted task may be repeated too often, or after its certificate has expired.
+            // An accepted task is never refused, even if its spec is republished too often or after
+            // its certificate has expired.
             LeaderMsg::Refuse(_, body)
                 if !matches!(self.raft.state().task(&body.task), Ok(None)) => {}
             LeaderMsg::Refuse(author, body) => {
@@ -434,9 +456,9 @@ impl Leader {
             LeaderMsg::Heartbeats(answer) => drop(answer.send(self.heartbeats.clone())),
             LeaderMsg::Resend { node, id, attempts } => {
                 if self.sessions.get(&node).is_some_and(|s| s.id == id) {
-                    attempts
-                        .into_iter()
-                        .for_each(|(task, fence)| self.send_assignment(node, task, fence));
+                    for (task, fence) in attempts {
+                        self.send_assignment(node, task, fence);
+                    }
                 }
             }
             LeaderMsg::Holds { node, query, held } => self.answered(node, query, held),
@@ -463,12 +485,15 @@ impl Leader {
             running,
             down,
         } = new;
+
         self.prefetch.forget(node);
         if !self.stopped.remove(&node) {
             self.leases().expire_lost(node, &running);
         }
         self.reservations.offer(node, &kinds);
-        let outdated = !kinds.iter().any(|kind| kind.starts_with(FEATURE));
+
+        // Only members of the first release list no feature.
+        let outdated = !Offer::parse_all(&kinds).any(|offer| matches!(offer, Offer::Feature(_)));
         self.members
             .session_opened(node, self.sessions.contains_key(&node), outdated);
         if self.members.takeovers(node) <= Some(1) {
@@ -498,11 +523,13 @@ impl Leader {
         if is_small {
             self.ask_new_sessions();
         }
+
         // Tasks skipped because no member ran their kind are read again.
         if std::mem::take(&mut self.pending.has_skipped) || is_small {
             self.pending.cursor = None;
             self.last_refill_ms = 0;
         }
+
         if self.ready {
             self.reconcile(node, &running);
         }
@@ -530,7 +557,7 @@ impl Leader {
     fn reconcile(&mut self, node: NodeId, running: &[(TaskId, Fence)]) {
         let due = self
             .leases()
-            .reconcile(node, running, RESEND_MS, false, boot_ms());
+            .reconcile(node, running, RESEND_DELAY_MS, false, boot_ms());
         for (task, fence) in due.cancel {
             self.send(node, ToWorker::Cancel { task, fence });
         }
@@ -539,26 +566,23 @@ impl Leader {
         }
     }
 
+    /// Sends an attempt to its member, if it is still the task's current attempt.
     fn send_assignment(&mut self, node: NodeId, task: TaskId, fence: Fence) {
         let offers = |kind: &str| {
             self.sessions
                 .get(&node)
                 .is_some_and(|session| session.runs(kind) || session.suspends(kind))
         };
+
         match self.raft.state().task(&task) {
-            // This master assigned the task to itself only to fail it, see `refuse`.
+            // This master assigned the task to itself only to fail it, see `fail_task`.
             Ok(Some(record)) if Some(node) == self.link.node && !offers(&record.spec.kind) => {}
             Ok(Some(mut record))
                 if record.fence == Some(fence) && record.state == TaskState::Assigned =>
             {
-                // Workers of the first release, which do not prefetch, would pass it to the
-                // handler.
-                if record.attempts > 1
-                    && self
-                        .sessions
-                        .get(&node)
-                        .is_some_and(|session| session.runs(PREFETCHES))
-                {
+                // Workers of the first release, which do not prefetch, would pass this parameter to
+                // the handler.
+                if record.attempts > 1 && self.prefetches(node) {
                     record.spec.params.insert(RETRY.into(), String::new());
                 }
                 self.send(
@@ -571,8 +595,14 @@ impl Leader {
                 );
             }
             Ok(_) => {}
-            Err(e) => tracing::error!("a task cannot be read: {e}"),
+            Err(e) => tracing::error!("failed to read a task: {e}"),
         }
+    }
+
+    fn prefetches(&self, node: NodeId) -> bool {
+        self.sessions
+            .get(&node)
+            .is_some_and(MemberSession::prefetches)
     }
 
     /// Sends to a member. A full queue ends the session; the member reconnects when it can.
@@ -589,79 +619,91 @@ impl Leader {
             // Everything is read when leadership is confirmed.
             return;
         }
+
         match event {
             Event::TaskSubmitted { id } => self.enqueue(id),
-            Event::TaskAssigned { id, node, fence } => {
-                self.pending.placed(&id);
-                // Its proposal may have timed out before.
-                if self.reservations.member_of(&id) != Some(node)
-                    && let Ok(Some(record)) = self.raft.state().task(&id)
-                {
-                    self.reserve(id, node, &record.spec);
-                }
-                self.leases().grant(id, fence, node, boot_ms());
-                self.send_assignment(node, id, fence);
-            }
-            Event::TaskRequeued { id, node, fence } => {
-                let returned = matches!(self.raft.state().task(&id), Ok(Some(task)) if task.error.as_deref() == Some(RETURNED));
-                if !returned && !self.stopped.contains(&node) {
-                    self.reliability.failed(node, boot_ms());
-                }
-                self.leases().end(&id);
-                self.reservations.release(&id);
-                self.send(node, ToWorker::Cancel { task: id, fence });
-                self.enqueue(id);
-            }
-            Event::TaskEnded { id, state, attempt } => {
-                self.leases().end(&id);
-                self.pending.ended(&id);
-                self.reservations.release(&id);
-                let audience = self.audiences.remove(&id).unwrap_or_default();
-                match attempt {
-                    Some((node, _)) if state == TaskState::Completed => {
-                        self.reliability.succeeded(node)
-                    }
-                    Some((node, fence)) => self.send(node, ToWorker::Cancel { task: id, fence }),
-                    None => {}
-                }
-                match self.raft.state().task(&id) {
-                    Ok(Some(record)) => {
-                        self.deadlines.remove(&(record.spec.not_after_ms, id));
-                        self.quota.ended(&record.spec.author);
-                        if let (TaskState::Completed, Some((node, _))) = (state, attempt) {
-                            let prefetches = self
-                                .sessions
-                                .get(&node)
-                                .is_some_and(|session| session.runs(PREFETCHES));
-                            self.prefetch
-                                .completed(node, &record.spec.kind, prefetches, boot_ms());
-                            if let Some(input) = record.spec.near() {
-                                self.input_holders.note(input, node);
-                            }
-                        }
-                        // Submitters by RPC ask for the outcome by RPC. Of an earlier leader's
-                        // tasks only jobs are known to.
-                        let in_job = record.spec.params.contains_key(IN_JOB);
-                        if self
-                            .submitted_via
-                            .remove(&id)
-                            .map_or(!in_job, |via| via != Via::Direct)
-                        {
-                            self.receipt(audience, ReceiptBody::of(&record));
-                        }
-                    }
-                    Ok(None) => {}
-                    Err(e) => tracing::error!("a task cannot be read: {e}"),
-                }
-            }
+            Event::TaskAssigned { id, node, fence } => self.on_task_assigned(id, node, fence),
+            Event::TaskRequeued { id, node, fence } => self.on_task_requeued(id, node, fence),
+            Event::TaskEnded { id, state, attempt } => self.on_task_ended(id, state, attempt),
             Event::MemberChanged { node } => match self.raft.state().member(node) {
                 Ok(Some(member)) => self.watch(&member),
                 Ok(None) => {}
-                Err(e) => tracing::error!("a member cannot be read: {e}"),
+                Err(e) => tracing::error!("failed to read a member: {e}"),
             },
             Event::MemberRemoved { node, .. } => self.forget_member(node),
             Event::Reloaded => self.reload(),
             Event::PinChanged { .. } | Event::SettingChanged { .. } => {}
+        }
+    }
+
+    fn on_task_assigned(&mut self, task: TaskId, node: NodeId, fence: Fence) {
+        self.pending.placed(&task);
+
+        // The reservation was released if the proposal timed out before it was committed.
+        if self.reservations.member_of(&task) != Some(node)
+            && let Ok(Some(record)) = self.raft.state().task(&task)
+        {
+            self.reserve(task, node, &record.spec);
+        }
+
+        self.leases().grant(task, fence, node, boot_ms());
+        self.send_assignment(node, task, fence);
+    }
+
+    fn on_task_requeued(&mut self, task: TaskId, node: NodeId, fence: Fence) {
+        let cause = match self.raft.state().task(&task) {
+            Ok(Some(record)) => RequeueCause::of(&record),
+            Ok(None) | Err(_) => RequeueCause::Failed,
+        };
+        if cause == RequeueCause::Failed && !self.stopped.contains(&node) {
+            self.reliability.failed(node, boot_ms());
+        }
+
+        self.leases().end(&task);
+        self.reservations.release(&task);
+        self.send(node, ToWorker::Cancel { task, fence });
+        self.enqueue(task);
+    }
+
+    fn on_task_ended(&mut self, task: TaskId, state: TaskState, attempt: Option<(NodeId, Fence)>) {
+        self.leases().end(&task);
+        self.pending.ended(&task);
+        self.reservations.release(&task);
+        let audience = self.audiences.remove(&task).unwrap_or_default();
+
+        match attempt {
+            Some((node, _)) if state == TaskState::Completed => self.reliability.succeeded(node),
+            Some((node, fence)) => self.send(node, ToWorker::Cancel { task, fence }),
+            None => {}
+        }
+
+        let record = match self.raft.state().task(&task) {
+            Ok(Some(record)) => record,
+            Ok(None) => return,
+            Err(e) => return tracing::error!("failed to read a task: {e}"),
+        };
+        self.deadlines.remove(&(record.spec.not_after_ms, task));
+        self.quota.ended(&record.spec.author);
+
+        if state == TaskState::Completed
+            && let Some((node, _)) = attempt
+        {
+            let prefetches = self.prefetches(node);
+            self.prefetch
+                .completed(node, &record.spec.kind, prefetches, boot_ms());
+            if let Some(input) = record.spec.near() {
+                self.input_holders.note(input, node);
+            }
+        }
+
+        // Submitters by RPC also fetch the outcome by RPC. Among the tasks that an earlier leader
+        // accepted, only those of jobs are known to have come by RPC.
+        let may_be_gossiped = match self.submitted_via.remove(&task) {
+            Some(via) => via != Via::Direct,
+            None => !record.spec.params.contains_key(IN_JOB),
+        };
+        if may_be_gossiped {
+            self.receipt(audience, ReceiptBody::of(&record));
         }
     }
 }

@@ -1,22 +1,23 @@
 //! Sans-IO: the scheduler's view of the members: which workers the log has, which are absent, and
 //! what each offers.
 //!
-//! Log events and sessions change one member at a time, so no question about a task reads the
-//! member table.
+//! Log events and sessions update one member at a time, so scheduling a task never reads the member
+//! table.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::base::{NodeId, PeerId, Role};
-use crate::cluster::local::options::SUSPENDED;
-use crate::cluster::model::{Member, MemberState, needs::FEATURE};
+use crate::cluster::model::{Member, MemberState};
+use crate::cluster::tasks::offer::Offer;
 
-/// The connected members that list a kind or a feature.
+/// The connected members that list each [`Offer`], by its wire form.
 type Offers = HashMap<String, BTreeSet<NodeId>>;
 
 #[derive(Debug, Default)]
 pub(super) struct MemberView {
     /// The workers in the log.
     pub workers: BTreeMap<NodeId, Member>,
+    /// The workers' node ids.
     pub nodes: HashMap<PeerId, NodeId>,
     /// The workers without a session.
     pub absent: BTreeSet<NodeId>,
@@ -29,20 +30,20 @@ pub(super) struct MemberView {
     pub reported: BTreeMap<NodeId, Vec<String>>,
     /// How many members have reported each kind.
     pub kinds: BTreeMap<String, usize>,
-    of_workers: Offers,
-    of_masters: Offers,
+    worker_offers: Offers,
+    master_offers: Offers,
 }
 
 /// The names of the kinds among a member's offers, suspended ones included.
 pub(super) fn kind_names(offers: &[String]) -> impl Iterator<Item = &str> {
-    offers
-        .iter()
-        .filter(|offer| !offer.starts_with(FEATURE))
-        .map(|kind| kind.trim_start_matches(SUSPENDED))
+    Offer::parse_all(offers).filter_map(|offer| match offer {
+        Offer::Kind(kind) | Offer::Suspended(kind) => Some(kind),
+        Offer::Feature(_) => None,
+    })
 }
 
 impl MemberView {
-    /// Takes a member's record from the log.
+    /// Applies a member's record from the log.
     pub fn update(&mut self, member: &Member, is_connected: bool) {
         let node = member.node;
         if member.role != Role::Worker || member.state == MemberState::Removed {
@@ -112,22 +113,22 @@ impl MemberView {
             self.expected.insert(node);
         }
 
-        let all = self.offers_mut(role);
+        let members_by_offer = self.offers_mut(role);
         for offer in offers {
-            if all
-                .get_mut(offer)
-                .is_some_and(|nodes| nodes.remove(&node) && nodes.is_empty())
+            if let Some(nodes) = members_by_offer.get_mut(offer)
+                && nodes.remove(&node)
+                && nodes.is_empty()
             {
-                all.remove(offer);
+                members_by_offer.remove(offer);
             }
         }
     }
 
     fn offers_mut(&mut self, role: Role) -> &mut Offers {
         if role == Role::Master {
-            &mut self.of_masters
+            &mut self.master_offers
         } else {
-            &mut self.of_workers
+            &mut self.worker_offers
         }
     }
 
@@ -137,12 +138,12 @@ impl MemberView {
         role: Role,
         offer: &str,
     ) -> impl Iterator<Item = NodeId> + use<'a> {
-        let all = if role == Role::Master {
-            &self.of_masters
+        let members_by_offer = if role == Role::Master {
+            &self.master_offers
         } else {
-            &self.of_workers
+            &self.worker_offers
         };
-        all.get(offer).into_iter().flatten().copied()
+        members_by_offer.get(offer).into_iter().flatten().copied()
     }
 
     pub fn is_offered_by(&self, role: Role, offer: &str) -> bool {
@@ -150,11 +151,11 @@ impl MemberView {
     }
 
     pub fn is_offered(&self, offer: &str) -> bool {
-        self.of_workers.contains_key(offer) || self.of_masters.contains_key(offer)
+        self.worker_offers.contains_key(offer) || self.master_offers.contains_key(offer)
     }
 
     /// Whether a connected member has suspended this kind.
     pub fn is_suspended(&self, kind: &str) -> bool {
-        self.is_offered(&format!("{SUSPENDED}{kind}"))
+        self.is_offered(&Offer::Suspended(kind).to_string())
     }
 }

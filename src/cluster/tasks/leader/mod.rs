@@ -2,7 +2,7 @@
 //!
 //! Sessions, leases and input holders live in memory only: a new leader gathers them anew and first
 //! renews every lease. Start with [`leader_core`]. [`member_view`], [`slots`], [`holders`] and
-//! [`lanes`] are the views that spare it all scans. [`quota`], [`turns`], [`queue`],
+//! [`lanes`] are in-memory views that replace scans of the state. [`quota`], [`turns`], [`queue`],
 //! [`candidates`], [`round`] and [`assignment`] schedule, [`periodic`] and [`retention`] are timed
 //! work, [`receipts`], [`pending_reason`] and [`explanation`] answer submitters.
 
@@ -55,19 +55,17 @@ pub const INBOX_SIZE: usize = 4_096;
 /// A session that a worker or a master opened.
 #[derive(Debug)]
 pub struct NewSession {
-    /// Unique on this master.
+    /// The session's id, unique on this master.
     pub id: u64,
-    /// The member.
     pub node: NodeId,
-    /// Its peer id.
     pub peer: PeerId,
-    /// Its role: worker or master.
+    /// Worker or master.
     pub role: Role,
-    /// The task kinds it runs.
+    /// The member's [`Offer`](super::offer::Offer)s, in their wire form.
     pub kinds: Vec<String>,
-    /// How many tasks it runs at once.
+    /// How many tasks the member runs at once.
     pub capacity: u32,
-    /// Attempts that it runs or whose outcome it still has to report.
+    /// Attempts that the member runs or whose outcome it still has to report.
     pub running: Vec<(TaskId, Fence)>,
     /// Messages to the member; dropping the sender ends the session.
     pub down: mpsc::Sender<ToWorker>,
@@ -85,11 +83,11 @@ pub enum LeaderMsg {
         /// The session.
         id: u64,
     },
-    /// A member stops, and has closed its session.
+    /// A member is shutting down, and has closed its session.
     Stopping {
         /// The member.
         node: NodeId,
-        /// Receives when the end of its attempts is in the log.
+        /// Notified once the end of the member's attempts is in the log.
         answer: oneshot::Sender<()>,
     },
     /// Asks for the leases, with which a session answers heartbeats.
@@ -120,13 +118,13 @@ pub enum LeaderMsg {
         author: PeerId,
         answer: oneshot::Sender<Result<Vec<(PeerId, u32)>, ClusterError>>,
     },
-    /// This author has published a spec that is invalid, or beyond its rate.
+    /// An author has published a spec that is invalid or exceeds its rate limit.
     Refuse(PeerId, RefusalBody),
     /// Asks which of these members have neither a session nor an attempt.
     Idle(Vec<NodeId>, oneshot::Sender<Vec<NodeId>>),
     /// A verified spec from the tasks topic.
     Spec {
-        /// Its id.
+        /// The task's id.
         task: TaskId,
         /// The spec.
         signed: Box<SignedSpec>,
@@ -151,7 +149,7 @@ pub enum LeaderMsg {
         /// Receives the reason as a sentence; `None` when nothing blocks the task.
         answer: oneshot::Sender<Option<String>>,
     },
-    /// Asks why a task runs where it does, or why nowhere.
+    /// Asks why a task was assigned to its worker, or why it has none.
     Explain {
         /// The task.
         task: TaskId,
@@ -168,14 +166,17 @@ pub async fn run(
 ) {
     let mut leads = server.raft.watch_leads();
     let mut unaccepted = UnacceptedSpecs::default();
-    let bodies = receipts::start(&submitter);
+    let notices = receipts::start(&submitter);
+
     loop {
         while !*leads.borrow_and_update() {
             tokio::select! {
                 changed = leads.changed() => if changed.is_err() { return },
                 msg = inbox.recv() => match msg {
                     // A follower sends no receipt; it keeps the spec in case it becomes the leader.
-                    Some(LeaderMsg::Spec { task, signed, .. }) => unaccepted.remember(task, *signed, boot_ms()),
+                    Some(LeaderMsg::Spec { task, signed, .. }) => {
+                        unaccepted.remember(task, *signed, boot_ms());
+                    }
                     // Dropping a session or an answer makes the worker or submitter look for the
                     // leader.
                     Some(_) => {}
@@ -183,7 +184,8 @@ pub async fn run(
                 },
             }
         }
-        let mut leader = leader_core::Leader::new(&server, bodies.clone());
+
+        let mut leader = leader_core::Leader::new(&server, notices.clone());
         let group = server.link.tasks.child();
         group.spawn(
             "confirmation of the leader",
@@ -212,7 +214,7 @@ pub async fn run(
 async fn count_reads<T>(server: &TaskServer, work: impl Future<Output = T>) -> T {
     let mut work = pin!(work);
     poll_fn(|context| {
-        // Other tasks have used this thread.
+        // The counter is per thread: discard the rows that other tasks have read.
         take_rows_read();
         let polled = work.as_mut().poll(context);
         server
@@ -235,18 +237,22 @@ async fn run_as_leader(
     let mut events = server.raft.events();
     // Entries that earlier leaders committed must be applied here before this one decides anything.
     leader.confirm();
+
     let mut unaccepted = Some(unaccepted);
-    let mut tick = tokio::time::interval(periodic::TICK);
+    let mut tick = tokio::time::interval(periodic::TICK_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         // Proposals fail until a majority has answered the new leader.
-        if let Some(unaccepted) = unaccepted.take_if(|_| leader.ready) {
+        if leader.ready
+            && let Some(unaccepted) = unaccepted.take()
+        {
             for signed in unaccepted.all(boot_ms()) {
                 let task = signed.spec.id();
                 unaccepted.accepted(&task);
                 leader.submit_gossiped(task, signed, Audience::Everyone);
             }
         }
+
         let mut first = None;
         tokio::select! {
             changed = leads.changed() => {
@@ -284,6 +290,7 @@ async fn run_as_leader(
                 Err(_) => break,
             }
         }
+
         if let Some(msg) = first {
             leader.handle_message(msg);
         }
@@ -291,12 +298,14 @@ async fn run_as_leader(
             let Ok(msg) = inbox.try_recv() else { break };
             leader.handle_message(msg);
         }
+
         for _ in 0..leader.work() {
             let Some(done) = leader.next_completion().now_or_never() else {
                 break;
             };
             leader.handle_completion(done);
         }
+
         leader.assign_pending();
         server
             .raft

@@ -7,26 +7,33 @@ use crate::cluster::model::{TaskId, TaskRecord, TaskState};
 use crate::cluster::tasks::kinds;
 
 /// How to add a worker.
-const ADD_WORKER: &str = "to let a worker in: 'ipfs-kit cluster token create --role worker' on a master, \
-                      then 'ipfs-kit daemon --join ADDR --token TOKEN' on the new machine";
-/// Most members named in one message.
+const ADD_WORKER: &str = "to add a worker, run `ipfs-kit cluster token create --role worker` on a \
+    master, then `ipfs-kit daemon --join ADDR --token TOKEN` on the new machine";
+/// The maximum number of members that one message lists.
 const MAX_NAMED: usize = 3;
 
 impl Leader {
     /// Why a task has not ended, or why its published spec was refused; `None` when it simply runs
     /// or is about to.
     pub(super) fn pending_reason(&mut self, task: &TaskId) -> Option<String> {
-        let Some(record) = self.raft.state().task(task).ok().filter(|_| self.ready)? else {
+        let stored = self.raft.state().task(task).ok()?;
+        if !self.ready {
+            return None;
+        }
+        let Some(record) = stored else {
             return self.refused_specs.peek(task).cloned();
         };
+
         match record.state {
             TaskState::Pending => self.unassigned_reason(&record),
             TaskState::Assigned if self.pending.was_held(task) == Some(false) => {
                 let input = record.spec.input?;
                 let worker = record.worker?;
                 Some(format!(
-                    "{worker} did not hold the input when it took the task, so it fetches it first, unless \
-                     'ipfs-kit task logs' shows that it runs; 'ipfs-kit routing findprovs {input}' shows who has it, 'ipfs-kit add' on a node that runs provides it"
+                    "{worker} did not hold the input when it took the task and may still be \
+                     fetching it; `ipfs-kit task logs` shows whether the task has started. Find \
+                     providers with `ipfs-kit routing findprovs {input}`, or provide the input \
+                     with `ipfs-kit add` on a running node"
                 ))
             }
             _ => None,
@@ -46,20 +53,20 @@ impl Leader {
             let able = self.sessions.values().filter(|session| session.runs(kind));
             let missing = able.map(|session| needs.missing(&session.kinds)).min();
             let missing = missing.unwrap_or_default();
-            let remedy = match crate::cluster::model::bundle::is_named_in(&missing) {
-                true => {
-                    "its bundle was packed for other workers; start one of those, or pack it again"
-                }
-                false => "a worker that has names it in the setting tasks.labels",
+            let remedy = if crate::cluster::model::bundle::is_named_in(&missing) {
+                "its bundle was packed for other workers; start one of those, or pack it again"
+            } else {
+                "if a worker has it, declare it in the setting `tasks.labels`"
             };
             return Some(format!(
                 "no member that runs tasks of kind '{kind}' has {missing}; {remedy}"
             ));
         }
+
         if record.not_before_ms > self.raft.now_ms() {
-            let why = record.error.as_deref().unwrap_or("no reason was given");
+            let reason = record.error.as_deref().unwrap_or("no reason was given");
             return Some(format!(
-                "attempt {} failed ({why}); the next one begins soon",
+                "attempt {} failed ({reason}); the next one begins soon",
                 record.attempts
             ));
         }
@@ -68,7 +75,8 @@ impl Leader {
         if on_masters && self.absent_workers(now) == AbsentWorkers::Returning {
             return Some("a worker is about to connect to the leader".into());
         }
-        let (who, role) = if on_masters {
+
+        let (members, role) = if on_masters {
             ("masters", Role::Master)
         } else {
             ("workers", Role::Worker)
@@ -82,11 +90,12 @@ impl Leader {
             return None;
         }
 
-        // No member can take it, and a few of them show why.
+        // No member can take the task; a sample of them shows why.
         let open = self.open_members(&demand, role, NodeId(0), SHORTLIST, now);
         if open.is_empty() {
             return Some(format!(
-                "the {who} that run tasks of kind '{kind}' are draining or silent; {ADD_WORKER}"
+                "the {members} that run tasks of kind '{kind}' are draining or not responding; \
+                 {ADD_WORKER}"
             ));
         }
         if !open
@@ -94,25 +103,28 @@ impl Leader {
             .any(|node| self.reservations.load(*node) < self.sessions[node].capacity)
         {
             return Some(format!(
-                "no worker has a free slot: the {who} run as many tasks as they can; {ADD_WORKER}"
+                "no worker has a free slot: the {members} are at capacity; {ADD_WORKER}"
             ));
         }
-        let taken = open
+
+        let obstacles = open
             .iter()
             .map(|node| self.reservations.obstacle(*node, kind, needs));
-        let what = taken.collect::<Option<Vec<_>>>()?.pop()?;
+        let resource = obstacles.collect::<Option<Vec<_>>>()?.pop()?;
         Some(format!(
-            "the {who} have reserved their {what} for other tasks"
+            "the {members} have reserved their {resource} for other tasks"
         ))
     }
 
+    /// The reason for a task whose kind no connected member runs.
     fn no_member_runs(&self, kind: &str) -> String {
         if self.view.is_suspended(kind) {
             return format!(
-                "every member that runs tasks of kind '{kind}' has suspended it, because its last attempts failed there; it \
-                 tries again within an hour, or when its settings change"
+                "every member that runs tasks of kind '{kind}' has suspended it after repeated \
+                 failures; a member resumes it within an hour, or when its settings change"
             );
         }
+
         let unknown = kinds::unknown(kind, &self.known_kinds());
         let workers = &self.view.workers;
         if workers.is_empty() {
@@ -122,19 +134,20 @@ impl Leader {
         if away.is_empty() {
             return unknown;
         }
+
         let named = away
             .iter()
             .filter_map(|node| Some(workers.get(node)?.peer.to_string()));
         let named = Vec::from_iter(named.take(MAX_NAMED)).join(", ");
-        let may = if self.known_kinds().iter().any(|k| k == kind) {
-            format!("no worker that is here runs tasks of kind '{kind}'")
+        let reason = if self.known_kinds().iter().any(|k| k == kind) {
+            format!("no connected worker runs tasks of kind '{kind}'")
         } else {
             unknown
         };
-        let gone = away.len();
-        let all = workers.len();
         format!(
-            "{may}. {gone} of {all} workers are away ({named}); start them with 'ipfs-kit daemon'"
+            "{reason}. {} of {} workers are away ({named}); start them with `ipfs-kit daemon`",
+            away.len(),
+            workers.len()
         )
     }
 }

@@ -7,7 +7,7 @@ use tokio::sync::oneshot;
 
 use super::{
     leader_core::{Completion, Leader},
-    queue::REFILL,
+    queue::REFILL_INTERVAL,
     slots::Slots,
 };
 use crate::base::NodeId;
@@ -16,15 +16,15 @@ use crate::cluster::model::{Fence, TaskId};
 use crate::cluster::state::{Command, MAX_ATTEMPTS, Request};
 
 /// The interval of [`Leader::tick`].
-pub(super) const TICK: Duration = Duration::from_millis(100);
+pub(super) const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between removals of old records, in milliseconds.
-const FORGET_MS: u64 = 60_000;
-/// The ticks between checks whether the holders that tasks wait for have fallen silent.
+const FORGET_INTERVAL_MS: u64 = 60_000;
+/// The number of ticks between checks whether the holders that tasks wait for still respond.
 const HOLDER_TICKS: u64 = 10;
-/// The ticks after which the indexes of free slots are dropped: their classes may be unused, and
-/// failures forgotten.
+/// The number of ticks after which the indexes of free slots are dropped: their classes may be
+/// unused by then, and their ranks may count failures that have expired.
 const INDEX_TICKS: u64 = 100;
-/// Most tasks or leases expired by one command.
+/// The maximum number of tasks or leases that one command expires.
 const MAX_EXPIRE: usize = 500;
 
 impl Leader {
@@ -33,6 +33,7 @@ impl Leader {
         if !self.ready {
             return self.confirm();
         }
+
         let now = boot_ms();
         self.prefetch.expire(now, |node| {
             self.link
@@ -43,17 +44,19 @@ impl Leader {
         if self.raft.has_majority() {
             self.propose_due(now);
         }
+
         self.count_tasks(now);
         self.update_views(now);
         self.ask_sizes();
-        if self.pending.runs_dry()
-            || now.saturating_sub(self.last_refill_ms) >= REFILL.as_millis() as u64
+
+        if self.pending.needs_refill()
+            || now.saturating_sub(self.last_refill_ms) >= REFILL_INTERVAL.as_millis() as u64
         {
             self.refill();
         }
     }
 
-    /// Takes in the changes that no event announces.
+    /// Applies the changes that no event announces.
     fn update_views(&mut self, now: u64) {
         self.check_returning(now);
         self.check_silent(now);
@@ -72,7 +75,7 @@ impl Leader {
     fn propose_due(&mut self, now: u64) {
         self.expire(now);
         self.check_records(now);
-        if !self.forgetting && now.saturating_sub(self.last_forget_ms) >= FORGET_MS {
+        if !self.forgetting && now.saturating_sub(self.last_forget_ms) >= FORGET_INTERVAL_MS {
             self.forget(now);
         }
     }
@@ -82,7 +85,8 @@ impl Leader {
         self.close_session(node);
         self.stopped.insert(node);
         let leases = self.returnable(node);
-        tracing::info!(%node, attempts = leases.len(), "a member stops; its tasks are assigned again");
+        tracing::info!(%node, attempts = leases.len(), "a member is stopping; reassigning its tasks");
+
         let commands = leases
             .chunks(MAX_EXPIRE)
             .map(|part| self.return_command(part))
@@ -90,7 +94,7 @@ impl Leader {
         let proposal = (!leases.is_empty()).then(|| self.propose(commands));
         self.start(async move {
             if let Some(Err(e)) = OptionFuture::from(proposal).await {
-                tracing::debug!(%node, "the attempts of a member that stops are ended later: {e}");
+                tracing::debug!(%node, "failed to reassign the tasks of a stopping member: {e}");
             }
             let _ = answer.send(());
             Completion::Returned
@@ -101,8 +105,10 @@ impl Leader {
     /// member, or for its lease.
     fn returnable(&self, node: NodeId) -> Vec<(TaskId, Fence)> {
         let mut leases = self.leases().of(node);
-        leases
-            .retain(|(task, _)| matches!(self.raft.state().task(task), Ok(Some(task)) if task.attempts < MAX_ATTEMPTS));
+        leases.retain(|(task, _)| match self.raft.state().task(task) {
+            Ok(Some(record)) => record.attempts < MAX_ATTEMPTS,
+            Ok(None) | Err(_) => false,
+        });
         leases
     }
 
@@ -112,26 +118,27 @@ impl Leader {
         let command = Command::Return {
             attempts: attempts.to_vec(),
         };
-        match self
-            .raft
-            .state()
-            .level()
-            .is_ok_and(|level| level >= command.level())
-        {
-            true => command,
-            false => Command::Expire {
+
+        let level = self.raft.state().level();
+        if level.is_ok_and(|level| level >= command.level()) {
+            command
+        } else {
+            Command::Expire {
                 leases: attempts.to_vec(),
                 tasks: Vec::new(),
-            },
+            }
         }
     }
 
+    /// Proposes to end expired leases, overdue tasks, and the attempts of stopped members.
     fn expire(&mut self, now: u64) {
         if self.expiring {
             return;
         }
+
         let mut leases = self.leases().expired(now);
         leases.truncate(MAX_EXPIRE);
+
         // Assignments that were being proposed when a member stopped.
         let returned: Vec<_> = self
             .stopped
@@ -139,8 +146,9 @@ impl Leader {
             .flat_map(|node| self.returnable(*node))
             .take(MAX_EXPIRE)
             .collect();
-        // The log's time, which the entry will carry: by a clock ahead of it, tasks would expire
-        // too early.
+
+        // Deadlines are compared with the log's time, which the entry will carry. A clock that is
+        // ahead of it would expire tasks too early.
         let overdue = self
             .deadlines
             .range(..=(self.raft.now_ms(), TaskId([0xff; 32])));
@@ -149,31 +157,40 @@ impl Leader {
         if leases.is_empty() && returned.is_empty() && tasks.is_empty() {
             return;
         }
+
         for (task, fence) in &leases {
-            tracing::info!(%task, %fence, "a lease has expired; the task is assigned again");
+            tracing::info!(%task, %fence, "a lease has expired; reassigning the task");
         }
         self.expiring = true;
+
         // Tasks that the state has ended or removed already cause no event.
-        let gone = |task: &TaskId| !matches!(self.raft.state().task(task), Ok(Some(record)) if !record.state.is_final());
-        for ended in overdue.iter().filter(|(_, task)| gone(task)) {
-            self.deadlines.remove(ended);
+        for (deadline_ms, task) in overdue {
+            let record = self.raft.state().task(&task);
+            let is_live = matches!(record, Ok(Some(record)) if !record.state.is_final());
+            if !is_live {
+                self.deadlines.remove(&(deadline_ms, task));
+            }
         }
-        let mut commands: Vec<_> = (!returned.is_empty())
-            .then(|| self.return_command(&returned))
-            .into_iter()
-            .collect();
+
+        let mut commands = Vec::new();
+        if !returned.is_empty() {
+            commands.push(self.return_command(&returned));
+        }
         commands.push(Command::Expire { leases, tasks });
         let proposal = self.propose(commands);
         self.start(async move {
             if let Err(e) = proposal.await {
-                tracing::debug!("expired leases and tasks were not proposed: {e}");
+                tracing::debug!("failed to expire leases and tasks: {e}");
             }
             Completion::Expired
         });
     }
 
+    /// Deletes the records whose retention has expired.
     fn forget(&mut self, now: u64) {
-        (self.forgetting, self.last_forget_ms) = (true, now);
+        self.forgetting = true;
+        self.last_forget_ms = now;
+
         let raft = self.raft.clone();
         self.start(async move {
             // One entry removes at most a thousand tasks; more may end in a minute.
@@ -182,15 +199,16 @@ impl Leader {
                     Ok(commands) if commands.is_empty() => break,
                     Ok(commands) => commands,
                     Err(e) => {
-                        tracing::error!("expired records cannot be read: {e}");
+                        tracing::error!("failed to read expired records: {e}");
                         break;
                     }
                 };
+
                 if let Err(e) = raft
                     .propose(commands.into_iter().map(Request::once).collect())
                     .await
                 {
-                    tracing::debug!("expired records were not all removed: {e}");
+                    tracing::debug!("failed to remove expired records: {e}");
                     break;
                 }
             }
@@ -212,7 +230,8 @@ mod tests {
         },
     };
 
-    /// Its proposals fail at once, so it would repeat them, and their log lines, without end.
+    /// Such a leader's proposals fail at once, so it would repeat them, and their log lines,
+    /// forever.
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     async fn a_leader_without_a_majority_proposes_nothing() {
         let master = Node::start().await;
@@ -226,6 +245,7 @@ mod tests {
             (raft.status().voters.len() == 3 && !raft.group().joint).then_some(())
         })
         .await;
+
         let submitted = master.cluster.submit(
             "rare",
             None,
@@ -234,6 +254,7 @@ mod tests {
             Duration::from_secs(60),
         );
         submitted.await.unwrap();
+
         for other in others {
             other.stop().await;
         }
@@ -242,7 +263,7 @@ mod tests {
                 leases: vec![],
                 tasks: vec![],
             })]);
-            let refused = tokio::time::timeout(TICK, proposal).await;
+            let refused = tokio::time::timeout(TICK_INTERVAL, proposal).await;
             matches!(refused, Ok(Err(ProposeError::NotLeader { .. }))).then_some(())
         })
         .await;
@@ -269,17 +290,20 @@ mod tests {
             .detector
             .watch(node, false, boot_ms());
         leader.handle_message(LeaderMsg::Session(Box::new(session)));
+
         leader.ready = true;
         leader.reload();
         leader.tick();
         leader.assign_pending();
+
         assert_eq!(leader.pending.in_flight.len(), 0);
         assert!(
-            tokio::time::timeout(TICK, raft.next_turn(TICK / 10))
+            tokio::time::timeout(TICK_INTERVAL, raft.next_turn(TICK_INTERVAL / 10))
                 .await
                 .is_err(),
             "the other duties wait too"
         );
+
         drop(leader);
         master.stop().await;
     }

@@ -13,31 +13,31 @@ use crate::cluster::model::{
 };
 use crate::cluster::tasks::topics::Audience;
 
-/// What a refusal takes from its author's bucket: ten a second, 40 at once. All authors together
-/// get twenty times that.
+/// The rate-limit tokens that a refusal costs: an author gets ten refusals a second, in bursts of
+/// up to 40. All authors together get twenty times that.
 const REFUSAL_COST: f64 = 20.0;
-/// Longest reason of a refusal, in characters.
-const MAX_REASON: usize = 512;
+/// The maximum length of a refusal's reason.
+const MAX_REASON_CHARS: usize = 512;
 
 impl Leader {
     fn notify(&self, notice: Notice) {
-        if self.bodies.try_send(notice).is_err() {
-            tracing::debug!(
-                "the receipt queue is full; a receipt is dropped, its submitter repeats the spec"
-            );
+        if self.notices.try_send(notice).is_err() {
+            tracing::debug!("dropped a receipt: the queue is full; its submitter will republish");
         }
     }
 
+    /// Queues a receipt to be signed and published.
     pub(super) fn receipt(&self, audience: Audience, body: ReceiptBody) {
         self.notify(Notice::Receipt(audience, Box::new(body)));
     }
 
     /// Tells an author why its spec is not accepted, unless too many were refused lately.
-    pub(super) fn refuse_spec(&mut self, author: PeerId, task: TaskId, kind: Kind, why: &str) {
-        tracing::debug!(%task, "a spec is refused: {why}");
+    pub(super) fn refuse_spec(&mut self, author: PeerId, task: TaskId, kind: Kind, reason: &str) {
+        tracing::debug!(%task, "refused a spec: {reason}");
         let now = boot_ms();
-        let message = why.chars().take(MAX_REASON).collect::<String>();
+        let message = reason.chars().take(MAX_REASON_CHARS).collect::<String>();
         self.refused_specs.put(task, message.clone());
+
         if self.refusals.take(author, REFUSAL_COST, now)
             && self.refusals.take(self.link.peer, 1.0, now)
         {
@@ -69,16 +69,16 @@ impl Leader {
                     self.note_published(task, audience);
                 }
             }
-            // A repetition while its proposal is under way.
+            // The spec was republished while its proposal is in progress.
             Ok(None) if self.audiences.get(&task) == Some(&audience) => {}
-            Ok(None) => match self.objection(&signed) {
-                Some((kind, why)) => self.refuse_spec(signed.spec.author, task, kind, &why),
+            Ok(None) => match self.refusal_reason(&signed) {
+                Some((kind, reason)) => self.refuse_spec(signed.spec.author, task, kind, &reason),
                 None => {
                     self.note_published(task, audience);
                     self.submit(task, signed.spec, None);
                 }
             },
-            Err(e) => tracing::error!("a task cannot be read: {e}"),
+            Err(e) => tracing::error!("failed to read a task: {e}"),
         }
     }
 
@@ -87,15 +87,13 @@ impl Leader {
         self.audiences.insert(task, audience);
     }
 
-    /// Why a new spec is not proposed.
-    fn objection(
-        &mut self,
-        SignedSpec {
+    /// Why a new spec is refused, if it is. Otherwise counts the task toward its author's quota.
+    fn refusal_reason(&mut self, signed: &SignedSpec) -> Option<(Kind, String)> {
+        let SignedSpec {
             spec, certificate, ..
-        }: &SignedSpec,
-    ) -> Option<(Kind, String)> {
-        if let Err(why) = check_author(certificate.role, &spec.kind) {
-            return Some((Kind::Denied, why.into()));
+        } = signed;
+        if let Err(reason) = check_author(certificate.role, &spec.kind) {
+            return Some((Kind::Denied, reason.into()));
         }
 
         let removed = match certificate.node {
@@ -113,9 +111,11 @@ impl Leader {
             }
             _ if self.work() >= MAX_WORK => Some((
                 Kind::Busy,
-                "the leader has too many proposals under way".into(),
+                "the leader has too many proposals in progress".into(),
             )),
-            _ => self.over_quota(&spec.author).map(|why| (Kind::Busy, why)),
+            _ => self
+                .over_quota(&spec.author)
+                .map(|reason| (Kind::Busy, reason)),
         }
     }
 }

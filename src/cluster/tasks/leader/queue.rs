@@ -19,19 +19,21 @@ use crate::base::{Cid, NodeId, PeerId, Role};
 use crate::cluster::local::boot_ms;
 use crate::cluster::model::{TaskId, TaskRecord, TaskState, handlers::BYTES};
 use crate::cluster::state::StateError;
-use crate::cluster::tasks::plan::prefetch::RETURNED;
+use crate::cluster::tasks::plan::prefetch::RequeueCause;
 
-/// Most new tasks in the queue; more stay in the replicated state. A refill may add as many again,
-/// so that new tasks do not always come first.
+/// The maximum number of new tasks in the queue; more stay in the replicated state. A refill may
+/// add as many again, so that new tasks do not always come first.
 const MAX_QUEUE: usize = 2_000;
-/// Most queued tasks that no connected member can run, so that they do not block the others.
-const MAX_IDLE: usize = MAX_QUEUE / 2;
-/// So many tasks of each class get into a full queue, since other workers may run them than its
-/// backlog.
+/// The maximum number of queued tasks that no connected member can run, so that they do not block
+/// the others.
+const MAX_UNRUNNABLE: usize = MAX_QUEUE / 2;
+/// How many tasks of each class are admitted even to a full queue: they may run on other workers
+/// than the backlog does.
 const CLASS_SHARE: usize = 256;
 /// The interval between refills of the queue from the replicated state.
-pub(super) const REFILL: Duration = Duration::from_secs(5);
+pub(super) const REFILL_INTERVAL: Duration = Duration::from_secs(5);
 
+/// A task in the queue.
 #[derive(Clone, Debug)]
 pub(super) struct PendingTask {
     turn: Turn,
@@ -41,18 +43,28 @@ pub(super) struct PendingTask {
     pub input: Option<Cid>,
     pub size: InputSize,
     pub attempts: u32,
+    /// The member on which the last attempt failed.
     pub avoid: Option<NodeId>,
+    /// The earliest start of the next attempt, by the log's clock.
     pub not_before_ms: u64,
+    /// When the task was queued, in milliseconds since boot.
     pub since_ms: u64,
     pub query: Option<Query>,
+    /// The members that have answered that they store the input.
     pub holders: BTreeSet<NodeId>,
 }
 
 /// The position after a pending task, by its log index and id; `None` is before the first.
 type Cursor = Option<(u64, TaskId)>;
 
-/// By turn, then in the order of acceptance.
-pub(super) type QueueKey = (i64, u64, TaskId);
+/// Orders the queue: by turn, then in the order of acceptance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct QueueKey {
+    /// The [`Turn::position`] of the task.
+    position: i64,
+    accepted_index: u64,
+    pub task: TaskId,
+}
 
 /// The queue of pending tasks, and the assignments being proposed.
 #[derive(Debug, Default)]
@@ -65,6 +77,7 @@ pub(super) struct PendingTasks {
     pub lanes: Lanes,
     /// The tasks that wait for a holder, which has not been asked for the size of their input.
     pub unsized_inputs: BTreeSet<QueueKey>,
+    /// The task of each holder query, by the query's id.
     pub queries: HashMap<u64, QueueKey>,
     pub next_query: u64,
     /// Assignments being proposed, by task.
@@ -73,11 +86,11 @@ pub(super) struct PendingTasks {
     pub held: HashMap<TaskId, bool>,
     /// Whether tasks that could run were left in the replicated state because the queue was full.
     overflowed: bool,
-    /// Whether tasks were left there because no connected member could run them.
+    /// Whether tasks were left in the replicated state because no connected member could run them.
     pub has_skipped: bool,
     /// Where the next refill starts.
     pub cursor: Cursor,
-    /// While the queue is full: where the search for tasks that get in all the same continues.
+    /// Where [`Leader::search_backlog`] continues while the queue is full.
     search_cursor: Cursor,
 }
 
@@ -86,8 +99,13 @@ impl PendingTasks {
         if self.keys.contains_key(&record.id) || self.in_flight.contains_key(&record.id) {
             return;
         }
+
         let turn = self.turns.give(record);
-        let key = (turn.position, record.accepted_index, record.id);
+        let key = QueueKey {
+            position: turn.position,
+            accepted_index: record.accepted_index,
+            task: record.id,
+        };
         let input = record.spec.near();
         let bytes = record
             .spec
@@ -102,23 +120,32 @@ impl PendingTasks {
             input,
             size: bytes.map_or(InputSize::Unasked, InputSize::Bytes),
             attempts: record.attempts,
-            avoid: tried.filter(|_| record.error.as_deref() != Some(RETURNED)),
+            avoid: match RequeueCause::of(record) {
+                RequeueCause::Failed => tried,
+                RequeueCause::Returned => None,
+            },
             not_before_ms: record.not_before_ms,
             since_ms: boot_ms(),
             query: None,
             holders: BTreeSet::new(),
         };
+
         self.keys.insert(record.id, key);
         self.queue.insert(key, waiting);
         self.review_now(key);
-        self.large_classes += usize::from(self.turns.waiting(turn.class) == CLASS_SHARE + 1);
+        if self.turns.waiting(turn.class) == CLASS_SHARE + 1 {
+            self.large_classes += 1;
+        }
+
         if self.queue.len() > 2 * MAX_QUEUE
-            && let Some((&(_, index, last), &PendingTask { turn, .. })) = self.next_to_displace()
+            && let Some((&displaced, &PendingTask { turn, .. })) = self.next_to_displace()
         {
             self.turns.give_back(turn);
-            self.unqueue(&last);
-            // It comes back before the tasks that were accepted later.
-            self.cursor = self.cursor.min(Some((index, TaskId([0; 32]))));
+            self.unqueue(&displaced.task);
+            // The displaced task comes back before the tasks that were accepted later.
+            self.cursor = self
+                .cursor
+                .min(Some((displaced.accepted_index, TaskId([0; 32]))));
         }
     }
 
@@ -137,7 +164,7 @@ impl PendingTasks {
         self.large_classes > 0 && self.turns.waiting(turn.class) < CLASS_SHARE
             || self
                 .next_to_displace()
-                .is_some_and(|((last, ..), _)| turn.position < *last)
+                .is_some_and(|(last, _)| turn.position < last.position)
     }
 
     /// Removes a task that needs no assignment any more.
@@ -146,7 +173,7 @@ impl PendingTasks {
         self.unqueue(task);
     }
 
-    /// The task has ended.
+    /// Forgets a task that has ended.
     pub fn ended(&mut self, task: &TaskId) {
         self.forget(task);
         self.held.remove(task);
@@ -154,8 +181,8 @@ impl PendingTasks {
 
     /// Marks the task's assignment to `node` as being proposed.
     pub fn take(&mut self, task: TaskId, node: NodeId) {
-        if let Some((turn, ..)) = self.keys.get(&task) {
-            self.turns.had(*turn);
+        if let Some(key) = self.keys.get(&task) {
+            self.turns.advance_to(key.position);
         }
         self.unqueue(&task);
         self.in_flight.insert(task, node);
@@ -166,13 +193,13 @@ impl PendingTasks {
         self.in_flight.contains_key(task)
     }
 
-    /// Whether the member held the input to which the task was assigned; `None` without an input,
+    /// Whether the member to which the task was assigned held its input; `None` without an input,
     /// and if an earlier leader assigned it.
     pub fn was_held(&self, task: &TaskId) -> Option<bool> {
         self.held.get(task).copied()
     }
 
-    /// The assignment is in the log.
+    /// Records that the task's assignment is in the log.
     pub fn placed(&mut self, task: &TaskId) {
         self.forget(task);
     }
@@ -191,8 +218,11 @@ impl PendingTasks {
         let Some(waiting) = self.queue.remove(&key) else {
             return;
         };
+
         self.turns.end(*task, waiting.turn);
-        self.large_classes -= usize::from(self.turns.waiting(waiting.turn.class) == CLASS_SHARE);
+        if self.turns.waiting(waiting.turn.class) == CLASS_SHARE {
+            self.large_classes -= 1;
+        }
 
         self.lanes.remove(key, waiting.turn.class, &waiting.wait);
         self.unsized_inputs.remove(&key);
@@ -221,16 +251,18 @@ impl PendingTasks {
         let Some(waiting) = self.queue.get_mut(&key) else {
             return;
         };
+
         waiting.holders.clear();
-        self.queries
-            .extend(query.as_ref().map(|query| (query.id, key)));
+        if let Some(query) = &query {
+            self.queries.insert(query.id, key);
+        }
         if let Some(earlier) = std::mem::replace(&mut waiting.query, query) {
             self.queries.remove(&earlier.id);
         }
     }
 
     /// Whether the queue should be refilled before the regular time.
-    pub fn runs_dry(&self) -> bool {
+    pub fn needs_refill(&self) -> bool {
         self.overflowed && self.queue.len() < MAX_QUEUE
     }
 
@@ -242,28 +274,29 @@ impl PendingTasks {
 impl Leader {
     /// Adds a pending task to the queue.
     pub fn enqueue(&mut self, task: TaskId) {
-        let state = self.raft.state().clone();
-        match state.task(&task) {
-            Ok(Some(record)) if !record.state.is_final() => {
-                self.deadlines.insert((record.spec.not_after_ms, task));
-                if record.state == TaskState::Pending
-                    && let Some(why) = self.refusal(&record.spec.kind)
-                    && self.refuse(&record, why)
-                {
-                    return;
-                }
-                let runs = self.can_run(&Demand::of(&record.spec));
-                let fits = record.attempts > 0
-                    || self.has_capacity(runs, MAX_QUEUE)
-                    || runs && self.pending.displaces(&record);
-                self.pending.overflowed |= !fits && runs;
-                self.pending.has_skipped |= !fits && !runs;
-                if record.state == TaskState::Pending && fits {
-                    self.pending.add(&record, self.last_tried(&record));
-                }
-            }
-            Ok(_) => {}
-            Err(e) => tracing::error!("a task cannot be read: {e}"),
+        let record = match self.raft.state().task(&task) {
+            Ok(Some(record)) if !record.state.is_final() => record,
+            Ok(_) => return,
+            Err(e) => return tracing::error!("failed to read a task: {e}"),
+        };
+        self.deadlines.insert((record.spec.not_after_ms, task));
+
+        let is_pending = record.state == TaskState::Pending;
+        if is_pending
+            && let Some(reason) = self.unknown_kind_error(&record.spec.kind)
+            && self.fail_task(&record, reason)
+        {
+            return;
+        }
+
+        let is_runnable = self.can_run(&Demand::of(&record.spec));
+        let fits = record.attempts > 0
+            || self.has_capacity(is_runnable, MAX_QUEUE)
+            || (is_runnable && self.pending.displaces(&record));
+        self.pending.overflowed |= !fits && is_runnable;
+        self.pending.has_skipped |= !fits && !is_runnable;
+        if is_pending && fits {
+            self.pending.add(&record, self.last_tried(&record));
         }
     }
 
@@ -285,46 +318,57 @@ impl Leader {
                     .any(|role| !self.index(demand, role, boot_ms()).able.is_empty()))
     }
 
-    /// Whether the queue has capacity for a task that a connected member `runs`, or not.
-    fn has_capacity(&self, runs: bool, most: usize) -> bool {
-        self.pending.len() < if runs { most } else { MAX_IDLE }
+    /// Whether the queue has capacity for another task. `limit` applies to runnable tasks.
+    fn has_capacity(&self, is_runnable: bool, limit: usize) -> bool {
+        let limit = if is_runnable { limit } else { MAX_UNRUNNABLE };
+        self.pending.len() < limit
     }
 
     /// Fills the queue with pending tasks of the replicated state; the next call continues where
     /// this one stopped.
     pub fn refill(&mut self) {
         self.last_refill_ms = boot_ms();
-        self.pending.turns.tidy();
+        self.pending.turns.prune();
+
         let demands: HashMap<_, _> = self
             .pending
             .queue
             .values()
             .map(|waiting| (waiting.turn.class, waiting.demand.clone()))
             .collect();
-        let mut runs: HashMap<_, _> = demands
+        let mut runnable: HashMap<_, _> = demands
             .iter()
             .map(|(class, demand)| (*class, self.can_run(demand)))
             .collect();
 
-        let idle = self
+        let unrunnable = self
             .pending
             .queue
             .iter()
-            .filter(|(_, waiting)| !runs[&waiting.turn.class]);
-        let idle: Vec<TaskId> = idle.skip(MAX_IDLE).map(|((.., task), _)| *task).collect();
-        idle.iter().for_each(|task| self.pending.unqueue(task));
-        self.pending.has_skipped |= !idle.is_empty();
+            .filter(|(_, waiting)| !runnable[&waiting.turn.class]);
+        let unrunnable: Vec<TaskId> = unrunnable
+            .skip(MAX_UNRUNNABLE)
+            .map(|(key, _)| key.task)
+            .collect();
+        for task in &unrunnable {
+            self.pending.unqueue(task);
+        }
+        self.pending.has_skipped |= !unrunnable.is_empty();
 
-        let filled = match self.fill_in_order(&mut runs) {
-            Ok(true) => self.search_backlog(&mut runs),
-            filled => filled.map(|_| self.pending.search_cursor = None),
+        let filled = match self.fill_in_order(&mut runnable) {
+            Ok(true) => self.search_backlog(&mut runnable),
+            Ok(false) => {
+                self.pending.search_cursor = None;
+                Ok(())
+            }
+            Err(e) => Err(e),
         };
         if let Err(e) = filled {
-            tracing::error!("the tasks cannot be read: {e}");
+            tracing::error!("failed to read the pending tasks: {e}");
         }
     }
 
-    /// [`Leader::can_run`], asked once for each class.
+    /// As [`Leader::can_run`], with the result for each class cached in `known`.
     fn runs_class(&mut self, known: &mut HashMap<TaskClass, bool>, record: &TaskRecord) -> bool {
         *known
             .entry(TaskClass::of(&record.spec))
@@ -341,35 +385,41 @@ impl Leader {
                 .state()
                 .tasks_in(TaskState::Pending, self.pending.cursor, MAX_QUEUE)?;
         let more = page.len() == MAX_QUEUE;
+
         let mut full = false;
         let mut refusals: HashMap<String, Option<String>> = HashMap::new();
         for record in page {
             self.deadlines.insert((record.spec.not_after_ms, record.id));
+
             let kind = &record.spec.kind;
             let refusal = refusals
                 .entry(kind.clone())
-                .or_insert_with(|| self.refusal(kind))
+                .or_insert_with(|| self.unknown_kind_error(kind))
                 .clone();
-            let refusal = refusal.or_else(|| self.version_gone(&record));
-            if refusal.is_some_and(|why| {
-                !self.pending.is_in_flight(&record.id) && self.refuse(&record, why)
-            }) {
+            let refusal = refusal.or_else(|| self.missing_version_error(&record));
+            if let Some(reason) = refusal
+                && !self.pending.is_in_flight(&record.id)
+                && self.fail_task(&record, reason)
+            {
                 continue;
             }
-            let runs = self.runs_class(classes, &record);
-            let fits = self.has_capacity(runs, 2 * MAX_QUEUE)
+
+            let is_runnable = self.runs_class(classes, &record);
+            let fits = self.has_capacity(is_runnable, 2 * MAX_QUEUE)
                 || self.pending.keys.contains_key(&record.id);
-            full |= !fits && runs;
-            self.pending.has_skipped |= !fits && !runs;
+            full |= !fits && is_runnable;
+            self.pending.has_skipped |= !fits && !is_runnable;
             if full {
                 continue;
             }
+
             self.pending.cursor = Some((record.accepted_index, record.id));
             if fits {
                 self.pending.add(&record, self.last_tried(&record));
             }
         }
-        self.pending.overflowed = full || more && self.pending.len() > MAX_IDLE;
+
+        self.pending.overflowed = full || (more && self.pending.len() > MAX_UNRUNNABLE);
         if !more && !full {
             self.pending.cursor = None;
         }
@@ -384,10 +434,11 @@ impl Leader {
             .raft
             .state()
             .tasks_in(TaskState::Pending, after, MAX_QUEUE)?;
-        self.pending.search_cursor = page
-            .last()
-            .filter(|_| page.len() == MAX_QUEUE)
-            .map(|record| (record.accepted_index, record.id));
+        self.pending.search_cursor = match page.last() {
+            Some(last) if page.len() == MAX_QUEUE => Some((last.accepted_index, last.id)),
+            _ => None,
+        };
+
         for record in page {
             if self.runs_class(classes, &record) && self.pending.displaces(&record) {
                 self.deadlines.insert((record.spec.not_after_ms, record.id));
@@ -436,6 +487,7 @@ mod tests {
                 ..spec.clone()
             })
             .collect();
+
         for part in specs.chunks(200) {
             let commands = part.iter().map(|spec| Command::Submit {
                 task: spec.id(),
@@ -455,6 +507,7 @@ mod tests {
         let peer = PeerId::random();
         let role = Role::Worker;
         let down = tokio::sync::mpsc::channel(64).0;
+
         // An absent worker may run any kind, so the real leader leaves the tasks pending.
         let member = MemberInfo {
             peer,
@@ -469,6 +522,7 @@ mod tests {
             }])
             .await
             .unwrap();
+
         let kinds = vec!["slow".into(), "quick".into()];
         let session = NewSession {
             id: 1,
@@ -486,11 +540,7 @@ mod tests {
 
     /// How many tasks come before one in the queue.
     fn position(leader: &Leader, task: TaskId) -> Option<usize> {
-        leader
-            .pending
-            .queue
-            .keys()
-            .position(|(.., queued)| *queued == task)
+        leader.pending.queue.keys().position(|key| key.task == task)
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -514,13 +564,14 @@ mod tests {
         });
         let of_other = log_tasks(&leader, other, "slow", "", 1).await[0];
         let of_other_kind = log_tasks(&leader, author, "quick", "", 1).await[0];
+
         // As after an election.
         (0..4).for_each(|_| leader.refill());
         assert!(position(&leader, of_other).is_some_and(|before| before < 5));
         assert!(position(&leader, of_other_kind).is_some());
 
         // Other workers have run many tasks meanwhile.
-        leader.pending.turns.had(1_000_000);
+        leader.pending.turns.advance_to(1_000_000);
         for task in log_tasks(&leader, author, "quick", "", 10).await {
             leader.enqueue(task);
             assert!(position(&leader, task).is_some());
@@ -537,6 +588,7 @@ mod tests {
             .map(|task| position(&leader, *task))
             .collect();
         assert!(positions.is_some_and(|positions| positions.is_sorted()));
+
         drop(leader);
         master.stop().await;
     }
@@ -545,10 +597,12 @@ mod tests {
     async fn tasks_whose_needs_no_member_meets_do_not_fill_the_queue() {
         let master = Node::start().await;
         let mut leader = leader_beside(&master).await;
-        for task in log_tasks(&leader, PeerId::random(), "slow", "gpu", MAX_IDLE + 1).await {
+
+        for task in log_tasks(&leader, PeerId::random(), "slow", "gpu", MAX_UNRUNNABLE + 1).await {
             leader.enqueue(task);
         }
-        assert_eq!(leader.pending.len(), MAX_IDLE);
+        assert_eq!(leader.pending.len(), MAX_UNRUNNABLE);
+
         drop(leader);
         master.stop().await;
     }
@@ -560,11 +614,13 @@ mod tests {
         let [author, other] = [(); 2].map(|()| PeerId::random());
         let backlog = log_tasks(&leader, author, "slow", "", 50).await;
         backlog.iter().for_each(|task| leader.enqueue(*task));
+
         for task in log_tasks(&leader, author, "quick", "", 100).await {
             leader.enqueue(task);
             leader.pending.take(task, NodeId::new(1, 98));
         }
         leader.refill();
+
         let own = log_tasks(&leader, author, "slow", "", 1).await[0];
         let of_other = log_tasks(&leader, other, "slow", "", 1).await[0];
         [own, of_other]
@@ -583,6 +639,7 @@ mod tests {
             .into_iter()
             .for_each(|task| leader.enqueue(task));
         assert_eq!(position(&leader, third), Some(52));
+
         drop(leader);
         master.stop().await;
     }
@@ -595,14 +652,16 @@ mod tests {
         let [author, other] = [(); 2].map(|()| PeerId::random());
         log_tasks(&leader, author, "slow", "", 2 * MAX_QUEUE).await;
         (0..2).for_each(|_| leader.refill());
+
         let of_other = log_tasks(&leader, other, "slow", "", MAX_QUEUE + 100).await;
         of_other.iter().for_each(|task| leader.enqueue(*task));
+
         let first: Vec<_> = leader
             .pending
             .queue
             .keys()
             .take(100)
-            .map(|(.., task)| *task)
+            .map(|key| key.task)
             .collect();
         for task in first {
             leader.pending.take(task, NodeId::new(1, 98));
@@ -612,11 +671,13 @@ mod tests {
                 .unwrap();
         }
         (0..4).for_each(|_| leader.refill());
+
         let queued = of_other
             .iter()
             .filter(|task| leader.pending.keys.contains_key(task))
             .count();
         assert!(queued.abs_diff(MAX_QUEUE) <= 1, "{queued}");
+
         drop(leader);
         master.stop().await;
     }
@@ -630,9 +691,11 @@ mod tests {
             let task = log_tasks(&leader, author, "slow", &format!("cores={cores}"), 1).await[0];
             leader.enqueue(task);
         }
+
         let of_other = log_tasks(&leader, other, "slow", "", 1).await[0];
         leader.enqueue(of_other);
         assert_eq!(position(&leader, of_other), Some(1));
+
         drop(leader);
         master.stop().await;
     }

@@ -8,19 +8,19 @@ use crate::base::PeerId;
 use crate::cluster::{model::TaskState, raft::State, settings, state::StateError};
 
 /// The interval between counts, in milliseconds.
-const COUNT_MS: u64 = 2_000;
+const COUNT_INTERVAL_MS: u64 = 2_000;
 /// Records read at once.
-const PAGE: usize = 1_000;
+const PAGE_SIZE: usize = 1_000;
 
-/// The unfinished tasks of each author. Every admission and end changes the numbers, so a batch
-/// cannot pass the limit. They are corrected from the state only while all together are as many as
-/// one may have.
+/// The number of unfinished tasks of each author. Every accepted and every ended task updates it,
+/// so a batch cannot exceed the limit. The tasks are recounted from the state only while the
+/// cluster's total reaches the limit for one author.
 #[derive(Debug, Default)]
 pub(super) struct Quota {
     live: HashMap<PeerId, u64>,
     /// `None` until the setting has been read.
     limit: Option<u64>,
-    /// Whether they are being counted.
+    /// Whether a recount is in progress.
     counting: bool,
     counted_ms: u64,
 }
@@ -34,16 +34,18 @@ impl Quota {
     }
 }
 
+/// Counts the unfinished tasks of each author. Blocks the thread.
 fn count(state: &State) -> Result<HashMap<PeerId, u64>, StateError> {
     let mut live = HashMap::new();
-    for of in [TaskState::Pending, TaskState::Assigned] {
+    for task_state in [TaskState::Pending, TaskState::Assigned] {
         let mut after = None;
         loop {
-            let page = state.tasks(Some(of), after.as_ref(), PAGE)?;
-            page.iter()
-                .for_each(|record| *live.entry(record.spec.author).or_default() += 1);
+            let page = state.tasks(Some(task_state), after.as_ref(), PAGE_SIZE)?;
+            for record in &page {
+                *live.entry(record.spec.author).or_default() += 1;
+            }
             match page.last() {
-                Some(last) if page.len() == PAGE => after = Some(last.id),
+                Some(last) if page.len() == PAGE_SIZE => after = Some(last.id),
                 _ => break,
             }
         }
@@ -52,29 +54,32 @@ fn count(state: &State) -> Result<HashMap<PeerId, u64>, StateError> {
 }
 
 impl Leader {
-    /// Counts the tasks again when it is time.
+    /// Starts a recount if one is due.
     pub(super) fn count_tasks(&mut self, now: u64) {
-        if self.quota.counting || now.saturating_sub(self.quota.counted_ms) < COUNT_MS {
+        if self.quota.counting || now.saturating_sub(self.quota.counted_ms) < COUNT_INTERVAL_MS {
             return;
         }
         self.quota.counted_ms = now;
+
         let state = self.raft.state().clone();
         let (limit, live) = match settings::tasks_per_author(&state)
             .and_then(|limit| Ok((limit, state.meta()?.live_tasks)))
         {
             Ok(read) => read,
-            Err(e) => return tracing::error!("the tasks cannot be counted: {e}"),
+            Err(e) => return tracing::error!("failed to count the tasks: {e}"),
         };
         self.quota.limit = Some(limit);
+
         if live < limit {
-            // Proposals that have failed were counted too.
-            let most = live + self.work() as u64;
-            self.quota
-                .live
-                .values_mut()
-                .for_each(|own| *own = most.min(*own));
-            return self.quota.live.retain(|_, own| *own > 0);
+            // Failed proposals were counted too, but no author has more tasks than the cluster.
+            let total = live + self.work() as u64;
+            for count in self.quota.live.values_mut() {
+                *count = total.min(*count);
+            }
+            self.quota.live.retain(|_, count| *count > 0);
+            return;
         }
+
         self.quota.counting = true;
         self.start(async move {
             let counted = crate::base::spawn_blocking(move || count(&state)).await;
@@ -82,15 +87,16 @@ impl Leader {
         });
     }
 
-    /// Takes the result of a count.
+    /// Applies the result of a recount.
     pub(super) fn counted(&mut self, live: HashMap<PeerId, u64>) {
-        (self.quota.counting, self.quota.live) = (false, live);
+        self.quota.counting = false;
+        self.quota.live = live;
     }
 
-    /// Why another task of this author is refused, if it is.
+    /// Why another task of this author is refused, if it is. Otherwise counts the task.
     pub(super) fn over_quota(&mut self, author: &PeerId) -> Option<String> {
-        if let Some(why) = self.retention.refusal(author) {
-            return Some(why);
+        if let Some(reason) = self.retention.refusal(author) {
+            return Some(reason);
         }
 
         let limit = self.quota.limit.unwrap_or(u64::MAX);
@@ -99,8 +105,10 @@ impl Leader {
             *live += 1;
             return None;
         }
+
         Some(format!(
-            "{author} has {live} unfinished tasks, and the setting tasks.per_author of the cluster allows {limit}; try again later"
+            "{author} has {live} unfinished tasks, and the cluster setting `tasks.per_author` \
+             allows {limit}; try again later"
         ))
     }
 }

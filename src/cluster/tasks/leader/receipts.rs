@@ -12,17 +12,17 @@ use crate::cluster::model::{
 };
 use crate::cluster::tasks::{
     Submitter,
-    coalesce::LOAD,
+    coalesce::LOAD_THRESHOLD,
     publisher,
     topics::{Audience, Payload, pack_batch, refusals_topic},
 };
 
-/// Most queued receipts; more are dropped, and their submitters repeat the spec.
-const QUEUE: usize = 4_096;
-/// Most that are signed before they are published.
-const BATCH: usize = 256;
-/// The pause under load, in which the next message fills.
-const LINGER: Duration = Duration::from_millis(2);
+/// The maximum number of queued notices; more are dropped, and their submitters republish the spec.
+const MAX_QUEUED: usize = 4_096;
+/// The maximum number of notices that are signed before they are published.
+const MAX_BATCH: usize = 256;
+/// How long notices are collected for the next message, under load.
+const LINGER_DELAY: Duration = Duration::from_millis(2);
 
 /// An answer to a published spec.
 pub(super) enum Notice {
@@ -30,24 +30,24 @@ pub(super) enum Notice {
     Refusal(PeerId, RefusalBody),
 }
 
-/// Starts the task that publishes them.
+/// Starts the task that publishes notices, and returns its queue.
 pub(super) fn start(submitter: &Arc<Submitter>) -> mpsc::Sender<Notice> {
-    let (bodies, queue) = mpsc::channel(QUEUE);
+    let (notices, queue) = mpsc::channel(MAX_QUEUED);
     submitter
         .link
         .tasks
         .spawn("receipts", run(submitter.clone(), queue));
-    bodies
+    notices
 }
 
 async fn run(submitter: Arc<Submitter>, mut queue: mpsc::Receiver<Notice>) {
     let mut due = Vec::new();
-    while let count @ 1.. = queue.recv_many(&mut due, BATCH).await {
+    while let count @ 1.. = queue.recv_many(&mut due, MAX_BATCH).await {
         if let Err(e) = publish(&submitter, std::mem::take(&mut due)).await {
-            tracing::debug!("receipts were not published: {e}");
+            tracing::debug!("failed to publish receipts: {e}");
         }
-        if (LOAD..BATCH).contains(&count) {
-            tokio::time::sleep(LINGER).await;
+        if (LOAD_THRESHOLD..MAX_BATCH).contains(&count) {
+            tokio::time::sleep(LINGER_DELAY).await;
         }
     }
 }
@@ -134,15 +134,15 @@ mod tests {
         let (bodies, mut receipts) = tokio::sync::mpsc::channel(1);
         let mut leader = Leader::new(&master.services().tasks, bodies);
         leader.ready = true;
+
         // `None` is a task that an earlier leader has accepted.
         let cases = [
             (Some(Via::Direct), false, false),
             (Some(Via::Gossip), true, true),
+            (None, true, false),
+            (None, false, true),
         ];
-        for (via, in_job, gossiped) in cases
-            .into_iter()
-            .chain([(None, true, false), (None, false, true)])
-        {
+        for (via, in_job, gossiped) in cases {
             // It stays pending.
             let mut params = BTreeMap::from([("ipfs-kit.needs".to_owned(), "absent".to_owned())]);
             params.extend(in_job.then(|| (IN_JOB.to_owned(), String::new())));
@@ -153,6 +153,7 @@ mod tests {
                 .unwrap()
                 .id;
             leader.submitted_via.extend(via.map(|via| (id, via)));
+
             leader.reload();
             link.propose_one(Command::Cancel { task: id }, LIMIT)
                 .await
@@ -175,6 +176,7 @@ mod tests {
                 "a task whose end was missed is forgotten"
             );
         }
+
         drop(leader);
         master.stop().await;
     }

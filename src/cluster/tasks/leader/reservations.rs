@@ -1,31 +1,37 @@
-//! Sans-IO: what assigned tasks have reserved on each member: the numbers of their needs, and a
-//! slot of their handler.
+//! Sans-IO: the resources that assigned tasks have reserved on each member: the amounts in their
+//! needs, and a slot of their handler.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::base::NodeId;
-use crate::cluster::model::{Needs, TaskId, handlers, needs::FEATURE};
+use crate::cluster::model::{Needs, TaskId, handlers};
+use crate::cluster::tasks::offer::Offer;
 
 const CORES: &str = "cores";
 
+/// A number for each feature or kind.
 type Amounts = BTreeMap<String, u64>;
 
 fn amount(amounts: &Amounts, name: &str) -> u64 {
     amounts.get(name).copied().unwrap_or(0)
 }
 
+/// The resources of one member, and how much of them is reserved.
 #[derive(Debug, Default)]
 struct Account {
-    /// Its features, and the slots of the kinds that have a limit.
+    /// The amount of each feature that the member has.
     features: Amounts,
+    /// The slots of the kinds that have a limit.
     slots: Amounts,
-    /// The sums of its tasks' needs, and their number by kind.
+    /// The sums of the needs of the member's tasks.
     reserved: Amounts,
+    /// The number of the member's tasks, by kind.
     tasks: Amounts,
-    /// Its tasks that name no cores. Each counts as one beside those that do.
+    /// The number of tasks that request no cores. Each counts as one core against the tasks that
+    /// do.
     unsized_tasks: u64,
-    /// What an earlier task of this round lacks here. Later ones must not take it as it becomes
-    /// free.
+    /// The features that an earlier task of this round lacks on this member. Later tasks must not
+    /// take them as they become free.
     earmarked: Vec<String>,
 }
 
@@ -42,26 +48,31 @@ impl Account {
             move |name: &str| self.earmarked.iter().any(|earmarked| earmarked == name);
         let takes_core =
             !names_cores(needs) && (amount(&self.reserved, CORES) > 0 || is_earmarked(CORES));
+
+        let is_lacking = move |name: &str, wanted: u64| {
+            let mut used = amount(&self.reserved, name);
+            if name == CORES {
+                used = used.saturating_add(self.unsized_tasks);
+            }
+            let total = self.features.get(name);
+            is_earmarked(name) || total.is_some_and(|total| used.saturating_add(wanted) > *total)
+        };
+
         needs
             .amounts()
             .chain(takes_core.then_some((CORES, 1)))
-            .filter_map(move |(name, wanted)| {
-                let used = amount(&self.reserved, name).saturating_add(if name == CORES {
-                    self.unsized_tasks
-                } else {
-                    0
-                });
-                (is_earmarked(name) || used.saturating_add(wanted) > *self.features.get(name)?)
-                    .then_some(name)
-            })
+            .filter(move |(name, wanted)| is_lacking(name, *wanted))
+            .map(|(name, _)| name)
     }
 
+    /// Adds a task to the sums or subtracts it, depending on `change`.
     fn count(&mut self, kind: &str, needs: &Needs, change: fn(u64, u64) -> u64) {
         let apply = |amounts: &mut Amounts, name: &str, by| match change(amount(amounts, name), by)
         {
             0 => amounts.remove(name),
             sum => amounts.insert(name.into(), sum),
         };
+
         apply(&mut self.tasks, kind, 1);
         for (name, wanted) in needs.amounts() {
             apply(&mut self.reserved, name, wanted);
@@ -74,11 +85,19 @@ fn names_cores(needs: &Needs) -> bool {
     needs.amounts().any(|(name, _)| name == CORES)
 }
 
+/// The resources that one task has reserved.
+#[derive(Debug)]
+struct Reservation {
+    node: NodeId,
+    kind: String,
+    needs: Needs,
+}
+
 /// The reservations on all members.
 #[derive(Debug, Default)]
 pub(super) struct Reservations {
     members: BTreeMap<NodeId, Account>,
-    tasks: HashMap<TaskId, (NodeId, String, Needs)>,
+    tasks: HashMap<TaskId, Reservation>,
     /// The members whose free slots may have changed since they were ranked.
     pub changed: BTreeSet<NodeId>,
     /// The members on which this round has earmarked something.
@@ -86,16 +105,21 @@ pub(super) struct Reservations {
 }
 
 impl Reservations {
-    /// Takes the kinds and features of a member's new session.
+    /// Records the features and slots that a member's new session offers.
     pub fn offer(&mut self, node: NodeId, kinds: &[String]) {
         let feature = |entry: &String| {
-            let entry = entry.strip_prefix(FEATURE)?;
+            let Offer::Feature(entry) = Offer::parse(entry) else {
+                return None;
+            };
             let (name, number) = entry.split_once('=').unwrap_or((entry, "1"));
             Some((name.to_owned(), number.parse::<u64>().ok()?))
         };
-        // Of a label and a measurement with one name the greater counts, as for needs.
+
+        // If a label and a measurement have the same name, the greater counts, as it does for
+        // needs: it sorts last, and so wins in the map.
         let mut features: Vec<_> = kinds.iter().filter_map(feature).collect();
         features.sort();
+
         let account = self.members.entry(node).or_default();
         account.features = features.into_iter().collect();
         let slots = kinds.iter().filter_map(|entry| handlers::read_slots(entry));
@@ -116,7 +140,7 @@ impl Reservations {
     }
 
     pub fn member_of(&self, task: &TaskId) -> Option<NodeId> {
-        self.tasks.get(task).map(|(node, ..)| *node)
+        self.tasks.get(task).map(|reservation| reservation.node)
     }
 
     pub fn reserve(&mut self, task: TaskId, node: NodeId, kind: &str, needs: Needs) {
@@ -125,12 +149,19 @@ impl Reservations {
             .entry(node)
             .or_default()
             .count(kind, &needs, u64::saturating_add);
-        self.tasks.insert(task, (node, kind.into(), needs));
+        self.tasks.insert(
+            task,
+            Reservation {
+                node,
+                kind: kind.into(),
+                needs,
+            },
+        );
         self.changed.insert(node);
     }
 
     pub fn release(&mut self, task: &TaskId) {
-        if let Some((node, kind, needs)) = self.tasks.remove(task)
+        if let Some(Reservation { node, kind, needs }) = self.tasks.remove(task)
             && let Some(account) = self.members.get_mut(&node)
         {
             account.count(&kind, &needs, u64::saturating_sub);
@@ -145,10 +176,13 @@ impl Reservations {
             .filter(|task| !keep(task))
             .copied()
             .collect();
-        ended.iter().for_each(|task| self.release(task));
+        for task in &ended {
+            self.release(task);
+        }
     }
 
-    /// What other tasks have taken of a member, so that this one has to wait.
+    /// The name of a resource of a member that a task has to wait for, because other tasks have
+    /// reserved it.
     pub fn obstacle<'a>(&'a self, node: NodeId, kind: &str, needs: &'a Needs) -> Option<&'a str> {
         let account = self.members.get(&node)?;
         if account.has_slot(kind) {
@@ -158,9 +192,9 @@ impl Reservations {
         }
     }
 
-    /// Keeps what a task lacks on a member for it until [`Reservations::end_round`], so that it
-    /// does not starve. Returns false if it lacks nothing there, or if the member is kept for
-    /// another task.
+    /// Sets aside the features that a task lacks on a member until [`Reservations::end_round`], so
+    /// that the task does not starve. Returns false if it lacks nothing there, or if the member is
+    /// earmarked for another task.
     pub fn earmark(&mut self, node: NodeId, needs: &Needs) -> bool {
         let Some(account) = self.members.get_mut(&node) else {
             return false;
@@ -225,6 +259,7 @@ mod tests {
                 obstacle,
                 "{next} beside {running:?}"
             );
+
             all.retain(|_| false);
             assert_eq!(all.obstacle(NODE, "a", &needs(next)), None);
         }
@@ -236,6 +271,7 @@ mod tests {
             let mut all = member_with(&["gpus=1"]);
             all.earmark(NODE, &needs(earlier));
             assert_eq!(all.obstacle(NODE, "a", &needs("")), obstacle);
+
             all.end_round();
             assert_eq!(all.obstacle(NODE, "a", &needs("")), None);
         }

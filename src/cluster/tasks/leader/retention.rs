@@ -16,14 +16,15 @@ use crate::cluster::settings;
 use crate::cluster::state::{Command, MAX_TASKS, PRUNE_ABOVE, Request, StateError};
 
 /// The interval between checks, in milliseconds.
-const CHECK_MS: u64 = 2_000;
-/// The records from which the authors' shares are estimated.
-const SAMPLE: usize = 1_000;
-/// An author with so many of them has many records.
-const MANY: usize = SAMPLE / 100;
-/// Most commands after one estimate.
+const CHECK_INTERVAL_MS: u64 = 2_000;
+/// The number of records from which the authors' shares are estimated.
+const SAMPLE_SIZE: usize = 1_000;
+/// An author with at least this many records in the sample counts as having many records.
+const TOP_AUTHOR_THRESHOLD: usize = SAMPLE_SIZE / 100;
+/// The maximum number of prune commands after one estimate.
 const MAX_COMMANDS: usize = 100;
 
+/// The state of the periodic check of the number of task records.
 #[derive(Debug, Default)]
 pub(super) struct Retention {
     checking: bool,
@@ -33,9 +34,10 @@ pub(super) struct Retention {
 }
 
 impl Retention {
-    /// Takes the result of a check.
+    /// Applies the result of a check.
     pub fn checked(&mut self, refused: Option<Vec<PeerId>>) {
-        (self.checking, self.refused) = (false, refused);
+        self.checking = false;
+        self.refused = refused;
     }
 
     /// Why another task of this author is refused, if it is.
@@ -56,30 +58,36 @@ impl Retention {
 
 /// The authors with many records, the one with the most first. Ids are hashes, so neighbours are a
 /// random sample.
-fn main_authors(state: &State) -> Result<Vec<PeerId>, StateError> {
+fn top_authors(state: &State) -> Result<Vec<PeerId>, StateError> {
     let start = TaskId(random::bytes());
-    let mut sample = state.tasks(None, Some(&start), SAMPLE)?;
+    let mut sample = state.tasks(None, Some(&start), SAMPLE_SIZE)?;
     sample.extend(
         state
-            .tasks(None, None, SAMPLE - sample.len())?
+            .tasks(None, None, SAMPLE_SIZE - sample.len())?
             .into_iter()
             .filter(|record| record.id <= start),
     );
+
     let mut counts = HashMap::<PeerId, usize>::new();
-    sample
-        .iter()
-        .for_each(|record| *counts.entry(record.spec.author).or_default() += 1);
+    for record in &sample {
+        *counts.entry(record.spec.author).or_default() += 1;
+    }
+
     let mut authors: Vec<PeerId> = counts
         .keys()
         .copied()
-        .filter(|author| counts[author] >= MANY)
+        .filter(|author| counts[author] >= TOP_AUTHOR_THRESHOLD)
         .collect();
     authors.sort_unstable_by_key(|author| std::cmp::Reverse(counts[author]));
     Ok(authors)
 }
 
-/// Prunes the records that are due. If `most` or more are left, returns the authors to refuse.
-async fn prune_to_limit(raft: &Raft, most: u64) -> Result<Option<Vec<PeerId>>, ClusterError> {
+/// Prunes the records that are due. If `max_records` or more are left, returns the authors to
+/// refuse.
+async fn prune_to_limit(
+    raft: &Raft,
+    max_records: u64,
+) -> Result<Option<Vec<PeerId>>, ClusterError> {
     let records = || raft.state().meta().map(|meta| meta.tasks).map_err(storage);
     // The time is read once; otherwise every few tasks that become due would cost a command.
     let now_ms = raft.now_ms();
@@ -88,16 +96,18 @@ async fn prune_to_limit(raft: &Raft, most: u64) -> Result<Option<Vec<PeerId>>, C
             records()? > PRUNE_ABOVE && raft.state().can_prune(now_ms).map_err(storage)?,
         )
     };
-    if records()? < most && !is_due()? {
+    if records()? < max_records && !is_due()? {
         return Ok(None);
     }
+
     let state = raft.state().clone();
-    let authors = spawn_blocking(move || main_authors(&state))
+    let authors = spawn_blocking(move || top_authors(&state))
         .await
         .map_err(|_| ClusterError::Stopped)?
         .map_err(storage)?;
+
     for _ in 0..MAX_COMMANDS {
-        // Copies of a result go with its record.
+        // The replicas of a result are deleted with its record, so such records stay.
         let results = !settings::copy_results(raft.state()).map_err(storage)?;
         let request = Request::once(Command::Prune {
             authors: authors.clone(),
@@ -108,25 +118,30 @@ async fn prune_to_limit(raft: &Raft, most: u64) -> Result<Option<Vec<PeerId>>, C
             break;
         }
     }
-    Ok((records()? >= most).then_some(authors))
+
+    Ok((records()? >= max_records).then_some(authors))
 }
 
 impl Leader {
-    /// Checks the number of task records when it is time.
+    /// Starts a check of the number of task records if one is due.
     pub(super) fn check_records(&mut self, now: u64) {
-        if self.retention.checking || now.saturating_sub(self.retention.checked_ms) < CHECK_MS {
+        if self.retention.checking
+            || now.saturating_sub(self.retention.checked_ms) < CHECK_INTERVAL_MS
+        {
             return;
         }
-        (self.retention.checking, self.retention.checked_ms) = (true, now);
+        self.retention.checking = true;
+        self.retention.checked_ms = now;
+
         let raft = self.raft.clone();
         self.start(async move {
-            let refused = prune_to_limit(&raft, MAX_TASKS).await;
-            Completion::Pruned(
-                refused
-                    .inspect_err(|e| tracing::error!("the tasks cannot be read: {e}"))
-                    .ok()
-                    .flatten(),
-            )
+            match prune_to_limit(&raft, MAX_TASKS).await {
+                Ok(refused) => Completion::Pruned(refused),
+                Err(e) => {
+                    tracing::error!("failed to prune task records: {e}");
+                    Completion::Pruned(None)
+                }
+            }
         });
     }
 }
@@ -169,6 +184,7 @@ mod tests {
             (raft.state().level().unwrap() >= level).then_some(())
         })
         .await;
+
         let plain = master
             .cluster
             .submit("noop", None, [].into(), Via::Direct, LIMIT)
@@ -209,6 +225,7 @@ mod tests {
         for kept in [plain, of_another] {
             master.cluster.task(kept).await.unwrap();
         }
+
         leader
             .retention
             .checked(prune_to_limit(&raft, PRUNE_ABOVE).await.unwrap());
@@ -216,6 +233,7 @@ mod tests {
             (leader.over_quota(&author), leader.retention.problem()),
             (None, None)
         );
+
         drop(leader);
         leecher.stop().await;
         master.stop().await;

@@ -21,14 +21,19 @@ use crate::cluster::tasks::plan::{
     scheduler::{PATIENCE_MS, Placement, TaskRequirements, WorkerView},
 };
 
-/// Most assignments in one round, and so in one proposal.
+/// The maximum number of assignments in one round, and so in one proposal.
 const MAX_ASSIGN: usize = MAX_WINDOW;
-/// Most members that are compared for a task beside its holders, and that are kept free for one
-/// class of large tasks.
+/// The maximum number of members that are compared for a task besides its holders, and that are
+/// earmarked for one class of large tasks.
 pub(super) const SHORTLIST: usize = 8;
 
-/// A task, its member and the number of the attempt.
-pub(super) type Choice = (TaskId, NodeId, u32);
+/// An assignment that the scheduler has chosen.
+pub(super) struct Choice {
+    pub task: TaskId,
+    pub node: NodeId,
+    /// The number of the attempt, from 1.
+    pub attempt: u32,
+}
 
 #[derive(Default)]
 struct Round {
@@ -38,11 +43,11 @@ struct Round {
     chosen: Vec<Choice>,
 }
 
-/// A task that looks for a slot.
-struct Seeker {
+/// A task's request for a slot.
+struct SlotRequest {
     demand: Arc<Demand>,
     target: Target,
-    /// Its position in the queue; `None` is behind all tasks.
+    /// The task's position in the queue; `None` is behind all tasks.
     position: Option<QueueKey>,
     holders: BTreeSet<NodeId>,
     avoid: Option<NodeId>,
@@ -51,7 +56,7 @@ struct Seeker {
 }
 
 impl Leader {
-    /// Takes the tasks that get a member now out of the queue.
+    /// Chooses members for queued tasks, and removes those tasks from the queue.
     pub(super) fn run_round(&mut self, now: u64) -> Vec<Choice> {
         self.update_slots(now);
         self.leave_closed_holders(now);
@@ -81,26 +86,24 @@ impl Leader {
     /// The member for a new task without an input, while the queue is empty.
     pub(super) fn choose_at_once(&mut self, demand: Arc<Demand>, now: u64) -> Option<NodeId> {
         self.update_slots(now);
-        let holders = BTreeSet::new();
-        let task = Seeker {
+
+        let task = SlotRequest {
             demand,
             target: Target::Any,
             position: None,
-            holders,
+            holders: BTreeSet::new(),
             avoid: None,
             attempts: 0,
             waited_ms: 0,
         };
-        self.choose(
-            &Round {
-                now,
-                ..Round::default()
-            },
-            &task,
-        )
+        let round = Round {
+            now,
+            ..Round::default()
+        };
+        self.choose(&round, &task)
     }
 
-    /// Reviews the tasks that wait for a holder which has left, is drained or has fallen silent.
+    /// Reviews the tasks that wait for a holder which has left, is drained or no longer responds.
     fn leave_closed_holders(&mut self, now: u64) {
         let lanes = &self.pending.lanes;
         let heads = Vec::from_iter(
@@ -111,7 +114,7 @@ impl Leader {
         );
 
         for (first, lane) in heads {
-            let (Target::Holder(node), Some(task)) = (lane.0, self.pending.queue.get(&first))
+            let (Target::Holder(node), Some(task)) = (lane.target, self.pending.queue.get(&first))
             else {
                 continue;
             };
@@ -124,23 +127,21 @@ impl Leader {
         }
     }
 
+    /// Tries the tasks in the lanes of `targets`, in queue order.
     fn serve_lanes(&mut self, round: &mut Round, targets: impl IntoIterator<Item = Target>) {
         let mut heads = BTreeSet::from_iter(
             targets
                 .into_iter()
                 .flat_map(|target| self.pending.lanes.heads(target)),
         );
+
         while let Some((key, lane)) = heads.pop_first() {
             if round.chosen.len() == MAX_ASSIGN {
-                self.pending.lanes.wake_target(lane.0);
-            } else if self.serve(round, key, lane) {
-                heads.extend(
-                    self.pending
-                        .lanes
-                        .after(lane, key)
-                        .next()
-                        .map(|next| (next, lane)),
-                );
+                self.pending.lanes.wake_target(lane.target);
+            } else if self.serve(round, key, lane)
+                && let Some(next) = self.pending.lanes.after(lane, key).next()
+            {
+                heads.insert((next, lane));
             }
         }
     }
@@ -151,11 +152,12 @@ impl Leader {
         let Some(queued) = self.pending.queue.get(&key) else {
             return true;
         };
+
         let has_input = queued.input.is_some();
-        let task = Seeker {
+        let task = SlotRequest {
             demand: queued.demand.clone(),
-            target: lane.0,
-            position: (lane.0 != Target::Spare).then_some(key),
+            target: lane.target,
+            position: (lane.target != Target::Spare).then_some(key),
             holders: queued.holders.clone(),
             avoid: queued.avoid,
             attempts: queued.attempts,
@@ -165,7 +167,7 @@ impl Leader {
             return self.keep_waiting(round, &task);
         };
 
-        let (.., id) = key;
+        let id = key.task;
         if has_input {
             self.pending.held.insert(id, task.holders.contains(&node));
         }
@@ -173,18 +175,27 @@ impl Leader {
         self.reservations
             .reserve(id, node, &task.demand.kind, task.demand.needs.clone());
         self.update_slots(round.now);
-        round.chosen.push((id, node, task.attempts + 1));
+        round.chosen.push(Choice {
+            task: id,
+            node,
+            attempt: task.attempts + 1,
+        });
         true
     }
 
     /// Keeps later tasks from starving one that has found no slot; returns whether the next one of
     /// its lane is tried.
-    fn keep_waiting(&mut self, round: &mut Round, task: &Seeker) -> bool {
-        let Seeker { demand, target, .. } = task;
+    fn keep_waiting(&mut self, round: &mut Round, task: &SlotRequest) -> bool {
+        let SlotRequest { demand, target, .. } = task;
         if matches!(target, Target::Holder(_)) {
             return false;
         }
-        round.unmet.insert((*target, demand.class), demand.clone());
+
+        let lane = Lane {
+            target: *target,
+            class: demand.class,
+        };
+        round.unmet.insert(lane, demand.clone());
 
         if demand.needs.amounts().next().is_some() {
             let role = self.role_for(&demand.kind, round.now);
@@ -203,7 +214,7 @@ impl Leader {
     }
 
     /// The first tasks of the lanes that wait for a holder and come before `task`.
-    fn earlier_at(&self, holder: NodeId, task: &Seeker) -> Vec<QueueKey> {
+    fn earlier_at(&self, holder: NodeId, task: &SlotRequest) -> Vec<QueueKey> {
         let heads = self
             .pending
             .lanes
@@ -215,7 +226,7 @@ impl Leader {
     }
 
     /// Keeps `task` from taking what earlier tasks lack on their holder.
-    fn earmark_for_earlier(&mut self, holder: NodeId, task: &Seeker) {
+    fn earmark_for_earlier(&mut self, holder: NodeId, task: &SlotRequest) {
         for key in self.earlier_at(holder, task) {
             if let Some(earlier) = self.pending.queue.get(&key) {
                 self.reservations.earmark(holder, &earlier.demand.needs);
@@ -223,8 +234,8 @@ impl Leader {
         }
     }
 
-    /// The members among which the choice is as good as among all.
-    fn shortlist(&mut self, task: &Seeker, now: u64) -> Vec<NodeId> {
+    /// A few members that include the best choice for a task.
+    fn shortlist(&mut self, task: &SlotRequest, now: u64) -> Vec<NodeId> {
         let demand = &task.demand;
         let role = self.role_for(&demand.kind, now);
         let mut nodes = Vec::from_iter(task.holders.iter().copied());
@@ -235,16 +246,16 @@ impl Leader {
             // A retry waits for another member, also for a full one.
             nodes.extend(self.open_members(demand, role, NodeId(0), 2, now));
         }
-        nodes
-            .iter()
-            .for_each(|node| self.earmark_for_earlier(*node, task));
+        for node in &nodes {
+            self.earmark_for_earlier(*node, task);
+        }
         if is_for_holders {
             return nodes;
         }
 
-        let most = nodes.len() + SHORTLIST;
+        let max_len = nodes.len() + SHORTLIST;
         let mut last = None;
-        while nodes.len() < most
+        while nodes.len() < max_len
             && let Some(listed) = self.index(demand, role, now).next_free(last)
         {
             last = Some(listed);
@@ -254,7 +265,7 @@ impl Leader {
                 self.index(demand, role, now).set(listed.node, rank);
             }
 
-            // A member whose rank has fallen comes again.
+            // A member whose rank has dropped is visited again at its new rank.
             let Some(rank) = rank.filter(|rank| *rank <= listed) else {
                 continue;
             };
@@ -267,7 +278,7 @@ impl Leader {
     }
 
     /// A member with a free slot if there is one, else one whose prefetch window has capacity.
-    fn choose(&mut self, round: &Round, task: &Seeker) -> Option<NodeId> {
+    fn choose(&mut self, round: &Round, task: &SlotRequest) -> Option<NodeId> {
         let kind = &task.demand.kind;
         let (nodes, waited_ms) = if self.runs(kind) {
             // The task's lane has decided whether it waits for a holder.
@@ -275,7 +286,7 @@ impl Leader {
         } else if self.absent_workers(round.now) == AbsentWorkers::None
             && !self.view.is_suspended(kind)
         {
-            // The scheduler lets any worker fail it.
+            // No member runs this kind: any worker may take the task, and fails it.
             let open = self
                 .view
                 .workers
@@ -287,40 +298,45 @@ impl Leader {
             return None;
         };
 
-        let wanted = TaskRequirements {
+        let requirements = TaskRequirements {
             kind,
             holders: &task.holders,
             avoid: task.avoid,
             waited_ms,
             all_here: true,
         };
-        let among =
-            |workers: &[WorkerView<'_>]| match self.reliability.choose(&wanted, workers, round.now)
-            {
-                Placement::Assign(node) => Some(node),
-                Placement::Wait => None,
-            };
+        let choose_among = |workers: &[WorkerView<'_>]| match self.reliability.choose(
+            &requirements,
+            workers,
+            round.now,
+        ) {
+            Placement::Assign(node) => Some(node),
+            Placement::Wait => None,
+        };
         let mut workers = Vec::from_iter(
             nodes
                 .into_iter()
                 .filter_map(|node| self.worker_view(node, &task.demand)),
         );
 
-        among(&workers).or_else(|| {
-            for worker in &mut workers {
-                let window = self.prefetch.window(worker.node, kind, worker.capacity);
-                if worker.load < window && self.may_prefetch(round, task, worker) {
-                    worker.capacity = window;
-                }
+        if let Some(node) = choose_among(&workers) {
+            return Some(node);
+        }
+
+        // No slot is free: try again with the prefetch windows as capacities.
+        for worker in &mut workers {
+            let window = self.prefetch.window(worker.node, kind, worker.capacity);
+            if worker.load < window && self.may_prefetch(round, task, worker) {
+                worker.capacity = window;
             }
-            among(&workers)
-        })
+        }
+        choose_among(&workers)
     }
 
     /// Only a first attempt is prefetched, so that a task loses at most one without having started.
     /// A member that an earlier task waits for prefetches nothing, or short tasks would keep its
     /// slots for ever.
-    fn may_prefetch(&self, round: &Round, task: &Seeker, worker: &WorkerView<'_>) -> bool {
+    fn may_prefetch(&self, round: &Round, task: &SlotRequest, worker: &WorkerView<'_>) -> bool {
         task.attempts == 0
             && self.earlier_at(worker.node, task).is_empty()
             && !round
@@ -329,8 +345,8 @@ impl Leader {
                 .any(|demand| demand.is_met_by(worker.kinds))
     }
 
-    /// Shows an open member to the scheduler; as full, if other tasks have reserved what this one
-    /// needs.
+    /// The scheduler's view of an open member. It appears full if other tasks have reserved a
+    /// resource that `demand` needs.
     fn worker_view(&self, node: NodeId, demand: &Demand) -> Option<WorkerView<'_>> {
         let session = self.sessions.get(&node)?;
         let has_obstacle = self
@@ -342,6 +358,7 @@ impl Leader {
         } else {
             self.reservations.load(node)
         };
+
         Some(WorkerView {
             node,
             kinds: &session.kinds,

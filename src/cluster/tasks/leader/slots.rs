@@ -1,8 +1,8 @@
 //! Free slots by kind: for each class of tasks, the members that can run it, and those with
 //! capacity in order of choice.
 //!
-//! A member is ranked again when its tasks or its session change. What time alone changes is
-//! checked when it is chosen.
+//! A member is ranked again when its tasks or its session change. Its health and reliability also
+//! change with time, so they are checked when it is chosen.
 
 use std::{
     cmp::Reverse,
@@ -16,11 +16,11 @@ use super::{leader_core::Leader, turns::TaskClass};
 use crate::base::{NodeId, Role};
 use crate::cluster::model::{Needs, TaskSpec};
 
-/// Most indexes that are kept. Another one replaces one of them, and costs a pass over the members
+/// The maximum number of indexes. A further index evicts one, and costs a pass over the members
 /// that run its kind.
 const MAX_INDEXES: usize = 128;
 
-/// What the tasks of a class ask of a member.
+/// The kind and the needs that the tasks of a class require of a member.
 #[derive(Debug)]
 pub(super) struct Demand {
     pub class: TaskClass,
@@ -47,11 +47,12 @@ impl Demand {
 /// Orders the members that have capacity as the scheduler prefers them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Rank {
-    /// Whether it has no free slot, and would prefetch the task.
+    /// Whether the member has no free slot, and would prefetch the task.
     pub is_full: bool,
     is_unreliable: bool,
-    /// Its load as a share of `limit`, in units of 2^-32.
+    /// The member's load as a share of `limit`, in units of 2^-32.
     share: u64,
+    /// The member's capacity, or its prefetch window if it is full.
     limit: Reverse<u32>,
     pub node: NodeId,
 }
@@ -60,6 +61,7 @@ pub(super) struct Rank {
 #[derive(Debug)]
 pub(super) struct SlotIndex {
     demand: Arc<Demand>,
+    /// Each member with its rank; `None` if it cannot take a task now.
     pub able: BTreeMap<NodeId, Option<Rank>>,
     free: BTreeSet<Rank>,
 }
@@ -84,6 +86,7 @@ impl SlotIndex {
     }
 }
 
+/// The indexes of free slots, by task class and role.
 #[derive(Debug, Default)]
 pub(super) struct Slots {
     indexes: HashMap<(TaskClass, Role), SlotIndex>,
@@ -95,8 +98,8 @@ pub(super) struct Slots {
 impl Slots {
     /// Adds a member that has opened a session. It has no rank yet.
     pub fn add(&mut self, node: NodeId, role: Role, offers: &[String]) {
-        for ((_, of_role), index) in &mut self.indexes {
-            if *of_role == role && index.demand.is_met_by(offers) {
+        for ((_, index_role), index) in &mut self.indexes {
+            if *index_role == role && index.demand.is_met_by(offers) {
                 index.set(node, None);
             }
         }
@@ -132,6 +135,7 @@ impl Leader {
                     new.set(node, self.rank(node, demand, now));
                 }
             }
+
             if let Some(surplus) = self.slots.indexes.keys().nth(MAX_INDEXES - 1).copied() {
                 self.slots.indexes.remove(&surplus);
             }
@@ -139,25 +143,26 @@ impl Leader {
         self.slots.indexes.entry(key).or_insert(new)
     }
 
-    /// Up to `most` members that meet a demand and may get tasks, full or not, in a circle that
-    /// begins at `first`.
+    /// Up to `limit` members that meet a demand and may get tasks, full or not. Starts at `first`
+    /// and wraps around.
     pub(super) fn open_members(
         &mut self,
         demand: &Arc<Demand>,
         role: Role,
         first: NodeId,
-        most: usize,
+        limit: usize,
         now: u64,
     ) -> Vec<NodeId> {
         self.index(demand, role, now);
+
         let able = &self.slots.indexes[&(demand.class, role)].able;
-        let circle = able
+        let rotated = able
             .range(first..)
             .chain(able.range(..first))
             .map(|(node, _)| *node);
-        circle
+        rotated
             .filter(|node| self.is_open(*node, now))
-            .take(most)
+            .take(limit)
             .collect()
     }
 
@@ -195,6 +200,7 @@ impl Leader {
         })
     }
 
+    /// Updates a member's rank in every index.
     pub(super) fn rank_again(&mut self, node: NodeId, now: u64) {
         let mut indexes = mem::take(&mut self.slots.indexes);
         for index in indexes

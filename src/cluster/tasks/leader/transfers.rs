@@ -11,14 +11,17 @@ use crate::cluster::link::worker_messages::{MAX_SIZES, WorkerRequest, WorkerResp
 use crate::cluster::model::TaskId;
 use crate::cluster::tasks::{inquiry, plan::scheduler::PATIENCE_MS};
 
-/// The assumed cost of a transfer: its start, and then 50 MB a second.
+/// The assumed time to start a transfer.
 const START_MS: u64 = 250;
+/// The assumed speed of a transfer: 50 MB a second.
 const BYTES_PER_MS: u64 = 50_000;
 
-/// What the leader knows of the size of a task's input.
+/// The size of a task's input, as far as the leader knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InputSize {
+    /// No holder has been asked yet.
     Unasked,
+    /// A holder was asked, but has reported no size.
     Unknown,
     Bytes(u64),
 }
@@ -40,7 +43,7 @@ impl Leader {
         let mut postponed = Vec::new();
         // Most of the background work is left to submissions.
         while self.work() + wanted.len() < MAX_WORK / 2
-            && let Some(key @ (.., task)) = self.pending.unsized_inputs.pop_first()
+            && let Some(key) = self.pending.unsized_inputs.pop_first()
         {
             let Some(waiting) = self.pending.queue.get_mut(&key) else {
                 continue;
@@ -51,7 +54,7 @@ impl Leader {
                 let (tasks, inputs) = wanted.entry(*holder).or_default();
                 if tasks.len() < MAX_SIZES {
                     waiting.size = InputSize::Unknown;
-                    tasks.push(task);
+                    tasks.push(key.task);
                     inputs.push(input);
                 } else {
                     postponed.push(key);
@@ -75,6 +78,7 @@ impl Leader {
         }
     }
 
+    /// Records the sizes that a holder has reported for the inputs of `tasks`.
     pub(super) fn sized(&mut self, tasks: Vec<TaskId>, sizes: Vec<Option<u64>>) {
         for (task, size) in tasks.iter().zip(sizes) {
             if let Some(key) = self.pending.keys.get(task).copied()

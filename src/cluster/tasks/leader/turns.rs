@@ -41,7 +41,7 @@ pub struct Turn {
     pub class: TaskClass,
     author: PeerId,
     number: i64,
-    /// Its number, brought forward by the task's priority.
+    /// The turn's number, brought forward by the task's priority.
     pub position: i64,
 }
 
@@ -82,15 +82,13 @@ impl Turns {
         let class = TaskClass::of(&task.spec);
         let author = task.spec.author;
         let current = self.current(class);
-        let number = match task.attempts {
-            0 => self.after(
-                class,
-                self.last
-                    .get(&(author, class.kind))
-                    .map_or(current, |last| current.max(*last)),
-            ),
-            _ => current,
+        let number = if task.attempts == 0 {
+            let last = self.last.get(&(author, class.kind));
+            self.after(class, last.map_or(current, |last| current.max(*last)))
+        } else {
+            current
         };
+
         Turn {
             class,
             author,
@@ -124,12 +122,12 @@ impl Turns {
         }
     }
 
-    /// A task at this position has had its turn.
-    pub fn had(&mut self, position: i64) {
+    /// Advances the virtual time to the position of a task that has had its turn.
+    pub fn advance_to(&mut self, position: i64) {
         self.now = self.now.max(position);
     }
 
-    /// A task waits no longer.
+    /// Removes a task that no longer waits.
     pub fn end(&mut self, task: TaskId, turn: Turn) {
         if let Some(waiting) = self.waiting.get_mut(&turn.class) {
             waiting.remove(&(turn.number, task));
@@ -142,7 +140,7 @@ impl Turns {
     }
 
     /// Forgets classes without tasks, and authors without turns to come.
-    pub fn tidy(&mut self) {
+    pub fn prune(&mut self) {
         self.waiting.retain(|_, waiting| !waiting.is_empty());
         let passed = self
             .waiting

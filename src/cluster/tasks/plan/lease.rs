@@ -14,7 +14,7 @@ use crate::cluster::model::{Fence, TaskId};
 pub const LEASE_MS: u64 = 10_000;
 /// After this long without an acknowledged heartbeat the worker stops its attempts itself.
 pub const SELF_STOP_MS: u64 = 7_500;
-/// The most by which both are longer, see [`extension_ms`].
+/// The limit of [`extension_ms`], which lengthens both [`LEASE_MS`] and [`SELF_STOP_MS`].
 const MAX_EXTENSION_MS: u64 = 10_000;
 
 /// By how much leases are longer with this election timeout. Attempts have to outlast an election,
@@ -30,7 +30,9 @@ pub(crate) fn extension_ms(election_max_ms: u64) -> u64 {
 struct Lease {
     fence: Fence,
     node: NodeId,
+    /// When the lease expires; 0 if the attempt was lost in a crash.
     ends_ms: u64,
+    /// When the assignment was last sent.
     sent_ms: u64,
     /// Whether the worker has listed the attempt as running.
     started: bool,
@@ -54,7 +56,7 @@ pub struct Reconciled {
 }
 
 impl Leases {
-    /// No leases yet; each will be longer by `extension_ms`.
+    /// An empty set of leases, each of which will be longer by `extension_ms`.
     pub(crate) fn extended(extension_ms: u64) -> Self {
         Leases {
             extension_ms,
@@ -80,6 +82,7 @@ impl Leases {
         {
             return;
         }
+
         self.end(&task);
         self.leases.insert(task, lease);
         self.tasks.entry(node).or_default().insert(task);
@@ -95,7 +98,7 @@ impl Leases {
         renew: bool,
         now_ms: u64,
     ) -> Reconciled {
-        let mut out = Reconciled::default();
+        let mut differences = Reconciled::default();
         for &(task, fence) in running {
             match self.leases.get_mut(&task) {
                 Some(lease) if lease.fence == fence && lease.node == node => {
@@ -104,9 +107,10 @@ impl Leases {
                         lease.ends_ms = now_ms.saturating_add(LEASE_MS + self.extension_ms);
                     }
                 }
-                _ => out.cancel.push((task, fence)),
+                _ => differences.cancel.push((task, fence)),
             }
         }
+
         let running = BTreeSet::from_iter(running.iter().copied());
         for task in self.tasks.get(&node).into_iter().flatten() {
             let Some(lease) = self.leases.get_mut(task) else {
@@ -115,15 +119,15 @@ impl Leases {
             let runs = running.contains(&(*task, lease.fence));
             if !runs && lease.ends_ms > 0 && now_ms.saturating_sub(lease.sent_ms) >= grace_ms {
                 lease.sent_ms = now_ms;
-                out.tell.push((*task, lease.fence));
+                differences.tell.push((*task, lease.fence));
             }
         }
-        out
+        differences
     }
 
-    /// Lets the leases of attempts expire that `node` has started and no longer runs: it has
-    /// crashed. Assigned again with the same fence they would not be counted, and a task that kills
-    /// its worker would never end.
+    /// Expires the leases of attempts that `node` had started and no longer runs, because it has
+    /// crashed. If they were sent again with the same fence they would not count as attempts, and a
+    /// task that kills its worker would never end.
     pub(crate) fn expire_lost(&mut self, node: NodeId, running: &[(TaskId, Fence)]) {
         let running = BTreeSet::from_iter(running.iter().copied());
         for task in self.tasks.get(&node).into_iter().flatten() {
@@ -136,15 +140,14 @@ impl Leases {
         }
     }
 
-    /// The attempt ended.
+    /// Removes the lease of a task whose attempt has ended.
     pub fn end(&mut self, task: &TaskId) {
         let Some(lease) = self.leases.remove(task) else {
             return;
         };
-        if self
-            .tasks
-            .get_mut(&lease.node)
-            .is_some_and(|tasks| tasks.remove(task) && tasks.is_empty())
+        if let Some(tasks) = self.tasks.get_mut(&lease.node)
+            && tasks.remove(task)
+            && tasks.is_empty()
         {
             self.tasks.remove(&lease.node);
         }
@@ -155,8 +158,8 @@ impl Leases {
     pub fn expired(&self, now_ms: u64) -> Vec<(TaskId, Fence)> {
         self.leases
             .iter()
-            .filter(|(_, l)| l.ends_ms <= now_ms)
-            .map(|(t, l)| (*t, l.fence))
+            .filter(|(_, lease)| lease.ends_ms <= now_ms)
+            .map(|(task, lease)| (*task, lease.fence))
             .collect()
     }
 
@@ -174,7 +177,7 @@ impl Leases {
 
     /// The attempt that is current for a task.
     pub fn current(&self, task: &TaskId) -> Option<(Fence, NodeId)> {
-        self.leases.get(task).map(|l| (l.fence, l.node))
+        self.leases.get(task).map(|lease| (lease.fence, lease.node))
     }
 
     /// How many leases there are.
@@ -182,7 +185,7 @@ impl Leases {
         self.leases.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no leases.
     pub fn is_empty(&self) -> bool {
         self.leases.is_empty()
     }
@@ -191,12 +194,14 @@ impl Leases {
 /// The worker's side: whether its leases are still valid.
 #[derive(Clone, Debug)]
 pub struct LeaseGuard {
+    /// The sequence number and the time of each unacknowledged heartbeat.
     sent: VecDeque<(u64, u64)>,
     renewed_ms: u64,
     extension_ms: u64,
 }
 
-/// Most unacknowledged heartbeats remembered; older ones could not renew a lease any more.
+/// The maximum number of unacknowledged heartbeats that are remembered; older ones could not renew
+/// a lease any more.
 const MAX_SENT: usize = 32;
 
 impl LeaseGuard {
@@ -225,12 +230,12 @@ impl LeaseGuard {
 
     /// The leader acknowledged heartbeat `seq`: the leases are renewed from the time it was sent.
     pub fn acknowledged(&mut self, seq: u64) {
-        while let Some(&(at, sent_ms)) = self.sent.front() {
-            if at > seq {
+        while let Some(&(sent_seq, sent_ms)) = self.sent.front() {
+            if sent_seq > seq {
                 break;
             }
             self.sent.pop_front();
-            if at == seq {
+            if sent_seq == seq {
                 self.renewed_ms = self.renewed_ms.max(sent_ms);
             }
         }
@@ -264,15 +269,18 @@ mod tests {
         let mut leases = Leases::default();
         leases.grant(T, fence(5), A, 0);
         assert!(leases.expired(9_999).is_empty());
+
         assert_eq!(
             leases.reconcile(A, &[(T, fence(5))], 3_000, true, 9_000),
             Reconciled::default()
         );
         assert!(leases.expired(18_999).is_empty());
         assert_eq!(leases.expired(19_000), vec![(T, fence(5))]);
+
         // A heartbeat renews nothing while no majority confirms the leader.
         leases.reconcile(A, &[(T, fence(5))], 3_000, false, 18_000);
         assert_eq!(leases.expired(19_000), vec![(T, fence(5))]);
+
         leases.end(&T);
         assert!(leases.is_empty());
     }
@@ -288,15 +296,18 @@ mod tests {
             Some((fence(9), B)),
             "a fence never goes back"
         );
+
         let late = leases.reconcile(A, &[(T, fence(5))], 3_000, true, 12_000);
         assert_eq!(late.cancel, vec![(T, fence(5))]);
         assert_eq!((leases.load(A), leases.load(B)), (0, 1));
+
         leases.grant(TaskId([2; 32]), fence(10), B, 11_600);
         assert_eq!(leases.load(B), 2);
         leases.end(&TaskId([2; 32]));
         leases.end(&TaskId([2; 32]));
         assert_eq!(leases.load(B), 1);
         assert_eq!(leases.expired(21_000), vec![(T, fence(9))]);
+
         let impostor = leases.reconcile(A, &[(T, fence(9))], 3_000, true, 20_000);
         assert_eq!(impostor.cancel, vec![(T, fence(9))]);
         assert_eq!(leases.expired(21_000), vec![(T, fence(9))]);
@@ -306,6 +317,7 @@ mod tests {
     fn an_assignment_that_the_worker_does_not_list_is_sent_again() {
         let mut leases = Leases::default();
         leases.grant(T, fence(5), A, 0);
+
         assert!(leases.reconcile(A, &[], 3_000, true, 2_000).tell.is_empty());
         assert_eq!(
             leases.reconcile(A, &[], 3_000, true, 3_000).tell,
@@ -327,20 +339,24 @@ mod tests {
         guard.sent(2, 2_000);
         assert!(!guard.must_stop(7_499));
         assert!(guard.must_stop(7_500));
+
         guard.acknowledged(2);
         assert!(!guard.must_stop(9_499));
         assert!(guard.must_stop(9_500));
+
         guard.acknowledged(1);
         guard.acknowledged(77);
         assert!(
             guard.must_stop(9_500),
             "old and unknown acknowledgements renew nothing"
         );
+
         for seq in 3..100 {
             guard.sent(seq, 20_000);
         }
         guard.acknowledged(99);
         assert!(!guard.must_stop(27_499));
+
         // The worker stops before the lease expires at the leader, whatever the network delay.
         const { assert!(SELF_STOP_MS + 2_000 < LEASE_MS) };
     }
@@ -351,6 +367,7 @@ mod tests {
         guard.sent(100, 1_000);
         guard.sent(1, 2_000);
         guard.acknowledged(1);
+
         assert!(!guard.must_stop(9_499));
         assert!(guard.must_stop(9_500));
     }

@@ -11,13 +11,15 @@ use std::{
 };
 
 use crate::base::NodeId;
+use crate::cluster::model::TaskRecord;
 
 /// The feature of a worker that queues the attempts beyond its capacity. Others would start them at
 /// once.
-pub const PREFETCHES: &str = "#ipfs-kit.prefetch";
+pub const PREFETCHES: &str = "ipfs-kit.prefetch";
 /// How long an attempt waits for a slot before the worker returns it.
-pub const RETURN_AFTER: Duration = Duration::from_secs(3);
-/// The error of a returned attempt. It does not count against the worker.
+pub const SLOT_TIMEOUT: Duration = Duration::from_secs(3);
+/// The error of a returned attempt. Members of earlier releases send and compare this exact text,
+/// so it must not change. Only [`RequeueCause::of`] reads it.
 pub const RETURNED: &str = "the worker had no free slot in time and returned the task";
 /// The largest window.
 pub const MAX_WINDOW: usize = 512;
@@ -26,26 +28,48 @@ const RECENT_MS: u64 = 1_000;
 /// Round trips added to [`RECENT_MS`]: committing the assignment and the completion, sending them,
 /// fetching the input.
 const ROUND_TRIPS: u32 = 4;
-/// Longer round trips count as this, so that a full window is started within [`RETURN_AFTER`].
+/// Longer round trips count as this, so that a full window is started within [`SLOT_TIMEOUT`].
 const MAX_ROUND_TRIP: Duration = Duration::from_millis(400);
 /// Up to this many short tasks at once, no log entry is delayed.
-const UNDELAYED: usize = 128;
-/// The delay for each further one; at most 77 ms in all.
+const MAX_UNDELAYED_TASKS: usize = 128;
+/// The delay of a log entry for each task beyond [`MAX_UNDELAYED_TASKS`]; at most 77 ms in all.
 const LINGER_PER_TASK: Duration = Duration::from_micros(200);
+
+/// Why a task is pending again after an attempt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequeueCause {
+    /// The worker had prefetched the task and returned it unstarted, which does not count against
+    /// the worker.
+    Returned,
+    /// The attempt failed or was lost.
+    Failed,
+}
+
+impl RequeueCause {
+    /// Reads the cause from the task's last error: the wire format and the log have no other field
+    /// for it.
+    pub fn of(record: &TaskRecord) -> Self {
+        match record.error.as_deref() {
+            Some(RETURNED) => RequeueCause::Returned,
+            _ => RequeueCause::Failed,
+        }
+    }
+}
 
 /// The recent completions of each member.
 #[derive(Debug, Default)]
 pub struct Prefetch {
-    /// Their times by kind, the oldest first.
+    /// The times of recent completions by member and kind, the oldest first.
     recent: BTreeMap<NodeId, BTreeMap<String, VecDeque<u64>>>,
-    /// The length of the longest of these lists.
+    /// The length of the longest list in `recent`.
     widest: usize,
+    /// When each member last completed a task.
     last_ms: BTreeMap<NodeId, u64>,
     /// The times of recent submissions of bulk tasks.
     bulk: VecDeque<u64>,
 }
 
-fn note(times: &mut VecDeque<u64>, now_ms: u64) {
+fn push_bounded(times: &mut VecDeque<u64>, now_ms: u64) {
     if times.len() == MAX_WINDOW {
         times.pop_front();
     }
@@ -55,7 +79,7 @@ fn note(times: &mut VecDeque<u64>, now_ms: u64) {
 impl Prefetch {
     /// A task with the parameter [`BULK`](crate::cluster::model::spec::BULK) was submitted.
     pub fn bulk_submitted(&mut self, now_ms: u64) {
-        note(&mut self.bulk, now_ms);
+        push_bounded(&mut self.bulk, now_ms);
     }
 
     /// A member has completed a task; `prefetches` says whether it has the feature [`PREFETCHES`].
@@ -68,15 +92,17 @@ impl Prefetch {
                 .or_default()
                 .entry(kind.into())
                 .or_default();
-            note(times, now_ms);
+            push_bounded(times, now_ms);
             self.widest = self.widest.max(times.len());
         }
     }
 
-    /// Forgets completions that no longer count; `round_trip` is that to a member, if known.
+    /// Forgets completions that no longer count. `round_trip` returns the latency to a member, if
+    /// known.
     pub fn expire(&mut self, now_ms: u64, round_trip: impl Fn(NodeId) -> Option<Duration>) {
         self.bulk
             .retain(|at| now_ms.saturating_sub(*at) < RECENT_MS);
+
         self.recent.retain(|node, kinds| {
             let network = round_trip(*node).unwrap_or_default().min(MAX_ROUND_TRIP) * ROUND_TRIPS;
             kinds.retain(|_, times| {
@@ -87,6 +113,7 @@ impl Prefetch {
             });
             !kinds.is_empty()
         });
+
         self.widest = self
             .recent
             .values()
@@ -122,16 +149,16 @@ impl Prefetch {
     /// The interval between log entries about tasks while `live` tasks have not ended: workers with
     /// prefetched tasks stay busy while commands are batched.
     pub fn linger(&self, live: usize) -> Duration {
-        // The author of bulk tasks has more of them at hand.
+        // The author of bulk tasks is about to submit more, so recent submissions count as load.
         let live = if live == 0 {
             0
         } else {
             live.max(self.bulk.len())
         };
-        if live <= UNDELAYED {
+        if live <= MAX_UNDELAYED_TASKS {
             return Duration::ZERO;
         }
-        LINGER_PER_TASK * live.min(self.widest).saturating_sub(UNDELAYED) as u32
+        LINGER_PER_TASK * live.min(self.widest).saturating_sub(MAX_UNDELAYED_TASKS) as u32
     }
 }
 
@@ -146,6 +173,7 @@ mod tests {
         let old = NodeId(2);
         (0..8).for_each(|_| prefetch.completed(fast, "long", true, 0));
         assert_eq!(prefetch.linger(10_000), Duration::ZERO);
+
         for _ in 0..10_000 {
             prefetch.completed(fast, "short", true, 100);
             prefetch.completed(old, "short", false, 100);
@@ -157,8 +185,10 @@ mod tests {
             [128, 10_000].map(|live| prefetch.linger(live).as_millis()),
             [0, 76]
         );
+
         (0..1_000).for_each(|_| prefetch.bulk_submitted(100));
         assert_eq!(prefetch.linger(1).as_millis(), 76);
+
         prefetch.expire(100 + RECENT_MS, |_| None);
         assert_eq!(
             (prefetch.window(fast, "short", 8), prefetch.linger(10_000)),
@@ -180,6 +210,7 @@ mod tests {
                     prefetch.completed(node, "short", true, now_ms + 5 * round_trip_ms)
                 });
             }
+
             assert!(
                 prefetch.window(node, "short", 2) > 50,
                 "at {round_trip_ms} ms"
@@ -191,9 +222,10 @@ mod tests {
     fn no_completion_counts_for_as_long_as_an_attempt_may_wait() {
         let mut prefetch = Prefetch::default();
         (0..100).for_each(|_| prefetch.completed(NodeId(1), "short", true, 0));
-        prefetch.expire(RETURN_AFTER.as_millis() as u64, |_| {
+        prefetch.expire(SLOT_TIMEOUT.as_millis() as u64, |_| {
             Some(Duration::from_secs(10))
         });
+
         assert_eq!(prefetch.window(NodeId(1), "short", 2), 2);
     }
 }

@@ -7,9 +7,9 @@ use super::scheduler::{Placement, TaskRequirements, WorkerView, choose};
 use crate::base::NodeId;
 
 /// Failures in a row that make a member unreliable.
-const FAILURES: u32 = 3;
-/// How long after the last one it stays so, in milliseconds.
-const MEMORY_MS: u64 = 10 * 60_000;
+const FAILURE_THRESHOLD: u32 = 3;
+/// How long a member stays unreliable after its last failure, in milliseconds.
+const FAILURE_TTL_MS: u64 = 10 * 60_000;
 
 /// Counts failed attempts.
 #[derive(Clone, Debug, Default)]
@@ -21,13 +21,13 @@ pub struct Reliability {
 impl Reliability {
     /// An attempt of the member failed, or was lost with it.
     pub fn failed(&mut self, node: NodeId, now_ms: u64) {
-        let (count, at) = self.failed.entry(node).or_default();
-        *count = if now_ms.saturating_sub(*at) < MEMORY_MS {
+        let (count, last_ms) = self.failed.entry(node).or_default();
+        *count = if now_ms.saturating_sub(*last_ms) < FAILURE_TTL_MS {
             *count + 1
         } else {
             1
         };
-        *at = now_ms;
+        *last_ms = now_ms;
     }
 
     /// An attempt of the member succeeded.
@@ -45,7 +45,7 @@ impl Reliability {
     ) -> Placement {
         let unreliable = |worker: &WorkerView<'_>| self.is_unreliable(worker.node, now_ms);
         if !self.failed.is_empty() && workers.iter().any(unreliable) {
-            // Those that do not run the kind could only fail the task.
+            // A worker that does not run the kind could only fail the task.
             let able = |worker: &&WorkerView<'_>| {
                 !unreliable(worker) && worker.kinds.iter().any(|k| k == task.kind)
             };
@@ -54,14 +54,15 @@ impl Reliability {
                 return chosen;
             }
         }
+
         choose(task, workers)
     }
 
     /// Whether the member should not get tasks that others can take.
     pub fn is_unreliable(&self, node: NodeId, now_ms: u64) -> bool {
-        self.failed
-            .get(&node)
-            .is_some_and(|(count, at)| *count >= FAILURES && now_ms.saturating_sub(*at) < MEMORY_MS)
+        self.failed.get(&node).is_some_and(|(count, last_ms)| {
+            *count >= FAILURE_THRESHOLD && now_ms.saturating_sub(*last_ms) < FAILURE_TTL_MS
+        })
     }
 }
 
@@ -78,6 +79,7 @@ mod tests {
             members.failed(node, now);
         }
         assert!(members.is_unreliable(node, 3) && !members.is_unreliable(NodeId(8), 3));
+
         let kinds = ["noop".to_owned()];
         let view = |node, load| WorkerView {
             node,
@@ -99,6 +101,7 @@ mod tests {
             (choice(3), choice(4)),
             (Placement::Assign(NodeId(8)), Placement::Assign(node))
         );
+
         let unable = WorkerView {
             kinds: &[],
             ..view(NodeId(8), 0)
@@ -111,7 +114,8 @@ mod tests {
             members.choose(&late, &[view(node, 0), unable], 3),
             Placement::Assign(node)
         );
-        assert!(!members.is_unreliable(node, 2 + MEMORY_MS));
+
+        assert!(!members.is_unreliable(node, 2 + FAILURE_TTL_MS));
         members.succeeded(node);
         members.failed(node, 4);
         assert!(!members.is_unreliable(node, 4));

@@ -14,28 +14,28 @@ pub const KIND_PATIENCE_MS: u64 = 3_000;
 /// A worker with a session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WorkerView<'a> {
-    /// Its number.
+    /// The worker's node id.
     pub node: NodeId,
-    /// The kinds it runs.
+    /// The kinds that the worker runs.
     pub kinds: &'a [String],
-    /// How many tasks it runs at once.
+    /// How many tasks the worker runs at once.
     pub capacity: u32,
-    /// How many tasks it has.
+    /// How many tasks are assigned to the worker.
     pub load: u32,
-    /// Whether it may get new tasks: neither suspect nor draining.
+    /// Whether the worker may get new tasks: neither suspect nor draining.
     pub open: bool,
 }
 
 /// The scheduler's view of a pending task.
 #[derive(Clone, Debug)]
 pub struct TaskRequirements<'a> {
-    /// Its kind.
+    /// The task's kind.
     pub kind: &'a str,
     /// The workers that hold the input.
     pub holders: &'a BTreeSet<NodeId>,
     /// The node whose attempt failed last; chosen only when no other fits.
     pub avoid: Option<NodeId>,
-    /// How long it has been pending, in milliseconds.
+    /// How long the task has been pending, in milliseconds.
     pub waited_ms: u64,
     /// Whether every worker of the cluster has a session.
     pub all_here: bool,
@@ -46,29 +46,30 @@ pub struct TaskRequirements<'a> {
 pub enum Placement {
     /// Assign the task to this worker.
     Assign(NodeId),
-    /// Keep it pending.
+    /// Keep the task pending.
     Wait,
 }
 
-/// Chooses a worker; among equal ones that with the lowest number, so that the result is
-/// deterministic.
-pub fn choose(want: &TaskRequirements<'_>, workers: &[WorkerView<'_>]) -> Placement {
-    let runs = |w: &&WorkerView<'_>| w.kinds.iter().any(|k| k == want.kind);
-    if want.all_here && want.waited_ms >= KIND_PATIENCE_MS && !workers.iter().any(|w| runs(&w)) {
+/// Chooses a worker. Ties go to the lowest node id, so that the result is deterministic.
+pub fn choose(task: &TaskRequirements<'_>, workers: &[WorkerView<'_>]) -> Placement {
+    let runs = |w: &&WorkerView<'_>| w.kinds.iter().any(|k| k == task.kind);
+    if task.all_here && task.waited_ms >= KIND_PATIENCE_MS && !workers.iter().any(|w| runs(&w)) {
         // Any worker will do: it fails the task with an error that names the known kinds.
         let open: Vec<_> = workers.iter().filter(|w| w.open).collect();
         return least_loaded(&open).map_or(Placement::Wait, Placement::Assign);
     }
+
     let able: Vec<&WorkerView<'_>> = workers.iter().filter(|w| w.open).filter(runs).collect();
-    let others = able.iter().any(|w| Some(w.node) != want.avoid);
+    let has_alternative = able.iter().any(|w| Some(w.node) != task.avoid);
     let able = able
         .into_iter()
-        .filter(|w| !others || Some(w.node) != want.avoid);
-    let (holding, rest): (Vec<_>, Vec<_>) = able.partition(|w| want.holders.contains(&w.node));
+        .filter(|w| !has_alternative || Some(w.node) != task.avoid);
+
+    let (holding, rest): (Vec<_>, Vec<_>) = able.partition(|w| task.holders.contains(&w.node));
     if let Some(node) = least_loaded(&holding) {
         return Placement::Assign(node);
     }
-    if !holding.is_empty() && want.waited_ms < PATIENCE_MS {
+    if !holding.is_empty() && task.waited_ms < PATIENCE_MS {
         return Placement::Wait;
     }
     least_loaded(&rest).map_or(Placement::Wait, Placement::Assign)
@@ -78,9 +79,10 @@ fn least_loaded(workers: &[&WorkerView<'_>]) -> Option<NodeId> {
     let free = workers.iter().filter(|w| w.load < w.capacity);
     // Loads are compared as shares of the capacity, without fractions.
     let best = free.min_by(|a, b| {
-        let x = u64::from(a.load) * u64::from(b.capacity);
-        let y = u64::from(b.load) * u64::from(a.capacity);
-        x.cmp(&y)
+        let share_a = u64::from(a.load) * u64::from(b.capacity);
+        let share_b = u64::from(b.load) * u64::from(a.capacity);
+        share_a
+            .cmp(&share_b)
             .then(b.capacity.cmp(&a.capacity))
             .then(a.node.cmp(&b.node))
     });
@@ -120,6 +122,7 @@ mod tests {
         let k = kinds();
         let workers = [worker(1, &k, 4, 0), worker(2, &k, 4, 3)];
         let holders = BTreeSet::from([NodeId(2)]);
+
         assert_eq!(
             choose(&want(&holders, 0), &workers),
             Placement::Assign(NodeId(2))
@@ -135,6 +138,7 @@ mod tests {
         let k = kinds();
         let workers = [worker(1, &k, 4, 0), worker(2, &k, 4, 4)];
         let holders = BTreeSet::from([NodeId(2)]);
+
         assert_eq!(
             choose(&want(&holders, PATIENCE_MS - 1), &workers),
             Placement::Wait
@@ -156,6 +160,7 @@ mod tests {
             ..want(&none, waited_ms)
         };
         let mut workers = [worker(1, &k, 4, 1), worker(2, &other, 4, 0)];
+
         assert_eq!(
             choose(&unknown(KIND_PATIENCE_MS - 1, true), &workers),
             Placement::Wait
@@ -165,8 +170,10 @@ mod tests {
             Placement::Assign(NodeId(2))
         );
         assert_eq!(choose(&unknown(u64::MAX, false), &workers), Placement::Wait);
+
         // A worker that runs the kind is waited for, even if it is full or draining.
-        (workers[0].open, workers[0].load) = (false, 4);
+        workers[0].open = false;
+        workers[0].load = 4;
         assert_eq!(choose(&want(&none, u64::MAX), &workers), Placement::Wait);
     }
 
@@ -194,6 +201,7 @@ mod tests {
             open: false,
             ..worker(1, &k, 4, 0)
         };
+
         assert_eq!(choose(&want(&none, 0), &[closed]), Placement::Wait);
         assert_eq!(
             choose(&want(&none, 0), &[worker(1, &[], 4, 0)]),
@@ -218,6 +226,7 @@ mod tests {
             avoid: Some(NodeId(1)),
             ..want(&none, 0)
         };
+
         assert_eq!(
             choose(&retry, &[worker(1, &k, 4, 0), worker(2, &k, 4, 3)]),
             Placement::Assign(NodeId(2))
@@ -233,6 +242,7 @@ mod tests {
         let k = kinds();
         let none = BTreeSet::new();
         let mut load = [0u32, 0];
+
         for _ in 0..30 {
             let workers = [worker(0, &k, 10, load[0]), worker(1, &k, 20, load[1])];
             let Placement::Assign(node) = choose(&want(&none, 0), &workers) else {
@@ -240,6 +250,7 @@ mod tests {
             };
             load[node.0 as usize] += 1;
         }
+
         assert_eq!(load, [10, 20]);
     }
 }

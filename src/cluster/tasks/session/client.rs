@@ -12,7 +12,7 @@ use super::{
     runner::{Runner, STALL_TIMEOUT},
     server,
 };
-use crate::base::{HasKind, Kind, PeerId, backoff::Backoff, frame, id_text, random};
+use crate::base::{HasKind, Kind, PeerId, backoff::Backoff, frame, id_text, random, retry::Retry};
 use crate::cluster::link::{
     Link, RpcRequest,
     elections::Elections,
@@ -20,14 +20,12 @@ use crate::cluster::link::{
 };
 use crate::cluster::local::{boot_ms, resources};
 use crate::cluster::model::{
-    ClusterError, MasterInfo, TaskSpec,
-    handlers::PROGRAM,
-    needs::{FEATURE, Feature},
-    resources::Resources,
+    ClusterError, MasterInfo, TaskSpec, handlers::PROGRAM, needs::Feature, resources::Resources,
     spec::IN_JOB,
 };
 use crate::cluster::tasks::{
     Worker,
+    offer::Offer,
     plan::{lease, prefetch::PREFETCHES},
 };
 use crate::net::{Class, NetError};
@@ -38,42 +36,47 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time without an acknowledged heartbeat after which the session ends: two heartbeats and a
 /// margin.
 const ACK_TIMEOUT_MS: u64 = 2 * BEAT_MS + 500;
-/// It is a millisecond longer for each member, up to this. The bursts of a large cluster delay its
-/// leader's answers, and thousands of new sessions would delay them more. A new leader ends the
-/// session at once all the same.
+/// [`ACK_TIMEOUT_MS`] grows by a millisecond for each member, up to this limit. Bursts in a large
+/// cluster delay the leader's responses, and thousands of new sessions would delay them more. An
+/// election still ends the session at once.
 const MAX_ACK_TIMEOUT_MS: u64 = 7_000;
-/// Between attempts on all masters. Short: a hand-over takes milliseconds, and tasks wait for the
-/// session.
-const RETRY: Backoff = Backoff {
+/// The backoff after all masters were tried. It is short, because a leadership transfer takes
+/// milliseconds and tasks wait for the session.
+const RECONNECT_BACKOFF: Backoff = Backoff {
     base: Duration::from_millis(40),
     max: Duration::from_millis(500),
 };
-/// The same while a connected master keeps failing to answer: it may be overloaded, and new
-/// sessions add to that.
-const OVERLOAD_RETRY: Backoff = Backoff {
+/// The extra backoff while a connected master keeps failing to answer: it may be overloaded, and
+/// new sessions add to that.
+const OVERLOAD_BACKOFF: Backoff = Backoff {
     base: Duration::from_millis(250),
     max: Duration::from_secs(4),
 };
-/// Such failures count as repeated when they are less than this apart, in milliseconds.
-const OVERLOAD_MEMORY_MS: u64 = 15_000;
-const CHECK: Duration = Duration::from_millis(250);
-const QUEUE: usize = 64;
-/// Between attempts to read the outbox of an earlier run.
-const STORAGE_RETRY: Backoff = Backoff {
+/// Failures to answer count as repeated when they are less than this apart, in milliseconds.
+const OVERLOAD_TTL_MS: u64 = 15_000;
+/// The interval of [`Runner::tick`].
+const TICK_INTERVAL: Duration = Duration::from_millis(250);
+/// The number of messages queued in each direction of a session.
+const QUEUE_SIZE: usize = 64;
+/// The backoff between attempts to read the outbox. It grows to a minute, because each attempt logs
+/// an error and a failing disk needs an operator.
+const STORAGE_BACKOFF: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: Duration::from_secs(60),
 };
-/// After a refusal: leaders of older versions accept no sessions of masters, but the next leader
-/// may.
-const REFUSED_PAUSE: Duration = Duration::from_secs(10);
-/// How long a node that stops lets its attempts end. Tasks assigned to it meanwhile wait as long.
-const STOP_GRACE: Duration = Duration::from_millis(100);
-/// So many sessions in a row, each opened so soon after the last, mean that another process takes
+/// How long a master waits after its session was refused: leaders of older versions accept no
+/// sessions of masters, but the next leader may.
+const REFUSAL_COOLDOWN: Duration = Duration::from_secs(10);
+/// How long a stopping node waits for its attempts to end. Tasks assigned to it meanwhile wait as
+/// long.
+const STOP_TIMEOUT: Duration = Duration::from_millis(100);
+/// This many short sessions in a row suggest that another process with this node's identity takes
 /// them over.
 const MAX_SHORT_SESSIONS: u32 = 5;
+/// A session is short if the next one opens within this time of its start.
 const SHORT_SESSION_MS: u64 = 3_000;
 
-/// Counts sessions that follow each other closely, to log and repeat them less.
+/// Counts short sessions in a row, to log them less and to slow down reconnects.
 #[derive(Default)]
 struct Churn {
     sessions: u32,
@@ -84,16 +87,18 @@ impl Churn {
     fn opened(&mut self, master: PeerId) {
         self.sessions = self.recent().saturating_add(1);
         self.opened_ms = boot_ms();
+
         match self.sessions {
             ..MAX_SHORT_SESSIONS => tracing::info!(%master, "session with the leader"),
             MAX_SHORT_SESSIONS => tracing::warn!(
-                "sessions with the leader keep ending at once, as when another daemon runs on a copy of this repo; see \
-                 'ipfs-kit cluster alerts'"
+                "sessions with the leader keep ending at once; another daemon may be running on a \
+                 copy of this repo. See `ipfs-kit cluster alerts`"
             ),
             _ => tracing::debug!(%master, "session with the leader"),
         }
     }
 
+    /// The number of short sessions in a row; 0 once the latest has lasted.
     fn recent(&self) -> u32 {
         if boot_ms().saturating_sub(self.opened_ms) < SHORT_SESSION_MS {
             self.sessions
@@ -111,18 +116,19 @@ struct Overload {
 }
 
 impl Overload {
-    /// The pause after another one. The first has none, since the master may have vanished.
-    fn next_pause(&mut self, now_ms: u64, jitter: f64) -> Duration {
+    /// Counts an unanswered attempt, and returns the delay before the next. The first causes no
+    /// delay, since the master may be down and not overloaded.
+    fn next_delay(&mut self, now_ms: u64, jitter: f64) -> Duration {
         let is_repeated = self
             .last_ms
             .replace(now_ms)
-            .is_some_and(|last_ms| now_ms < last_ms + OVERLOAD_MEMORY_MS);
+            .is_some_and(|last_ms| now_ms < last_ms + OVERLOAD_TTL_MS);
         self.repeats = if is_repeated {
             self.repeats.saturating_add(1)
         } else {
             0
         };
-        OVERLOAD_RETRY.wait(self.repeats, jitter)
+        OVERLOAD_BACKOFF.wait(self.repeats, jitter)
     }
 }
 
@@ -133,34 +139,37 @@ pub async fn run(worker: Arc<Worker>) {
     run_on(worker, kv, STALL_TIMEOUT).await;
 }
 
-/// As [`run`], with the outbox in `kv`, and another limit for its writes.
+/// As [`run`], with the outbox in `kv`, and another timeout for its writes.
 pub(in crate::cluster) async fn run_on(
     worker: Arc<Worker>,
     kv: Arc<dyn Kv>,
-    stall_limit: Duration,
+    stall_timeout: Duration,
 ) {
     let _returned = worker.tasks_returned.drop_guard_ref();
     if worker.link.master.is_some() && worker.data.capacity() == 0 {
         return;
     }
+
     let outbox = open_outbox(&worker, kv).await;
-    let (mut runner, mut ends) = Runner::new(
+    let (mut runner, mut outcomes) = Runner::new(
         worker.data.clone(),
         outbox,
         worker.link.tasks.clone(),
         worker.link.metrics.clone(),
     );
-    runner.set_limits(capacity(&worker), stall_limit);
+    runner.set_limits(capacity(&worker), stall_timeout);
     let clock = worker.link.clone();
     runner.set_clock(move || clock.log_ms());
+
     let overdue = worker
         .stopping
         .cancelled()
-        .then(|()| tokio::time::sleep(STOP_GRACE));
+        .then(|()| tokio::time::sleep(STOP_TIMEOUT));
     tokio::select! {
-        () = keep_session(&worker, &mut runner, &mut ends) => {}
+        () = keep_session(&worker, &mut runner, &mut outcomes) => {}
         () = overdue => {}
     }
+
     for (task, fence) in runner.list() {
         runner.cancel(task, fence);
     }
@@ -179,7 +188,7 @@ async fn report_stopping(link: &Arc<Link>) {
     };
     if let Err(e) = reported {
         tracing::debug!(
-            "the leader was not notified that this node stops; its tasks wait for their leases: {e}"
+            "failed to notify the leader of the shutdown; tasks wait for their leases: {e}"
         );
     }
 }
@@ -188,7 +197,7 @@ async fn report_stopping(link: &Arc<Link>) {
 async fn keep_session(
     worker: &Arc<Worker>,
     runner: &mut Runner,
-    ends: &mut mpsc::Receiver<PendingOutcome>,
+    outcomes: &mut mpsc::Receiver<PendingOutcome>,
 ) {
     let mut failures = 0u32;
     let mut hint = None;
@@ -198,22 +207,24 @@ async fn keep_session(
     let mut silent = Vec::new();
     let mut churn = Churn::default();
     let mut overload = Overload::default();
+
     while !worker.stopping.is_cancelled() {
         if runner.disk_hangs() {
             worker
                 .stopping
-                .run_until_cancelled(pause(runner, ends, CHECK))
+                .run_until_cancelled(pause(runner, outcomes, TICK_INTERVAL))
                 .await;
             continue;
         }
-        let mut progress = false;
+
+        let mut had_session = false;
         let mut refused = false;
         let mut tried = silent.clone();
         let mut is_unanswered = false;
         let Elections(mut elected) = worker.link.elections();
         for peer in leaders(&worker.link, hint.take(), &silent) {
             tried.push(peer);
-            match attempt(worker, peer, &mut elections, &mut churn, runner, ends).await {
+            match run_session(worker, peer, &mut elections, &mut churn, runner, outcomes).await {
                 Ok(SessionEnd::Lost | SessionEnd::Stalled | SessionEnd::Silent)
                     if worker.stopping.is_cancelled() =>
                 {
@@ -229,7 +240,7 @@ async fn keep_session(
                 Ok(end @ (SessionEnd::Lost | SessionEnd::Stalled)) => {
                     is_unanswered = matches!(end, SessionEnd::Stalled);
                     silent.clear();
-                    progress = true;
+                    had_session = true;
                     break;
                 }
                 Ok(SessionEnd::Silent) => {
@@ -239,32 +250,33 @@ async fn keep_session(
                     break;
                 }
                 Err(e) => {
-                    tracing::debug!(%peer, "no session: {e}");
+                    tracing::debug!(%peer, "failed to open a session: {e}");
                     refused = worker.link.master.is_some() && e.kind() == Kind::Denied;
                     is_unanswered |=
                         e.kind() != Kind::Denied && worker.link.net.peers().is_connected(&peer);
                 }
             }
         }
-        failures = if progress {
+
+        failures = if had_session {
             churn.recent().saturating_sub(MAX_SHORT_SESSIONS)
         } else {
             failures + 1
         };
         let wait = if refused {
-            REFUSED_PAUSE
+            REFUSAL_COOLDOWN
         } else {
-            RETRY.wait(failures.max(1), random::fraction())
+            RECONNECT_BACKOFF.wait(failures.max(1), random::fraction())
         };
         worker
             .stopping
-            .run_until_cancelled(pause(runner, ends, wait))
+            .run_until_cancelled(pause(runner, outcomes, wait))
             .await;
 
         if is_unanswered && hint.is_none() {
-            let wait = overload.next_pause(boot_ms(), random::fraction());
+            let wait = overload.next_delay(boot_ms(), random::fraction());
             tokio::select! {
-                _ = worker.stopping.run_until_cancelled(pause(runner, ends, wait)) => {}
+                _ = worker.stopping.run_until_cancelled(pause(runner, outcomes, wait)) => {}
                 Ok(()) = elected.changed() => overload = Overload::default(),
             }
         }
@@ -273,7 +285,7 @@ async fn keep_session(
 
 /// Opens the outbox and passes its attempts to the data plane, retrying while the disk fails.
 async fn open_outbox(worker: &Worker, kv: Arc<dyn Kv>) -> Outbox {
-    let mut failures = 0;
+    let mut retry = Retry::new(STORAGE_BACKOFF);
     loop {
         let opened = Outbox::open(kv.clone()).and_then(|outbox| Ok((outbox.held()?, outbox)));
         match opened {
@@ -282,11 +294,10 @@ async fn open_outbox(worker: &Worker, kv: Arc<dyn Kv>) -> Outbox {
                 return outbox;
             }
             Err(e) => tracing::error!(
-                "the outbox cannot be read, so this node takes no tasks yet; it retries: {e}"
+                "failed to read the outbox; this node takes no tasks until a retry succeeds: {e}"
             ),
         }
-        failures += 1;
-        tokio::time::sleep(STORAGE_RETRY.wait(failures, random::fraction())).await;
+        retry.wait().await;
     }
 }
 
@@ -304,6 +315,7 @@ fn leaders(link: &Link, hint: Option<PeerId>, silent: &[PeerId]) -> Vec<PeerId> 
         });
         return masters;
     };
+
     let status = side.raft.watch();
     let status = status.borrow();
     // A master whose Raft has stopped runs no tasks.
@@ -314,26 +326,29 @@ fn leaders(link: &Link, hint: Option<PeerId>, silent: &[PeerId]) -> Vec<PeerId> 
     leader.map(|info| info.peer).into_iter().collect()
 }
 
+/// How a session, or the attempt to open one, has ended.
 enum SessionEnd {
+    /// The master is not the leader, and names the leader if it knows one.
     Redirect(Option<PeerId>),
     /// The master opened the session, but acknowledged no heartbeat in time.
     Silent,
     /// The master stopped acknowledging heartbeats.
     Stalled,
+    /// Any other end, such as a closed stream, an election or a change of this node's offers.
     Lost,
 }
 
 /// Waits between sessions while attempts continue.
-async fn pause(runner: &mut Runner, ends: &mut mpsc::Receiver<PendingOutcome>, wait: Duration) {
+async fn pause(runner: &mut Runner, outcomes: &mut mpsc::Receiver<PendingOutcome>, wait: Duration) {
     let pause = tokio::time::sleep(wait);
     tokio::pin!(pause);
-    let mut check = tokio::time::interval(CHECK);
+    let mut check = tokio::time::interval(TICK_INTERVAL);
     loop {
         tokio::select! {
             () = &mut pause => return,
             _ = check.tick() => runner.tick(),
             // The next session sends the outcomes.
-            _ = runner.advance(ends) => {}
+            _ = runner.advance(outcomes) => {}
         }
     }
 }
@@ -356,6 +371,7 @@ fn capacity(worker: &Worker) -> u32 {
     }
 }
 
+/// The first message of a session; adds the features of this machine to `kinds`.
 fn hello(worker: &Worker, mut kinds: Vec<String>, runner: &Runner) -> ToLeader {
     let Resources {
         cores,
@@ -366,8 +382,11 @@ fn hello(worker: &Worker, mut kinds: Vec<String>, runner: &Runner) -> ToLeader {
         Feature::counted("cores", cores.into()),
         Feature::counted("memory", memory_total),
     ];
-    kinds.extend(machine.iter().map(|feature| format!("{FEATURE}{feature}")));
-    kinds.push(PREFETCHES.into());
+    for feature in machine {
+        kinds.push(Offer::Feature(&feature.to_string()).to_string());
+    }
+    kinds.push(Offer::Feature(PREFETCHES).to_string());
+
     ToLeader::Hello {
         certificate: Box::new(worker.link.certificate()),
         storage_id: worker.link.repo.storage_id(),
@@ -385,7 +404,7 @@ async fn open(
     kinds: Vec<String>,
     elections: &mut Elections,
     runner: &mut Runner,
-    ends: &mut mpsc::Receiver<PendingOutcome>,
+    outcomes: &mut mpsc::Receiver<PendingOutcome>,
 ) -> Result<Option<(crate::net::Stream, HelloResponse)>, ClusterError> {
     let hello = hello(worker, kinds, runner);
     let opening = async {
@@ -402,20 +421,25 @@ async fn open(
     };
     let opening = tokio::time::timeout(OPEN_TIMEOUT, opening);
     tokio::pin!(opening);
-    let mut check = tokio::time::interval(CHECK);
+
+    let mut check = tokio::time::interval(TICK_INTERVAL);
     loop {
         tokio::select! {
             opened = &mut opening => {
-                return opened.map_err(|_| ClusterError::Timeout { what: format!("a session with {peer}"), limit: OPEN_TIMEOUT })?;
+                return opened.map_err(|_| ClusterError::Timeout {
+                    what: format!("a session with {peer}"),
+                    limit: OPEN_TIMEOUT,
+                })?;
             }
             _ = elections.successor(peer) => return Ok(None),
             _ = check.tick() => runner.tick(),
-            _ = runner.advance(ends) => {}
+            _ = runner.advance(outcomes) => {}
         }
     }
 }
 
-/// The leader coordinates detached jobs, so it has the inputs and programs of their tasks.
+/// Names the leader as a provider of the input and the program of a detached job's task. The leader
+/// coordinates those jobs, so it has both.
 fn hint_leader(worker: &Worker, spec: &TaskSpec) {
     if spec.params.get(IN_JOB).is_some_and(|job| !job.is_empty())
         && let Some(leader) = worker.link.leader()
@@ -424,10 +448,9 @@ fn hint_leader(worker: &Worker, spec: &TaskSpec) {
             .params
             .get(PROGRAM)
             .and_then(|cid| id_text::decode(cid).ok());
-        spec.input
-            .into_iter()
-            .chain(program)
-            .for_each(|cid| worker.data.hint(cid, leader));
+        for cid in spec.input.into_iter().chain(program) {
+            worker.data.hint(cid, leader);
+        }
     }
 }
 
@@ -438,36 +461,38 @@ fn update_masters(link: &Link, masters: Vec<MasterInfo>) {
     }
 }
 
-async fn attempt(
+/// Opens a session with `peer`, and serves it until it ends.
+async fn run_session(
     worker: &Arc<Worker>,
     peer: PeerId,
     elections: &mut Elections,
     churn: &mut Churn,
     runner: &mut Runner,
-    ends: &mut mpsc::Receiver<PendingOutcome>,
+    outcomes: &mut mpsc::Receiver<PendingOutcome>,
 ) -> Result<SessionEnd, ClusterError> {
     runner.resize(capacity(worker));
-    let (up, ups) = mpsc::channel(QUEUE);
-    let (downs_in, downs) = mpsc::channel(QUEUE);
+    let (to_leader, from_worker) = mpsc::channel(QUEUE_SIZE);
+    let (to_worker, from_leader) = mpsc::channel(QUEUE_SIZE);
     let group = worker.link.tasks.child();
     let kinds = worker.data.offers();
+
     if let Some(side) = worker.server.as_ref().filter(|_| peer == worker.link.peer) {
         runner
             .guard()
             .extend(lease::extension_ms(side.raft.timing().election_max_ms));
-        // It ends when `up` is dropped.
+        // The task ends when `to_leader` is dropped.
         worker.link.tasks.spawn(
             "own session",
             server::serve_self(
                 side.clone(),
                 hello(worker, kinds.clone(), runner),
-                ups,
-                downs_in,
+                from_worker,
+                to_worker,
             ),
         );
     } else {
         let Some((stream, first)) =
-            open(worker, peer, kinds.clone(), elections, runner, ends).await?
+            open(worker, peer, kinds.clone(), elections, runner, outcomes).await?
         else {
             return Ok(SessionEnd::Lost);
         };
@@ -491,10 +516,12 @@ async fn attempt(
                 return Err(refusal);
             }
         }
+
         let (reader, writer) = stream.split();
-        group.spawn("session reader", read(reader, downs_in));
-        group.spawn("session writer", write(writer, ups));
+        group.spawn("session reader", read(reader, to_worker));
+        group.spawn("session writer", write(writer, from_worker));
     }
+
     churn.opened(peer);
     worker.link.set_leader(Some(peer));
     let end = serve(
@@ -502,11 +529,12 @@ async fn attempt(
         &kinds,
         elections.successor(peer),
         runner,
-        ends,
-        (up, downs),
+        outcomes,
+        (to_leader, from_leader),
         &group,
     )
     .await;
+
     group.stop();
     if !worker.stopping.is_cancelled() {
         worker.link.forget_leader(peer);
@@ -515,8 +543,8 @@ async fn attempt(
 }
 
 async fn read(mut reader: futures::io::ReadHalf<crate::net::Stream>, out: mpsc::Sender<ToWorker>) {
-    while let Ok(Some(down)) = frame::read(&mut reader, MAX_FRAME_BYTES).await {
-        if out.send(down).await.is_err() {
+    while let Ok(Some(message)) = frame::read(&mut reader, MAX_FRAME_BYTES).await {
+        if out.send(message).await.is_err() {
             break;
         }
     }
@@ -524,9 +552,9 @@ async fn read(mut reader: futures::io::ReadHalf<crate::net::Stream>, out: mpsc::
 
 async fn write(
     mut writer: futures::io::WriteHalf<crate::net::Stream>,
-    ups: mpsc::Receiver<ToLeader>,
+    from_worker: mpsc::Receiver<ToLeader>,
 ) {
-    if frame::write_all(&mut writer, ReceiverStream::new(ups))
+    if frame::write_all(&mut writer, ReceiverStream::new(from_worker))
         .await
         .is_ok()
     {
@@ -534,25 +562,26 @@ async fn write(
     }
 }
 
-/// Runs one session until it is lost, or until the kinds of tasks change that this node runs: the
-/// next session has them.
+/// Serves a session until it is lost, or until this node's offers or capacity change, which only a
+/// new session can announce.
 async fn serve(
     worker: &Arc<Worker>,
     kinds: &[String],
     successor: impl Future<Output = PeerId>,
     runner: &mut Runner,
-    ends: &mut mpsc::Receiver<PendingOutcome>,
-    (up, mut downs): (mpsc::Sender<ToLeader>, mpsc::Receiver<ToWorker>),
+    outcomes: &mut mpsc::Receiver<PendingOutcome>,
+    (to_leader, mut from_leader): (mpsc::Sender<ToLeader>, mpsc::Receiver<ToWorker>),
     group: &crate::base::Tasks,
 ) -> SessionEnd {
     let mut outgoing: std::collections::VecDeque<ToLeader> = runner.undelivered().into();
     let mut beat = tokio::time::interval(Duration::from_millis(BEAT_MS));
     beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut check = tokio::time::interval(CHECK);
+    let mut check = tokio::time::interval(TICK_INTERVAL);
     let mut seq = 0u64;
     let mut last_ack = boot_ms();
     let mut acknowledged = false;
     tokio::pin!(successor);
+
     loop {
         tokio::select! {
             biased;
@@ -561,11 +590,16 @@ async fn serve(
             _ = check.tick() => {
                 runner.tick();
                 if runner.disk_hangs() {
-                    tracing::error!("a write has hung for a minute, so this node's tasks run elsewhere: check the disk");
+                    tracing::error!(
+                        "a disk write has hung for a minute, so this node's tasks will run \
+                         elsewhere; check the disk"
+                    );
                     break;
                 }
+
                 let members = worker.link.net.filter().admitted().peers.len() as u64;
-                if boot_ms().saturating_sub(last_ack) > MAX_ACK_TIMEOUT_MS.min(ACK_TIMEOUT_MS + members) {
+                let timeout_ms = MAX_ACK_TIMEOUT_MS.min(ACK_TIMEOUT_MS + members);
+                if boot_ms().saturating_sub(last_ack) > timeout_ms {
                     tracing::info!("the master does not respond; connecting to another one");
                     return if acknowledged { SessionEnd::Stalled } else { SessionEnd::Silent };
                 }
@@ -574,24 +608,28 @@ async fn serve(
                 if worker.data.offers() != kinds || capacity(worker) != runner.capacity() {
                     break;
                 }
+
                 seq += 1;
                 runner.guard().sent(seq, boot_ms());
-                if let Err(full) = up.try_send(ToLeader::Beat { seq, running: runner.list() }) {
+                let heartbeat = ToLeader::Beat { seq, running: runner.list() };
+                if let Err(full) = to_leader.try_send(heartbeat) {
                     outgoing.push_front(full.into_inner());
                 }
+
                 match runner.due_for_resend() {
-                    Ok(again) => outgoing.extend(again),
-                    Err(e) => tracing::debug!("accepted outcomes cannot be read from the outbox: {e}"),
+                    Ok(resent) => outgoing.extend(resent),
+                    Err(e) => tracing::debug!("failed to read outcomes from the outbox: {e}"),
                 }
             }
-            down = downs.recv() => {
-                let Some(down) = down else { break };
-                match down {
+            message = from_leader.recv() => {
+                let Some(message) = message else { break };
+                match message {
                     ToWorker::BeatAck { seq } => {
-                        (last_ack, acknowledged) = (boot_ms(), true);
+                        last_ack = boot_ms();
+                        acknowledged = true;
                         runner.guard().acknowledged(seq);
                     }
-                    // The leader learns that this node stops, and assigns it again.
+                    // The leader reassigns the task when it learns of the shutdown.
                     ToWorker::Assign { .. } if worker.stopping.is_cancelled() => {}
                     ToWorker::Assign { task, fence, spec } => {
                         hint_leader(worker, &spec);
@@ -601,10 +639,11 @@ async fn serve(
                     ToWorker::CompleteAck { seq, verdict } => runner.settle(seq, verdict),
                     ToWorker::Masters { masters } => update_masters(&worker.link, masters),
                     ToWorker::HoldsQuery { query, cid } => {
-                        let (held, up) = (worker.data.holds(cid), up.clone());
+                        let held = worker.data.holds(cid);
+                        let to_leader = to_leader.clone();
                         group.spawn("holds query", async move {
                             let held = held.await;
-                            let _ = up.send(ToLeader::Holds { query, held }).await;
+                            let _ = to_leader.send(ToLeader::Holds { query, held }).await;
                         });
                     }
                     ToWorker::Redirect { leader, masters } => {
@@ -615,9 +654,9 @@ async fn serve(
                     ToWorker::Welcome { .. } | ToWorker::Refused(_) => break,
                 }
             }
-            messages = runner.advance(ends) => outgoing.extend(messages),
+            messages = runner.advance(outcomes) => outgoing.extend(messages),
             // Reserve before removing from the queue, so that no message is lost with the session.
-            permit = up.reserve(), if !outgoing.is_empty() => {
+            permit = to_leader.reserve(), if !outgoing.is_empty() => {
                 let Ok(permit) = permit else { break };
                 if let Some(next) = outgoing.pop_front() {
                     permit.send(next);
@@ -637,7 +676,7 @@ mod tests {
     fn reconnects_back_off_while_a_master_keeps_failing_to_answer() {
         let mut overload = Overload::default();
         let pauses = [0, 3, 6, 10, 14, 19, 26, 60]
-            .map(|second| overload.next_pause(second * 1_000, 0.0).as_millis());
+            .map(|second| overload.next_delay(second * 1_000, 0.0).as_millis());
         assert_eq!(pauses, [0, 250, 500, 1_000, 2_000, 4_000, 4_000, 0]);
     }
 
@@ -653,9 +692,10 @@ mod tests {
         link.net
             .peers()
             .add_address(former.peer, former.net.peers().listen_addrs());
+
         let worker = leecher.cluster.services().unwrap().worker.clone();
         let outbox = Outbox::open(link.repo.state().clone()).unwrap();
-        let (mut runner, mut ends) = Runner::new(
+        let (mut runner, mut outcomes) = Runner::new(
             worker.data.clone(),
             outbox,
             link.tasks.clone(),
@@ -663,23 +703,25 @@ mod tests {
         );
         let mut elections = link.elections();
         let mut churn = Churn::default();
+
         let electing = async {
             let unanswered = sessions.recv().await;
             link.note_election(leader.peer, leader.peer);
             unanswered
         };
         let (end, _unanswered) = tokio::join!(
-            attempt(
+            run_session(
                 &worker,
                 former.peer,
                 &mut elections,
                 &mut churn,
                 &mut runner,
-                &mut ends
+                &mut outcomes
             ),
             electing
         );
         assert!(matches!(end, Ok(SessionEnd::Lost)), "{:?}", end.err());
+
         drop((worker, runner, leader, link, former));
         for node in [silent, leecher, master] {
             node.stop().await;

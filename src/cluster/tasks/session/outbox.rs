@@ -23,21 +23,23 @@ use crate::cluster::model::{ClusterError, Fence, Outcome, TaskId, task::MAX_MESS
 use crate::cluster::state::TASK_KEPT_MS;
 use crate::store::{Batch, Durability, Kv, StoreError};
 
-const TABLE: &str = "cluster_outbox";
+/// Pending outcomes, by sequence number.
+const PENDING_TABLE: &str = "cluster_outbox";
 /// Accepted outcomes with an output, by the time at which they are sent again.
-const ACCEPTED: &str = "cluster_accepted";
-const MAX_BYTES: usize = 16 * 1024;
-/// The most pending outcomes; at this number the worker takes no new tasks.
+const ACCEPTED_TABLE: &str = "cluster_accepted";
+const MAX_ROW_BYTES: usize = 16 * 1024;
+/// The maximum number of pending outcomes; at this number the worker takes no new tasks.
 pub const MAX_WAITING: usize = 1_024;
 /// Accepted outcomes sent again at once: a quarter of those that a leader takes before it stops
 /// reading heartbeats.
 const MAX_RESENT: usize = 256;
 /// Accepted outcomes read at once.
-const PAGE: usize = 1_024;
-/// The leader deletes old tasks once a minute, and clocks may differ by another.
-const LATE_MS: u64 = 120_000;
+const PAGE_SIZE: usize = 1_024;
+/// How late a task may be deleted: the leader deletes old tasks once a minute, and clocks may
+/// differ by another.
+const DELETION_MARGIN_MS: u64 = 120_000;
 /// Milliseconds until an accepted outcome is sent once more if the cluster still has the task.
-const RESEND_MS: u64 = 600_000;
+const RESEND_INTERVAL_MS: u64 = 600_000;
 
 /// An outcome that the leader has not decided on.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +48,7 @@ pub struct PendingOutcome {
     pub task: TaskId,
     /// The attempt.
     pub fence: Fence,
-    /// Its outcome.
+    /// The attempt's outcome.
     pub outcome: Outcome,
     /// When the cluster should have deleted the task, in milliseconds since 1970.
     #[serde(default)]
@@ -60,7 +62,7 @@ impl PendingOutcome {
             task,
             fence,
             outcome,
-            known_ms: not_after_ms.saturating_add(TASK_KEPT_MS + LATE_MS),
+            known_ms: not_after_ms.saturating_add(TASK_KEPT_MS + DELETION_MARGIN_MS),
         }
     }
 
@@ -83,13 +85,13 @@ impl PendingOutcome {
 /// Changed rows by table and key; `None` removes one.
 type Changes = BTreeMap<(&'static str, Vec<u8>), Option<Vec<u8>>>;
 
-/// The outbox.
+/// A worker's undecided outcomes, by sequence number, and its accepted outputs.
 pub struct Outbox {
     kv: Arc<dyn Kv>,
     waiting: BTreeMap<u64, PendingOutcome>,
     /// Accepted outcomes that were sent again.
-    again: BTreeMap<u64, PendingOutcome>,
-    next: u64,
+    resent: BTreeMap<u64, PendingOutcome>,
+    next_seq: u64,
     /// Pending outcomes without an output that have no row.
     unsaved: BTreeSet<u64>,
     /// Pending outcomes with an output whose rows are not durable yet; they are not sent.
@@ -98,15 +100,15 @@ pub struct Outbox {
     changes: Changes,
     /// Rows of accepted outcomes whose removal is not durable yet.
     removed: BTreeSet<Vec<u8>>,
-    /// The value of `next` at the last call of [`Outbox::stage_overdue`].
-    last_next: u64,
+    /// The value of `next_seq` at the last call of [`Outbox::stage_overdue`].
+    overdue_before: u64,
 }
 
 /// Changes of the outbox on their way to the disk.
 pub(super) struct OutboxWrite {
     kv: Arc<dyn Kv>,
     changes: Changes,
-    /// The withheld outcomes among them.
+    /// The withheld outcomes that this write saves.
     outputs: BTreeSet<u64>,
     error: Option<ClusterError>,
 }
@@ -133,7 +135,7 @@ impl OutboxWrite {
 fn storage(e: StoreError) -> ClusterError {
     ClusterError::Storage {
         kind: e.kind(),
-        message: format!("the outbox of outcomes: {e}"),
+        message: format!("failed to access the outbox of outcomes: {e}"),
     }
 }
 
@@ -141,40 +143,47 @@ impl Outbox {
     /// Opens the outbox and reads the pending outcomes.
     pub fn open(kv: Arc<dyn Kv>) -> Result<Self, ClusterError> {
         let rows = kv
-            .scan(TABLE, Bound::Unbounded, Bound::Unbounded, MAX_WAITING * 2)
+            .scan(
+                PENDING_TABLE,
+                Bound::Unbounded,
+                Bound::Unbounded,
+                MAX_WAITING * 2,
+            )
             .map_err(storage)?;
+
         let mut waiting = BTreeMap::new();
         for (key, value) in rows {
             let Ok(seq) = <[u8; 8]>::try_from(&key[..]).map(u64::from_be_bytes) else {
                 continue;
             };
             // An unreadable outcome is dropped: its lease expires and the task runs again.
-            if let Ok(entry) = cbor::from_slice(&value, MAX_BYTES) {
+            if let Ok(entry) = cbor::from_slice(&value, MAX_ROW_BYTES) {
                 waiting.insert(seq, entry);
             }
         }
-        let next = waiting.keys().next_back().map_or(0, |last| last + 1);
-        let (again, unsaved, withheld, changes, removed) = Default::default();
+
+        let next_seq = waiting.keys().next_back().map_or(0, |last| last + 1);
         Ok(Outbox {
             kv,
             waiting,
-            again,
-            next,
-            unsaved,
-            withheld,
-            changes,
-            removed,
-            last_next: next,
+            resent: BTreeMap::new(),
+            next_seq,
+            unsaved: BTreeSet::new(),
+            withheld: BTreeSet::new(),
+            changes: Changes::new(),
+            removed: BTreeSet::new(),
+            overdue_before: next_seq,
         })
     }
 
     /// Adds an outcome and returns its sequence number. One with an output is withheld until the
     /// next write ends.
     pub(super) fn stage(&mut self, entry: PendingOutcome) -> u64 {
-        let seq = self.next;
+        let seq = self.next_seq;
         let has_output = entry.has_output();
         self.waiting.insert(seq, entry);
-        self.next += 1;
+        self.next_seq += 1;
+
         if has_output {
             self.withheld.insert(seq);
             self.stage_row(seq);
@@ -184,27 +193,29 @@ impl Outbox {
         seq
     }
 
+    /// Stages the row of a pending outcome, or its removal if the outcome is no longer pending.
     fn stage_row(&mut self, seq: u64) {
         self.changes.insert(
-            (TABLE, seq.to_be_bytes().into()),
+            (PENDING_TABLE, seq.to_be_bytes().into()),
             self.waiting.get(&seq).map(cbor::to_vec),
         );
     }
 
     /// Adds the outcomes that were already pending at the last call to the next write.
     pub(super) fn stage_overdue(&mut self) {
-        let recent = self.unsaved.split_off(&self.last_next);
-        std::mem::replace(&mut self.unsaved, recent)
-            .into_iter()
-            .for_each(|seq| self.stage_row(seq));
-        self.last_next = self.next;
+        let recent = self.unsaved.split_off(&self.overdue_before);
+        for seq in std::mem::replace(&mut self.unsaved, recent) {
+            self.stage_row(seq);
+        }
+        self.overdue_before = self.next_seq;
     }
 
     /// Removes a decided outcome; an accepted output is recorded to be sent again later. The write
     /// can wait, because sending an outcome twice is harmless.
     pub(super) fn stage_decision(&mut self, seq: u64, accepted: bool, now_ms: u64) {
-        let entry = if let Some(entry) = self.again.remove(&seq) {
-            self.changes.insert((ACCEPTED, entry.accepted_key()), None);
+        let entry = if let Some(entry) = self.resent.remove(&seq) {
+            self.changes
+                .insert((ACCEPTED_TABLE, entry.accepted_key()), None);
             self.removed.insert(entry.accepted_key());
             entry
         } else if let Some(entry) = self.waiting.remove(&seq) {
@@ -215,17 +226,22 @@ impl Outbox {
         } else {
             return;
         };
+
         if accepted && entry.has_output() {
-            let known_ms = entry.known_ms.max(now_ms.saturating_add(RESEND_MS));
+            let known_ms = entry
+                .known_ms
+                .max(now_ms.saturating_add(RESEND_INTERVAL_MS));
             let entry = PendingOutcome { known_ms, ..entry };
-            self.changes
-                .insert((ACCEPTED, entry.accepted_key()), Some(cbor::to_vec(&entry)));
+            self.changes.insert(
+                (ACCEPTED_TABLE, entry.accepted_key()),
+                Some(cbor::to_vec(&entry)),
+            );
         }
     }
 
     /// Makes the next write reach the disk, by removing a row that never exists.
     pub(super) fn stage_probe(&mut self) {
-        self.changes.insert((TABLE, b"probe".into()), None);
+        self.changes.insert((PENDING_TABLE, b"probe".into()), None);
     }
 
     /// Whether an outcome waits for a write before it can be sent.
@@ -236,16 +252,18 @@ impl Outbox {
     /// Whether the outcomes that were sent again are all decided, and the next ones wait until that
     /// is written.
     pub(super) fn resend_awaits_write(&self) -> bool {
-        self.again.is_empty() && !self.removed.is_empty()
+        self.resent.is_empty() && !self.removed.is_empty()
     }
 
     /// Takes the staged changes, if any. Pass them to [`Outbox::end_write`] before taking the next.
     pub(super) fn begin_write(&mut self) -> Option<OutboxWrite> {
-        let changes =
-            Some(std::mem::take(&mut self.changes)).filter(|changes| !changes.is_empty())?;
+        if self.changes.is_empty() {
+            return None;
+        }
+
         Some(OutboxWrite {
             kv: self.kv.clone(),
-            changes,
+            changes: std::mem::take(&mut self.changes),
             outputs: self.withheld.clone(),
             error: None,
         })
@@ -266,12 +284,14 @@ impl Outbox {
         self.withheld.retain(|seq| !outputs.contains(seq));
         let Some(error) = error else {
             self.removed
-                .retain(|key| !changes.contains_key(&(ACCEPTED, key.clone())));
+                .retain(|key| !changes.contains_key(&(ACCEPTED_TABLE, key.clone())));
             return (outputs, Ok(()));
         };
+
         for (row, value) in changes {
             self.changes.entry(row).or_insert(value);
         }
+
         for seq in &outputs {
             let Some(PendingOutcome {
                 task,
@@ -282,7 +302,7 @@ impl Outbox {
             else {
                 continue;
             };
-            tracing::error!(%task, %fence, "the output of an attempt cannot be saved and is dropped: {error}");
+            tracing::error!(%task, %fence, "failed to save the output of an attempt: {error}");
             let message = format!("the result could not be saved: {error}");
             *outcome = shorten(Outcome::Failure {
                 message,
@@ -295,17 +315,22 @@ impl Outbox {
 
     /// Writes the staged changes on this thread.
     pub(super) fn write_now(&mut self) -> Result<(), ClusterError> {
-        self.begin_write()
-            .map_or(Ok(()), |write| self.end_write(write.commit()).1)
+        let Some(write) = self.begin_write() else {
+            return Ok(());
+        };
+        let (_sendable, result) = self.end_write(write.commit());
+        result
     }
 
     /// Adds an outcome and returns its sequence number. One with an output is saved first, and not
     /// added if that fails.
     pub fn put(&mut self, entry: PendingOutcome) -> Result<u64, ClusterError> {
         let seq = self.stage(entry);
-        if self.withholds() {
-            self.write_now()
-                .inspect_err(|_| self.stage_decision(seq, false, 0))?;
+        if self.withholds()
+            && let Err(error) = self.write_now()
+        {
+            self.stage_decision(seq, false, 0);
+            return Err(error);
         }
         Ok(seq)
     }
@@ -328,27 +353,29 @@ impl Outbox {
         &mut self,
         now_ms: u64,
     ) -> Result<Vec<(u64, PendingOutcome)>, ClusterError> {
-        if !self.again.is_empty() || !self.removed.is_empty() {
+        if !self.resent.is_empty() || !self.removed.is_empty() {
             return Ok(Vec::new());
         }
+
         let until = now_ms.to_be_bytes();
         let rows = self
             .kv
             .scan(
-                ACCEPTED,
+                ACCEPTED_TABLE,
                 Bound::Unbounded,
                 Bound::Excluded(&until),
                 MAX_RESENT,
             )
             .map_err(storage)?;
         for (_, value) in rows {
-            if let Ok(entry) = cbor::from_slice(&value, MAX_BYTES) {
-                self.again.insert(self.next, entry);
-                self.next += 1;
+            if let Ok(entry) = cbor::from_slice(&value, MAX_ROW_BYTES) {
+                self.resent.insert(self.next_seq, entry);
+                self.next_seq += 1;
             }
         }
+
         Ok(self
-            .again
+            .resent
             .iter()
             .map(|(seq, entry)| (*seq, entry.clone()))
             .collect())
@@ -362,7 +389,7 @@ impl Outbox {
 
     /// An undecided outcome by its sequence number.
     pub fn get(&self, seq: u64) -> Option<&PendingOutcome> {
-        self.waiting.get(&seq).or_else(|| self.again.get(&seq))
+        self.waiting.get(&seq).or_else(|| self.resent.get(&seq))
     }
 
     /// All outcomes that a new session has to send.
@@ -370,28 +397,34 @@ impl Outbox {
         let all = self
             .waiting
             .iter()
-            .chain(&self.again)
+            .chain(&self.resent)
             .map(|(seq, entry)| (*seq, entry));
         all.filter(|(seq, _)| !self.withheld.contains(seq))
     }
 
     /// The attempts whose outputs may still be pinned: undecided and accepted ones.
     pub fn held(&self) -> Result<Vec<(TaskId, Fence)>, ClusterError> {
-        let mut out: Vec<_> = self.iter().map(|w| (w.task, w.fence)).collect();
+        let mut attempts: Vec<_> = self.iter().map(|entry| (entry.task, entry.fence)).collect();
         let mut from = Vec::new();
         loop {
             let rows = self
                 .kv
-                .scan(ACCEPTED, Bound::Excluded(&from), Bound::Unbounded, PAGE)
+                .scan(
+                    ACCEPTED_TABLE,
+                    Bound::Excluded(&from),
+                    Bound::Unbounded,
+                    PAGE_SIZE,
+                )
                 .map_err(storage)?;
             let Some((last, _)) = rows.last() else {
-                return Ok(out);
+                return Ok(attempts);
             };
             from = last.to_vec();
-            let entries = rows
-                .iter()
-                .filter_map(|(_, value)| cbor::from_slice::<PendingOutcome>(value, MAX_BYTES).ok());
-            out.extend(entries.map(|w| (w.task, w.fence)));
+
+            let entries = rows.iter().filter_map(|(_, value)| {
+                cbor::from_slice::<PendingOutcome>(value, MAX_ROW_BYTES).ok()
+            });
+            attempts.extend(entries.map(|entry| (entry.task, entry.fence)));
         }
     }
 
@@ -460,8 +493,10 @@ mod tests {
             message: "no".into(),
             retryable: true,
         };
+
         outbox.put(waiting(1, output)).unwrap();
         assert_eq!(kept(), [(0, 1)]);
+
         outbox.keep_overdue().unwrap();
         outbox.put(waiting(2, bare.clone())).unwrap();
         outbox.put(waiting(3, failure)).unwrap();
@@ -469,10 +504,12 @@ mod tests {
         // Added since the last call, so it is not overdue.
         outbox.keep_overdue().unwrap();
         assert_eq!(kept(), [(0, 1)]);
+
         outbox.put(waiting(4, bare)).unwrap();
         outbox.keep_overdue().unwrap();
         assert_eq!(kept(), [(0, 1), (2, 3)]);
         assert_eq!(outbox.len(), 3);
+
         for seq in [0, 2, 3] {
             outbox.decided(seq, true, 0).unwrap();
         }
@@ -492,25 +529,33 @@ mod tests {
             },
         );
         let due = entry.known_ms + 1;
+
         let seq = outbox.put(entry.clone()).unwrap();
         outbox.decided(seq, true, 0).unwrap();
         assert!(outbox.is_empty() && outbox.due_for_resend(due - 1).unwrap().is_empty());
         assert_eq!(outbox.held().unwrap(), [(entry.task, entry.fence)]);
+
         // A worker that is killed before the response sends it again.
         assert_eq!(outbox.due_for_resend(due).unwrap().len(), 1);
         let mut outbox = Outbox::open(kv.clone()).unwrap();
-        let again = outbox.due_for_resend(due).unwrap();
-        assert_eq!(again[0].1, entry);
+        let resent = outbox.due_for_resend(due).unwrap();
+        assert_eq!(resent[0].1, entry);
         assert!(
             outbox.is_empty()
                 && outbox.undelivered().count() == 1
                 && outbox.due_for_resend(due).unwrap().is_empty()
         );
+
         // The task still exists: sent again later. Deleted: never again.
-        outbox.decided(again[0].0, true, due).unwrap();
-        assert!(outbox.due_for_resend(due + RESEND_MS).unwrap().is_empty());
-        let again = outbox.due_for_resend(due + RESEND_MS + 1).unwrap();
-        outbox.decided(again[0].0, false, due).unwrap();
+        outbox.decided(resent[0].0, true, due).unwrap();
+        assert!(
+            outbox
+                .due_for_resend(due + RESEND_INTERVAL_MS)
+                .unwrap()
+                .is_empty()
+        );
+        let resent = outbox.due_for_resend(due + RESEND_INTERVAL_MS + 1).unwrap();
+        outbox.decided(resent[0].0, false, due).unwrap();
         assert!(outbox.due_for_resend(u64::MAX).unwrap().is_empty());
     }
 }

@@ -28,15 +28,17 @@ use crate::cluster::local::{
 use crate::cluster::model::{ClusterError, Fence, Outcome, TaskId, TaskSpec, spec::RETRY};
 use crate::cluster::tasks::plan::{
     lease::LeaseGuard,
-    prefetch::{RETURN_AFTER, RETURNED},
+    prefetch::{RETURNED, SLOT_TIMEOUT},
 };
 
-/// When a write takes longer, the worker ends its session, so that its attempts lose their leases.
+/// When a write of the outbox takes longer than this, the worker ends its session, so that its
+/// attempts lose their leases.
 pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(60);
-/// While attempts run, the outbox is written at least this often within that limit: they may hang
-/// on the same disk.
-const PROBES: u32 = 6;
+/// While attempts run, the outbox is written at least this many times within [`STALL_TIMEOUT`], to
+/// detect a hung disk on which the attempts may hang too.
+const PROBES_PER_TIMEOUT: u32 = 6;
 
+/// An attempt that runs or waits for a slot.
 struct Running {
     fence: Fence,
     cancel: CancellationToken,
@@ -46,9 +48,9 @@ struct Running {
 pub struct Runner {
     data: Arc<dyn DataPlane>,
     tasks: Tasks,
-    counts: ClusterMetrics,
+    metrics: ClusterMetrics,
     running: HashMap<TaskId, Running>,
-    /// Prefetched attempts wait for one of these.
+    /// One permit for each slot; prefetched attempts wait here.
     slots: Arc<Semaphore>,
     /// The number of slots; further attempts wait.
     capacity: usize,
@@ -56,11 +58,11 @@ pub struct Runner {
     /// The write of the outbox that is in progress.
     writing: Option<JoinHandle<OutboxWrite>>,
     /// When the last write began.
-    write_began: Instant,
-    stall_limit: Duration,
+    write_started: Instant,
+    stall_timeout: Duration,
     /// Outcomes whose verdicts the data plane is applying.
     settling: BTreeSet<u64>,
-    /// The two ends of a channel that carries each of them when that is done.
+    /// The two ends of the channel that reports each verdict once the data plane has applied it.
     applied: mpsc::Sender<(u64, Verdict)>,
     settled: mpsc::Receiver<(u64, Verdict)>,
     ended: mpsc::Sender<PendingOutcome>,
@@ -77,43 +79,37 @@ impl Runner {
         data: Arc<dyn DataPlane>,
         outbox: Outbox,
         tasks: Tasks,
-        counts: ClusterMetrics,
+        metrics: ClusterMetrics,
     ) -> (Self, mpsc::Receiver<PendingOutcome>) {
-        let (ended, ends) = mpsc::channel(MAX_RUNNING);
-        let guard = LeaseGuard::new(boot_ms());
-        let slots = Arc::new(Semaphore::new(MAX_RUNNING));
-        let capacity = MAX_RUNNING;
-        let running = HashMap::new();
-        let (writing, settling, failing) = Default::default();
+        let (ended, outcomes) = mpsc::channel(MAX_RUNNING);
         let (applied, settled) = mpsc::channel(MAX_RUNNING);
-        (
-            Runner {
-                data,
-                tasks,
-                counts,
-                running,
-                slots,
-                capacity,
-                outbox,
-                writing,
-                write_began: time::now(),
-                stall_limit: STALL_TIMEOUT,
-                settling,
-                applied,
-                settled,
-                ended,
-                guard,
-                failing,
-                log_ms: Box::new(time::unix_ms),
-            },
-            ends,
-        )
+
+        let runner = Runner {
+            data,
+            tasks,
+            metrics,
+            running: HashMap::new(),
+            slots: Arc::new(Semaphore::new(MAX_RUNNING)),
+            capacity: MAX_RUNNING,
+            outbox,
+            writing: None,
+            write_started: time::now(),
+            stall_timeout: STALL_TIMEOUT,
+            settling: BTreeSet::new(),
+            applied,
+            settled,
+            ended,
+            guard: LeaseGuard::new(boot_ms()),
+            failing: false,
+            log_ms: Box::new(time::unix_ms),
+        };
+        (runner, outcomes)
     }
 
     /// Sets how many attempts run at once, and how long a write may take; call it before the first
     /// attempt.
-    pub(super) fn set_limits(&mut self, capacity: u32, stall_limit: Duration) {
-        self.stall_limit = stall_limit;
+    pub(super) fn set_limits(&mut self, capacity: u32, stall_timeout: Duration) {
+        self.stall_timeout = stall_timeout;
         self.capacity = capacity as usize;
         self.slots = Arc::new(Semaphore::new(self.capacity));
     }
@@ -153,7 +149,10 @@ impl Runner {
     /// assign them again.
     pub fn list(&self) -> Vec<(TaskId, Fence)> {
         let running = self.running.iter().map(|(task, r)| (*task, r.fence));
-        let waiting = self.outbox.iter().map(|w| (w.task, w.fence));
+        let waiting = self
+            .outbox
+            .iter()
+            .map(|pending| (pending.task, pending.fence));
         running.chain(waiting).take(MAX_RUNNING).collect()
     }
 
@@ -164,7 +163,7 @@ impl Runner {
         if self
             .outbox
             .iter()
-            .any(|w| w.task == task && w.fence >= fence)
+            .any(|pending| pending.task == task && pending.fence >= fence)
         {
             return;
         }
@@ -175,14 +174,20 @@ impl Runner {
             old.cancel.cancel();
         }
         if self.running.len() >= MAX_RUNNING || self.outbox.is_full() {
-            return tracing::warn!(%task, "too many attempts are running or undelivered; the new one is left to its lease");
+            tracing::warn!(%task, "ignoring an assignment: too many unfinished attempts");
+            return;
         }
+
         if self.running.is_empty() {
             self.guard.assigned(boot_ms());
         }
         let cancel = CancellationToken::new();
         let not_after_ms = spec.not_after_ms;
-        let prefetch = (self.running.len() >= self.capacity).then(|| self.data.prefetch(&spec));
+        let prefetch = if self.running.len() >= self.capacity {
+            Some(self.data.prefetch(&spec))
+        } else {
+            None
+        };
         let assignment = Assignment {
             task,
             fence,
@@ -190,13 +195,14 @@ impl Runner {
             cancel: cancel.clone(),
         };
         self.running.insert(task, Running { fence, cancel });
-        self.counts.running(self.running.len().min(self.capacity));
+        self.metrics.running(self.running.len().min(self.capacity));
+
         let data = self.data.clone();
         let slots = self.slots.clone();
         let ended = self.ended.clone();
         let attempt = async move {
             let slot = tokio::time::timeout(
-                RETURN_AFTER,
+                SLOT_TIMEOUT,
                 assignment.cancel.run_until_cancelled(slots.acquire_owned()),
             )
             .await;
@@ -211,6 +217,7 @@ impl Runner {
                 },
             }
         };
+
         self.tasks.spawn("attempt", async move {
             let outcome = alongside(attempt, prefetch).await;
             // The receiver is gone only when the node stops.
@@ -236,39 +243,39 @@ impl Runner {
     /// Cancels all attempts when their leases may have expired, and saves outcomes that wait;
     /// blocks meanwhile.
     pub fn look(&mut self) -> Result<(), ClusterError> {
-        self.stop_untrusted();
+        self.cancel_if_leases_expired();
         self.outbox.keep_overdue()
     }
 
     /// To be called a few times a second: cancels all attempts when their leases may have expired,
     /// and begins to save outcomes that wait.
     pub(super) fn tick(&mut self) {
-        self.stop_untrusted();
+        self.cancel_if_leases_expired();
         self.outbox.stage_overdue();
         let awaits_disk = !self.running.is_empty() || !self.settling.is_empty();
-        if awaits_disk && self.since_write() > self.stall_limit / PROBES {
+        if awaits_disk && self.since_write() > self.stall_timeout / PROBES_PER_TIMEOUT {
             self.outbox.stage_probe();
         }
         self.begin_write();
     }
 
-    /// Whether a write has exceeded the limit, and is still in progress.
+    /// Whether a write has exceeded the stall timeout, and is still in progress.
     pub(super) fn disk_hangs(&self) -> bool {
         self.writing
             .as_ref()
             .is_some_and(|writing| !writing.is_finished())
-            && self.since_write() > self.stall_limit
+            && self.since_write() > self.stall_timeout
     }
 
     fn since_write(&self) -> Duration {
-        time::now().saturating_duration_since(self.write_began)
+        time::now().saturating_duration_since(self.write_started)
     }
 
     /// Logs an error of the disk once.
     fn log_write(&mut self, written: Result<(), ClusterError>) {
         match &written {
             Err(e) if !self.failing => {
-                tracing::error!("outcomes cannot be saved, which is retried: {e}")
+                tracing::error!("failed to save task outcomes, retrying: {e}")
             }
             Ok(()) if self.failing => tracing::info!("outcomes can be saved again"),
             _ => {}
@@ -276,10 +283,11 @@ impl Runner {
         self.failing = written.is_err();
     }
 
-    fn stop_untrusted(&mut self) {
+    fn cancel_if_leases_expired(&mut self) {
         if self.running.is_empty() || !self.guard.must_stop(boot_ms()) {
             return;
         }
+
         let mut stopped = 0;
         for running in self.running.values().filter(|r| !r.cancel.is_cancelled()) {
             running.cancel.cancel();
@@ -288,17 +296,16 @@ impl Runner {
         if stopped > 0 {
             tracing::warn!(
                 stopped,
-                "no master has acknowledged this worker for too long; its attempts are stopped"
+                "no master has acknowledged this worker's heartbeats in time; stopping its attempts"
             );
         }
     }
 
     /// Waits until an attempt ends, a write of the outbox ends, or a verdict is applied, and
-    /// returns the messages for the leader that this has made. Writes run on another thread; it may
-    /// be cancelled.
+    /// returns the resulting messages for the leader. Cancel-safe: writes run on another thread.
     pub(in crate::cluster) async fn advance(
         &mut self,
-        ends: &mut mpsc::Receiver<PendingOutcome>,
+        outcomes: &mut mpsc::Receiver<PendingOutcome>,
     ) -> Vec<ToLeader> {
         let resending = self.outbox.resend_awaits_write();
         let sendable = tokio::select! {
@@ -309,29 +316,32 @@ impl Runner {
                 BTreeSet::new()
             }
             Some(written) = OptionFuture::from(self.writing.as_mut()) => self.end_write(written),
-            Some(ended) = ends.recv() => {
+            Some(ended) = outcomes.recv() => {
                 let has_output = ended.has_output();
                 let seq = self.stage(ended);
                 if has_output { BTreeSet::new() } else { [seq].into() }
             }
         };
-        // Outputs have to be released as fast as they were made, so the next ones wait for no
-        // timer. The next heartbeat reads them again after an error.
-        let again = if resending {
+
+        // Outputs have to be released as fast as they were produced, so the next batch is resent
+        // without waiting for a timer. After an error, the next heartbeat reads it again.
+        let resent = if resending {
             self.due_for_resend().unwrap_or_default()
         } else {
             Vec::new()
         };
-        if self.outbox.withholds() || self.outbox.resend_awaits_write() && !self.failing {
+        if self.outbox.withholds() || (self.outbox.resend_awaits_write() && !self.failing) {
             self.begin_write();
         }
+
         sendable
             .into_iter()
             .filter_map(|seq| self.message(seq))
-            .chain(again)
+            .chain(resent)
             .collect()
     }
 
+    /// Moves an ended attempt to the outbox, and returns the sequence number of its outcome.
     fn stage(&mut self, mut ended: PendingOutcome) -> u64 {
         if self
             .running
@@ -339,8 +349,9 @@ impl Runner {
             .is_some_and(|r| r.fence == ended.fence)
         {
             self.running.remove(&ended.task);
-            self.counts.running(self.running.len().min(self.capacity));
+            self.metrics.running(self.running.len().min(self.capacity));
         }
+
         ended.outcome = shorten(ended.outcome);
         self.outbox.stage(ended)
     }
@@ -356,7 +367,7 @@ impl Runner {
         if self.writing.is_none()
             && let Some(write) = self.outbox.begin_write()
         {
-            self.write_began = time::now();
+            self.write_started = time::now();
             self.writing = Some(spawn_blocking(move || write.commit()));
         }
     }
@@ -405,14 +416,17 @@ impl Runner {
     pub fn undelivered(&self) -> Vec<ToLeader> {
         self.outbox
             .undelivered()
-            .map(|(seq, w)| complete(seq, w.clone()))
+            .map(|(seq, pending)| complete(seq, pending.clone()))
             .collect()
     }
 
     /// Accepted outcomes to send again, because their tasks should have been deleted.
     pub fn due_for_resend(&mut self) -> Result<Vec<ToLeader>, ClusterError> {
-        let again = self.outbox.due_for_resend((self.log_ms)())?;
-        Ok(again.into_iter().map(|(seq, w)| complete(seq, w)).collect())
+        let resent = self.outbox.due_for_resend((self.log_ms)())?;
+        Ok(resent
+            .into_iter()
+            .map(|(seq, pending)| complete(seq, pending))
+            .collect())
     }
 
     /// Begins to apply the leader's decision on an outcome: first in the data plane, then in the
@@ -425,6 +439,7 @@ impl Runner {
         let Some(applying) = self.apply(seq, verdict) else {
             return;
         };
+
         self.settling.insert(seq);
         let applied = self.applied.clone();
         self.tasks.spawn("verdict", async move {
@@ -451,6 +466,7 @@ impl Runner {
             ref outcome,
             ..
         } = self.outbox.get(seq)?;
+
         Some(match (verdict, outcome) {
             (Verdict::Accepted, Outcome::Success { result, .. }) => {
                 self.data.confirmed(task, fence, *result)
@@ -464,15 +480,14 @@ impl Runner {
     }
 }
 
-fn complete(
-    seq: u64,
-    PendingOutcome {
+/// The message that reports an outcome to the leader.
+fn complete(seq: u64, pending: PendingOutcome) -> ToLeader {
+    let PendingOutcome {
         task,
         fence,
         outcome,
         ..
-    }: PendingOutcome,
-) -> ToLeader {
+    } = pending;
     ToLeader::Complete {
         seq,
         task,

@@ -18,7 +18,11 @@ use futures::{
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::base::{Kind, NodeId, PeerId, Role, frame, time};
+use crate::base::{
+    Kind, NodeId, PeerId, Role, frame,
+    retry::{self, Retry},
+    time,
+};
 use crate::cluster::link::session::{
     HelloResponse, MAX_FRAME_BYTES, MAX_RUNNING, PROTOCOL, ToLeader, ToWorker, Verdict,
 };
@@ -37,22 +41,23 @@ use crate::cluster::tasks::{
 };
 use crate::net::{Class, Inbound, Stream};
 
-const BOUND: usize = 256;
-/// The most sessions of one master: one for each member, and some that are being replaced.
-const MAX_SESSIONS: usize = MAX_MEMBERS as usize + BOUND;
+/// The maximum number of inbound streams that wait to be accepted.
+const ACCEPT_BACKLOG: usize = 256;
+/// The maximum number of sessions of one master: one for each member, and some that are being
+/// replaced.
+const MAX_SESSIONS: usize = MAX_MEMBERS as usize + ACCEPT_BACKLOG;
 /// Frames queued between a session and its stream.
-const FRAMES: usize = 256;
+const MAX_QUEUED_FRAMES: usize = 256;
 /// Messages queued for a worker; a worker that does not keep up loses its session.
-const QUEUE: usize = 4 * MAX_WINDOW;
+const MAX_QUEUED_MESSAGES: usize = 4 * MAX_WINDOW;
 /// Concurrent commits of outcomes of one worker.
 const MAX_COMMITS: usize = MAX_RUNNING;
-const FIRST_TIMEOUT: Duration = Duration::from_secs(5);
+const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
-const BUSY_PAUSE: Duration = Duration::from_millis(200);
 /// Time without a heartbeat after which a session ends.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
-static SESSIONS: AtomicU64 = AtomicU64::new(1);
+static NEXT_SESSION_ID: AtomicU64 = AtomicU64::new(1);
 
 /// Serves sessions until the node stops.
 pub async fn run(server: Arc<TaskServer>) {
@@ -60,18 +65,20 @@ pub async fn run(server: Arc<TaskServer>) {
         .link
         .net
         .streams()
-        .accept(&[PROTOCOL], Class::Control, BOUND);
+        .accept(&[PROTOCOL], Class::Control, ACCEPT_BACKLOG);
     let unauthenticated = PeerLimits::unauthenticated();
     let slots = Arc::new(Semaphore::new(MAX_SESSIONS));
+
     while let Some(Inbound { peer, stream, .. }) = inbound.recv().await {
         // Dropping the stream resets it.
         let Some(permit) = unauthenticated.try_acquire(peer, server.link.is_member(&peer)) else {
             continue;
         };
-        let own = server.clone();
+
+        let session_server = server.clone();
         let slots = slots.clone();
         server.link.tasks.spawn("session", async move {
-            if let Err(e) = serve(&own, peer, stream, permit, slots).await {
+            if let Err(e) = serve(&session_server, peer, stream, permit, slots).await {
                 tracing::debug!(%peer, "a session ended: {e}");
             }
         });
@@ -80,17 +87,18 @@ pub async fn run(server: Arc<TaskServer>) {
 
 async fn send(
     stream: &mut (impl futures::AsyncWrite + Unpin),
-    down: &HelloResponse,
+    response: &HelloResponse,
 ) -> Result<(), ClusterError> {
-    match tokio::time::timeout(WRITE_TIMEOUT, frame::write(stream, down)).await {
+    match tokio::time::timeout(WRITE_TIMEOUT, frame::write(stream, response)).await {
         Ok(written) => Ok(written?),
         Err(_) => Err(ClusterError::Timeout {
-            what: "a frame to a worker".into(),
+            what: "a worker to read a frame".into(),
             limit: WRITE_TIMEOUT,
         }),
     }
 }
 
+/// Performs the handshake on an inbound stream, and serves its session.
 async fn serve(
     server: &TaskServer,
     peer: PeerId,
@@ -99,11 +107,11 @@ async fn serve(
     slots: Arc<Semaphore>,
 ) -> Result<(), ClusterError> {
     let first: Option<ToLeader> =
-        tokio::time::timeout(FIRST_TIMEOUT, frame::read(&mut stream, MAX_FRAME_BYTES))
+        tokio::time::timeout(HELLO_TIMEOUT, frame::read(&mut stream, MAX_FRAME_BYTES))
             .await
             .map_err(|_| ClusterError::Timeout {
                 what: "a session's first frame".into(),
-                limit: FIRST_TIMEOUT,
+                limit: HELLO_TIMEOUT,
             })??;
     let Some(hello @ ToLeader::Hello { .. }) = first else {
         return Err(ClusterError::Protocol {
@@ -111,7 +119,8 @@ async fn serve(
             why: "the first message of a session is not hello".into(),
         });
     };
-    let (down, downs) = mpsc::channel(QUEUE);
+
+    let (down, from_scheduler) = mpsc::channel(MAX_QUEUED_MESSAGES);
     let session = match authenticate(server, peer, hello, down) {
         Ok(session) => session,
         Err(e) => return send(&mut stream, &HelloResponse::Refused(e.to_wire())).await,
@@ -126,6 +135,7 @@ async fn serve(
         )
         .await;
     }
+
     let Ok(_slot) = slots.try_acquire_owned() else {
         return Ok(());
     };
@@ -139,21 +149,23 @@ async fn serve(
         },
     )
     .await?;
+
     let (mut reader, mut writer) = stream.split();
-    let (read, ups) = mpsc::channel::<ToLeader>(FRAMES);
+    let (read, from_worker) = mpsc::channel::<ToLeader>(MAX_QUEUED_FRAMES);
     let group = server.link.tasks.child();
     let link = server.link.clone();
     group.spawn("session reader", async move {
-        while let Ok(Some(up)) = frame::read(&mut reader, MAX_FRAME_BYTES).await {
-            // Its release may have been unknown when the session began.
+        while let Ok(Some(message)) = frame::read(&mut reader, MAX_FRAME_BYTES).await {
+            // The member's release may have been unknown when the session began.
             let is_outdated =
                 !link.net.filter().admitted().to_content(&peer) && link.is_outdated(&peer);
-            if is_outdated || read.send(up).await.is_err() {
+            if is_outdated || read.send(message).await.is_err() {
                 return;
             }
         }
     });
-    let (out, frames) = mpsc::channel(FRAMES);
+
+    let (to_worker, frames) = mpsc::channel(MAX_QUEUED_FRAMES);
     let writing = group.spawn("session writer", async move {
         if frame::write_all(&mut writer, ReceiverStream::new(frames))
             .await
@@ -162,26 +174,28 @@ async fn serve(
             let _ = writer.close().await;
         }
     });
-    let ended = serve_session(server, session, ups, out, downs).await;
+
+    let ended = serve_session(server, session, from_worker, to_worker, from_scheduler).await;
     // The last frame may name the next leader.
     let _ = tokio::time::timeout(WRITE_TIMEOUT, writing).await;
     group.stop();
     ended
 }
 
-/// Serves this leader's session with itself, until it loses its leadership or `ups` is closed.
+/// Serves this leader's session with itself, until it loses its leadership or `from_worker` is
+/// closed.
 pub async fn serve_self(
     server: Arc<TaskServer>,
     hello: ToLeader,
-    ups: mpsc::Receiver<ToLeader>,
-    out: mpsc::Sender<ToWorker>,
+    from_worker: mpsc::Receiver<ToLeader>,
+    to_worker: mpsc::Sender<ToWorker>,
 ) {
-    let held = async {
-        let (down, downs) = mpsc::channel(QUEUE);
+    let serving = async {
+        let (down, from_scheduler) = mpsc::channel(MAX_QUEUED_MESSAGES);
         let session = authenticate(&server, server.link.peer, hello, down)?;
-        serve_session(&server, session, ups, out, downs).await
+        serve_session(&server, session, from_worker, to_worker, from_scheduler).await
     };
-    if let Err(e) = held.await {
+    if let Err(e) = serving.await {
         tracing::debug!("this master's session with itself ended: {e}");
     }
 }
@@ -190,9 +204,9 @@ pub async fn serve_self(
 async fn serve_session(
     server: &TaskServer,
     session: NewSession,
-    ups: mpsc::Receiver<ToLeader>,
-    out: mpsc::Sender<ToWorker>,
-    downs: mpsc::Receiver<ToWorker>,
+    from_worker: mpsc::Receiver<ToLeader>,
+    to_worker: mpsc::Sender<ToWorker>,
+    from_scheduler: mpsc::Receiver<ToWorker>,
 ) -> Result<(), ClusterError> {
     let NewSession { node, id, role, .. } = session;
     heard(server, node, role);
@@ -203,16 +217,27 @@ async fn serve_session(
         .map_err(|_| ClusterError::Stopped)?;
 
     let ended = match server.ask(LeaderMsg::Heartbeats).await {
-        Ok(heartbeats) => forward(server, &heartbeats, (node, id, role), ups, &out, downs).await,
+        Ok(heartbeats) => {
+            let identity = SessionIdentity { node, id, role };
+            forward(
+                server,
+                &heartbeats,
+                identity,
+                from_worker,
+                &to_worker,
+                from_scheduler,
+            )
+            .await
+        }
         Err(e) => Err(e),
     };
     if !server.raft.watch().borrow().is_leader {
-        let _ = out.try_send(ToWorker::Redirect {
+        let _ = to_worker.try_send(ToWorker::Redirect {
             leader: server.link.leader(),
             masters: server.link.masters(),
         });
     }
-    drop(out);
+    drop(to_worker);
 
     let _ = server
         .leader_task
@@ -221,6 +246,7 @@ async fn serve_session(
     ended
 }
 
+/// Checks the certificate and the storage id in a member's first message.
 fn authenticate(
     server: &TaskServer,
     peer: PeerId,
@@ -241,11 +267,13 @@ fn authenticate(
             why: "the first message of a session is not hello".into(),
         });
     };
+
     certificate.verify_shown_by(peer, &server.link.cluster, server.link.clock.now_ms())?;
     // Masters run tasks while no worker is available.
     certificate
         .require(Role::Master)
         .or_else(|_| certificate.require(Role::Worker))?;
+
     let refused = |message: String| ClusterError::Refused {
         kind: Kind::Denied,
         message,
@@ -266,6 +294,7 @@ fn authenticate(
     if server.link.net.filter().is_private() && server.link.is_outdated(&peer) {
         return Err(refused(OUTDATED.into()));
     }
+
     // This master may not have applied the admission yet; the certificate suffices.
     if server
         .raft
@@ -276,10 +305,11 @@ fn authenticate(
     {
         return Err(ClusterError::Identity {
             node,
-            reason: "another disk was admitted under this number".into(),
+            reason: "another disk was admitted under this node id".into(),
         });
     }
-    let id = SESSIONS.fetch_add(1, Ordering::Relaxed);
+
+    let id = NEXT_SESSION_ID.fetch_add(1, Ordering::Relaxed);
     Ok(NewSession {
         id,
         node,
@@ -292,15 +322,25 @@ fn authenticate(
     })
 }
 
+/// A commit of an outcome in progress; yields the outcome's sequence number and the verdict.
 type Commit = BoxFuture<'static, Result<(u64, Verdict), ClusterError>>;
 
+/// A session's id, and the member that has opened it.
+struct SessionIdentity {
+    node: NodeId,
+    id: u64,
+    role: Role,
+}
+
+/// The loop of a session: answers heartbeats, commits outcomes, and relays other messages between
+/// the member and the leader task.
 async fn forward(
     server: &TaskServer,
     heartbeats: &Heartbeats,
-    (node, id, role): (NodeId, u64, Role),
-    mut ups: mpsc::Receiver<ToLeader>,
-    out: &mpsc::Sender<ToWorker>,
-    mut downs: mpsc::Receiver<ToWorker>,
+    SessionIdentity { node, id, role }: SessionIdentity,
+    mut from_worker: mpsc::Receiver<ToLeader>,
+    to_worker: &mpsc::Sender<ToWorker>,
+    mut from_scheduler: mpsc::Receiver<ToWorker>,
 ) -> Result<(), ClusterError> {
     let mut leads = server.raft.watch_leads();
     let mut masters = server.link.watch_masters();
@@ -312,14 +352,15 @@ async fn forward(
     };
     let renewal = Fuse::terminated();
     tokio::pin!(silence, renewal);
-    // Messages wait here while the leader task is busy, so that heartbeats pass them. It copes with
-    // the loss of any.
+
+    // Messages wait here while the leader task is busy, so that heartbeats are not delayed. The
+    // leader task tolerates the loss of any of them.
     let mut for_scheduler = VecDeque::new();
 
     loop {
-        for_scheduler.truncate(QUEUE);
-        let down = tokio::select! {
-            up = ups.recv(), if commits.len() < MAX_COMMITS => match up {
+        for_scheduler.truncate(MAX_QUEUED_MESSAGES);
+        let message = tokio::select! {
+            message = from_worker.recv(), if commits.len() < MAX_COMMITS => match message {
                 None => break Ok(()),
                 Some(ToLeader::Complete { seq, task, fence, outcome }) => {
                     commits.push(commit(server.raft.clone(), node, seq, task, fence, outcome));
@@ -340,7 +381,7 @@ async fn forward(
             },
             (seq, due) = &mut renewal => {
                 for (task, fence) in due.cancel {
-                    write(out, ToWorker::Cancel { task, fence }).await?;
+                    write(to_worker, ToWorker::Cancel { task, fence }).await?;
                 }
                 if !due.tell.is_empty() {
                     for_scheduler.push_back(LeaderMsg::Resend { node, id, attempts: due.tell });
@@ -348,7 +389,8 @@ async fn forward(
                 ToWorker::BeatAck { seq }
             }
             permit = server.leader_task.reserve(), if !for_scheduler.is_empty() => {
-                let (Ok(permit), Some(message)) = (permit, for_scheduler.pop_front()) else { break Ok(()) };
+                let Ok(permit) = permit else { break Ok(()) };
+                let Some(message) = for_scheduler.pop_front() else { break Ok(()) };
                 permit.send(message);
                 continue;
             }
@@ -359,8 +401,8 @@ async fn forward(
                 }
                 Err(e) => break Err(e),
             },
-            down = downs.recv() => match down {
-                Some(down) => down,
+            message = from_scheduler.recv() => match message {
+                Some(message) => message,
                 // The leader's task has ended the session.
                 None => break Ok(()),
             },
@@ -371,14 +413,14 @@ async fn forward(
             () = leads.wait_for(|leads| !leads).map(drop) => break Ok(()),
             () = &mut silence => break Ok(()),
         };
-        write(out, down).await?;
+        write(to_worker, message).await?;
     }
 }
 
-async fn write(out: &mpsc::Sender<ToWorker>, down: ToWorker) -> Result<(), ClusterError> {
-    let sent = out.send_timeout(down, WRITE_TIMEOUT).await;
+async fn write(to_worker: &mpsc::Sender<ToWorker>, message: ToWorker) -> Result<(), ClusterError> {
+    let sent = to_worker.send_timeout(message, WRITE_TIMEOUT).await;
     sent.map_err(|_| ClusterError::Timeout {
-        what: "a frame to a worker".into(),
+        what: "a worker to read a frame".into(),
         limit: WRITE_TIMEOUT,
     })
 }
@@ -395,6 +437,7 @@ fn deadline() -> tokio::time::Instant {
     tokio::time::Instant::from_std(time::now() + HEARTBEAT_TIMEOUT)
 }
 
+/// Proposes an outcome, and retries while the log is busy.
 fn commit(
     raft: Raft,
     node: NodeId,
@@ -417,6 +460,8 @@ fn commit(
             outcome,
             holders,
         });
+
+        let mut retry = Retry::new(retry::CONNECT);
         loop {
             match raft.propose(vec![request.clone()]).await {
                 Ok(replies) => match replies.into_iter().next() {
@@ -436,7 +481,7 @@ fn commit(
                     });
                 }
             }
-            tokio::time::sleep(BUSY_PAUSE).await;
+            retry.wait().await;
         }
     }
     .boxed()
