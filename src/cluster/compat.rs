@@ -11,6 +11,7 @@ pub mod rpc {
 
 /// The types of the cluster's pins.
 pub mod replication {
+    pub(crate) use crate::cluster::link::pin_messages::{CopyFailure, ReplicaState};
     pub use crate::cluster::{
         link::pin_messages::{self as wire, PinState, PinStatus, PinsPage, ReplicaStatus},
         state::group::{self, Pool},
@@ -88,9 +89,9 @@ pub mod plan {
         #[deprecated(note = "use voters::Master")]
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub struct Learner {
-            /// Its number.
+            /// The learner's node id.
             pub node: NodeId,
-            /// The last index it reported as applied; `None` when it is silent.
+            /// The last index that the learner reported as applied; `None` if it does not respond.
             pub applied: Option<u64>,
         }
 
@@ -104,6 +105,7 @@ pub mod plan {
                 v if v % 2 == 0 => 1,
                 _ => 2,
             };
+
             let mut ready: Vec<NodeId> = learners
                 .iter()
                 .filter(|l| {
@@ -114,6 +116,7 @@ pub mod plan {
                 .collect();
             ready.sort_unstable();
             ready.truncate(wanted);
+
             if ready.len() == wanted {
                 ready
             } else {
@@ -140,6 +143,7 @@ mod tests {
     #[test]
     fn voters_grow_in_pairs_and_stop_at_five() {
         let two = [learner(3, Some(10)), learner(2, Some(10))];
+
         assert_eq!(promote(1, &two, 10), vec![NodeId(2), NodeId(3)]);
         assert_eq!(promote(3, &two, 10), vec![NodeId(2), NodeId(3)]);
         assert!(
@@ -163,8 +167,10 @@ mod tests {
             learner(3, Some(0)),
             learner(4, Some(5_000)),
         ];
+
         assert!(promote(1, &list, 5_000).is_empty());
         assert_eq!(promote(1, &list, 1_000), vec![NodeId(3), NodeId(4)]);
+
         // One that has applied more than this leader knows to be committed is not behind.
         assert_eq!(promote(1, &list[1..], 900), vec![NodeId(3), NodeId(4)]);
     }

@@ -9,13 +9,14 @@ use super::{
 };
 use crate::base::cbor;
 
-/// Most bytes decoded here; each type of message has a lower limit of its own.
-const LIMIT: usize = 128 * 1024;
+/// The size limit for decoding here; each type of message has a lower limit of its own.
+const MAX_MESSAGE_BYTES: usize = 128 * 1024;
 
 /// Decodes every type of message; unsigned certificates, specs and receipts must not verify.
 pub fn messages(data: &[u8]) {
     let (kind, bytes) = data.split_first().unwrap_or((&0, &[]));
     let cluster = ClusterKey::from_seed([1; 32]).id();
+
     match kind % 7 {
         0 => {
             let text = String::from_utf8_lossy(bytes);
@@ -24,33 +25,37 @@ pub fn messages(data: &[u8]) {
                     token
                         .to_string()
                         .parse::<Token>()
-                        .expect("what was written is read"),
+                        .expect("a formatted token parses"),
                     token
                 );
             }
         }
-        1 => drop(
-            check_round_trip::<Certificate>(bytes)
-                .map(|certificate| assert!(certificate.verify(&cluster, 1).is_err())),
-        ),
-        2 => drop(
-            check_round_trip::<SignedSpec>(bytes)
-                .map(|spec| assert!(spec.verify(&cluster, 1).is_err())),
-        ),
-        3 => drop(
-            check_round_trip::<Receipt>(bytes)
-                .map(|receipt| assert!(receipt.verify(&cluster, 1).is_err())),
-        ),
+        1 => {
+            if let Some(certificate) = check_round_trip::<Certificate>(bytes) {
+                assert!(certificate.verify(&cluster, 1).is_err());
+            }
+        }
+        2 => {
+            if let Some(spec) = check_round_trip::<SignedSpec>(bytes) {
+                assert!(spec.verify(&cluster, 1).is_err());
+            }
+        }
+        3 => {
+            if let Some(receipt) = check_round_trip::<Receipt>(bytes) {
+                assert!(receipt.verify(&cluster, 1).is_err());
+            }
+        }
         4 => drop(check_round_trip::<ToLeader>(bytes)),
         5 => drop(check_round_trip::<ToWorker>(bytes)),
         _ => drop(check_round_trip::<Entry>(bytes)),
     }
+
     check_round_trip::<super::link::pipeline::Opening>(bytes);
     check_round_trip::<super::membership::relay::Opening>(bytes);
     assert!(super::tasks::topics::read_refusals(bytes, &cluster, 1).is_err());
     assert!(super::tasks::topics::read_batch(bytes, &cluster, 1).is_err());
-    let _ = cbor::from_slice::<(u64, super::link::RpcRequest)>(bytes, LIMIT);
-    let _ = cbor::from_slice::<(u64, super::link::RpcResponse)>(bytes, LIMIT);
+    let _ = cbor::from_slice::<(u64, super::link::RpcRequest)>(bytes, MAX_MESSAGE_BYTES);
+    let _ = cbor::from_slice::<(u64, super::link::RpcResponse)>(bytes, MAX_MESSAGE_BYTES);
 }
 
 /// Decodes the membership file, the log's identity file, and the log's votes and entries.

@@ -82,8 +82,14 @@ pub use raft::Timing;
 pub use tasks::reports::{MemberFit, TaskExplanation, TaskOutput};
 pub use view::{ClusterStatus, MeStatus, MemberStatus, Membership, Submitted, Via};
 
-/// Most published specs kept for [`Cluster::wait_outcome`], which publishes them again.
+/// The maximum number of published specs kept for [`Cluster::wait_outcome`], which republishes
+/// them.
 const MAX_PUBLISHED: usize = 4_096;
+/// How long a joining node searches for masters.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// The advice in the errors of a node that has lost its membership.
+const HOW_TO_REJOIN: &str = "run `ipfs-kit cluster token create` on a master, then \
+    `ipfs-kit daemon --join ADDR --token T` on this node";
 
 /// This node's membership in a cluster, or the means to found or join one. Cheap to clone; clones
 /// share their state.
@@ -99,17 +105,18 @@ struct Inner {
     services: Mutex<Option<Arc<Services>>>,
     /// Why a node that belongs to a cluster has no membership now.
     absence: Mutex<Option<String>>,
-    /// Whether this node's settings found its cluster.
+    /// Whether this node is configured to create its cluster.
     founds_itself: AtomicBool,
     /// Whether this node has left a cluster since its start, so that its settings must not make it
     /// join.
     has_left: AtomicBool,
     role: watch::Sender<Option<Role>>,
     published: Mutex<Published>,
-    /// Until when new pins are not measured, in milliseconds since boot.
+    /// The sizes of new pins are not measured until this time, in milliseconds since boot.
     measures_paused_until: AtomicU64,
 }
 
+/// The specs that this node has published most recently.
 #[derive(Default)]
 struct Published {
     specs: HashMap<TaskId, Publication>,
@@ -153,19 +160,21 @@ impl Cluster {
         } = options;
         net.filter()
             .set_privacy(Cluster::privacy_on_disk(repo.dir()));
-        let counts = ClusterMetrics::new(&mut net.metrics().lock());
-        let known = MemberValues::load(repo.dir()).unwrap_or_else(|error| {
-            tracing::warn!(%error, "the cluster's settings are read from a master again");
+
+        let metrics = ClusterMetrics::new(&mut net.metrics().lock());
+        let saved_values = MemberValues::load(repo.dir()).unwrap_or_else(|error| {
+            tracing::warn!(%error, "failed to load the cluster's settings; asking a master");
             MemberValues::default()
         });
-        let member_values = watch::Sender::new(known);
+        let member_values = watch::Sender::new(saved_values);
+
         let tasks = tasks.child();
         let parts = Dependencies {
             repo,
             net,
             data,
             timing,
-            metrics: counts,
+            metrics,
             clock,
             member_values,
             tasks,
@@ -183,6 +192,7 @@ impl Cluster {
                 measures_paused_until: AtomicU64::new(0),
             }),
         };
+
         if let Some(file) = member_file::load(cluster.inner.parts.repo.dir())? {
             let Dependencies { net, clock, .. } = &cluster.inner.parts;
             match join::check_certificate(net, clock, &file).await {
@@ -200,6 +210,7 @@ impl Cluster {
         Ok(cluster)
     }
 
+    /// Starts the services of a membership, and a task that cleans up when the membership ends.
     async fn begin(&self, file: MemberFile) -> Result<(), ClusterError> {
         let switching = file.next.is_some();
         let services = service::start(&self.inner.parts, file).await?;
@@ -207,6 +218,7 @@ impl Cluster {
         if switching {
             link.switching.cancel();
         }
+
         let member = services.clone();
         let cluster = Arc::downgrade(&self.inner);
         self.inner.parts.tasks.spawn("membership end", async move {
@@ -215,17 +227,18 @@ impl Cluster {
                 () = member.link.switching.cancelled() => member.link.leave_to_switch().await,
             }
             if let Some(inner) = cluster.upgrade() {
-                Cluster { inner }.ended(member).await;
+                Cluster { inner }.on_membership_ended(member).await;
             }
         });
+
         *self.inner.services.lock() = Some(services.clone());
         *self.inner.absence.lock() = None;
         self.inner.role.send_replace(Some(link.role));
         Ok(())
     }
 
-    /// As [`Cluster::begin`], even if the caller goes: services that were started halfway would run
-    /// without a membership.
+    /// As [`Cluster::begin`], but completes even if the caller's future is dropped: services that
+    /// were started halfway would run without a membership.
     async fn begin_detached(
         &self,
         file: MemberFile,
@@ -244,9 +257,9 @@ impl Cluster {
         begun.await.map_err(|_| ClusterError::Stopped)?
     }
 
-    /// After a removal by a master, or the end of a role that this node gives up for another.
-    /// Boxed, because the next membership may end in the same way.
-    fn ended(self, services: Arc<Services>) -> BoxFuture<'static, ()> {
+    /// Cleans up after a removal or a role switch, and joins again if this node has a token for
+    /// that. Boxed, because the next membership may end in the same way.
+    fn on_membership_ended(self, services: Arc<Services>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let link = services.link.clone();
             if services.leaving.load(Ordering::Relaxed) {
@@ -257,12 +270,12 @@ impl Cluster {
             if next.is_none()
                 && let Some(readmission) = readmission::ask(&link).await
             {
-                let why = readmission.cause.explanation();
+                let reason = readmission.cause.explanation();
                 tracing::warn!(
-                    "the leader has removed this node because {why}; it joins again with its copies"
+                    "the leader removed this node because {reason}; rejoining with its replicas"
                 );
                 self.explain_absence(format!(
-                    "it was removed because {why}, and is joining again"
+                    "it was removed because {reason}, and is joining again"
                 ));
                 next = Some(NextRole {
                     role: link.role,
@@ -277,24 +290,28 @@ impl Cluster {
                     ..next
                 };
                 if let Err(error) = link.set_next_role(Some(next.clone())) {
-                    tracing::error!(%error, "the switch of roles cannot be saved in this repo");
+                    tracing::error!(%error, "failed to save the role switch in the repo");
                 }
+
                 let masters = link.masters();
                 self.close(&link).await;
                 if next.role == Role::Leecher {
                     self.data().membership_ended().await;
                 }
+
                 drop((link, services));
                 return self.join_again(masters, next).await;
             }
+
             // A join has to wait until the files are deleted.
             let _guard = self.inner.beginning.lock().await;
             self.explain_absence(format!("it was removed; {HOW_TO_REJOIN}"));
             self.end(&link).await;
             tracing::warn!(
                 cluster = %link.cluster,
-                "this node was removed from the cluster, by hand or because it was away for long while the cluster was full; \
-                 its copies are now its own pins, named 'cluster'. To be a member again, restart it with a secret or a new token"
+                "this node was removed from the cluster, either manually or after a long absence \
+                 while the cluster was full; its replicas are now local pins named `cluster`. To \
+                 rejoin, restart it with a secret or a new token"
             );
         })
     }
@@ -309,7 +326,7 @@ impl Cluster {
                 return;
             };
 
-            // The restart may have come before these steps of `ended`.
+            // The restart may have come before these steps of `on_membership_ended`.
             if file.role == Role::Master {
                 cluster.mark_log_ended();
             }
@@ -326,7 +343,7 @@ impl Cluster {
         self.close(link).await;
         self.data().membership_ended().await;
         if let Err(error) = link.forget().and_then(|()| self.reset_topics(None)) {
-            tracing::error!(%error, "the files of the ended membership cannot be removed from this repo");
+            tracing::error!(%error, "failed to remove the files of the former membership");
         }
         self.inner
             .parts
@@ -341,15 +358,17 @@ impl Cluster {
             side.raft.shutdown().await;
             self.mark_log_ended();
         }
+
         link.tasks.stop();
         link.net.filter().set_peers(Default::default());
         *self.inner.services.lock() = None;
         self.inner.role.send_replace(None);
     }
 
+    /// Marks the Raft log as obsolete, so that the next join as a master discards it.
     fn mark_log_ended(&self) {
         if let Err(error) = member_file::mark_log_ended(self.inner.parts.repo.dir()) {
-            tracing::error!(%error, "this repo cannot be a master's again");
+            tracing::error!(%error, "failed to retire the Raft log; cannot rejoin as a master");
         }
     }
 
@@ -363,10 +382,14 @@ impl Cluster {
 
     fn services(&self) -> Result<Arc<Services>, ClusterError> {
         let services = self.inner.services.lock();
-        let absence = || self.inner.absence.lock().clone();
-        services.clone().ok_or_else(|| {
-            absence().map_or(ClusterError::NotMember, |why| ClusterError::Absent { why })
-        })
+        if let Some(services) = &*services {
+            return Ok(services.clone());
+        }
+
+        match self.inner.absence.lock().clone() {
+            Some(why) => Err(ClusterError::Absent { why }),
+            None => Err(ClusterError::NotMember),
+        }
     }
 
     /// Fails without a membership.
@@ -405,6 +428,7 @@ impl Cluster {
     pub async fn init_with(&self, timing: Timing) -> Result<ClusterStatus, ClusterError> {
         let guard = self.inner.beginning.clone().lock_owned().await;
         self.check_not_member()?;
+
         self.pin_foreign_copies(None).await?;
         self.raise_privacy(Privacy::Topics)?;
         let file = service::found(&self.inner.parts, timing).await?;
@@ -415,7 +439,8 @@ impl Cluster {
     /// Joins the cluster of `token` through any of `addrs` (with or without `/p2p/…`); returns when
     /// admitted, or after 10 s. Without an address, masters are searched in the DHT.
     ///
-    /// # Errors [`ClusterError::Token`] when the token is expired, for another cluster or for a
+    /// # Errors
+    /// [`ClusterError::Token`] when the token is expired, for another cluster or for a
     /// lesser role, [`ClusterError::Clock`] when this node's wrong clock misjudges the token's
     /// expiry, [`ClusterError::Refused`] when the members refuse this node,
     /// [`ClusterError::JoinFailed`] when none can be reached.
@@ -427,19 +452,23 @@ impl Cluster {
     ) -> Result<(), ClusterError> {
         let guard = self.inner.beginning.clone().lock_owned().await;
         self.check_not_member()?;
+
         let Dependencies {
             repo, net, clock, ..
         } = &self.inner.parts;
-        let addrs = match addrs.is_empty() {
-            true => discovery::find(net, &token.cluster, SEARCH_TIMEOUT).await,
-            false => addrs,
+        let addrs = if addrs.is_empty() {
+            discovery::find(net, &token.cluster, SEARCH_TIMEOUT).await
+        } else {
+            addrs
         };
         if addrs.is_empty() {
-            let reason = "no master of the cluster was found by mDNS or the DHT; name a member's address with --join";
+            let reason = "no master of the cluster was found by mDNS or the DHT; pass a member's \
+                address with `--join`";
             return Err(ClusterError::JoinFailed {
                 reason: reason.into(),
             });
         }
+
         let request = rpc::JoinRequest {
             role,
             storage_id: repo.storage_id(),
@@ -447,21 +476,25 @@ impl Cluster {
             addrs: net.peers().announce_addrs(),
         };
         let joined = join::join(net, clock, addrs, token, request).await?;
+
         self.reset_topics(Some(token.cluster))?;
         if joined.is_private {
             self.raise_privacy(Privacy::Private)?;
         }
         self.pin_foreign_copies(Some(token.cluster)).await?;
+
         if role == Role::Master {
             raft::discard_ended(repo).await?;
         }
         if let Some(key) = &joined.key {
             member_file::save_key(repo.dir(), key)?;
         }
+
         let mut file = MemberFile::new(joined.admission.certificate, joined.admission.masters);
         file.is_new = file.node.is_some();
         file.timing = joined.admission.timing;
         member_file::save(repo.dir(), &file)?;
+
         self.begin_detached(file, guard).await?;
         if let Ok(services) = self.services() {
             services.roster.until_listed().await;
@@ -503,34 +536,35 @@ impl Cluster {
     /// Checks the cluster's files in the repo at `dir`; returns each damaged file with the reason.
     /// Blocks the thread.
     pub fn check_files(dir: &Path, storage_id: [u8; 16]) -> Vec<(String, String)> {
-        let mut out = Vec::new();
+        let mut damaged = Vec::new();
         match member_file::load(dir) {
             Ok(Some(file)) if file.role == Role::Master => {
                 match member_file::load_key(dir) {
                     Ok(Some(key)) if key.id() == file.cluster => {}
-                    Ok(_) => out.push((
+                    Ok(_) => damaged.push((
                         "cluster/key".into(),
-                        "it is not the key of this cluster".into(),
+                        "the key is missing or belongs to another cluster".into(),
                     )),
-                    Err(error) => out.push(("cluster/key".into(), error.to_string())),
+                    Err(error) => damaged.push(("cluster/key".into(), error.to_string())),
                 }
                 if let Some(node) = file.node
                     && dir.join("raft/cluster").is_dir()
                     && let Err(error) = raft::check_identity(&dir.join("raft"), node, storage_id)
                 {
-                    out.push(("raft/identity".into(), error.to_string()));
+                    damaged.push(("raft/identity".into(), error.to_string()));
                 }
             }
             Ok(_) => {}
-            Err(error) => out.push(("cluster/member.cbor".into(), error.to_string())),
+            Err(error) => damaged.push(("cluster/member.cbor".into(), error.to_string())),
         }
+
         let snapshot = dir.join("raft/snapshots/current.snapshot");
         if snapshot.exists()
             && let Err(error) = raft::check_snapshot(&snapshot)
         {
-            out.push(("raft/snapshots/current.snapshot".into(), error.to_string()));
+            damaged.push(("raft/snapshots/current.snapshot".into(), error.to_string()));
         }
-        out
+        damaged
     }
 
     /// Watches this node's role.
@@ -553,8 +587,3 @@ impl Cluster {
             .map(|side| side.raft.clone())
     }
 }
-
-const HOW_TO_REJOIN: &str =
-    "run `ipfs-kit cluster token create` on a master, and here `daemon --join ADDR --token T`";
-/// The time limit of a search for masters by a joining node.
-const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);

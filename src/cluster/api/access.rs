@@ -8,12 +8,12 @@ impl Cluster {
         self.link().map(ApiTokens)
     }
 
-    /// For a node without a running membership: fails if it has one all the same, as between two
-    /// roles.
+    /// For a node without a running membership: fails if it has one on disk, as it does during a
+    /// role switch.
     pub(crate) fn check_not_between_roles(&self) -> Result<(), ClusterError> {
         match Cluster::role_on_disk(self.inner.parts.repo.dir()) {
             Ok(Some(_)) => Err(ClusterError::Busy {
-                what: "a member that starts or switches its role",
+                what: "this member is starting or switching its role",
             }),
             _ => Ok(()),
         }

@@ -8,7 +8,7 @@ use std::{path::Path, sync::Arc, time::Duration};
 use data_encoding::HEXLOWER;
 
 use super::founding::Enrolment;
-use crate::base::{Kind, Role};
+use crate::base::{Kind, NodeId, Role};
 use crate::cluster::link::{Link, REQUEST_TIMEOUT, RpcRequest, member_messages::MembersRequest};
 use crate::cluster::local::{
     member_file::{self, NextRole},
@@ -23,12 +23,14 @@ use crate::cluster::state::admission::Tokens;
 use crate::cluster::{Cluster, ClusterError, Token};
 use crate::store::pins::OwnerKind;
 
-/// Exists while this worker has drained itself. An operator's drain is never reverted.
+/// This file exists while the worker is drained at its own request. An operator's drain is never
+/// reverted.
 const DRAIN_MARKER: &str = "cluster/drained";
-/// A token must outlast the switch, in milliseconds.
-const TOKEN_LEFT_MS: u64 = 60_000;
+/// How long a token must remain valid to outlast the switch, in milliseconds.
+const MIN_TOKEN_TTL_MS: u64 = 60_000;
 
-/// What a worker needs, in bytes, and for how long the node is observed.
+/// The memory and disk space that a worker needs, in bytes, and the window over which they are
+/// sampled.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AutoRole {
     pub memory: u64,
@@ -37,21 +39,26 @@ pub(crate) struct AutoRole {
 }
 
 impl AutoRole {
+    /// The node's scarcer resource as a fraction of what a worker needs; 1.0 is just enough.
+    ///
     /// The node's own blocks and tasks do not count against it: being a worker must not be the
     /// reason to step down.
-    fn share(&self, repo: &Path, stored: u64, storage_max: Option<u64>, tasks: u32) -> f64 {
-        let has = resources::measure(
-            repo.ancestors()
-                .find(|dir| dir.exists())
-                .unwrap_or(Path::new(".")),
-            tasks,
-        );
+    fn resource_ratio(
+        &self,
+        repo: &Path,
+        stored: u64,
+        storage_max: Option<u64>,
+        tasks: u32,
+    ) -> f64 {
+        let existing_dir = repo.ancestors().find(|dir| dir.exists());
+        let measured = resources::measure(existing_dir.unwrap_or(Path::new(".")), tasks);
+
         let memory = if tasks > 0 {
-            has.memory_total
+            measured.memory_total
         } else {
-            has.memory_free
+            measured.memory_free
         };
-        let disk = has
+        let disk = measured
             .disk_free
             .saturating_add(stored)
             .min(storage_max.unwrap_or(u64::MAX));
@@ -60,7 +67,7 @@ impl AutoRole {
 
     /// The role in which a new node joins.
     pub fn first_role(&self, repo: &Path, storage_max: Option<u64>) -> Role {
-        if self.share(repo, 0, storage_max, 0) >= 1.0 {
+        if self.resource_ratio(repo, 0, storage_max, 0) >= 1.0 {
             Role::Worker
         } else {
             Role::Leecher
@@ -68,14 +75,15 @@ impl AutoRole {
     }
 }
 
-/// What admits a node to its next role.
+/// The source of the join token for a node's next role.
 pub(crate) enum Credential {
     Secret(Enrolment),
     Token(Box<dyn Fn() -> Option<Token> + Send + Sync>),
 }
 
 impl Credential {
-    /// The token must admit a worker in both directions, or the node could not come back.
+    /// Obtains and checks a token for `role`. It must admit a worker even when the node steps down,
+    /// or the node could not come back.
     async fn admit(&self, link: &Link, role: Role) -> Result<NextRole, ClusterError> {
         let token = match self {
             Credential::Secret(enrolment) => enrolment.token(Role::Worker).await,
@@ -84,15 +92,14 @@ impl Credential {
         let token = token.ok_or_else(|| {
             refused(
                 Kind::Denied,
-                "no master admits it as a worker by a secret or token",
+                "it has no secret or token that a master accepts for a worker",
             )
         })?;
-        token.check(Role::Worker, link.clock.now_ms() + TOKEN_LEFT_MS)?;
-        if link
-            .row::<Tokens>(&HEXLOWER.encode(&token.id), REQUEST_TIMEOUT)
-            .await?
-            .is_some_and(|row| row.revoked)
-        {
+        token.check(Role::Worker, link.clock.now_ms() + MIN_TOKEN_TTL_MS)?;
+
+        let id = HEXLOWER.encode(&token.id);
+        let record = link.row::<Tokens>(&id, REQUEST_TIMEOUT).await?;
+        if record.is_some_and(|record| record.revoked) {
             return Err(refused(Kind::Denied, "its join token was revoked"));
         }
         manage::checked(link, role, token)
@@ -100,7 +107,7 @@ impl Credential {
 }
 
 impl Cluster {
-    /// Follows this node's resources until it stops. A master stays one.
+    /// Adjusts this node's role to its resources until it stops. A master stays a master.
     pub(crate) async fn follow_resources(
         self,
         needs: AutoRole,
@@ -111,37 +118,38 @@ impl Cluster {
         let mut logged = None;
         loop {
             tokio::time::sleep(needs.window / SAMPLES as u32).await;
-            let Some(link) = self
-                .link()
-                .ok()
-                .filter(|link| link.role != Role::Master && link.next_role().is_none())
-            else {
+            let Ok(link) = self.link() else { continue };
+            if link.role == Role::Master || link.next_role().is_some() {
                 continue;
-            };
+            }
+
             let dir = link.repo.dir();
             let stored = link.repo.blocks().stat().disk_bytes;
-            let begin =
-                || RolePolicy::new(link.role == Role::Worker && !dir.join(DRAIN_MARKER).exists());
-            let works = policy.get_or_insert_with(begin).sample(needs.share(
-                dir,
-                stored,
-                storage_max(),
-                link.metrics.attempts(),
-            ));
-            let role = if works { Role::Worker } else { Role::Leecher };
-            let obstacle = Box::pin(self.approach(&link, role, &credential))
+            let policy = policy.get_or_insert_with(|| {
+                RolePolicy::new(link.role == Role::Worker && !dir.join(DRAIN_MARKER).exists())
+            });
+            let ratio = needs.resource_ratio(dir, stored, storage_max(), link.metrics.attempts());
+            let role = if policy.sample(ratio) {
+                Role::Worker
+            } else {
+                Role::Leecher
+            };
+
+            let obstacle = Box::pin(self.step_towards(&link, role, &credential))
                 .await
                 .err()
                 .map(|e| e.to_string());
-            if let Some(why) = obstacle.as_ref().filter(|_| obstacle != logged) {
-                tracing::warn!("by its resources this node should be a {role}, but {why}");
+            if obstacle != logged
+                && let Some(reason) = &obstacle
+            {
+                tracing::warn!("given its resources this node should be a {role}, but {reason}");
             }
             logged = obstacle;
         }
     }
 
     /// Takes the next step towards `role`.
-    async fn approach(
+    async fn step_towards(
         &self,
         link: &Arc<Link>,
         role: Role,
@@ -150,6 +158,7 @@ impl Cluster {
         if link.role == role {
             return undrain(link).await;
         }
+
         if let Some(node) = link.node {
             let marker = link.repo.dir().join(DRAIN_MARKER);
             let has_copies = !self
@@ -157,45 +166,54 @@ impl Cluster {
                 .kept(OwnerKind::ClusterCopy.prefix().into())
                 .await
                 .is_empty();
-            let draining = MemberState::Draining.to_string();
-            if !self
-                .status()
-                .await?
-                .members
-                .iter()
-                .any(|member| member.node == node && member.state == draining)
-            {
+            if !self.is_draining(node).await? {
+                // Draining is pointless if the switch would be refused afterwards.
                 credential.admit(link, role).await?;
-                member_file::write(&marker, b"")?;
-                let drained = link
-                    .call_leader(
-                        RpcRequest::Members(MembersRequest::Drain { has_copies }),
-                        REQUEST_TIMEOUT,
-                    )
-                    .await;
-                if matches!(
-                    drained,
-                    Err(ClusterError::Refused {
-                        kind: Kind::Conflict,
-                        ..
-                    })
-                ) {
-                    let _ = std::fs::remove_file(marker);
-                }
-                return drained
-                    .map(|_| tracing::info!("this worker lacks resources, and drains itself"));
+                return drain(link, has_copies).await;
             }
+
             if !marker.exists() || has_copies || link.metrics.attempts() > 0 {
                 return Ok(());
             }
             manage::check_copies_elsewhere(link, node).await?;
         }
+
         let next = credential.admit(link, role).await?;
-        tracing::info!(%role, "this node switches its role by its resources");
+        tracing::info!(%role, "switching this node's role to match its resources");
         link.switch_role(next).await
+    }
+
+    async fn is_draining(&self, node: NodeId) -> Result<bool, ClusterError> {
+        // The released status type has the state as text.
+        let draining = MemberState::Draining.to_string();
+        let members = self.status().await?.members;
+        Ok(members
+            .iter()
+            .any(|member| member.node == node && member.state == draining))
     }
 }
 
+/// Asks the leader to drain this worker, and records that the drain is the worker's own.
+async fn drain(link: &Link, has_copies: bool) -> Result<(), ClusterError> {
+    let marker = link.repo.dir().join(DRAIN_MARKER);
+    member_file::write(&marker, b"")?;
+
+    let request = RpcRequest::Members(MembersRequest::Drain { has_copies });
+    let response = link.call_leader(request, REQUEST_TIMEOUT).await;
+    if let Err(ClusterError::Refused {
+        kind: Kind::Conflict,
+        ..
+    }) = &response
+    {
+        let _ = std::fs::remove_file(marker);
+    }
+    response?;
+
+    tracing::info!("this worker lacks resources; draining it");
+    Ok(())
+}
+
+/// Reverts a [`drain`], if there was one.
 async fn undrain(link: &Link) -> Result<(), ClusterError> {
     let marker = link.repo.dir().join(DRAIN_MARKER);
     if marker.exists() {

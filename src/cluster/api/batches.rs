@@ -32,13 +32,13 @@ pub(crate) struct BatchOptions {
     pub via: Via,
     /// As for [`Cluster::submit`].
     pub timeout: Duration,
-    /// How long to wait for their ends, 20 s at most. It makes them transient.
+    /// How long to wait for the tasks to end, 20 s at most. Setting it makes them transient.
     pub wait: Option<Duration>,
     /// Whether receipts are needed even where a master could answer with records, which is faster.
     pub needs_receipts: bool,
 }
 
-/// What is known about an accepted task.
+/// The result of an accepted submission: its receipts, or the task's record.
 pub(crate) enum Accepted {
     Receipts {
         accepted: Box<Receipt>,
@@ -93,6 +93,7 @@ impl Cluster {
             } else {
                 spec
             };
+
             let task = spec.id();
             let verdict = check(author, &spec);
             if verdict.is_ok() {
@@ -115,6 +116,7 @@ impl Cluster {
         Ok(join_all(following).await)
     }
 
+    /// Waits for a queued task to be accepted, and for its end if the options say so.
     async fn follow_task(
         &self,
         author: &Arc<Submitter>,
@@ -137,7 +139,7 @@ impl Cluster {
             }
         });
 
-        // The task is accepted, whatever keeps its outcome from arriving in time.
+        // The task is accepted even if its outcome does not arrive in time.
         let outcome = match wait {
             Some(wait) => self
                 .wait_outcome(task, Duration::from_millis(wait_ms(wait).into()))
@@ -152,7 +154,8 @@ impl Cluster {
     }
 }
 
-/// The masters check the same, but publish only a few refusals a second.
+/// Validates a spec before it is sent. The masters do so too, but publish only a few refusals a
+/// second.
 fn check(author: &Submitter, spec: &TaskSpec) -> Result<(), ClusterError> {
     spec.check_shape()?;
     check_author(author.link.role, &spec.kind).map_err(|why| refused(Kind::Denied, why))
@@ -176,10 +179,11 @@ fn enqueue(
             .collect();
     }
 
-    let wait_ms = options
-        .wait
-        .filter(|_| !options.needs_receipts)
-        .map(wait_ms);
+    let wait_ms = if options.needs_receipts {
+        None
+    } else {
+        options.wait.map(wait_ms)
+    };
     let calls = specs
         .into_iter()
         .map(|(task, spec)| Call {
@@ -188,6 +192,7 @@ fn enqueue(
             wait_ms,
         })
         .collect();
+
     let queued = if wait_ms.is_some() {
         Queued::ForRecord
     } else {

@@ -25,21 +25,21 @@ pub(crate) use crate::cluster::state::catalog::*;
 /// The time that a holder gets to walk a DAG.
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Splits items into parts that fit into a log entry.
-fn parts<T: serde::Serialize>(items: Vec<T>) -> Vec<Vec<T>> {
-    let mut parts = Vec::<Vec<T>>::new();
+/// Splits items into chunks that fit into a log entry.
+fn log_chunks<T: serde::Serialize>(items: Vec<T>) -> Vec<Vec<T>> {
+    let mut chunks = Vec::<Vec<T>>::new();
     let mut bytes = 0;
     for item in items {
         bytes += cbor::to_vec(&item).len();
-        match parts.last_mut() {
-            Some(part) if bytes <= MAX_ENTRY_BYTES / 2 => part.push(item),
+        match chunks.last_mut() {
+            Some(chunk) if bytes <= MAX_ENTRY_BYTES / 2 => chunk.push(item),
             _ => {
-                parts.push(vec![item]);
+                chunks.push(vec![item]);
                 bytes = 0;
             }
         }
     }
-    parts
+    chunks
 }
 
 impl Cluster {
@@ -52,16 +52,14 @@ impl Cluster {
     ) -> Result<(), ClusterError> {
         let owner = &owner.to_string();
         let expires_ms = expires_in.map(|span| self.time_in(span));
-        self.put_entries(
-            cids.into_iter()
-                .map(|cid| Entry {
-                    expires_ms,
-                    ..Entry::new(owner, cid)
-                })
-                .collect(),
-            None,
-        )
-        .await
+        let entries = cids
+            .into_iter()
+            .map(|cid| Entry {
+                expires_ms,
+                ..Entry::new(owner, cid)
+            })
+            .collect();
+        self.put_entries(entries, None).await
     }
 
     /// Removes an owner's entries of these CIDs, or all its entries.
@@ -71,11 +69,8 @@ impl Cluster {
         cids: Option<Vec<Cid>>,
     ) -> Result<(), ClusterError> {
         let owner = &*owner.to_string();
-        // The keys of the others are not their CIDs.
-        if let Some(cids) = cids
-            .as_ref()
-            .filter(|_| owner != FOLLOWED && !owner.starts_with(REQUESTS))
-        {
+        let is_keyed_by_cid = !matches!(Owner::parse(owner), Owner::Followed | Owner::Requests(_));
+        if is_keyed_by_cid && let Some(cids) = &cids {
             return self
                 .remove_entries(cids.iter().map(|cid| EntryId::new(owner, cid)).collect())
                 .await;
@@ -93,10 +88,11 @@ impl Cluster {
         let is_removed = |entry: &Entry| {
             entry.id.owner == owner && cids.as_ref().is_none_or(|cids| cids.contains(&entry.cid))
         };
+
         loop {
             let PinList { pins, next } = self.list_pins(query.clone()).await?;
 
-            // With the holds that they replace, which would come back otherwise.
+            // Also remove the holds that these entries replace, which would otherwise come back.
             let holds = pins
                 .iter()
                 .filter(|pin| is_removed(&pin.entry))
@@ -118,7 +114,7 @@ impl Cluster {
         cids: Vec<Cid>,
         name: &str,
     ) -> Result<(), ClusterError> {
-        for cids in parts(cids) {
+        for cids in log_chunks(cids) {
             self.change_catalog(Change::Unpin {
                 owner: owner.to_string(),
                 cids,
@@ -130,7 +126,7 @@ impl Cluster {
     }
 
     async fn remove_entries(&self, ids: Vec<EntryId>) -> Result<(), ClusterError> {
-        for ids in parts(ids) {
+        for ids in log_chunks(ids) {
             self.change_catalog(Change::Remove(ids)).await?;
         }
         Ok(())
@@ -146,22 +142,24 @@ impl Cluster {
             .iter()
             .try_for_each(Entry::check)
             .map_err(|why| refused(Kind::Invalid, why))?;
-        for entries in parts(entries) {
+
+        for entries in log_chunks(entries) {
             self.change_catalog(Change::Put { entries, pool }).await?;
         }
         Ok(())
     }
 
+    /// Commits one change to the catalog through the leader.
     pub(crate) async fn change_catalog(&self, change: Change) -> Result<(), ClusterError> {
-        // The log keeps a limited number of ids, and this change names the state that it applies
-        // to.
+        // The log keeps a limited number of request ids for deduplication. `Settle` needs none,
+        // because it names the state that it applies to.
         let id = if matches!(change, Change::Settle { .. }) {
             NO_ID
         } else {
             random::bytes()
         };
 
-        let roots = super::space::given_roots(&change);
+        let roots = super::space::uploaded_roots(&change);
         let pool = match &change {
             Change::Put { pool, .. } => *pool,
             _ => None,
@@ -171,7 +169,7 @@ impl Cluster {
                 .await
                 .map(drop)
         };
-        self.giving(&roots, pool.unwrap_or_default(), Box::pin(proposal))
+        self.pin_with_upload_holds(&roots, pool.unwrap_or_default(), Box::pin(proposal))
             .await
     }
 
@@ -199,18 +197,18 @@ impl Cluster {
         }
     }
 
-    /// As [`Cluster::pin_status`], which is all that a leader of an earlier release knows.
+    /// A pin's status with its holds, zones and addresses. A leader of an earlier release reports
+    /// only the status.
     pub(crate) async fn pin_details(&self, cid: Cid) -> Result<Option<PinDetails>, ClusterError> {
         match self.ask_catalog(CatalogRequest::Details(cid)).await {
             Ok(CatalogResponse::Details(details)) => Ok(details),
             Ok(_) => Err(unexpected(self.link()?.peer)),
             Err(ClusterError::Outdated { .. }) => {
-                let (zones, addrs, entries) = Default::default();
                 Ok(self.pin_status(cid).await?.map(|status| PinDetails {
                     status,
-                    zones,
-                    addrs,
-                    entries,
+                    zones: Default::default(),
+                    addrs: Default::default(),
+                    entries: Default::default(),
                     has_tiers: false,
                     parts: None,
                 }))
@@ -219,23 +217,25 @@ impl Cluster {
         }
     }
 
-    /// How far the copies of a pending entry are; on masters. The holders of a request also learn
-    /// its origins.
+    /// The replication progress of a pending entry; on masters only. Also passes the origins of a
+    /// pin request to its holders.
     pub(crate) async fn progress(&self, entry: &Entry) -> Result<Progress, ClusterError> {
         let Some(status) = self.pin_status(entry.cid).await? else {
             return Ok(Progress::default());
         };
+
         let is_complete = if entry.is_replacement() {
             status.can_replace()
         } else {
             status.complete() >= status.min as usize
         };
-        // A failed holder does not fail a request that others have.
+        // One holder's failure counts only while no holder has a complete replica.
         let failed = status
             .replicas
             .iter()
-            .find(|copy| copy.state == "failed" && status.complete() == 0);
+            .find(|copy| copy.is_failed() && status.complete() == 0);
         let error = failed.and_then(|copy| copy.reason.clone());
+
         let Some(request) = &entry.request else {
             return Ok(Progress {
                 is_complete,
@@ -245,14 +245,14 @@ impl Cluster {
         };
 
         if let Some(size) = self.spread_size(entry.cid).await? {
-            let waiting = size
-                .waiting
-                .into_iter()
-                .filter(|_| !request.origins.is_empty());
-            join_all(
-                waiting.map(|(holder, part)| self.measure(holder, part, request.origins.clone())),
-            )
-            .await;
+            if !request.origins.is_empty() {
+                let calls = size
+                    .waiting
+                    .into_iter()
+                    .map(|(holder, part)| self.measure(holder, part, request.origins.clone()));
+                join_all(calls).await;
+            }
+
             let is_complete = is_complete && size.bytes.is_some();
             return Ok(Progress {
                 is_complete,
@@ -261,12 +261,12 @@ impl Cluster {
             });
         }
 
-        let mut asked = status.replicas;
-        asked.retain(|copy| {
+        let mut holders = status.replicas;
+        holders.retain(|copy| {
             if is_complete {
-                copy.state == "pinned"
+                copy.is_pinned()
             } else {
-                copy.state != "away"
+                !copy.is_away()
             }
         });
         let origins = if is_complete {
@@ -274,8 +274,9 @@ impl Cluster {
         } else {
             request.origins.clone()
         };
+
         let sizes = join_all(
-            asked
+            holders
                 .into_iter()
                 .map(|copy| self.measure(copy.peer, entry.cid, origins.clone())),
         )
@@ -288,14 +289,17 @@ impl Cluster {
         })
     }
 
-    /// A holder of an earlier release cannot measure, and counts as 0.
+    /// Asks a holder for the size of a DAG, in bytes. A holder of an earlier release cannot
+    /// measure, and counts as 0.
     async fn measure(&self, holder: PeerId, cid: Cid, origins: Vec<Multiaddr>) -> Option<u64> {
         let link = self.link().ok()?;
         let request = RpcRequest::Catalog(Box::new(CatalogRequest::Measure { cid, origins }));
-        let response = match holder == link.peer {
-            true => link.call_any_master(request, MEASURE_TIMEOUT).await,
-            false => link.call_member(holder, request, MEASURE_TIMEOUT).await,
+        let response = if holder == link.peer {
+            link.call_any_master(request, MEASURE_TIMEOUT).await
+        } else {
+            link.call_member(holder, request, MEASURE_TIMEOUT).await
         };
+
         match response {
             Ok(RpcResponse::Catalog(response)) => match *response {
                 CatalogResponse::Measure(bytes) => Some(bytes),

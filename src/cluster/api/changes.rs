@@ -1,5 +1,5 @@
-//! What the layers above need to report the cluster's events: the changes that a master applies,
-//! and who may hear them.
+//! The source of the cluster's events for the layers above: the changes that a master applies, and
+//! the check of who may subscribe to them.
 
 use futures::{Stream, StreamExt, future};
 use tokio_stream::wrappers::{BroadcastStream, errors::BroadcastStreamRecvError::Lagged};
@@ -34,6 +34,7 @@ pub(crate) enum Change {
     Missed,
 }
 
+/// Translates a log event; `None` if it is of no interest to users.
 fn change(applied: &State, event: Event) -> Option<Change> {
     let task = |id, state, node: Option<NodeId>| {
         let worker = node
@@ -46,6 +47,7 @@ fn change(applied: &State, event: Event) -> Option<Change> {
             record: applied.task(&id).ok().flatten().map(Box::new),
         })
     };
+
     match event {
         Event::MemberChanged { .. } | Event::MemberRemoved { .. } => Some(Change::Members),
         Event::TaskSubmitted { id } => task(id, TaskState::Pending, None),
@@ -74,12 +76,21 @@ fn job(applied: &State, id: &str, revision: u64) -> Option<Change> {
     })
 }
 
-/// Neither the result of a task nor the end of a move between pools is a change to users.
+/// The change of a user's pin. Neither the result of a task nor the end of a move between pools is
+/// one.
 fn pin(applied: &State, id: PinId, cid: Cid) -> Option<Change> {
-    let is_of_a_user = |id: &PinId| Group::of(id).pool.pin_id(&cid) == *id;
-    let ids = is_of_a_user(&id).then(|| applied.pin_ids_of(&cid))?.ok()?;
+    let is_user_pin = |id: &PinId| Group::of(id).pool.pin_id(&cid) == *id;
+    if !is_user_pin(&id) {
+        return None;
+    }
+
+    let ids = applied.pin_ids_of(&cid).ok()?;
     let pinned = ids.contains(&id);
-    (pinned || !ids.iter().any(is_of_a_user)).then_some(Change::Pin { cid, pinned })
+    let has_moved = !pinned && ids.iter().any(is_user_pin);
+    if has_moved {
+        return None;
+    }
+    Some(Change::Pin { cid, pinned })
 }
 
 impl Cluster {
@@ -114,6 +125,7 @@ impl Cluster {
         let Ok(link) = self.link() else {
             return Vec::new();
         };
+
         let mut peers = Vec::from_iter(link.masters().iter().map(|master| master.peer));
         let leader = link.leader();
         peers.sort_by_key(|peer| Some(*peer) != leader);

@@ -2,13 +2,15 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::base::{HasKind, Kind, PeerId, backoff::Backoff, random};
+use crate::base::{HasKind, Kind, PeerId, backoff::Backoff, retry::Retry};
 use crate::cluster::link::{Link, REQUEST_TIMEOUT, RpcRequest, member_messages::MembersRequest};
 use crate::cluster::membership::facts::{self, REPEAT_MS};
 use crate::cluster::state::facts::Facts;
 use crate::cluster::{Cluster, ClusterError};
 
-const RETRY: Backoff = Backoff {
+/// Starts short, so that a new member is listed by name at once, and grows long, because the call
+/// may keep failing until the masters are upgraded.
+const PUBLISH_BACKOFF: Backoff = Backoff {
     base: Duration::from_millis(50),
     max: Duration::from_secs(15),
 };
@@ -35,7 +37,7 @@ impl Cluster {
             });
     }
 
-    /// The facts of the members; none if no master can tell them.
+    /// The members' names and labels; empty if no master answers.
     pub(crate) async fn member_facts(&self) -> BTreeMap<PeerId, Facts> {
         let Ok(link) = self.link() else {
             return BTreeMap::new();
@@ -50,15 +52,16 @@ impl Cluster {
 }
 
 async fn publish(link: &Link, facts: &Facts) {
-    for failures in 1..u32::MAX {
+    let mut retry = Retry::new(PUBLISH_BACKOFF);
+    loop {
         let request = RpcRequest::Members(MembersRequest::Describe(Box::new(facts.clone())));
         match link.call_leader(request, REQUEST_TIMEOUT).await {
             Ok(_) => return,
             Err(error @ ClusterError::Refused { .. }) if error.kind() == Kind::Invalid => {
-                return tracing::warn!(%error, "the cluster does not record this member's name");
+                return tracing::warn!(%error, "the cluster refused to record this member's name");
             }
-            Err(error) => tracing::debug!(%error, "this member's name is not recorded yet"),
+            Err(error) => tracing::debug!(%error, "failed to record this member's name, retrying"),
         }
-        tokio::time::sleep(RETRY.wait(failures, random::fraction())).await;
+        retry.wait().await;
     }
 }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use crate::base::{HasKind, Kind, Role, random, time};
+use crate::base::{Kind, Role, random, retry, time};
 use crate::cluster::founding::{Founding, FoundingOptions, Stage, ballot::Decision};
 use crate::cluster::link::REQUEST_TIMEOUT;
 use crate::cluster::local::member_file;
@@ -15,13 +15,17 @@ use crate::cluster::model::refused;
 use crate::cluster::state::{FEATURE_LEVEL, facts::MemberFacts};
 use crate::cluster::{BoxFuture, Cluster, ClusterError, Token};
 
-/// The pause between rounds grows from the first to the second while nothing changes.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(30), Duration::from_secs(2));
-/// An obstacle is logged when it has lasted for the first time, and again after each second one.
-const REMINDER: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// The interval between rounds after a change. Founding takes several rounds of votes, so it is
+/// short; it grows with the time for which nothing changes.
+const MIN_ROUND_INTERVAL: Duration = Duration::from_millis(30);
+const MAX_ROUND_INTERVAL: Duration = Duration::from_secs(2);
+/// How long an obstacle lasts before it is first logged.
+const WARNING_DELAY: Duration = Duration::from_secs(1);
+/// The interval between further warnings about the same obstacle.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// Time limit for a new cluster to reach this build's feature level.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How often a member tells another cluster at its join addresses of itself.
+/// How often a member reports itself to another cluster that it finds at its join addresses.
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A node with static settings for its cluster.
@@ -32,7 +36,8 @@ pub(crate) struct Enrolment {
 }
 
 impl Cluster {
-    /// Answers nodes that prove the secret from now on.
+    /// Prepares to join or found a cluster, and starts answering the nodes that prove the shared
+    /// secret.
     pub(crate) fn enrolment(&self, options: FoundingOptions) -> Result<Enrolment, ClusterError> {
         let parts = &self.inner.parts;
         let cluster = self.clone();
@@ -44,6 +49,7 @@ impl Cluster {
             parts.net.clone(),
             parts.repo.dir(),
         )?);
+
         if founding.options.secret_file.is_some() {
             parts.tasks.spawn(
                 "founding server",
@@ -54,6 +60,7 @@ impl Cluster {
                 self.clone().report_stranding(founding.clone()),
             );
         }
+
         if self.membership().is_none() {
             self.explain_absence("it is still looking for its masters".into());
         }
@@ -75,10 +82,12 @@ impl Cluster {
     /// Refuses an operator's `cluster init` where the masters found the cluster by themselves.
     pub(crate) fn check_may_init(&self) -> Result<(), ClusterError> {
         self.check_not_member()?;
-        let why = "cluster.expect is set, so the masters found the cluster by themselves, and this would make a second \
-                   one; 'ipfs-kit cluster status' says what they wait for";
+
+        let reason = "`cluster.expect` is set, so the masters create the cluster automatically, \
+            and this would create a second one; run `ipfs-kit cluster status` to see \
+            what they are waiting for";
         if self.inner.founds_itself.load(Ordering::Relaxed) {
-            Err(refused(Kind::Conflict, why))
+            Err(refused(Kind::Conflict, reason))
         } else {
             Ok(())
         }
@@ -90,43 +99,54 @@ impl Enrolment {
     pub fn complete(&self) -> BoxFuture<'_, Result<(), ClusterError>> {
         Box::pin(async move {
             let mut dialled = Dialled::new();
-            let mut last = String::new();
+            let mut last_obstacle = String::new();
             let mut since = time::now();
-            let mut due = REMINDER.0;
+            let mut warn_after = WARNING_DELAY;
+
             while self.cluster.membership().is_none() {
                 let obstacle = match self.round(&mut dialled).await {
                     Ok(()) | Err(ClusterError::AlreadyMember { .. }) => continue,
-                    Err(e) if matches!(e.kind(), Kind::Offline | Kind::Timeout | Kind::Busy) => {
-                        e.to_string()
-                    }
+                    Err(error) if retry::is_transient(&error) => error.to_string(),
                     Err(error) => return Err(error),
                 };
-                if obstacle != last {
+
+                if obstacle != last_obstacle {
                     self.cluster.explain_absence(obstacle.clone());
-                    (last, since, due) = (obstacle, time::now(), REMINDER.0);
-                } else if since.elapsed() >= due {
+                    last_obstacle = obstacle;
+                    since = time::now();
+                    warn_after = WARNING_DELAY;
+                } else if since.elapsed() >= warn_after {
                     tracing::warn!("{obstacle}; trying again");
-                    due += REMINDER.1;
+                    warn_after += WARNING_INTERVAL;
                 }
-                let pause = (since.elapsed() / 4)
-                    .clamp(PAUSE.0, PAUSE.1)
+
+                let interval = (since.elapsed() / 4)
+                    .clamp(MIN_ROUND_INTERVAL, MAX_ROUND_INTERVAL)
                     .mul_f64(0.5 + random::fraction());
-                let _ = tokio::time::timeout(pause, self.founding.called.notified()).await;
+                let _ = tokio::time::timeout(interval, self.founding.called.notified()).await;
             }
+
             self.founding.save(Stage::Founded)
         })
     }
 
+    /// Surveys the join addresses once, then joins, votes or founds. A transient error names the
+    /// obstacle.
     async fn round(&self, dialled: &mut Dialled) -> Result<(), ClusterError> {
         let Enrolment { cluster, founding } = self;
         let next = member_file::load(cluster.inner.parts.repo.dir())?.and_then(|file| file.next);
-        // A restart has interrupted a switch of roles.
-        let role = next.map_or_else(|| founding.options.role(), |next| Ok(next.role))?;
+        let role = match next {
+            // A restart has interrupted a switch of roles.
+            Some(next) => next.role,
+            None => founding.options.role()?,
+        };
+
         let survey = founding.survey(role, dialled).await?;
         if let Some((master, token)) = &survey.master {
             founding.save(Stage::Founded)?;
             return cluster.join(vec![address_of(*master)], token, role).await;
         }
+
         let obstacle = match (
             founding.stage(),
             founding.options.expect.filter(|_| role == Role::Master),
@@ -138,7 +158,9 @@ impl Enrolment {
                     Decision::Vote(vote) if vote == view.own.vote => {}
                     Decision::Vote(vote) => {
                         founding.save(Stage::Voting(vote.clone()))?;
-                        vote.inspect(|vote| tracing::info!(founder = %vote.founder, "this master votes for a founder"));
+                        if let Some(vote) = vote {
+                            tracing::info!(founder = %vote.founder, "voting for a founder");
+                        }
                     }
                 }
                 view.obstacle()
@@ -148,32 +170,26 @@ impl Enrolment {
             }
             (_, None) => "no master of a cluster answers yet".into(),
         };
-        Err(refused(
-            Kind::Offline,
-            [obstacle]
-                .into_iter()
-                .chain(survey.errors)
-                .collect::<Vec<_>>()
-                .join("; "),
-        ))
+
+        let mut reasons = vec![obstacle];
+        reasons.extend(survey.errors);
+        Err(refused(Kind::Offline, reasons.join("; ")))
     }
 
     async fn found(&self) -> Result<(), ClusterError> {
         tracing::info!("this master founds the cluster");
-        // Another round could withdraw the ballot of a cluster that is on disk already.
-        let fatal = |error| {
-            refused(
-                Kind::Conflict,
-                format!("the founding continues at the next start: {error}"),
-            )
-        };
-        if let (Err(error), None) = (
-            self.cluster.init_with(self.founding.options.timing).await,
-            self.cluster.membership(),
-        ) {
-            return Err(fatal(error));
+        let result = self.cluster.init_with(self.founding.options.timing).await;
+        if let Err(error) = result
+            && self.cluster.membership().is_none()
+        {
+            // The error is permanent, because another round could withdraw the ballot of a cluster
+            // that is already on disk.
+            let message = format!("failed to create the cluster: {error}; restart to continue");
+            return Err(refused(Kind::Conflict, message));
         }
-        // Alone it takes a few syncs; each admission would interrupt it.
+
+        // Raising the feature level takes a lone master a few syncs; each admission would interrupt
+        // it.
         if let Some(raft) = self.cluster.raft() {
             let mut status = raft.watch();
             let raised = status.wait_for(|_| {
@@ -186,13 +202,15 @@ impl Enrolment {
         Ok(())
     }
 
-    /// Joins again if this node was removed while it was off. Ends when a leader has accepted it: a
-    /// later removal holds.
+    /// Joins again if this node was removed while it was offline. Returns once a leader has
+    /// accepted the node, so a later removal is not undone.
     pub async fn confirm(self) {
+        let mut retry = retry::Retry::new(retry::SERVICE);
         while !self.cluster.inner.has_left.load(Ordering::Relaxed) {
             if let Err(error) = self.complete().await {
-                return tracing::error!(%error, "this node cannot join its cluster again");
+                return tracing::error!(%error, "failed to rejoin the cluster");
             }
+
             if let Ok(link) = self.cluster.link() {
                 let own = link.peer.to_string();
                 tokio::select! {
@@ -200,7 +218,7 @@ impl Enrolment {
                     () = link.tasks.stopped() => {}
                 }
             }
-            tokio::time::sleep(PAUSE.1).await;
+            retry.wait().await;
         }
     }
 

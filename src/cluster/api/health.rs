@@ -26,6 +26,7 @@ impl Cluster {
             role: link.role,
             node: link.node,
         };
+
         match link
             .call_any_master(RpcRequest::Status, REQUEST_TIMEOUT)
             .await?
@@ -105,7 +106,7 @@ impl Cluster {
             .collect())
     }
 
-    /// Says so, with the remedy, if this member's join addresses lead to another cluster.
+    /// A warning with its remedy, if this member's join addresses lead to another cluster.
     pub(crate) fn stranding(&self) -> Option<String> {
         self.link().ok()?.stranding()
     }
@@ -114,7 +115,8 @@ impl Cluster {
     /// their repos.
     pub(crate) async fn problems_of(&self, status: &ClusterStatus) -> Vec<Alert> {
         let request = RpcRequest::Members(MembersRequest::Wiped);
-        if let (None, Ok(link)) = (status.leader, self.link())
+        if status.leader.is_none()
+            && let Ok(link) = self.link()
             && let Ok(RpcResponse::Members(wiped)) =
                 link.call_any_master(request, CALL_TIMEOUT).await
         {
@@ -124,6 +126,7 @@ impl Cluster {
                 .collect();
             return problems_with_wiped(&status.members, &names);
         }
+
         problems(status.leader.is_some(), &status.members)
     }
 
@@ -141,16 +144,17 @@ impl Cluster {
         )
     }
 
-    /// On a master, sets the metric of the alert `no-leader`. It has to ask: a follower knows its
-    /// last leader only.
+    /// On a master, sets the metric of the alert `no-leader`. This needs a status call, because a
+    /// follower only remembers its last leader.
     pub(crate) async fn measure_leader(&self) {
         let Some(link) = self.link().ok().filter(|link| link.master.is_some()) else {
             return;
         };
+
         let status = link.call_any_master(RpcRequest::Status, CALL_TIMEOUT).await;
-        link.metrics.no_leader(
-            !matches!(status, Ok(RpcResponse::Status(status)) if status.leader.is_some()),
-        );
+        let has_leader =
+            matches!(status, Ok(RpcResponse::Status(status)) if status.leader.is_some());
+        link.metrics.no_leader(!has_leader);
     }
 
     /// The alerts as they open and close, checked once a second; without a leader `no-leader` opens

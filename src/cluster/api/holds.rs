@@ -1,4 +1,4 @@
-//! Asks the cluster what keeps a root, and how much it keeps for each owner.
+//! Queries the cluster for the holds on a root, and for the storage that each owner uses.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,8 +17,9 @@ pub(crate) use crate::cluster::link::hold_messages::{
     ClusterHolds, ExpiringPin, RootUsage, StrongerPin,
 };
 
+/// The timeout of calls for which members walk DAGs.
 const WALK_TIMEOUT: Duration = Duration::from_millis(WAIT_MS as u64);
-/// The cluster's status does not wait longer for its notes.
+/// How long the cluster's status waits for its optional notes.
 const NOTES_TIMEOUT: Duration = Duration::from_secs(2);
 const IDS_PER_CALL: usize = 500;
 
@@ -31,7 +32,7 @@ impl Cluster {
         }
     }
 
-    /// A page of the held roots, and its end if more may follow.
+    /// A page of the held roots, and the cursor of the next page if there may be one.
     pub(crate) async fn usage(
         &self,
         after: Option<PinId>,
@@ -66,7 +67,7 @@ impl Cluster {
         Ok(lowered)
     }
 
-    /// Those of the pins at these ids that expire; none if the leader runs an earlier release.
+    /// The pins among `ids` that have an expiry; none if the leader runs an earlier release.
     pub(crate) async fn expiring_pins(
         &self,
         ids: &[EntryId],
@@ -86,7 +87,8 @@ impl Cluster {
         Ok(expiring)
     }
 
-    /// The buckets on which the copies of these holders depend, as far as they tell.
+    /// The buckets on which the replicas of these holders depend; holders that do not answer are
+    /// left out.
     pub(crate) async fn buckets_of_copies(
         &self,
         root: Cid,
@@ -101,7 +103,7 @@ impl Cluster {
         }
     }
 
-    /// The buckets to which several members archive; `None` if no leader tells at once.
+    /// The buckets to which several members archive; `None` if no leader answers promptly.
     pub(crate) async fn shared_buckets(&self) -> Option<BTreeMap<String, Vec<PeerId>>> {
         let link = self.link().ok()?;
         let call = link.call_leader(
@@ -112,6 +114,7 @@ impl Cluster {
         else {
             return None;
         };
+
         match *response {
             HoldsResponse::SharedBuckets(shared) => Some(shared),
             _ => None,
@@ -125,16 +128,11 @@ impl Cluster {
         name: &str,
         is_claimed: bool,
     ) -> Result<Option<PeerId>, ClusterError> {
-        match self
-            .ask_holds(
-                HoldsRequest::Account {
-                    name: name.into(),
-                    is_claimed,
-                },
-                REQUEST_TIMEOUT,
-            )
-            .await
-        {
+        let request = HoldsRequest::Account {
+            name: name.into(),
+            is_claimed,
+        };
+        match self.ask_holds(request, REQUEST_TIMEOUT).await {
             Ok(HoldsResponse::Account(other)) => Ok(other),
             Ok(_) => Err(unexpected(self.link()?.peer)),
             Err(ClusterError::Outdated { .. }) => Ok(None),

@@ -1,4 +1,5 @@
-//! What `crate::jobs` needs of the cluster: calls to the leader, and on the leader the log.
+//! The cluster's interface for `crate::jobs`: calls to the leader, and on the leader access to the
+//! log.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +9,10 @@ use std::{
 
 use tokio::sync::mpsc;
 
-use crate::base::{Cid, HasKind, Kind, PeerId, Role};
+use crate::base::{
+    Cid, HasKind, Kind, PeerId, Role,
+    retry::{self, Retry},
+};
 pub(crate) use crate::cluster::jobs::{JobCall, JobRow, JobRows};
 use crate::cluster::link::{
     REQUEST_TIMEOUT, RpcRequest, RpcResponse, pin_messages::PinStatus, unexpected,
@@ -26,20 +30,20 @@ use crate::cluster::{
     Certificate, Cluster, ClusterError, ClusterId, TaskId, TaskRecord, TaskSpec, TaskState,
 };
 
-const RETRY: Duration = Duration::from_millis(100);
 /// How often the term is compared, in case the leadership was lost and won again unseen.
-const CHECK_TERM: Duration = Duration::from_secs(1);
+const TERM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a new cluster may take to reach its feature level.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(8);
-/// The most spread nodes above a part whose owners are looked up.
-const MAX_NODES_ABOVE: usize = 256;
+const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The maximum number of a part's spread ancestors whose owners are looked up.
+const MAX_ANCESTORS: usize = 256;
 /// Records that are read at once.
-const PAGE: usize = 1_000;
+const PAGE_SIZE: usize = 1_000;
 /// Holds that one log entry changes.
 const HOLDS_PER_ENTRY: usize = 16;
 
-/// The log during one term of this node as the leader. The term is the fence: later, nothing is
-/// written.
+/// Access to the log during one term of this node as the leader. The term acts as a fence: after
+/// it, every write fails.
 pub(crate) struct JobLeader {
     services: Arc<Services>,
     tasks: Arc<TaskServer>,
@@ -47,7 +51,7 @@ pub(crate) struct JobLeader {
 }
 
 impl Cluster {
-    /// Calls the jobs on the leader, whose answer may take `wait_ms`.
+    /// Sends a request to the job service on the leader, which may wait up to `wait_ms` to answer.
     pub(crate) async fn call_jobs(
         &self,
         request: String,
@@ -64,20 +68,19 @@ impl Cluster {
         }
     }
 
-    /// On the leader: answers a verified member's call that has come another way.
+    /// On the leader: answers a verified member's job request that did not arrive by the cluster's
+    /// RPC.
     pub(crate) async fn answer_jobs(
         &self,
         from: &Certificate,
         request: String,
     ) -> Result<String, ClusterError> {
         let services = self.services()?;
-        services
-            .link
-            .master("answer calls about jobs")?
-            .raft
-            .read_barrier()
+        let raft = &services.link.master("answer calls about jobs")?.raft;
+        raft.read_barrier()
             .await
             .map_err(|e| refused(e.kind(), e.to_string()))?;
+
         services.jobs.answer(from, request).await
     }
 
@@ -88,10 +91,10 @@ impl Cluster {
         root: Cid,
     ) -> Result<Option<PinStatus>, ClusterError> {
         let mut status = None;
-        let mut open = vec![root];
+        let mut to_visit = vec![root];
         let mut seen = BTreeSet::new();
 
-        while let Some(cid) = open.pop() {
+        while let Some(cid) = to_visit.pop() {
             let Some(details) = self.pin_details(cid).await? else {
                 continue;
             };
@@ -103,8 +106,8 @@ impl Cluster {
 
             for hold in details.entries {
                 match Owner::parse(&hold.id.owner) {
-                    Owner::PartOf(above) if seen.len() < MAX_NODES_ABOVE && seen.insert(above) => {
-                        open.push(above)
+                    Owner::PartOf(parent) if seen.len() < MAX_ANCESTORS && seen.insert(parent) => {
+                        to_visit.push(parent)
                     }
                     Owner::PartOf(_) | Owner::Job(_) | Owner::Checkpoint { .. } => {}
                     _ => return Ok(status),
@@ -114,7 +117,7 @@ impl Cluster {
         Ok(None)
     }
 
-    /// `Some` while this node leads.
+    /// The handle for the current term, if this node is the leader.
     pub(crate) fn job_leader(&self) -> Option<JobLeader> {
         let services = self.services().ok()?;
         let tasks = services.master.as_ref()?.tasks.clone();
@@ -129,6 +132,7 @@ impl Cluster {
     /// Waits until this node leads and has applied all earlier entries.
     pub(crate) async fn lead_jobs(&self) -> Option<JobLeader> {
         let mut roles = self.watch_role();
+        let mut retry = Retry::new(retry::REQUEST);
         loop {
             roles
                 .wait_for(|role| *role == Some(Role::Master))
@@ -141,12 +145,13 @@ impl Cluster {
                     _ = roles.changed() => continue,
                 }
             }
+
             if let Some(leader) = self.job_leader()
                 && leader.tasks.raft.read_barrier().await.is_ok()
             {
                 return Some(leader);
             }
-            tokio::time::sleep(RETRY).await;
+            retry.wait().await;
         }
     }
 }
@@ -161,15 +166,15 @@ impl JobLeader {
     /// Returns at the end of the leadership.
     pub async fn ended(&self) {
         let mut leads = self.tasks.raft.watch_leads();
-        while self.leads()
-            && !matches!(
-                tokio::time::timeout(CHECK_TERM, leads.changed()).await,
-                Ok(Err(_))
-            )
-        {}
+        while self.leads() {
+            let changed = tokio::time::timeout(TERM_CHECK_INTERVAL, leads.changed()).await;
+            if let Ok(Err(_raft_stopped)) = changed {
+                return;
+            }
+        }
     }
 
-    /// The calls of members from now on.
+    /// Starts accepting the members' job requests.
     pub fn accept(&self) -> mpsc::Receiver<JobCall> {
         self.services.jobs.open()
     }
@@ -199,12 +204,13 @@ impl JobLeader {
             .map_err(storage)
     }
 
-    /// How long ended jobs are kept; `None` is for good.
+    /// How long ended jobs are kept; `None` is forever.
     pub fn retention_ms(&self) -> Result<Option<u64>, ClusterError> {
         settings::job_retention_ms(self.tasks.raft.state()).map_err(storage)
     }
 
-    /// What the jobs of a submitter that may not pin can keep; `None` is no limit.
+    /// How many bytes the jobs of a submitter without the right to pin may hold; `None` is no
+    /// limit.
     pub fn quota_bytes(&self) -> Result<Option<u64>, ClusterError> {
         settings::job_quota(self.tasks.raft.state()).map_err(storage)
     }
@@ -224,8 +230,8 @@ impl JobLeader {
             .collect()
     }
 
-    /// Unlike [`Cluster::release_pins`], this never reaches a later leader, which may need the
-    /// holds.
+    /// Removes holds. Unlike [`Cluster::release_pins`], this never reaches a later leader, which
+    /// may need them.
     pub async fn release(&self, holds: Vec<Entry>) -> Result<(), ClusterError> {
         for holds in holds.chunks(HOLDS_PER_ENTRY) {
             let ids = holds.iter().map(|hold| hold.id.clone()).collect();
@@ -259,24 +265,25 @@ impl JobLeader {
         Ok(())
     }
 
-    /// Fails while the cluster has no tables.
+    /// Fails while the cluster's feature level has no tables.
     pub async fn check_level(&self) -> Result<(), ClusterError> {
         self.require_level(ROWS_LEVEL, "the cluster can keep jobs")
             .await
     }
 
-    /// Waits a moment for a feature level; the error says `what` that allows.
-    pub async fn require_level(&self, level: u32, what: &str) -> Result<(), ClusterError> {
+    /// Waits briefly for a feature level. `capability` describes what the level allows, for the
+    /// error.
+    pub async fn require_level(&self, level: u32, capability: &str) -> Result<(), ClusterError> {
         let raft = &self.tasks.raft;
-        let began = crate::base::time::now();
+        let started = crate::base::time::now();
         while raft.state().level().map_err(storage)? < level {
-            if began.elapsed() > LEVEL_TIMEOUT {
+            if started.elapsed() > LEVEL_TIMEOUT {
                 return Err(refused(
                     Kind::Conflict,
-                    format!("{what} once all masters are upgraded"),
+                    format!("{capability} once all masters are upgraded"),
                 ));
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(LEVEL_POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -306,6 +313,7 @@ impl JobLeader {
                 reason: "the leader has changed".into(),
             });
         }
+
         let replies = Box::pin(self.tasks.propose(vec![Request::once(command)])).await;
         match replies
             .map_err(|error| refused(error.kind(), error.to_string()))?
@@ -338,9 +346,10 @@ impl JobLeader {
 
     /// The tasks that have not ended, those of earlier leaders too, by the IDs of their jobs.
     pub async fn unfinished_tasks(&self) -> Result<BTreeMap<String, Vec<TaskId>>, ClusterError> {
-        // Submissions that were given up may still be on their way into the log; this entry follows
-        // them.
+        // Abandoned submissions may still be on their way into the log; this empty entry is
+        // committed after them.
         self.write(Vec::new()).await?;
+
         let mut found = BTreeMap::<String, Vec<TaskId>>::new();
         for state in [TaskState::Pending, TaskState::Assigned] {
             let mut after = None;
@@ -349,10 +358,11 @@ impl JobLeader {
                     .tasks
                     .raft
                     .state()
-                    .tasks_in(state, after, PAGE)
+                    .tasks_in(state, after, PAGE_SIZE)
                     .map_err(storage)?;
                 let Some(last) = page.last() else { break };
                 after = Some((last.accepted_index, last.id));
+
                 for mut task in page {
                     if let Some(job) = task.spec.params.remove(IN_JOB) {
                         found.entry(job).or_default().push(task.id);

@@ -14,10 +14,11 @@ use crate::cluster::model::{ClusterId, refused, storage};
 use crate::cluster::{Cluster, ClusterError};
 use crate::store::{Repo, pins::OwnerKind};
 
-/// A master that came back without its log, under the node ID that the others still have, could
-/// vote twice.
-const MASTER_NEEDS_LEADER: &str = "a master leaves only through its daemon and a leader; if the other masters are lost \
-                                   for good, stop it and run 'ipfs-kit cluster recover --confirm' first";
+/// Why a master cannot leave on its own: if it came back without its log, under the node id that
+/// the others still have, it could vote twice.
+const MASTER_NEEDS_LEADER: &str = "a master can leave only with its daemon running and a leader \
+    available; if the other masters are permanently lost, stop it and run \
+    `ipfs-kit cluster recover --confirm` first";
 
 /// The end of this node's membership.
 pub(crate) struct Departure {
@@ -40,21 +41,22 @@ impl Cluster {
     /// As [`Cluster::leave`], and tells whether a master has confirmed it.
     pub(crate) async fn depart(&self, force: bool) -> Result<Departure, ClusterError> {
         let cluster = self.clone();
-        let (done, left) = oneshot::channel();
-        // It must end here too once it has ended in the log, even if the caller goes.
+        let (done, result) = oneshot::channel();
+        // Once the membership has ended in the log it must end here too, even if the caller's
+        // future is dropped.
         self.inner.parts.tasks.spawn("leave", async move {
             let _ = done.send(cluster.leave_now(force).await);
         });
-        left.await.map_err(|_| ClusterError::Stopped)?
+        result.await.map_err(|_| ClusterError::Stopped)?
     }
 
     async fn leave_now(&self, force: bool) -> Result<Departure, ClusterError> {
         let services = self.services()?;
         let link = services.link.clone();
-        if let (false, Some(node)) = (force, link.node) {
-            link.master
-                .iter()
-                .try_for_each(|side| check_other_master(side, node))?;
+        if !force && let Some(node) = link.node {
+            if let Some(side) = &link.master {
+                check_other_master(side, node)?;
+            }
             check_copies_elsewhere(&link, node).await?;
         }
         let ends_cluster = match &link.master {
@@ -102,9 +104,9 @@ impl Cluster {
         })
     }
 
-    /// Before a membership in `next` begins, whose leader would have the copies of any other
-    /// cluster dropped. They are left when a certificate has expired, or the files of a membership
-    /// were deleted by hand.
+    /// Turns the replicas of any cluster other than `next` into local pins, because the leader of
+    /// `next` would have them dropped. Such replicas are left behind when a certificate has
+    /// expired, or the files of a membership were deleted by hand.
     pub(in crate::cluster) async fn pin_foreign_copies(
         &self,
         next: Option<ClusterId>,
@@ -123,12 +125,13 @@ impl Cluster {
         }
 
         tracing::warn!(
-            "the copies from this node's earlier membership become its own pins, named 'cluster'"
+            "keeping the replicas of this node's earlier membership as local pins named `cluster`"
         );
         pin_copies(repo).await
     }
 }
 
+/// Turns the cluster's replicas and task results into local pins.
 async fn pin_copies(repo: &Repo) -> Result<(), ClusterError> {
     for kind in [OwnerKind::ClusterCopy, OwnerKind::TaskResult] {
         repo.pins().pin_holds(kind).await.map_err(storage)?;

@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
-use crate::base::{HasKind, Kind, PeerId, Role, id_text};
+use crate::base::{
+    HasKind, Kind, PeerId, Role, id_text,
+    retry::{self, Retry},
+};
 use crate::cluster::link::LOG_TIMEOUT;
 use crate::cluster::local::member_file::{self, NextRole};
 use crate::cluster::membership::{
     leechers::{self, answers, set_removed},
     manage::{
-        HAND_OVER_TIMEOUT, SWITCH_PAUSE, SWITCH_TIMEOUT, ask_to_switch, await_lost_vote,
-        check_copies_elsewhere, check_other_master, find, no_hand_over, no_switch, remove,
-        transfer_leader,
+        HAND_OVER_TIMEOUT, SWITCH_TIMEOUT, ask_to_switch, await_lost_vote, check_copies_elsewhere,
+        check_other_master, find, no_hand_over, no_switch, remove, transfer_leader,
     },
     meeting::address_of,
     readmission,
@@ -27,11 +29,11 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 /// Lifetime of the token for a switch of roles. A node that is off for longer has to join with a
 /// new one.
-const SWITCH_TOKEN: Duration = Duration::from_secs(3600);
+const SWITCH_TOKEN_TTL: Duration = Duration::from_secs(3600);
 
 impl Cluster {
     /// Ends the membership of the member with this peer id or node id. Its tasks run elsewhere, and
-    /// its number is never used again. On masters only. For leechers see
+    /// its node id is never used again. On masters only. For leechers see
     /// [`Cluster::remove_leecher`].
     ///
     /// # Errors
@@ -41,7 +43,7 @@ impl Cluster {
         let link = self.link()?;
         let side = link.master("remove members")?;
         let member = match (find(&link, side, member).await, id_text::decode(member)) {
-            // The leader may have removed it already, in the way that lets it return.
+            // The leader may have evicted the member already, which would allow it to rejoin.
             (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
                 return readmission::withdraw(&link, side.raft.state(), peer)
                     .await?
@@ -61,6 +63,7 @@ impl Cluster {
             remove(&link, member.node).await?;
             await_lost_vote(side, member.node).await?;
         }
+
         Ok(Member {
             state: MemberState::Removed,
             ..member
@@ -75,6 +78,7 @@ impl Cluster {
     pub async fn drain(&self, member: &str, draining: bool) -> Result<Member, ClusterError> {
         let link = self.link()?;
         let member = find(&link, link.master("drain members")?, member).await?;
+
         let node = member.node;
         let command = if draining {
             Command::Drain { node }
@@ -82,6 +86,7 @@ impl Cluster {
             Command::Undrain { node }
         };
         link.propose_one(command, LOG_TIMEOUT).await?;
+
         let state = match (member.state, draining) {
             (MemberState::Lost, _) => MemberState::Lost,
             (_, true) => MemberState::Draining,
@@ -107,24 +112,31 @@ impl Cluster {
                     ..
                 } => Some(node),
                 Member { role, .. } => {
-                    let why = format!(
-                        "{name} is a {role}, and only masters lead; 'ipfs-kit cluster set-role' makes it one"
+                    let reason = format!(
+                        "{name} is a {role}, and only masters lead; promote it with \
+                         `ipfs-kit cluster set-role`"
                     );
-                    return Err(refused(Kind::Conflict, why));
+                    return Err(refused(Kind::Conflict, reason));
                 }
             },
             None => None,
         };
-        let before = side.raft.status().leader;
+
+        let former_leader = side.raft.status().leader;
         transfer_leader(&link, to).await?;
+
         let mut status = side.raft.watch();
-        let led = status.wait_for(|s| {
-            s.leader_info.is_some() && to.map_or(s.leader != before, |to| s.leader == Some(to))
+        let elected = status.wait_for(|status| {
+            let is_transferred = match to {
+                Some(to) => status.leader == Some(to),
+                None => status.leader != former_leader,
+            };
+            status.leader_info.is_some() && is_transferred
         });
-        let led = tokio::time::timeout(HAND_OVER_TIMEOUT, led)
+        let elected = tokio::time::timeout(HAND_OVER_TIMEOUT, elected)
             .await
             .map_err(|_| no_hand_over("lead"))?;
-        let leader = led
+        let leader = elected
             .map_err(|_| ClusterError::Stopped)?
             .leader_info
             .as_ref()
@@ -139,6 +151,7 @@ impl Cluster {
             return;
         };
         let link = services.link.clone();
+
         services.worker.stopping.cancel();
         if link.role != Role::Leecher
             && tokio::time::timeout(RETURN_TIMEOUT, services.worker.tasks_returned.cancelled())
@@ -149,28 +162,32 @@ impl Cluster {
                 "this node's tasks were not returned in time; they wait for their leases"
             );
         }
+
         let Some(side) = &link.master else { return };
         let status = side.raft.status();
         if !status.is_leader || status.voters.len() < 2 {
             return;
         }
+
         if !matches!(
             tokio::time::timeout(SETTLE_TIMEOUT, side.raft.settled()).await,
             Ok(Ok(()))
         ) {
             tracing::warn!(
-                "a change of the voting masters is not complete; the others may need this one to elect a leader"
+                "a change of the voting masters is not complete; the others may need this master \
+                 to elect a leader"
             );
         }
+
         match tokio::time::timeout(STOP_TIMEOUT, transfer_leader(&link, None)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "no other master takes the leadership"),
-            Err(_) => tracing::debug!("no other master takes the leadership in time"),
+            Ok(Err(error)) => tracing::debug!(%error, "failed to transfer the leadership"),
+            Err(_) => tracing::debug!("the leadership transfer timed out"),
         }
     }
 
     /// Gives a member another role while it runs: it is removed and admitted again under a new
-    /// number, with its content. On masters only; a leecher has to be reachable from this one.
+    /// node id, with its content. On masters only; a leecher has to be reachable from this one.
     ///
     /// # Errors
     /// [`ClusterError::Refused`] for unknown members, for the only master, and for a future leecher
@@ -189,14 +206,16 @@ impl Cluster {
                 if role == Role::Leecher {
                     return Err(refused(
                         Kind::Conflict,
-                        format!("{peer} is a leecher already"),
+                        format!("{peer} is already a leecher"),
                     ));
                 }
-                let token = self.token_create(role, SWITCH_TOKEN).await?;
+
+                let token = self.token_create(role, SWITCH_TOKEN_TTL).await?;
                 return ask_to_switch(&link, peer, role, token, None).await;
             }
             (found, _) => found?,
         };
+
         if member.role == role {
             return Ok(member);
         }
@@ -204,7 +223,8 @@ impl Cluster {
             check_other_master(side, member.node)?;
             check_copies_elsewhere(&link, member.node).await?;
         }
-        let token = self.token_create(role, SWITCH_TOKEN).await?;
+
+        let token = self.token_create(role, SWITCH_TOKEN_TTL).await?;
         if member.peer == link.peer {
             link.switch_role(NextRole {
                 role,
@@ -214,21 +234,9 @@ impl Cluster {
             .await?;
             // The new membership begins when nothing holds the old one any more.
             drop(link);
-            let mut roles = self.watch_role();
-            let switched =
-                tokio::time::timeout(SWITCH_TIMEOUT, roles.wait_for(|now| *now == Some(role)))
-                    .await;
-            switched
-                .map_err(|_| no_switch(member.peer, role))?
-                .map_err(|_| ClusterError::Stopped)?;
-            let node = self.membership().and_then(|now| now.certificate.node);
-            return Ok(Member {
-                role,
-                node: node.unwrap_or(member.node),
-                state: MemberState::Alive,
-                ..member
-            });
+            return self.wait_for_own_role(member, role).await;
         }
+
         let peer = member.peer;
         // Leechers are not in the log.
         let unlisted = (role == Role::Leecher).then_some(Member {
@@ -237,6 +245,24 @@ impl Cluster {
             ..member
         });
         ask_to_switch(&link, peer, role, token, unlisted).await
+    }
+
+    /// Waits until this node, formerly `member`, has joined again in `role`.
+    async fn wait_for_own_role(&self, member: Member, role: Role) -> Result<Member, ClusterError> {
+        let mut roles = self.watch_role();
+        let switching = roles.wait_for(|current| *current == Some(role));
+        tokio::time::timeout(SWITCH_TIMEOUT, switching)
+            .await
+            .map_err(|_| no_switch(member.peer, role))?
+            .map_err(|_| ClusterError::Stopped)?;
+
+        let node = self.membership().and_then(|new| new.certificate.node);
+        Ok(Member {
+            role,
+            node: node.unwrap_or(member.node),
+            state: MemberState::Alive,
+            ..member
+        })
     }
 
     /// Completes a switch of roles or a readmission after the old membership has ended: joins with
@@ -249,6 +275,8 @@ impl Cluster {
         let addrs: Vec<_> = others
             .flat_map(|m| m.addrs.into_iter().chain([address_of(m.peer)]))
             .collect();
+
+        let mut retry = Retry::new(retry::SERVICE);
         loop {
             match self.join(addrs.clone(), &next.token, next.role).await {
                 Ok(()) => return tracing::info!(role = %next.role, "this node has joined again"),
@@ -257,14 +285,14 @@ impl Cluster {
                     tracing::debug!(%error, "no master admits this node yet")
                 }
                 Err(error) => {
-                    tracing::error!(%error, role = %next.role, "this node could not join again; join with a new token");
+                    tracing::error!(%error, role = %next.role, "failed to rejoin; join with a new token");
                     if let Err(error) = member_file::remove(repo.dir()) {
-                        tracing::error!(%error, "the files of the ended membership cannot be removed from this repo");
+                        tracing::error!(%error, "failed to remove the former membership's files");
                     }
                     return;
                 }
             }
-            tokio::time::sleep(SWITCH_PAUSE).await;
+            retry.wait().await;
         }
     }
 
@@ -277,22 +305,24 @@ impl Cluster {
     pub async fn remove_leecher(&self, peer: PeerId, force: bool) -> Result<(), ClusterError> {
         let link = self.link()?;
         link.master("remove members")?;
+
         if link.is_member(&peer) {
             return Err(ClusterError::Refused {
                 kind: Kind::Conflict,
-                message: format!("{peer} is no leecher"),
+                message: format!("{peer} is not a leecher"),
             });
         }
         if !force && !answers(&link, peer).await {
             let message = format!(
-                "no master or worker is called {peer} ('ipfs-kit cluster peers' lists them), and no leecher of that name \
-                 answers; if it is one, add --force"
+                "no master or worker is called {peer} (`ipfs-kit cluster peers` lists them), and \
+                 no leecher of that name answers; if it is an offline leecher, pass `--force`"
             );
             return Err(ClusterError::Refused {
                 kind: Kind::NotFound,
                 message,
             });
         }
+
         set_removed(&link, &peer, true).await
     }
 }

@@ -1,4 +1,4 @@
-//! Pins that are spread over members in parts: their limits, their places and their sizes.
+//! Pins that are spread over members in parts: their limits, locations and sizes.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(crate) use crate::cluster::link::part_messages::{Location, PartLimits, Parts
 const LOCATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// `None` while the cluster cannot keep parts.
+    /// The size limits for the parts of pins in `pool`; `None` while the cluster cannot keep parts.
     pub(crate) async fn part_limits(&self, pool: Pool) -> Result<Option<PartLimits>, ClusterError> {
         let link = self.link()?;
         match ask(&link, PartsRequest::Limits(pool), REQUEST_TIMEOUT).await {
@@ -53,7 +53,7 @@ impl Cluster {
         .await
     }
 
-    /// Where a root and its parts are. This node learns the addresses of those members.
+    /// The members that hold a root and its parts. This node also learns their addresses.
     pub(crate) async fn locate(&self, cid: Cid) -> Result<Location, ClusterError> {
         let link = self.link()?;
         let (location, addresses) =
@@ -72,16 +72,11 @@ impl Cluster {
         Ok(location)
     }
 
-    /// `None` if the root is not spread.
+    /// The size of a spread root; `None` if the root is not spread.
     pub(crate) async fn spread_size(&self, root: Cid) -> Result<Option<SpreadSize>, ClusterError> {
         let link = self.link()?;
-        match ask(
-            &link,
-            PartsRequest::Size(root),
-            Duration::from_millis(WAIT_MS.into()),
-        )
-        .await
-        {
+        let timeout = Duration::from_millis(WAIT_MS.into());
+        match ask(&link, PartsRequest::Size(root), timeout).await {
             Ok(PartsResponse::Size(size)) => Ok(size),
             Ok(_) => Err(unexpected(link.peer)),
             Err(ClusterError::Outdated { .. }) => Ok(None),

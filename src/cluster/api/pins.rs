@@ -12,7 +12,7 @@ use crate::cluster::pins::server;
 use crate::cluster::state::{PinId, command::MAX_PIN_CHANGES, group::Pool};
 use crate::cluster::{Cluster, ClusterError};
 
-/// Timeout of a question that a command can do without.
+/// The timeout of the call for [`Cluster::removal_warning`], which a command can do without.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Cluster {
@@ -32,12 +32,8 @@ impl Cluster {
     /// As [`Cluster::pin_add`], and [`ClusterError::Refused`] when
     /// [`crate::cluster::state::group::MAX_POOLS`] other pools are in use.
     pub async fn pin_add_to(&self, pool: Pool, cids: Vec<Cid>) -> Result<(), ClusterError> {
-        self.giving(
-            &cids,
-            pool,
-            Box::pin(self.change_pins(cids.clone(), true, pool)),
-        )
-        .await
+        let proposal = Box::pin(self.change_pins(cids.clone(), true, pool));
+        self.pin_with_upload_holds(&cids, pool, proposal).await
     }
 
     /// Removes pins from the cluster; unknown ones are no error. Members drop their copies.
@@ -51,8 +47,8 @@ impl Cluster {
     async fn change_pins(&self, cids: Vec<Cid>, add: bool, pool: Pool) -> Result<(), ClusterError> {
         let link = self.link()?;
         for part in cids.chunks(MAX_PIN_CHANGES) {
-            // An id costs two rows, and a master calls no other master that could keep an addition
-            // for later.
+            // A request id for deduplication costs two rows. A master's additions need none: it
+            // calls no other master that could apply them late.
             let id = if add && link.master.is_some() {
                 server::NO_ID
             } else {
@@ -64,10 +60,9 @@ impl Cluster {
                 pool,
                 id,
             };
-            if !matches!(
-                link.call_any_master(request, REQUEST_TIMEOUT).await?,
-                RpcResponse::Done
-            ) {
+
+            let response = link.call_any_master(request, REQUEST_TIMEOUT).await?;
+            if !matches!(response, RpcResponse::Done) {
                 return Err(unexpected(link.peer));
             }
         }
@@ -81,18 +76,15 @@ impl Cluster {
     /// [`ClusterError::NoLeader`] when no master can be reached.
     pub async fn pins(&self, after: Option<PinId>) -> Result<PinsPage, ClusterError> {
         let link = self.link()?;
+        let request = RpcRequest::Pins {
+            group: None,
+            since: 0,
+            after,
+        };
         payload!(
             link,
             Pins,
-            link.call_any_master(
-                RpcRequest::Pins {
-                    group: None,
-                    since: 0,
-                    after
-                },
-                REQUEST_TIMEOUT
-            )
-            .await?
+            link.call_any_master(request, REQUEST_TIMEOUT).await?
         )
     }
 
@@ -113,6 +105,7 @@ impl Cluster {
             leaving: None,
             after,
         };
+
         match link
             .wait_for_leader(RpcRequest::Copies(request), REQUEST_TIMEOUT)
             .await?
@@ -138,6 +131,7 @@ impl Cluster {
                     .node
             }
         };
+
         let request = CopiesRequest::List {
             state: PinState::UnderReplicated,
             leaving: Some(node),
@@ -150,14 +144,16 @@ impl Cluster {
         let RpcResponse::Copies(CopiesResponse::List { pins, next }) = response else {
             return None;
         };
-        let some = if next.is_some() { "at least " } else { "" };
-        let without = pins.iter().filter(|(_, copies)| *copies == 0);
+
+        let at_least = if next.is_some() { "at least " } else { "" };
+        let without_copy = pins.iter().filter(|(_, copies)| *copies == 0);
         let counts = crate::cluster::model::alerts::lacking_copies(
             pins.len() as u64,
-            without.count() as u64,
+            without_copy.count() as u64,
         )?;
         Some(format!(
-            "without this member {some}{counts}; keep its repo until 'ipfs-kit cluster pin ls --state under-replicated' lists none"
+            "without this member {at_least}{counts}; keep its repo until \
+             `ipfs-kit cluster pin ls --state under-replicated` lists none"
         ))
     }
 
@@ -177,7 +173,7 @@ impl Cluster {
         }
     }
 
-    /// Has all members try failed copies again now.
+    /// Makes all members retry their failed replicas now.
     ///
     /// # Errors
     /// [`ClusterError::NoLeader`].

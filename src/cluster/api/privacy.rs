@@ -18,21 +18,21 @@ impl Cluster {
         if member_file::load(dir)?.is_some() {
             return Ok(());
         }
-        privacy_marks::save(
-            dir,
-            if is_private {
-                Privacy::Private
-            } else {
-                Privacy::Open
-            },
-        )
+
+        let privacy = if is_private {
+            Privacy::Private
+        } else {
+            Privacy::Open
+        };
+        privacy_marks::save(dir, privacy)
     }
 
     pub(crate) fn privacy(&self) -> Privacy {
         self.inner.parts.net.filter().privacy()
     }
 
-    /// Closes this node at least this far. A cluster gets the privacy of its founder.
+    /// Raises this node's privacy to at least this level. A cluster gets the privacy of its
+    /// founder.
     pub(crate) fn raise_privacy(&self, privacy: Privacy) -> Result<(), ClusterError> {
         let Dependencies { net, repo, .. } = &self.inner.parts;
         privacy_marks::apply(net, repo.dir(), self.privacy().max(privacy))
@@ -51,7 +51,7 @@ impl Cluster {
         privacy_marks::apply(net, repo.dir(), Privacy::Open)
     }
 
-    /// What keeps this member's content from staying private.
+    /// Warnings about the ways in which this member's content could leak.
     pub(crate) fn privacy_warnings(&self) -> Vec<String> {
         self.services()
             .map(|services| services.roster.warnings())
@@ -64,7 +64,7 @@ impl Cluster {
             .is_ok_and(|services| services.roster.is_waiting())
     }
 
-    /// The connected members whose release serves every peer.
+    /// The connected members of earlier releases, which serve content to any peer.
     pub(crate) fn outdated_members(&self) -> Vec<PeerId> {
         self.services()
             .map(|services| services.roster.outdated_members())

@@ -6,15 +6,16 @@ use crate::cluster::link::{RpcRequest, server::status_limit};
 use crate::cluster::{Cluster, ClusterError};
 
 impl Cluster {
-    /// Succeeds if a leader confirms its majority now, and on a master once that has applied the
+    /// Succeeds if a leader confirms its majority now. A master also waits until it has applied the
     /// committed log.
     pub(crate) async fn check_leader(&self) -> Result<(), ClusterError> {
         let link = self.link()?;
         if link.master.is_some() {
             return Box::pin(link.catch_up(status_limit(&link))).await;
         }
-        // The leader answers it after a read barrier. Unlike the status, it does not grow with the
-        // members.
+
+        // The leader answers `Settings` after a read barrier. Unlike the status, that response does
+        // not grow with the number of members.
         Box::pin(link.call_leader(RpcRequest::Settings, status_limit(&link)))
             .await
             .map(drop)
@@ -29,8 +30,9 @@ impl Cluster {
         else {
             return;
         };
+
         if let Err(error) = master.sample(registry.sub_registry_with_prefix("cluster")) {
-            tracing::warn!(%error, "the metrics lack the cluster's state");
+            tracing::warn!(%error, "failed to read the cluster's state for the metrics");
         }
     }
 }

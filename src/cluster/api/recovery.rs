@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use crate::base::{HasKind, Kind, Multiaddr, Role};
+use crate::base::{Multiaddr, Role, backoff::Backoff, retry};
 use crate::cluster::Cluster;
 use crate::cluster::link::{Link, connections};
 use crate::cluster::local::member_file;
@@ -14,8 +14,12 @@ use crate::cluster::model::{ClusterError, Token};
 use crate::cluster::raft::Timing;
 use crate::store::Repo;
 
-/// How often a member without a leader tries its join addresses.
-const RETRY_INTERVAL: Duration = Duration::from_secs(3);
+/// The intervals at which a member without a leader tries its join addresses. The first are short,
+/// because all masters may have new addresses after a restart.
+const SEARCH_BACKOFF: Backoff = Backoff {
+    base: Duration::from_millis(375),
+    max: Duration::from_secs(3),
+};
 
 impl Cluster {
     /// Makes the master whose repo this is the only one of its cluster, after the majority of the
@@ -57,8 +61,8 @@ impl Cluster {
         restore(repo, backup).await
     }
 
-    /// Tells this member of the masters that the member at one of these addresses knows: after a
-    /// recovery all earlier ones may be gone. Does nothing on masters.
+    /// Learns the current masters from a member at one of these addresses: after a recovery, all
+    /// earlier masters may be gone. Does nothing on masters.
     ///
     /// # Errors
     /// The last error when no address leads to a member of this cluster.
@@ -78,9 +82,10 @@ impl Cluster {
 
         link.tasks.stopped().await;
         if link.next_role().is_some() {
-            // It was readmitted, and joins by itself.
+            // The node was readmitted, and rejoins by itself.
             return false;
         }
+
         drop(link);
         self.watch_role().wait_for(Option::is_none).await.is_ok()
     }
@@ -94,9 +99,7 @@ impl Cluster {
         role: Role,
     ) -> Result<(), ClusterError> {
         let refusal = match self.join(addrs, token, role).await {
-            Err(error) if !matches!(error.kind(), Kind::Offline | Kind::Timeout | Kind::Busy) => {
-                error
-            }
+            Err(error) if !retry::is_transient(&error) => error,
             joined => return joined,
         };
 
@@ -109,18 +112,19 @@ impl Cluster {
         if is_returning { Ok(()) } else { Err(refusal) }
     }
 
-    /// Tries these addresses whenever this member has no leader: a restored master is known at no
-    /// other.
+    /// Tries the join addresses whenever this member has no leader; they are the only way to find a
+    /// restored master.
     pub(crate) async fn retry_addresses(self, addrs: Vec<Multiaddr>) {
         if addrs.is_empty() {
             return;
         }
-        // Soon after a start: all masters may have new addresses.
-        let mut pause = RETRY_INTERVAL / 8;
+
+        let mut rounds = 0u32;
         let mut dialled = meeting::Dialled::new();
         loop {
-            tokio::time::sleep(pause).await;
-            pause = RETRY_INTERVAL.min(2 * pause);
+            rounds = rounds.saturating_add(1);
+            tokio::time::sleep(SEARCH_BACKOFF.wait(rounds, 0.0)).await;
+
             let Ok(link) = self.link() else { continue };
             if link
                 .leader()
@@ -129,6 +133,7 @@ impl Cluster {
                 *link.foreign_master.lock() = None;
                 continue;
             }
+
             tokio::select! {
                 () = search(&link, &addrs, &mut dialled) => {}
                 () = link.tasks.stopped() => {}
@@ -142,8 +147,8 @@ async fn search(link: &Link, addrs: &[Multiaddr], dialled: &mut meeting::Dialled
     look_for_leader(link, addrs, dialled).await;
 
     let found = meeting::foreign_master(link, dialled).await;
-    let is_news = std::mem::replace(&mut *link.foreign_master.lock(), found).is_none();
-    if let Some(problem) = link.stranding().filter(|_| is_news) {
+    let is_new = std::mem::replace(&mut *link.foreign_master.lock(), found).is_none();
+    if is_new && let Some(problem) = link.stranding() {
         tracing::error!("{problem}");
     }
 }

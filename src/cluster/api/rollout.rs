@@ -12,8 +12,8 @@ use crate::cluster::link::{
 use crate::cluster::model::refused;
 use crate::cluster::{Cluster, ClusterError};
 
-/// The leader asks all members, and may read many pins.
-const TIMEOUT: Duration = Duration::from_secs(20);
+/// Longer than other calls' timeouts: the leader queries all members, and may read many pins.
+const ROLLOUT_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl Cluster {
     /// Whether this node has joined as a master or worker, and has not settled since.
@@ -21,8 +21,8 @@ impl Cluster {
         self.link().is_ok_and(|link| link.is_new())
     }
 
-    /// Asks what this new member still waits for, given the last answer. It remembers for good that
-    /// it has settled.
+    /// Asks what this new member still waits for, continuing from the `last` answer. Once the
+    /// member has settled, that is saved permanently.
     pub(crate) async fn settle(&self, last: Option<Settling>) -> Result<Settling, ClusterError> {
         let link = self.link()?;
         let after = match last {
@@ -35,6 +35,7 @@ impl Cluster {
         else {
             return Err(unexpected(link.peer));
         };
+
         if settling == Settling::Done {
             link.mark_settled()?;
         }
@@ -51,7 +52,7 @@ impl Cluster {
         if !(1..=MAX_STOPPED).contains(&names.len()) {
             return Err(refused(
                 Kind::Invalid,
-                format!("name between 1 and {MAX_STOPPED} members"),
+                format!("expected between 1 and {MAX_STOPPED} members"),
             ));
         }
 
@@ -75,7 +76,7 @@ impl Cluster {
 }
 
 async fn ask(link: &Link, request: RolloutRequest) -> Result<RolloutResponse, ClusterError> {
-    match Box::pin(link.wait_for_leader(RpcRequest::Rollout(request), TIMEOUT)).await? {
+    match Box::pin(link.wait_for_leader(RpcRequest::Rollout(request), ROLLOUT_TIMEOUT)).await? {
         RpcResponse::Rollout(response) => Ok(response),
         _ => Err(unexpected(link.peer)),
     }

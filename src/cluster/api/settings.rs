@@ -16,15 +16,16 @@ impl Cluster {
     /// [`ClusterError::NoLeader`] when the leader cannot be reached.
     pub async fn all_settings(&self) -> Result<ClusterSettings, ClusterError> {
         let document = fetch(&*self.link()?).await?;
-        let of_members = self
+        let member_keys = self
             .data()
             .member_keys()
             .iter()
             .filter(|key| document.values.contains_key(key.name));
         let settings = own_keys()
-            .chain(of_members)
+            .chain(member_keys)
             .map(|key| ClusterSetting::of(key, &document))
             .collect();
+
         let Document {
             revision,
             changes,
@@ -47,9 +48,9 @@ impl Cluster {
         Ok(self.all_settings().await?.settings)
     }
 
-    /// Changes a setting of the cluster, or one of its members' for all that do not set it
-    /// themselves; `default` leaves it to them again. Returns once the change is in the log. On
-    /// masters only.
+    /// Changes a setting of the cluster, or a node setting for all members that do not set it
+    /// themselves; the value `default` removes such a setting again. Returns once the change is in
+    /// the log. On masters only.
     ///
     /// # Errors
     /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] for an unknown setting, a value
@@ -61,6 +62,7 @@ impl Cluster {
     ) -> Result<ClusterSetting, ClusterError> {
         let key = key(self.data(), name)?;
         let number = number(key, value)?;
+
         change(&*self.link()?, |document, masters, author| {
             set(
                 self.data(),
@@ -84,16 +86,20 @@ impl Cluster {
         let link = self.link()?;
         link.master("change the cluster's settings")?;
         let known = fetch(&link).await?;
+
         change(&link, |document, masters, author| {
-            let unknown = || {
-                format!(
-                    "revision {revision} cannot be restored; 'ipfs-kit cluster config history' lists those that can"
-                )
+            let Some(earlier_values) = known.values_at(revision) else {
+                let message = format!(
+                    "revision {revision} cannot be restored; `ipfs-kit cluster config history` \
+                     lists those that can"
+                );
+                return Err(refused(Kind::NotFound, message));
             };
-            let mut then = known.clone();
-            then.set(known.values_at(revision).ok_or_else(|| refused(Kind::NotFound, unknown()))?, author);
-            let values =
-                document.values.keys().chain(then.values.keys()).map(|key| (key.clone(), then.value(key))).collect();
+            let mut restored = known.clone();
+            restored.set(earlier_values, author);
+            let keys = document.values.keys().chain(restored.values.keys());
+            let values = keys.map(|key| (key.clone(), restored.value(key))).collect();
+
             let before = Policy::of(document);
             set(self.data(), document, values, masters, author)?;
             before.check_rollback(document)?;
@@ -102,8 +108,8 @@ impl Cluster {
         .await
     }
 
-    /// Proposes a value for a setting, with this master's vote. It holds as soon as a majority of
-    /// the masters agrees, which may be at once.
+    /// Proposes a value for a setting, with this master's vote. It takes effect as soon as a
+    /// majority of the masters agrees, which may be at once.
     ///
     /// # Errors
     /// As [`Cluster::set_setting`], and [`ClusterError::Refused`] when there are too many
@@ -115,18 +121,22 @@ impl Cluster {
     ) -> Result<(Proposal, VoteResult), ClusterError> {
         let key = key(self.data(), name)?;
         let number = number(key, value)?;
+
         change(&*self.link()?, |document, masters, author| {
-            // Otherwise the deciding vote would fail.
+            // Validate the value now, or else the deciding vote would fail.
             let mut accepted = document.clone();
             accepted.set([(name.to_owned(), number)].into(), author);
             check(&accepted)?;
-            let many = || {
+
+            let too_many = || {
                 refused(
                     Kind::Busy,
                     "too many proposals are open; vote on them first",
                 )
             };
-            let id = document.propose(name, number, author).ok_or_else(many)?;
+            let id = document
+                .propose(name, number, author)
+                .ok_or_else(too_many)?;
             document
                 .settle(id, masters, author)
                 .ok_or_else(|| unknown_proposal(id))
@@ -134,7 +144,7 @@ impl Cluster {
         .await
     }
 
-    /// Gives this master's vote on a proposal.
+    /// Casts this master's vote on a proposal.
     ///
     /// # Errors
     /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] when there is no such proposal.
@@ -152,6 +162,7 @@ impl Cluster {
                 .ok_or_else(|| unknown_proposal(id))?
                 .votes
                 .insert(author.node, agree);
+
             document
                 .settle(id, masters, author)
                 .ok_or_else(|| unknown_proposal(id))

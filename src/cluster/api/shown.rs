@@ -1,4 +1,4 @@
-//! Lets the cluster's gateways learn of the links that the others have shown.
+//! Shares among the cluster's gateways the DAG links that each has shown to its clients.
 
 use crate::base::Cid;
 use crate::cluster::link::{
@@ -23,7 +23,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// The blocks that are reported to lead to `cid`, from its parent on; unverified.
+    /// The reported ancestors of `cid`, its parent first. They are not verified.
     pub(crate) async fn shown_above(&self, cid: Cid) -> Result<Vec<Cid>, ClusterError> {
         match self
             .ask_holds(HoldsRequest::ShownAbove(cid), REQUEST_TIMEOUT)

@@ -24,12 +24,13 @@ use crate::store::pins::RootList;
 
 pub(crate) use crate::cluster::link::space_messages::{Collected, Verdict, Verdicts};
 
-/// A call with more roots is not measured. Its holders refuse what does not fit.
+/// The roots of a call with more than this many are not measured; their holders refuse those that
+/// do not fit.
 const MAX_MEASURED_ROOTS: usize = 4;
-/// The wait for a root block. After it has passed in vain, no root is measured for
-/// [`MEASURE_PAUSE_MS`].
+/// How long a measurement waits for a root block.
 const ROOT_TIMEOUT: Duration = Duration::from_secs(1);
-const MEASURE_PAUSE_MS: u64 = 60_000;
+/// How long no root is measured after [`ROOT_TIMEOUT`] has expired, in milliseconds.
+const MEASURE_COOLDOWN_MS: u64 = 60_000;
 const MEASURE_TIMEOUT: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 const COLLECT_TIMEOUT: Duration = Duration::from_secs(24 * 3_600);
@@ -38,9 +39,10 @@ const PING_INTERVAL: Duration = Duration::from_secs(5);
 const CONCURRENT_CALLS: usize = 32;
 
 impl Cluster {
-    /// Awaits the `proposal` that pins `roots`, unless one fits nowhere. What this member stores of
-    /// them is held from before it until the pins have their copies.
-    pub(super) async fn giving(
+    /// Awaits the `proposal` that pins `roots`, unless one of them fits on no member. The roots
+    /// that this member stores are held as uploads, from before the proposal until the pins are
+    /// replicated.
+    pub(super) async fn pin_with_upload_holds(
         &self,
         roots: &[Cid],
         pool: Pool,
@@ -51,12 +53,12 @@ impl Cluster {
             return proposal.await;
         }
 
-        // Before measuring, which fetches the roots. Held as an upload, a copy that does not fit
-        // would fill the disk.
+        // Find the stored roots before measuring, which fetches root blocks. A replica that does
+        // not fit would fill the disk if it were held as an upload.
         let mut stored = Vec::new();
         for root in roots {
-            let is_stored =
-                root.hash().code() != 0 && link.repo.blocks().has(root).await.map_err(storage)?;
+            let is_inline = root.hash().code() == 0;
+            let is_stored = !is_inline && link.repo.blocks().has(root).await.map_err(storage)?;
             if is_stored && !self.data().is_leftover(*root).await? {
                 stored.push(*root);
             }
@@ -77,7 +79,7 @@ impl Cluster {
         proposal.await?;
 
         if let Err(error) = link.repo.pins().confirm_uploads(&uploads).await {
-            tracing::warn!(%error, "uploads stay held until the leader confirms their pins");
+            tracing::warn!(%error, "failed to confirm uploads; they stay held until the leader does");
         }
         Ok(())
     }
@@ -86,7 +88,7 @@ impl Cluster {
     /// them.
     async fn check_sizes(&self, roots: &[Cid], pool: Pool) -> Result<(), ClusterError> {
         let link = self.link()?;
-        let Some(own) = link.repo.blocks().capacity() else {
+        let Some(own_capacity) = link.repo.blocks().capacity() else {
             return Ok(());
         };
         if roots.len() > MAX_MEASURED_ROOTS {
@@ -100,11 +102,11 @@ impl Cluster {
                 continue;
             }
             let Ok(declared) = timeout(ROOT_TIMEOUT, self.data().declared_size(*root)).await else {
-                paused_until.store(boot_ms() + MEASURE_PAUSE_MS, Ordering::Relaxed);
+                paused_until.store(boot_ms() + MEASURE_COOLDOWN_MS, Ordering::Relaxed);
                 continue;
             };
 
-            if let Some(declared) = declared.filter(|declared| *declared > own)
+            if let Some(declared) = declared.filter(|declared| *declared > own_capacity)
                 && let Ok(Some(refusal)) = timeout(
                     MEASURE_TIMEOUT,
                     Box::pin(self.too_large(*root, declared, pool)),
@@ -117,7 +119,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// `None` also if a member does not tell its capacity.
+    /// The error for a root that fits nowhere; `None` if it fits, or if a member does not report
+    /// its capacity.
     async fn too_large(&self, root: Cid, declared: u64, pool: Pool) -> Option<ClusterError> {
         let limits = self.part_limits(pool).await.ok()?;
         let room = limits
@@ -145,8 +148,8 @@ impl Cluster {
 
         let size = self.data().size_above(root, largest).await?;
         let message = format!(
-            "{root} is too large for this cluster: it has at least {}, and the members have room for a pin of {}. \
-             Raise `storage.max`, or add workers",
+            "{root} is too large for this cluster: it has at least {}, and the members have room \
+             for a pin of {}. Raise `storage.max`, or add workers",
             format_size(size),
             format_size(largest)
         );
@@ -156,7 +159,7 @@ impl Cluster {
     /// Whether the cluster can do without this node's blocks of `roots`. Outside a cluster all are
     /// unpinned.
     pub(crate) async fn verdicts(&self, roots: Vec<Cid>) -> Result<Verdicts, ClusterError> {
-        if self.adopt_absence().await? {
+        if self.adopt_history_if_standalone().await? {
             return Ok(Verdicts {
                 each: vec![Verdict::Unpinned; roots.len()],
                 ..Verdicts::default()
@@ -173,23 +176,22 @@ impl Cluster {
             return Ok(false);
         }
 
-        if self.adopt_absence().await? {
+        if self.adopt_history_if_standalone().await? {
             let uploads = pins.listed(RootList::Uploads).await.map_err(storage)?;
-            return pins
-                .release_uploads(uploads)
-                .await
-                .map(|()| false)
-                .map_err(storage);
+            pins.release_uploads(uploads).await.map_err(storage)?;
+            return Ok(false);
         }
         space::settle_uploads(&*self.link()?).await
     }
 
-    /// Whether this node is in no cluster. If so, what it has from a former one is never reclaimed.
-    async fn adopt_absence(&self) -> Result<bool, ClusterError> {
+    /// Returns whether this node is in no cluster. If so, also ensures that the content from a
+    /// former cluster is never reclaimed.
+    async fn adopt_history_if_standalone(&self) -> Result<bool, ClusterError> {
         let repo = &self.inner.parts.repo;
         if self.link().is_ok() || Cluster::role_on_disk(repo.dir())?.is_some() {
             return Ok(false);
         }
+
         repo.pins()
             .adopt_history(None, false)
             .await
@@ -212,20 +214,21 @@ impl Cluster {
     }
 }
 
-/// The roots that a change gives to the cluster. Jobs and pin requests give none: their authors,
-/// who may be leechers and tenants, must not make reclaimable what users have stored on this
-/// member.
-pub(super) fn given_roots(change: &Change) -> Vec<Cid> {
-    let is_given = |entry: &&Entry| {
+/// The roots that a change uploads to the cluster. Jobs and pin requests upload none: their
+/// authors, who may be leechers and tenants, must not be able to make the content of this member's
+/// users reclaimable.
+pub(super) fn uploaded_roots(change: &Change) -> Vec<Cid> {
+    let is_upload = |entry: &&Entry| {
         !matches!(
             Owner::parse(&entry.id.owner),
             Owner::Job(_) | Owner::Checkpoint { .. }
         )
     };
+
     match change {
         Change::Put { entries, .. } => entries
             .iter()
-            .filter(is_given)
+            .filter(is_upload)
             .map(|entry| entry.cid)
             .collect(),
         Change::Update { to, .. } => vec![*to],
@@ -233,9 +236,9 @@ pub(super) fn given_roots(change: &Change) -> Vec<Cid> {
     }
 }
 
-/// A collection may take hours, so other calls tell whether the member is still there.
+/// Collects garbage on one member. That may take hours, so the member is pinged meanwhile.
 async fn collect_on(link: &Link, peer: PeerId) -> Result<Collected, ClusterError> {
-    let silence = async {
+    let unreachable = async {
         loop {
             tokio::time::sleep(PING_INTERVAL).await;
             if let Err(error) = call(link, peer, SpaceRequest::Capacity, CALL_TIMEOUT).await {
@@ -245,7 +248,7 @@ async fn collect_on(link: &Link, peer: PeerId) -> Result<Collected, ClusterError
     };
 
     tokio::select! {
-        error = silence => Err(error),
+        error = unreachable => Err(error),
         answer = call(link, peer, SpaceRequest::Collect, COLLECT_TIMEOUT) => match answer? {
             SpaceResponse::Collected(collected) => Ok(collected),
             _ => Err(unexpected(peer)),
@@ -253,6 +256,7 @@ async fn collect_on(link: &Link, peer: PeerId) -> Result<Collected, ClusterError
     }
 }
 
+/// Sends a request to a member, which may be this node.
 async fn call(
     link: &Link,
     peer: PeerId,

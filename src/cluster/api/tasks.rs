@@ -25,6 +25,7 @@ use crate::cluster::tasks::{
 };
 use crate::cluster::{Cluster, ClusterError, Submitted};
 
+/// A wait in milliseconds, capped at the longest that a master allows.
 pub(super) fn wait_ms(wait: Duration) -> u32 {
     u32::try_from(wait.as_millis())
         .unwrap_or(u32::MAX)
@@ -111,6 +112,7 @@ impl Cluster {
         let published = self.inner.published.lock().specs.get(&task).cloned();
         let outcome =
             submit::outcome_of(&self.services()?.submitter, task, published, timeout).await;
+
         if outcome.is_ok() {
             let mut published = self.inner.published.lock();
             published.specs.remove(&task);
@@ -153,6 +155,7 @@ impl Cluster {
     ) -> Result<TaskRecord, ClusterError> {
         let link = self.link()?;
         link.clock.settled().await;
+
         let spec = submit::spec(
             &link,
             priority,
@@ -176,8 +179,8 @@ impl Cluster {
             .await
     }
 
-    /// The handlers that would run an author's tasks of a kind now: one for each version, that with
-    /// most slots first.
+    /// The handlers that would run an author's tasks of a kind now: one for each version, the one
+    /// with the most slots first.
     pub(crate) async fn handlers(
         &self,
         kind: &str,
@@ -241,7 +244,7 @@ impl Cluster {
         )
     }
 
-    /// Ends a task that has not ended. Only the node that submitted it and masters may.
+    /// Cancels a task that has not ended. Only the node that submitted it and masters may.
     ///
     /// # Errors
     /// [`ClusterError::Refused`] for other members, and for a task that has ended;
@@ -257,8 +260,8 @@ impl Cluster {
         }
     }
 
-    /// Submits the work of an ended task again, as a new task of this node. It has as long as the
-    /// old one had, or `timeout` if that is longer.
+    /// Submits the work of an ended task again, as a new task of this node. Its lifetime is that of
+    /// the old task, or `timeout` if that is longer.
     ///
     /// # Errors
     /// [`ClusterError::Refused`] for a task that has not ended; those of [`Cluster::task`] and
@@ -280,6 +283,7 @@ impl Cluster {
                 format!("task {task} has not ended: it is {state}; cancel it first"),
             ));
         }
+
         // No job waits for the new task.
         spec.params.remove(IN_JOB);
         let life = timeout.max(Duration::from_millis(
@@ -304,15 +308,14 @@ impl Cluster {
     ) -> Result<TaskRecord, ClusterError> {
         let link = self.link()?;
         let wait_ms = wait_ms(wait);
+        let request = RpcRequest::TaskChange {
+            task,
+            after,
+            wait_ms,
+        };
+
         match link
-            .call_any_master(
-                RpcRequest::TaskChange {
-                    task,
-                    after,
-                    wait_ms,
-                },
-                REQUEST_TIMEOUT + wait,
-            )
+            .call_any_master(request, REQUEST_TIMEOUT + wait)
             .await?
         {
             RpcResponse::Task(Some(record)) => Ok(*record),
@@ -320,7 +323,7 @@ impl Cluster {
         }
     }
 
-    /// Why a task runs where it does, or why nowhere.
+    /// Explains why a task was assigned to its worker, or why it has none.
     ///
     /// # Errors
     /// As [`Cluster::task`].
@@ -336,7 +339,8 @@ impl Cluster {
     }
 
     /// The log of a task's last attempt from `offset` on. Waits up to `wait` for more, 20 s at
-    /// most. When `attempt` is no longer the last one, the output of the last one begins.
+    /// most. When `attempt` is no longer the last one, returns the last attempt's log from its
+    /// start.
     ///
     /// # Errors
     /// As [`Cluster::task`], and those of the connection to the member that ran it.
@@ -355,6 +359,7 @@ impl Cluster {
             offset,
             wait_ms,
         };
+
         match link
             .call_any_master(request, REQUEST_TIMEOUT + wait)
             .await?

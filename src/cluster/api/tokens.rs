@@ -16,7 +16,7 @@ impl Cluster {
     /// [`ClusterError::NeedsMaster`] on other members; it names the masters.
     pub async fn token_create(&self, role: Role, ttl: Duration) -> Result<Token, ClusterError> {
         let link = self.link()?;
-        let side = link.master("make join tokens")?;
+        let side = link.master("create join tokens")?;
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
         let token = Token::create(
             &side.key,
@@ -24,8 +24,13 @@ impl Cluster {
             role,
             link.clock.now_ms().saturating_add(ttl_ms),
         );
+
         if let Err(error) = tokens::record(&link, &token).await {
-            tracing::warn!(%error, "the new join token is listed once there is a leader; it can be revoked by its text");
+            tracing::warn!(
+                %error,
+                "failed to record the new join token; it will be listed once there is a leader, \
+                 and can be revoked by its text"
+            );
             link.tasks.spawn(
                 "token record",
                 tokens::record_later(link.clone(), token.clone()),
@@ -41,10 +46,11 @@ impl Cluster {
     pub async fn tokens(&self) -> Result<Vec<TokenRecord>, ClusterError> {
         let link = self.link()?;
         link.master("list join tokens")?;
-        let mut out = Vec::from_iter(link.rows::<Tokens>(REQUEST_TIMEOUT).await?.into_values());
-        out.retain(|record| record.expires_ms > link.clock.now_ms());
-        out.sort_by_key(|record| record.created_ms);
-        Ok(out)
+
+        let mut records = Vec::from_iter(link.rows::<Tokens>(REQUEST_TIMEOUT).await?.into_values());
+        records.retain(|record| record.expires_ms > link.clock.now_ms());
+        records.sort_by_key(|record| record.created_ms);
+        Ok(records)
     }
 
     /// Revokes a join token; nodes that joined with it stay. `token` is the token or its id.

@@ -23,7 +23,7 @@ impl Cluster {
         }
     }
 
-    /// False if another change came first; then nothing was changed.
+    /// Appends to the table. Returns false, and changes nothing, if another change came first.
     pub(crate) async fn append_to_registry(&self, append: Append) -> Result<bool, ClusterError> {
         match self
             .ask_registry(RegistryRequest::Append(Box::new(append)))

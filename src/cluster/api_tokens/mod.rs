@@ -16,8 +16,8 @@ use super::{
 use crate::base::{Kind, random};
 
 const MAX_TOKENS: usize = 1_000;
-/// Changes of other masters that may come first.
-const MAX_TRIES: usize = 16;
+/// How often a change is attempted while concurrent changes of other masters come first.
+const MAX_ATTEMPTS: usize = 16;
 
 /// A token without its secret.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -25,7 +25,7 @@ pub(crate) struct ApiTokenRecord {
     pub name: String,
     #[serde(with = "serde_bytes")]
     pub sha256: [u8; 32],
-    /// Text, so that a member can skip the scopes of later releases.
+    /// The scopes as text, so that a member can skip those of later releases.
     pub scopes: Vec<String>,
     pub created_ms: u64,
     pub expires_ms: Option<u64>,
@@ -36,6 +36,7 @@ pub(crate) struct ApiTokenRecord {
 
 type ByName = BTreeMap<String, ApiTokenRecord>;
 
+/// The table of tokens, by name.
 struct Records;
 
 impl Table for Records {
@@ -47,7 +48,8 @@ impl Table for Records {
     }
 }
 
-/// One random number, because a restored cluster would count a counter's values again.
+/// The table with one row, the tokens' version. It is random, because a restored cluster would
+/// repeat a counter's values.
 struct Version;
 
 impl Table for Version {
@@ -55,8 +57,8 @@ impl Table for Version {
     type Row = u64;
 }
 
-/// When each hash came from a file. It is stored once, so that a restart does not undo its
-/// revocation.
+/// The table of the times at which hashes were imported from a file. Each is imported only once, so
+/// that a restart does not undo its revocation.
 struct Imported;
 
 impl Table for Imported {
@@ -68,7 +70,7 @@ impl Table for Imported {
 pub(crate) struct ApiTokens(pub(super) Arc<Link>);
 
 impl ApiTokens {
-    /// Differs after every change; `None` before the first.
+    /// The tokens' version, which differs after every change; `None` before the first.
     pub async fn version(&self) -> Result<Option<u64>, ClusterError> {
         Box::pin(self.0.row::<Version>("", LOG_TIMEOUT)).await
     }
@@ -81,9 +83,13 @@ impl ApiTokens {
         let name = &token.name;
         let now_ms = self.0.clock.now_ms();
         let is_valid = |other: &ApiTokenRecord| other.expires_ms.is_none_or(|end| now_ms < end);
+
         self.change(&|all| {
             let conflict = if all.get(name).is_some_and(is_valid) {
-                format!("the cluster has a token named '{name}'; choose another name, or revoke it first")
+                format!(
+                    "the cluster has a token named '{name}'; choose another name, or revoke it \
+                     first"
+                )
             } else if all.values().filter(|other| is_valid(other)).count() >= MAX_TOKENS {
                 format!("the cluster has {MAX_TOKENS} API tokens; revoke some first")
             } else {
@@ -97,8 +103,8 @@ impl ApiTokens {
     /// Deletes the token with this hash, if there is one.
     pub async fn revoke(&self, sha256: [u8; 32]) -> Result<(), ClusterError> {
         self.change(&|all| {
-            let meant = all.values().filter(|token| token.sha256 == sha256);
-            Ok(meant
+            let matching = all.values().filter(|token| token.sha256 == sha256);
+            Ok(matching
                 .map(|token| Records::write(&token.name, None))
                 .collect())
         })
@@ -124,15 +130,18 @@ impl ApiTokens {
         .await
     }
 
-    /// Commits the writes that `plan` makes of the current tokens.
+    /// Commits the writes that `plan` derives from the current tokens, by compare-and-swap on the
+    /// version.
     async fn change(
         &self,
         plan: &(dyn Fn(&ByName) -> Result<Vec<Write>, ClusterError> + Sync),
     ) -> Result<(), ClusterError> {
         self.0.master("change the cluster's API tokens")?;
-        for _ in 0..MAX_TRIES {
+
+        for _ in 0..MAX_ATTEMPTS {
             let seen = self.version().await?;
             let planned = plan(&self.all().await?)?;
+
             let committing = self
                 .0
                 .update::<Version, _>("", LOG_TIMEOUT, |version, writes| {
@@ -147,8 +156,9 @@ impl ApiTokens {
                 return Ok(());
             }
         }
+
         Err(ClusterError::Busy {
-            what: "the cluster's API tokens, which others change at the same time",
+            what: "the API tokens are being changed concurrently",
         })
     }
 }

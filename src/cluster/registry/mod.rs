@@ -13,11 +13,12 @@ use super::{
 };
 use crate::base::{Kind, Role};
 
-/// The most rows in one response.
-const PAGE: usize = 200;
-const LEVEL_WAIT: Duration = Duration::from_millis(2_500);
+/// The maximum number of rows in one response.
+const PAGE_SIZE: usize = 200;
+/// How long a read on a lone master waits for the feature level that has the table.
+const LEVEL_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-/// The caller has passed a read barrier.
+/// Handles a request on the leader. The caller must have passed a read barrier.
 pub async fn answer(
     link: &Link,
     raft: &Raft,
@@ -41,21 +42,23 @@ pub async fn answer(
 async fn read(link: &Link, raft: &Raft, after: Position) -> Result<RegistryPage, ClusterError> {
     let state = raft.state();
 
-    // An only master, such as a founder, raises the feature level moments after its start.
+    // A lone master, such as a founder, raises the feature level moments after its start.
     if link.masters().len() == 1 {
         let mut status = raft.watch();
         let raised = status.wait_for(|_| state.level().is_ok_and(|level| level >= HOLDS_LEVEL));
-        let _ = tokio::time::timeout(LEVEL_WAIT, raised).await;
+        let _ = tokio::time::timeout(LEVEL_TIMEOUT, raised).await;
     }
     if state.level().map_err(storage)? < HOLDS_LEVEL {
         return Ok(RegistryPage::Upgrading);
     }
 
-    Ok(match state.registry_rows(after, PAGE).map_err(storage)? {
-        Some(rows) => RegistryPage::Rows {
-            is_last: rows.len() < PAGE,
-            rows,
+    Ok(
+        match state.registry_rows(after, PAGE_SIZE).map_err(storage)? {
+            Some(rows) => RegistryPage::Rows {
+                is_last: rows.len() < PAGE_SIZE,
+                rows,
+            },
+            None => RegistryPage::Diverged,
         },
-        None => RegistryPage::Diverged,
-    })
+    )
 }

@@ -1,4 +1,4 @@
-//! Passes each request to its feature; members that are no masters redirect to the masters.
+//! Passes each request to its feature; workers and leechers redirect most requests to the masters.
 
 use futures::{FutureExt, future::BoxFuture};
 
@@ -41,8 +41,8 @@ impl Handler for Services {
                 admission::refuse_outdated(&self.link, level)?;
             }
 
-            // A future is as large as its largest branch, and is copied for each call: the frequent
-            // requests have their own.
+            // A future is as large as its largest branch, and is copied for each call, so the
+            // frequent requests get boxed futures of their own.
             let answer = match (request, &self.master) {
                 (RpcRequest::Submit(spec), Some(master)) => {
                     tasks::submit(&master.tasks, from, *spec).boxed().await
@@ -73,16 +73,16 @@ impl Handler for Services {
                 (request, _) => self.as_member(from, level, request).boxed().await,
             };
 
-            // This master has asked the leader, and was refused. A released caller would end its
-            // own membership.
-            answer.map_err(
-                |error| match error.is_member_removed() && from.peer != self.link.peer {
-                    true => ClusterError::NoLeader {
+            match answer {
+                // The leader has told this master that it was removed. Passed on, the error would
+                // make a caller of an earlier release end its own membership.
+                Err(error) if error.is_member_removed() && from.peer != self.link.peer => {
+                    Err(ClusterError::NoLeader {
                         reason: format!("{} is no longer a master", self.link.peer),
-                    },
-                    false => error,
-                },
-            )
+                    })
+                }
+                answer => answer,
+            }
         })
     }
 
@@ -106,14 +106,15 @@ impl Handler for Services {
 }
 
 impl Services {
+    /// Answers the requests that every member serves, and passes on the others.
     async fn as_member(&self, from: &Certificate, level: u32, request: RpcRequest) -> Response {
         let link = &self.link;
 
         // A removed member's certificate stays valid, and only masters have the log that says so.
-        let is_shut_out = self.master.is_none()
+        let is_denied = self.master.is_none()
             && from.peer != link.peer
             && !link.net.filter().admitted().to_content(&from.peer);
-        if is_shut_out
+        if is_denied
             && !matches!(
                 request,
                 RpcRequest::Hello { .. } | RpcRequest::Status | RpcRequest::Elected(_)
@@ -138,14 +139,10 @@ impl Services {
                 fence: Some(fence),
                 offset,
                 wait_ms,
-            } if from.role == Role::Master && from.peer != link.peer => Ok(tasks::own_output(
-                &*self.worker.data,
-                task,
-                fence,
-                offset,
-                wait_ms.min(MAX_WAIT_MS),
-            )
-            .await),
+            } if from.role == Role::Master && from.peer != link.peer => {
+                let wait_ms = wait_ms.min(MAX_WAIT_MS);
+                Ok(tasks::own_output(&*self.worker.data, task, fence, offset, wait_ms).await)
+            }
             RpcRequest::Meet { peer, addrs } => {
                 introduction::meet(link, &self.meetings, from, peer, addrs)
             }
@@ -186,13 +183,15 @@ impl Services {
                 // A master that waits for the switch must not take the old membership for the new
                 // one.
                 None if link.switching.is_cancelled() => Err(ClusterError::Busy {
-                    what: "a member that switches its role",
+                    what: "the member is switching its role",
                 }),
                 None => Ok(link.redirect()),
             },
         }
     }
 
+    /// Answers the requests for masters. The arms are in order: any master, the leader, and the
+    /// leader after a read barrier.
     async fn as_master(
         &self,
         master: &Monitor,
@@ -208,7 +207,8 @@ impl Services {
             tasks,
             ..
         } = master;
-        // Lists have every acknowledged change.
+
+        // The first page of a list must reflect every acknowledged change.
         if matches!(
             request,
             RpcRequest::Tasks { after: None, .. }
@@ -226,10 +226,9 @@ impl Services {
         ) {
             from.require(Role::Master)?;
         }
-        let (leads, wait_ms) = (
-            raft.watch().borrow().is_leader,
-            request.wait_ms().unwrap_or(0).min(MAX_WAIT_MS),
-        );
+
+        let is_leader = raft.watch().borrow().is_leader;
+        let wait_ms = request.wait_ms().unwrap_or(0).min(MAX_WAIT_MS);
         match request {
             RpcRequest::Hello { addrs, storage_id } => {
                 admission::hello(link, members, from, level, addrs, storage_id)
@@ -248,7 +247,7 @@ impl Services {
                 master.record_outsider(from, peer, outsider)
             }
             RpcRequest::Members(MembersRequest::Wiped) => master.wiped_masters(),
-            RpcRequest::Members(MembersRequest::PrivacyGap(gap)) if leads => {
+            RpcRequest::Members(MembersRequest::PrivacyGap(gap)) if is_leader => {
                 Ok(master.privacy_gaps.record(from, &gap))
             }
             RpcRequest::Members(MembersRequest::PrivacyGap(_)) => Ok(link.redirect()),
@@ -263,7 +262,7 @@ impl Services {
             // The calling master takes this one for the leader: redirect it instead of calling a
             // third master.
             RpcRequest::Task(_) | RpcRequest::Waits(_)
-                if from.role == Role::Master && from.peer != link.peer && !leads =>
+                if from.role == Role::Master && from.peer != link.peer && !is_leader =>
             {
                 Ok(link.redirect())
             }
@@ -307,7 +306,7 @@ impl Services {
             } => pins::server::all_pins(pins, since, after).map(RpcResponse::Pins),
 
             // The rest is for the leader.
-            _ if !leads => Ok(link.redirect()),
+            _ if !is_leader => Ok(link.redirect()),
             RpcRequest::TransferLeader { to } => manage::transfer_leader(link, to)
                 .await
                 .map(|()| RpcResponse::Done),
@@ -335,8 +334,8 @@ impl Services {
                 Ok(RpcResponse::Done)
             }
 
-            // The rest needs every change: another master may lead by now, or this one may not have
-            // applied them yet.
+            // The rest needs a linearizable read: another master may lead by now, or this one may
+            // not have applied every change yet.
             _ if raft.read_barrier().await.is_err() => Ok(link.redirect()),
             RpcRequest::Settings => Ok(RpcResponse::Settings(
                 raft.state().strings().map_err(storage)?,

@@ -21,7 +21,6 @@ use super::{
     membership::{
         Members, discovery,
         introduction::{self, MAX_MET},
-        leader::TICK,
         relay,
     },
     model::{ClusterError, ClusterKey, MasterInfo, MemberInfo, Subject},
@@ -36,7 +35,10 @@ use super::{
         session,
     },
 };
-use crate::base::{HasKind, Role, Tasks, alongside, random};
+use crate::base::{
+    HasKind, Role, Tasks, alongside, random,
+    retry::{self, Retry},
+};
 
 /// Time limit for the founder's first proposal.
 const FOUND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -61,85 +63,90 @@ pub struct Services {
 impl Services {
     pub fn new(
         parts: &Dependencies,
-        own: Arc<Link>,
+        link: Arc<Link>,
         leader_task: mpsc::Sender<LeaderMsg>,
     ) -> Arc<Self> {
-        let link = || own.clone();
-        let data = || parts.data.clone();
-        let master = own.master.as_ref().map(|master| {
-            let raft = || master.raft.clone();
-            let members = Arc::new(Members::new(link(), raft()));
-            let (progress, task_changes, task_ends, alerts) = Default::default();
-            let pins = Arc::new(PinTracker {
-                link: link(),
-                raft: raft(),
-                members: members.clone(),
-                progress,
-            });
-            let groups = pins.progress.groups();
-            let placed_on = Arc::new(move |pin: &PinId| {
-                Vec::from_iter(
-                    groups
-                        .borrow()
-                        .holders_of(pin)
-                        .iter()
-                        .map(|(node, _)| *node),
-                )
-            });
-            let tasks = TaskServer {
-                link: link(),
-                raft: raft(),
-                data: data(),
-                members,
-                placed_on,
-                leader_task,
-                task_changes,
-                task_ends,
-            };
-            Arc::new(Monitor {
-                outsiders: Default::default(),
-                tiers: Default::default(),
-                privacy_gaps: Default::default(),
-                link: link(),
-                raft: raft(),
-                members: pins.members.clone(),
-                pins,
-                tasks: tasks.into(),
-                alerts,
-            })
-        });
+        let master = link
+            .master
+            .as_ref()
+            .map(|master| master_features(parts, &link, &master.raft, leader_task));
         let server = master.as_ref().map(|master| master.tasks.clone());
-        let (logged, replicas, stopping, tasks_returned) = Default::default();
+
         let services = Arc::new(Services {
-            link: link(),
-            roster: Arc::new(RosterFeed::new(link())),
+            link: link.clone(),
+            roster: Arc::new(RosterFeed::new(link.clone())),
             values: Arc::new(ValueFeed {
-                link: link(),
+                link: link.clone(),
                 adopted: parts.member_values.clone(),
-                logged,
+                logged: Default::default(),
             }),
             replicator: Arc::new(Replicator {
-                link: link(),
-                data: data(),
-                replicas,
+                link: link.clone(),
+                data: parts.data.clone(),
+                replicas: Default::default(),
             }),
-            submitter: Arc::new(Submitter::new(link(), server.clone())),
+            submitter: Arc::new(Submitter::new(link.clone(), server.clone())),
             worker: Arc::new(Worker {
-                link: link(),
-                data: data(),
+                link: link.clone(),
+                data: parts.data.clone(),
                 server,
-                stopping,
-                tasks_returned,
+                stopping: Default::default(),
+                tasks_returned: Default::default(),
             }),
             master,
             leaving: AtomicBool::new(false),
             jobs: Default::default(),
             meetings: PeerLimits::new(MAX_MET.0, MAX_MET.1),
         });
-        own.handler
+
+        link.handler
             .get_or_init(|| Arc::<Services>::downgrade(&services));
         services
     }
+}
+
+/// Creates the features that only masters have.
+fn master_features(
+    parts: &Dependencies,
+    link: &Arc<Link>,
+    raft: &Raft,
+    leader_task: mpsc::Sender<LeaderMsg>,
+) -> Arc<Monitor> {
+    let members = Arc::new(Members::new(link.clone(), raft.clone()));
+    let pins = Arc::new(PinTracker {
+        link: link.clone(),
+        raft: raft.clone(),
+        members: members.clone(),
+        progress: Default::default(),
+    });
+
+    let groups = pins.progress.groups();
+    let placed_on = Arc::new(move |pin: &PinId| {
+        let groups = groups.borrow();
+        Vec::from_iter(groups.holders_of(pin).iter().map(|(node, _)| *node))
+    });
+    let tasks = Arc::new(TaskServer {
+        link: link.clone(),
+        raft: raft.clone(),
+        data: parts.data.clone(),
+        members: members.clone(),
+        placed_on,
+        leader_task,
+        task_changes: Default::default(),
+        task_ends: Default::default(),
+    });
+
+    Arc::new(Monitor {
+        outsiders: Default::default(),
+        tiers: Default::default(),
+        privacy_gaps: Default::default(),
+        link: link.clone(),
+        raft: raft.clone(),
+        members,
+        pins,
+        tasks,
+        alerts: Default::default(),
+    })
 }
 
 /// Creates the cluster key and the founder's membership file.
@@ -157,6 +164,7 @@ pub(crate) async fn found(
         }
     };
     member_file::save_key(parts.repo.dir(), &key)?;
+
     let peer_key = parts.repo.keypair().public();
     let subject = Subject {
         peer_key,
@@ -168,6 +176,7 @@ pub(crate) async fn found(
         peer: parts.net.local_peer(),
         addrs: parts.net.peers().announce_addrs(),
     };
+
     let mut file = MemberFile::new(key.certify(subject, parts.clock.own_ms()), vec![me]);
     file.timing = Some(timing);
     member_file::save(parts.repo.dir(), &file)?;
@@ -186,12 +195,14 @@ pub(crate) async fn start(
     parts
         .clock
         .begin(file.role == Role::Master, others.filter(|peer| *peer != me));
-    let asked = (file.role == Role::Master).then(|| clock::accept(&parts.net));
-    let master = if asked.is_some() {
-        Some(start_raft(parts, &file, &tasks).await?)
-    } else {
-        None
-    };
+
+    let mut clock_requests = None;
+    let mut master = None;
+    if file.role == Role::Master {
+        clock_requests = Some(clock::accept(&parts.net));
+        master = Some(start_raft(parts, &file, &tasks).await?);
+    }
+
     let (leader_task, inbox) = mpsc::channel(leader::INBOX_SIZE);
     let services = Services::new(
         parts,
@@ -208,6 +219,7 @@ pub(crate) async fn start(
         master,
         ..
     } = &*services;
+
     tasks.spawn("cluster rpc server", server::run(link.clone()));
     tasks.spawn(
         "cluster connections",
@@ -218,7 +230,8 @@ pub(crate) async fn start(
     submitter.start();
     tasks.spawn("task specs", intake::specs(submitter.clone()));
     tasks.spawn("task receipts", intake::receipts(submitter.clone()));
-    if let Some((master, asked)) = master.as_ref().zip(asked) {
+
+    if let Some((master, clock_requests)) = master.as_ref().zip(clock_requests) {
         tasks.spawn(
             "leader",
             leader::run(master.tasks.clone(), submitter.clone(), inbox),
@@ -237,18 +250,21 @@ pub(crate) async fn start(
             "changes of tasks",
             super::tasks::server::follow_log(master.tasks.clone()),
         );
+
         tasks.spawn("pipelined rpc server", pipeline::serve(link.clone()));
         tasks.spawn("sessions", session::server::run(master.tasks.clone()));
         tasks.spawn("relay server", relay::serve(link.clone()));
-        tasks.spawn("clock server", clock::serve(link.clone(), asked));
+        tasks.spawn("clock server", clock::serve(link.clone(), clock_requests));
         tasks.spawn(
             "masters' addresses",
             connections::save_addresses(link.clone()),
         );
+
         if let Err(e) = found_log(link).await {
             tasks.stop();
             return Err(e);
         }
+
         tasks.spawn(
             "announcement of elections",
             elections::announce(link.clone()),
@@ -265,6 +281,7 @@ pub(crate) async fn start(
         tasks.spawn("introductions", introduction::run(link.clone()));
         tasks.spawn("connections to workers", introduction::widen(link.clone()));
     }
+
     tasks.spawn("the cluster's settings", members::follow(values.clone()));
     // Masters run tasks while no worker is available.
     if link.role != Role::Leecher {
@@ -277,6 +294,7 @@ pub(crate) async fn start(
             super::health::tiers::report(link.clone()),
         );
     }
+
     tracing::info!(cluster = %link.cluster, role = %link.role, "member of the cluster");
     Ok(services)
 }
@@ -289,23 +307,28 @@ async fn lead(master: Arc<Monitor>, roster: Arc<RosterFeed>) {
             term = master.raft.status().term,
             "this master is now the leader"
         );
+
         let duties = async {
             // Entries that earlier leaders committed must be applied here before this one decides
             // anything.
+            let mut retry = Retry::new(retry::REQUEST);
             while master.raft.read_barrier().await.is_err() {
-                tokio::time::sleep(TICK).await;
+                retry.wait().await;
             }
+
             let evicting =
                 async { tokio::join!(master.keep_slots_free(), master.forget_lost_workers()) };
             let listing = privacy::leader::run(&roster, &master.raft);
-            let placing = futures::future::join(master.pins.lead(), master.pins.tend_parts());
-            tokio::join!(biased; master.members.lead(), placing, master.watch_alerts(), evicting, listing);
+            let placing = futures::future::join(master.pins.lead(), master.pins.maintain_parts());
+            let alerting = master.watch_alerts();
+            tokio::join!(biased; master.members.lead(), placing, alerting, evicting, listing);
         };
         alongside(
             async { drop(leads.wait_for(|leads| !leads).await) },
             Some(duties),
         )
         .await;
+
         *master.members.heard() = Default::default();
         master.publish(None);
         tracing::info!("this master is no longer the leader");
@@ -324,11 +347,12 @@ async fn start_raft(
     let key = member_file::load_key(parts.repo.dir())?
         .ok_or_else(|| damaged("the repo of a master holds no cluster key"))?;
     if key.id() != file.cluster {
-        return Err(damaged("the cluster key is another cluster's"));
+        return Err(damaged("the cluster key belongs to another cluster"));
     }
     let node = file
         .node
         .ok_or_else(|| damaged("a master's membership has no node id"))?;
+
     let net = &parts.net;
     let options = RaftOptions {
         node,
@@ -363,28 +387,26 @@ async fn found_log(link: &Arc<Link>) -> Result<(), ClusterError> {
     if link.node != Some(FOUNDER) || founded.is_some() {
         return Ok(());
     }
+
     let me = MasterInfo {
         peer: link.peer,
         addrs: link.own_addrs(),
     };
     if let Err(e) = side.raft.initialize(me).await {
         // An interrupted founding has initialised it already.
-        tracing::debug!("raft was not initialised: {e}");
+        tracing::debug!("failed to initialise Raft: {e}");
     }
-    let storage_id = link.repo.storage_id();
+
     let founder = MemberInfo {
         peer: link.peer,
-        storage_id,
+        storage_id: link.repo.storage_id(),
         role: Role::Master,
         addrs: link.own_addrs(),
     };
-    link.propose_one(
-        Command::Found {
-            cluster: link.cluster,
-            founder,
-        },
-        FOUND_TIMEOUT,
-    )
-    .await?;
+    let command = Command::Found {
+        cluster: link.cluster,
+        founder,
+    };
+    link.propose_one(command, FOUND_TIMEOUT).await?;
     adopt_founders(link, side.raft.state()).await
 }
