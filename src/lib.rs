@@ -1,14 +1,45 @@
 //! A full IPFS peer, and a member of a Raft-coordinated cluster, as one library and one binary.
 //!
-//! The modules form layers: each imports only from lower ones. `docs/architecture.md` lists them
-//! and `tests/integration/architecture.rs` enforces them. Start reading at [`node`], which
-//! assembles everything, or at [`base`], which has the types that all others share.
+//! ```
+//! use ipfs_kit::{Node, content::AddOptions};
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let repo = tempfile::tempdir()?;
+//!     let node = Node::builder().repo(repo.path()).offline().start().await?;
+//!
+//!     let added = node.content().add_bytes("hello", AddOptions::default()).await?;
+//!     let bytes = node.content().cat_all(added.cid, 1024).await?;
+//!     assert_eq!(&bytes[..], b"hello");
+//!
+//!     node.stop().await;
+//!     Ok(())
+//! }
+//! ```
+//!
+//! A [`Node`] runs inside your program. A [`Client`] talks to a daemon.
+//!
+//! | Subject | `Node` | `Client` |
+//! |---|---|---|
+//! | Files and pins | [`Node::content`] | [`Client::add`], [`Client::cat`], [`Client::pin`] |
+//! | IPNS names | [`Node::names`] | [`Client::names`] |
+//! | HTTP gateway | [`Node::start_gateway`], [`Node::gateway`] | [`Client::gateway`] |
+//! | Datasets | [`Node::datasets`] | [`Client::datasets`] |
+//! | Models | [`Node::models`] | [`Client::models`] |
+//! | Detached jobs | [`Node::jobs`] | [`Client::jobs`] |
+//!
+//! `docs/guides/rust.md` is the guide, and `examples/` has complete programs. Internals that
+//! earlier releases made public still compile, but are hidden here; `docs/architecture.md`
+//! describes them.
 #![forbid(unsafe_code)]
 #![warn(missing_docs)]
 
+#[cfg(not(fuzzing))]
+pub mod api;
 pub mod base;
 // No fuzz target needs it, and a tenth of the code is in it.
 #[cfg(not(fuzzing))]
+#[doc(hidden)]
 pub mod cli;
 pub mod cluster;
 pub mod config;
@@ -16,6 +47,7 @@ pub mod content;
 pub mod dag;
 mod deny;
 mod events;
+#[doc(hidden)]
 pub mod exchange;
 mod gateway;
 pub mod http;
@@ -30,6 +62,7 @@ mod pinning;
 mod plugins;
 mod pubsub;
 mod registry;
+#[doc(hidden)]
 pub mod routing;
 pub mod store;
 mod tier;

@@ -200,6 +200,8 @@ impl NodeBuilder {
         self.tiers.limit_caches(&mut config.store);
 
         let repo = open(&config).await?;
+        // A killed process leaves the URL of its gateway behind, which the routes would report.
+        let _ = std::fs::remove_file(repo.dir().join("gateway"));
         if let Some(is_private) = self.is_private {
             Cluster::preset_privacy(repo.dir(), is_private)?;
         }

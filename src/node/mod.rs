@@ -153,7 +153,7 @@ impl Node {
     }
 
     /// IPNS names with their keys, and DNSLink.
-    pub(crate) fn names(&self) -> &Names {
+    pub(crate) fn name_service(&self) -> &Names {
         &self.inner.names
     }
 

@@ -20,7 +20,7 @@ impl Node {
         input: Option<Cid>,
         params: BTreeMap<String, String>,
     ) -> Result<TaskResult, WorkError> {
-        self.jobs()
+        self.job_service()
             .map_err(|_| WorkError::Stopped)?
             .run_task(kind, input, params)
             .await

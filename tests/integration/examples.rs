@@ -19,7 +19,11 @@ fn run(name: &str) -> Option<String> {
         return None;
     }
 
-    let out = std::process::Command::new(example).output().unwrap();
+    let cache = tempfile::tempdir().unwrap();
+    let out = std::process::Command::new(example)
+        .env("XDG_CACHE_HOME", cache.path())
+        .output()
+        .unwrap();
     let output = String::from_utf8_lossy(&out.stdout).into_owned();
     assert!(
         out.status.success(),
@@ -189,4 +193,31 @@ fn keeping() {
 #[test]
 fn task_handlers() {
     assert_prints("10_task_handler", &["the task is completed: desserts\n"]);
+}
+
+#[test]
+fn names_and_the_gateway() {
+    assert_prints(
+        "11_names_and_gateway",
+        &[
+            "k51",
+            " points to /ipfs/Qm",
+            "the name resolves to /ipfs/Qm",
+            "the page is at http://127.0.0.1:",
+            "HTTP/1.1 200 OK",
+            "second edition",
+        ],
+    );
+}
+
+#[test]
+fn datasets_and_jobs() {
+    assert_prints(
+        "12_datasets_and_jobs",
+        &[
+            "pushed dataset:poems@1\n",
+            "pulled dataset:counts@1, made from dataset:poems@1\n",
+            "\"words\":5",
+        ],
+    );
 }

@@ -19,10 +19,13 @@ mod kubo;
 mod list;
 mod pins;
 mod pool;
+#[cfg(not(fuzzing))]
+pub(crate) mod push;
 mod repo;
 mod repo_transfer;
 #[cfg(not(fuzzing))]
 mod subscriptions;
+pub(crate) mod survey;
 mod transport;
 mod upload;
 
@@ -80,7 +83,8 @@ impl Client {
 
     /// A client of a node in this process: the same routes, without a socket.
     pub fn in_process(node: crate::node::Node) -> Self {
-        Client::with_link(Link::Local(super::embedded_router(node, false)))
+        let tasks = Box::new(node.tasks().clone());
+        Client::with_link(Link::Local(super::embedded_router(node, false), tasks))
     }
 
     fn with_link(link: Link) -> Self {
@@ -120,6 +124,18 @@ impl Client {
     #[cfg(not(fuzzing))]
     pub(crate) fn uses_socket(&self) -> bool {
         matches!(&self.transport.link, Link::Remote(pool) if pool.is_socket())
+    }
+
+    /// Whether the node is known to run on this machine.
+    #[cfg(not(fuzzing))]
+    pub(crate) fn is_local(&self) -> bool {
+        matches!(self.transport.link, Link::Local(..)) || self.uses_socket()
+    }
+
+    /// Whether the node is in this process and has stopped. Unlike a daemon, it still answers.
+    #[cfg(not(fuzzing))]
+    fn node_has_stopped(&self) -> bool {
+        matches!(&self.transport.link, Link::Local(_, tasks) if tasks.is_stopped())
     }
 
     /// The same client, which trusts the certificates in a PEM file beside the system's: those of a

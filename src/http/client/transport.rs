@@ -16,7 +16,7 @@ use tower::ServiceExt;
 pub(super) use super::pool::Pool;
 use super::{ClientError, upload};
 use crate::{
-    base::Kind,
+    base::{Kind, Tasks},
     http::{
         error::ErrorBody,
         reply::{CONTENT_LENGTH, STREAM_ERROR},
@@ -46,7 +46,8 @@ pub(super) struct Transport {
 #[derive(Clone)]
 pub(super) enum Link {
     Remote(Box<Pool>),
-    Local(Router),
+    /// The router, and the node's tasks, which tell whether it has stopped.
+    Local(Router, Box<Tasks>),
 }
 
 /// A request under construction.
@@ -203,7 +204,7 @@ impl Transport {
 
     async fn send_raw(&self, mut request: Request<Body>) -> Result<Response<Body>, ClientError> {
         match &self.link {
-            Link::Local(router) => {
+            Link::Local(router, _) => {
                 request
                     .headers_mut()
                     .insert(header::HOST, HeaderValue::from_static("localhost"));
@@ -421,7 +422,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::{Client, base::Tasks};
+    use crate::Client;
 
     #[test]
     fn queries_are_escaped() {

@@ -129,7 +129,7 @@ impl Node {
         job: &Job,
         progress: &watch::Sender<JobProgress>,
     ) -> Result<JobOutput, JobError> {
-        Self::run_job_on(self.jobs()?, job, progress).await
+        Self::run_job_on(self.job_service()?, job, progress).await
     }
 
     /// As [`Node::run_job`], with the rights of `jobs`.
@@ -152,7 +152,7 @@ impl Node {
         ended.map_err(public_error)
     }
 
-    pub(crate) fn jobs(&self) -> Result<&Jobs, NodeError> {
+    pub(crate) fn job_service(&self) -> Result<&Jobs, NodeError> {
         self.inner.jobs.as_ref().ok_or_else(|| NodeError::Offline {
             repo: self.config().repo.clone(),
         })

@@ -104,13 +104,11 @@ async fn a_task_that_expires_twice_has_failed() {
         .map(|task| (task.id.clone(), &task.error[..]))
         .collect();
     assert_eq!(ran.len(), 2);
-    assert_eq!(
-        failed,
-        [(
-            Some(ran[1].to_string()),
-            "its time was over before it was done"
-        )]
-    );
+    let [(id, error)] = &failed[..] else {
+        panic!("{failed:?}")
+    };
+    assert_eq!(*id, Some(ran[1].to_string()));
+    assert!(error.starts_with("task timed out after "), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -176,7 +174,14 @@ async fn the_result_of_one_entry_has_its_name() {
             .await
             .unwrap()
             .cid;
-        entries.push(node.jobs().unwrap().link(name, file).await.unwrap().0);
+        entries.push(
+            node.job_service()
+                .unwrap()
+                .link(name, file)
+                .await
+                .unwrap()
+                .0,
+        );
     }
     let (over, _) = node
         .content()
@@ -416,7 +421,15 @@ async fn inputs_are_fetched_while_their_tasks_wait_for_a_slot() {
             .await
             .unwrap()
             .cid;
-        entries.push(holder.jobs().unwrap().link(&name, file).await.unwrap().0);
+        entries.push(
+            holder
+                .job_service()
+                .unwrap()
+                .link(&name, file)
+                .await
+                .unwrap()
+                .0,
+        );
     }
     let (over, _) = holder
         .content()
@@ -542,7 +555,14 @@ async fn results_are_merged_whole_and_in_order_also_after_a_retry() {
                 .await
                 .unwrap()
                 .cid;
-            entries.push(node.jobs().unwrap().link(name, file).await.unwrap().0);
+            entries.push(
+                node.job_service()
+                    .unwrap()
+                    .link(name, file)
+                    .await
+                    .unwrap()
+                    .0,
+            );
         }
         let (over, _) = node
             .content()
@@ -622,7 +642,7 @@ async fn tasks_that_fail_everywhere_do_not_suspend_their_kind() {
             .len(),
         1
     );
-    let kinds = crate::cluster::DataPlane::kinds(&node.jobs().unwrap().runner);
+    let kinds = crate::cluster::DataPlane::kinds(&node.job_service().unwrap().runner);
     assert!(kinds.contains(&"crashes".to_owned()), "{kinds:?}");
     node.stop().await;
 }

@@ -127,7 +127,7 @@ impl Exporter {
     }
 
     async fn names(&self) -> Result<(), PartError> {
-        for name in self.node.names().export().await? {
+        for name in self.node.name_service().export().await? {
             self.send(Item::Name(name)).await?;
         }
         Ok(())

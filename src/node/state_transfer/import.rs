@@ -166,7 +166,7 @@ impl Importer {
                 pinning::import_requests(node.content(), node.pinning().ok(), entries).await?
             }
             Item::Name(name) => {
-                if let Some(name) = node.names().import(name).await? {
+                if let Some(name) = node.name_service().import(name).await? {
                     let remedy = "see `--with-keys` and `--with-identity`";
                     self.state.warnings.push(format!(
                         "the name {name} will expire without its key; {remedy}"

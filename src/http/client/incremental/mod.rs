@@ -16,7 +16,9 @@ use std::{
 use serde::de::DeserializeOwned;
 use tokio_util::sync::CancellationToken;
 
-use super::{AddOptions, Added, Client, ClientError, transport::ApiRequest, upload};
+use super::{
+    AddOptions, Added, Client, ClientError, survey::cache_folder, transport::ApiRequest, upload,
+};
 use crate::{
     base::{
         Kind,
@@ -48,6 +50,18 @@ pub(crate) struct Incremental {
     /// Whether the node runs on this machine.
     pub is_local: bool,
     pub request: UploadRequest,
+}
+
+impl Incremental {
+    /// Options that use the user's cache folder.
+    pub fn new(rehash: bool, is_local: bool, request: UploadRequest) -> Self {
+        Incremental {
+            cache_folder: cache_folder("files"),
+            rehash,
+            is_local,
+            request,
+        }
+    }
 }
 
 /// The result of an incremental add.

@@ -1,0 +1,333 @@
+//! [`Registry`]: the library's form of `ipfs-kit dataset` and `ipfs-kit model`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::{Path, PathBuf},
+};
+
+use super::{parse_cid, refused};
+use crate::{
+    base::{Cid, Kind},
+    http::{
+        Client, ClientError,
+        client::{
+            incremental::Uploaded,
+            push::PushFiles,
+            survey::{Survey, is_missing_or_empty},
+        },
+        rest::registry::{RegistryRemoval, RegistryRemoved, RegistryTag},
+    },
+    registry::{self, Collection, Draft, List, Log, check_alias, check_name},
+};
+
+/// The numbered versions of datasets, or of models. See `examples/12_datasets_and_jobs.rs`.
+///
+/// A *reference* is `NAME` (the latest version), `NAME@NUMBER`, `NAME@ALIAS` or `NAME@ID`.
+#[derive(Clone)]
+pub struct Registry {
+    pub(super) client: Client,
+    pub(super) kind: Collection,
+}
+
+/// A version of a dataset or model.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Version {
+    /// The name of the dataset or model.
+    pub name: String,
+    /// The version number, from 1.
+    pub number: u32,
+    /// The full reference, such as `dataset:pets@3`, which is also a valid input of a job.
+    pub reference: String,
+    /// The CID of the version's manifest. `NAME@ID` always means this version.
+    pub id: Cid,
+    /// The CID of the files.
+    pub cid: Cid,
+    /// The description of the change.
+    pub message: Option<String>,
+    /// The aliases that point to this version.
+    pub aliases: Vec<String>,
+    /// Measured numbers, by name.
+    pub metrics: BTreeMap<String, f64>,
+    /// The settings that the version was made with, by name.
+    pub params: BTreeMap<String, String>,
+    /// The references or CIDs that the version was made from.
+    pub sources: Vec<String>,
+    /// Whether the cluster's leader was unreachable, so that later changes may be missing.
+    pub stale: bool,
+    /// Warnings for the user, such as missing copies, or hidden files that a push left out.
+    pub warnings: Vec<String>,
+}
+
+/// The options of [`Registry::push`] and [`Registry::push_cid`].
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct PushOptions {
+    message: Option<String>,
+    metrics: BTreeMap<String, f64>,
+    params: BTreeMap<String, String>,
+    sources: Vec<String>,
+    aliases: BTreeSet<String>,
+    hidden: bool,
+    rehash: bool,
+    cache_folder: Option<PathBuf>,
+}
+
+impl PushOptions {
+    /// Describes the change.
+    pub fn message(mut self, message: impl Into<String>) -> Self {
+        self.message = Some(message.into());
+        self
+    }
+
+    /// Adds a measured number, which must be finite.
+    pub fn metric(mut self, name: impl Into<String>, value: f64) -> Self {
+        self.metrics.insert(name.into(), value);
+        self
+    }
+
+    /// Adds a setting that the version was made with.
+    pub fn param(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.params.insert(name.into(), value.into());
+        self
+    }
+
+    /// Adds something that the version was made from: `dataset:NAME`, `model:NAME@3` or a CID.
+    pub fn source(mut self, source: impl Into<String>) -> Self {
+        self.sources.push(source.into());
+        self
+    }
+
+    /// Moves an alias to the new version.
+    pub fn alias(mut self, alias: impl Into<String>) -> Self {
+        self.aliases.insert(alias.into());
+        self
+    }
+
+    /// Includes files whose names start with a dot. Those of Zarr are always included.
+    pub fn hidden(mut self, hidden: bool) -> Self {
+        self.hidden = hidden;
+        self
+    }
+
+    /// Reads all files, including those that seem unchanged since the last push.
+    pub fn rehash(mut self, rehash: bool) -> Self {
+        self.rehash = rehash;
+        self
+    }
+
+    /// Sets a folder that is used only to cache the CIDs of pushed files. The default is the
+    /// command's: `ipfs_kit/files` in `$XDG_CACHE_HOME` or `~/.cache`.
+    pub fn cache_folder(mut self, folder: impl Into<PathBuf>) -> Self {
+        self.cache_folder = Some(folder.into());
+        self
+    }
+
+    /// Validates the options, so that a mistake is reported before the upload.
+    fn into_draft(self, name: &str) -> Result<Draft, ClientError> {
+        for alias in &self.aliases {
+            check_alias(alias).map_err(refused)?;
+        }
+        if let Some((metric, value)) = self.metrics.iter().find(|(_, value)| !value.is_finite()) {
+            return Err(ClientError::Refused {
+                kind: Kind::Invalid,
+                message: format!("invalid metric `{metric}={value}`: expected a finite number"),
+            });
+        }
+
+        Ok(Draft {
+            name: check_name(name).map_err(refused)?,
+            message: self.message,
+            metrics: self.metrics,
+            params: self.params,
+            sources: self.sources,
+            aliases: self.aliases,
+        })
+    }
+}
+
+impl Registry {
+    /// Stores a local folder or file as the next version of `name`, and waits for the cluster's
+    /// copies. A push that equals the latest version returns that version.
+    ///
+    /// Symbolic links are followed. Unchanged files are not read again. Check
+    /// [`Version::warnings`].
+    pub async fn push(
+        &self,
+        name: &str,
+        path: impl AsRef<Path>,
+        options: PushOptions,
+    ) -> Result<Version, ClientError> {
+        let PushOptions { hidden, rehash, .. } = options;
+        let cache_folder = options.cache_folder.clone();
+        let draft = options.into_draft(name)?;
+
+        // To the upload, a bare `-` would mean standard input.
+        let path = match path.as_ref() {
+            path if path.as_os_str() == "-" => Path::new("./-"),
+            path => path,
+        };
+        let files = PushFiles {
+            path: path.to_owned(),
+            survey: Some(Survey::of(path, hidden).await?),
+            with_hidden: hidden,
+            rehash,
+            cache_folder,
+            is_local: self.client.is_local(),
+        };
+
+        let client = self.client.for_transfer();
+        let uploaded = client
+            .upload_version(self.kind, &draft.name, files, |_| ())
+            .await?;
+        self.commit(uploaded, draft).await
+    }
+
+    /// As [`Registry::push`], for a folder or file that is in IPFS already.
+    pub async fn push_cid(
+        &self,
+        name: &str,
+        cid: Cid,
+        options: PushOptions,
+    ) -> Result<Version, ClientError> {
+        let draft = options.into_draft(name)?;
+        self.commit(Uploaded::already_stored(cid.to_string()), draft)
+            .await
+    }
+
+    async fn commit(&self, content: Uploaded, draft: Draft) -> Result<Version, ClientError> {
+        let client = self.client.for_transfer();
+        let no_wait = false;
+        let committing = client.commit_version(self.kind, content, draft, no_wait);
+        Version::from_reply(committing.await?)
+    }
+
+    /// Looks up a version.
+    pub async fn get(&self, reference: &str) -> Result<Version, ClientError> {
+        let query = [("kind", self.kind.name()), ("arg", reference)];
+        let reply = self.client.get_json("/api/v1/registry/version", &query);
+        Version::from_reply(reply.await?)
+    }
+
+    /// Writes the files of a version to a folder, which must be new or empty.
+    pub async fn pull(
+        &self,
+        reference: &str,
+        folder: impl AsRef<Path>,
+    ) -> Result<Version, ClientError> {
+        let version = self.get(reference).await?;
+
+        let folder = folder.as_ref();
+        if !is_missing_or_empty(folder) {
+            return Err(ClientError::File {
+                path: folder.display().to_string(),
+                kind: Kind::Conflict,
+                reason: "expected a new or empty folder, so that versions do not mix".into(),
+            });
+        }
+
+        self.client
+            .get(&version.cid.to_string(), folder, |_| ())
+            .await?;
+        Ok(version)
+    }
+
+    /// Lists the latest version of each name.
+    pub async fn list(&self) -> Result<Vec<Version>, ClientError> {
+        let query = [("kind", self.kind.name())];
+        let list: List = self.client.get_json("/api/v1/registry", &query).await?;
+        from_list(list.versions, list.stale, &list.warnings)
+    }
+
+    /// Lists the versions of a name, newest first.
+    pub async fn versions(&self, name: &str) -> Result<Vec<Version>, ClientError> {
+        let query = [("kind", self.kind.name()), ("arg", name)];
+        let log: Log = self.client.get_json("/api/v1/registry/log", &query).await?;
+        from_list(log.versions, log.stale, &log.warnings)
+    }
+
+    /// Points an alias, such as `production`, to a version.
+    pub async fn tag(&self, reference: &str, alias: &str) -> Result<Version, ClientError> {
+        self.move_alias(reference, alias, false).await
+    }
+
+    /// Removes an alias of a name.
+    pub async fn untag(&self, name: &str, alias: &str) -> Result<(), ClientError> {
+        self.move_alias(name, alias, true).await.map(drop)
+    }
+
+    async fn move_alias(
+        &self,
+        reference: &str,
+        alias: &str,
+        remove: bool,
+    ) -> Result<Version, ClientError> {
+        let request = RegistryTag {
+            kind: self.kind,
+            reference: reference.into(),
+            alias: alias.into(),
+            remove,
+        };
+        let reply = self.client.post_json("/api/v1/registry/tag", &request);
+        Version::from_reply(reply.await?)
+    }
+
+    /// Removes one version, such as `pets@3`, and releases its files. Fails if it has an alias.
+    pub async fn remove(&self, reference: &str) -> Result<(), ClientError> {
+        let request = RegistryRemoval {
+            kind: self.kind,
+            reference: reference.into(),
+            all: false,
+            force: false,
+        };
+        self.client
+            .post_json::<RegistryRemoved>("/api/v1/registry/rm", &request)
+            .await
+            .map(drop)
+    }
+}
+
+/// Converts a list, whose staleness and warnings apply to each of its versions. An empty stale list
+/// is an error, because it would look like proof that there are no versions.
+fn from_list(
+    mut versions: Vec<registry::Version>,
+    stale: bool,
+    warnings: &[String],
+) -> Result<Vec<Version>, ClientError> {
+    if stale && versions.is_empty() {
+        return Err(ClientError::Refused {
+            kind: Kind::Offline,
+            message: "failed to list versions: the cluster's leader is unreachable".into(),
+        });
+    }
+
+    for version in &mut versions {
+        version.stale |= stale;
+        version.warnings.extend_from_slice(warnings);
+    }
+    versions.into_iter().map(Version::from_reply).collect()
+}
+
+impl Version {
+    fn from_reply(reply: registry::Version) -> Result<Self, ClientError> {
+        let sources = reply
+            .sources
+            .into_iter()
+            .map(|source| source.reference.unwrap_or(source.cid));
+
+        Ok(Version {
+            name: reply.name,
+            number: reply.version,
+            reference: reply.reference,
+            id: parse_cid(&reply.id)?,
+            cid: parse_cid(&reply.cid)?,
+            message: reply.message,
+            aliases: reply.aliases,
+            metrics: reply.metrics,
+            params: reply.params,
+            sources: sources.collect(),
+            stale: reply.stale,
+            warnings: reply.warnings,
+        })
+    }
+}

@@ -1,0 +1,141 @@
+//! Selects the local files of a push or a job. Links are followed, and hidden files are either
+//! included or named in a warning.
+
+use std::{
+    ffi::OsStr,
+    os::unix::ffi::OsStrExt,
+    path::{Path, PathBuf},
+};
+
+use super::ClientError;
+use crate::{
+    base::{Kind, spawn_blocking},
+    content::{ContentError, IgnoreRules, WalkOptions, Walker, local::Scan, root_of},
+    jobs::name_some,
+};
+
+/// Hidden files without which a format cannot be read: those of Zarr v2. The Python SDK has the
+/// same list.
+const KEPT_DOT_FILES: [&str; 4] = [".zarray", ".zattrs", ".zgroup", ".zmetadata"];
+
+/// The files below a path.
+pub struct Survey {
+    pub scan: Scan,
+    /// The hidden files and folders that are left out, by their paths below the root.
+    hidden: Vec<Vec<u8>>,
+    /// The canonical paths of the root and of the targets of its links.
+    pub roots: Vec<PathBuf>,
+}
+
+/// Whether a file or folder of this name needs `--hidden`.
+pub fn is_hidden(name: &OsStr) -> bool {
+    name.as_bytes().starts_with(b".") && !KEPT_DOT_FILES.iter().any(|kept| name == *kept)
+}
+
+pub fn walk_options(with_hidden: bool) -> WalkOptions {
+    let mut rules = Vec::new();
+    if !with_hidden {
+        rules.push(".*".to_owned());
+        rules.extend(KEPT_DOT_FILES.map(|name| format!("!{name}")));
+    }
+
+    let (rules, _) = IgnoreRules::parse(rules.iter().map(String::as_str));
+    WalkOptions {
+        recursive: true,
+        hidden: true,
+        dereference: true,
+        rules,
+    }
+}
+
+/// A folder in the user's cache.
+pub fn cache_folder(name: &str) -> Option<PathBuf> {
+    let named = std::env::var_os("XDG_CACHE_HOME")
+        .map(PathBuf::from)
+        .filter(|path| path.is_absolute());
+    let cache = named.or_else(|| Some(std::env::home_dir()?.join(".cache")))?;
+    Some(cache.join("ipfs_kit").join(name))
+}
+
+impl Survey {
+    /// Walks `root` for its upload. Fails at a link that cannot be followed.
+    pub async fn of(root: &Path, with_hidden: bool) -> Result<Survey, ClientError> {
+        let root = root.to_owned();
+        spawn_blocking(move || Survey::walk(&root, with_hidden))
+            .await
+            .map_err(ContentError::joined)?
+    }
+
+    /// A warning that names the hidden files that were left out, if any.
+    pub fn warning(&self) -> Option<String> {
+        let named = name_some(&self.hidden);
+        (!self.hidden.is_empty())
+            .then(|| format!("left out hidden files: {named}; pass `--hidden` to include them"))
+    }
+
+    fn walk(root: &Path, with_hidden: bool) -> Result<Survey, ClientError> {
+        let (canonical, name) = root_of(root, true)?;
+        let mut walker = Walker::new(root, &name, walk_options(with_hidden));
+        let mut survey = Survey {
+            scan: Scan::begin(),
+            hidden: Vec::new(),
+            roots: vec![canonical],
+        };
+
+        loop {
+            let has_more = survey.scan.step(&mut walker);
+
+            // Before the walker's error, which says less about a broken link.
+            let notes = walker.take_notes();
+            for link in notes.symlinks {
+                survey
+                    .roots
+                    .push(target(&link, link.parent().unwrap_or(root))?);
+            }
+            for path in notes.left_out {
+                survey.hidden.push(
+                    path.strip_prefix(root)
+                        .unwrap_or(&path)
+                        .as_os_str()
+                        .as_bytes()
+                        .to_vec(),
+                );
+            }
+
+            if !has_more? {
+                break;
+            }
+        }
+
+        survey.hidden.sort();
+        Ok(survey)
+    }
+}
+
+/// The canonical path of a link in `folder`.
+fn target(link: &Path, folder: &Path) -> Result<PathBuf, ClientError> {
+    let broken = |why: String| ClientError::File {
+        path: link.display().to_string(),
+        kind: Kind::Invalid,
+        reason: format!("this symbolic link cannot be followed: {why}; repair or remove it"),
+    };
+
+    let target = link
+        .canonicalize()
+        .map_err(|error| broken(error.to_string()))?;
+    if folder
+        .canonicalize()
+        .is_ok_and(|folder| folder.starts_with(&target))
+    {
+        return Err(broken("it leads to a folder that contains it".into()));
+    }
+    Ok(target)
+}
+
+/// Whether a pull may write to `path` without mixing two versions.
+pub fn is_missing_or_empty(path: &Path) -> bool {
+    !path.exists()
+        || path
+            .read_dir()
+            .is_ok_and(|mut entries| entries.next().is_none())
+}
