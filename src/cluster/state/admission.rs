@@ -10,17 +10,17 @@ use crate::cluster::model::cert::CERTIFICATE_MS;
 /// A join token as its masters know it, without its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRecord {
-    /// Its id in hexadecimal digits.
+    /// The token's id, in hexadecimal.
     pub id: String,
-    /// The highest role it admits to.
+    /// The highest role that the token grants.
     pub role: Role,
-    /// When it was made, in milliseconds since 1970.
+    /// When the token was created, in milliseconds since 1970.
     pub created_ms: u64,
-    /// When it expires, in milliseconds since 1970.
+    /// When the token expires, in milliseconds since 1970.
     pub expires_ms: u64,
-    /// The master that made it.
+    /// The master that created the token.
     pub by: NodeId,
-    /// Whether it admits no more.
+    /// Whether the token has been revoked.
     pub revoked: bool,
 }
 
@@ -43,13 +43,13 @@ impl Table for RemovedLeechers {
     const NAME: &str = "removed";
     type Row = u64;
 
-    /// A master that lags behind may renew a certificate after the removal.
+    /// The row outlives two certificates, because a lagging master may renew one after the removal.
     fn expires_ms(at_ms: &u64) -> Option<u64> {
         Some(at_ms.saturating_add(2 * CERTIFICATE_MS))
     }
 }
 
-/// Why the leader has removed a member by itself.
+/// Why the leader evicted a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cause {
@@ -61,13 +61,15 @@ impl Cause {
     /// The reason, for the member's log.
     pub fn explanation(self) -> &'static str {
         match self {
-            Cause::Replaced => "it was silent when another node joined with the same node.name",
-            Cause::Expired => "it was lost for longer than members.forget_after",
+            Cause::Replaced => {
+                "it was unresponsive when another node joined with the same `node.name`"
+            }
+            Cause::Expired => "it was lost for longer than `members.forget_after`",
         }
     }
 }
 
-/// A removal that no operator has asked for.
+/// A removal that the leader decided without an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Eviction {
     pub node: NodeId,

@@ -11,6 +11,7 @@ use super::{
     error::StateError,
     reader::{self, get},
     records::{self, META, META_KEY, Meta, SETTINGS, SettingRecord},
+    stored_errors,
     view::{Overlay, StateRead},
 };
 use crate::base::{Kind, NodeId, PeerId};
@@ -33,8 +34,8 @@ pub(super) struct EntryContext<'s, 'o> {
     /// old one.
     pub level: u32,
     pub index: u64,
-    /// The members that assignments have looked up, since the last command that may have changed
-    /// one.
+    /// Caches the members that assignments have looked up. Any command that may change a member
+    /// clears it.
     pub assignees: BTreeMap<NodeId, Option<PeerId>>,
     pub events: Vec<Event>,
 }
@@ -60,9 +61,10 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
     {
         return Err(StateError::Newer {
             index,
-            reason: format!("request {at} is a command this version lacks"),
+            reason: format!("request {at} has an unknown command"),
         });
     }
+
     let (before, old_level) = reader::meta(view)?;
     let mut meta = before.clone();
     meta.time_ms = meta.time_ms.max(entry.time_ms);
@@ -74,6 +76,7 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
         assignees: BTreeMap::new(),
         events: Vec::new(),
     };
+
     let mut replies = Vec::with_capacity(entry.requests.len());
     for (at, request) in entry.requests.iter().enumerate() {
         replies.push(if at < MAX_ENTRY_REQUESTS {
@@ -82,6 +85,7 @@ pub fn apply(view: &mut Overlay<'_>, index: u64, entry: &Entry) -> Result<Applie
             Reply::refused(Kind::Busy, "too many requests in one entry")
         });
     }
+
     let EntryContext {
         meta,
         level,
@@ -104,12 +108,12 @@ impl EntryContext<'_, '_> {
             Command::Found { cluster, founder } => self.found(cluster, founder),
             Command::Noop { payload } if payload.len() > MAX_NOOP_BYTES => Ok(Reply::refused(
                 Kind::Invalid,
-                format!("a payload may have {MAX_NOOP_BYTES} bytes"),
+                format!("the payload exceeds the limit of {MAX_NOOP_BYTES} bytes"),
             )),
             Command::Noop { .. } => Ok(self.done()),
             _ if self.meta.cluster.is_none() => Ok(Reply::refused(
                 Kind::Conflict,
-                "no cluster is founded here yet",
+                "the cluster has not been founded yet",
             )),
             command if command.level() > self.level => Ok(Reply::refused(
                 Kind::Conflict,
@@ -128,7 +132,7 @@ impl EntryContext<'_, '_> {
             {
                 Ok(Reply::refused(
                     Kind::Conflict,
-                    format!("'{key}' has become a table; read it again"),
+                    format!("setting `{key}` has moved to a table; try again"),
                 ))
             }
             Command::SetSetting { key, value, expect } => self.set_setting(key, value, *expect),
@@ -153,7 +157,7 @@ impl EntryContext<'_, '_> {
             Command::Catalog(change) => self.change_catalog(change),
             Command::RaiseLevel { level, admission } => self.raise_level(*level, *admission),
             Command::Return { attempts } => self
-                .end_attempts(attempts, "its worker was stopped")
+                .end_attempts(attempts, stored_errors::WORKER_STOPPED)
                 .map(|()| self.done()),
             Command::Registry(append) => self.append_to_registry(append),
             Command::Supersede { pins } => self.supersede(pins),
@@ -177,25 +181,31 @@ impl EntryContext<'_, '_> {
         expect: Option<u64>,
     ) -> Result<Reply, StateError> {
         if key.is_empty() || key.len() > MAX_KEY_BYTES || value.len() > MAX_TEXT_BYTES {
-            let limits =
-                format!("a key has 1 to {MAX_KEY_BYTES} bytes, a value at most {MAX_TEXT_BYTES}");
-            return Ok(Reply::refused(Kind::Invalid, limits));
+            let message = format!(
+                "invalid setting: expected a key of 1 to {MAX_KEY_BYTES} bytes and a value of at \
+                 most {MAX_TEXT_BYTES} bytes"
+            );
+            return Ok(Reply::refused(Kind::Invalid, message));
         }
+
         let old: Option<SettingRecord> = get(self.view, SETTINGS, key.as_bytes())?;
         let revision = old.as_ref().map_or(0, |s| s.revision);
         if let Some(expected) = expect.filter(|e| *e != revision) {
-            let why =
-                format!("setting '{key}' is at revision {revision}, not {expected}; read it again");
-            return Ok(Reply::refused(Kind::Conflict, why));
+            let message = format!(
+                "setting `{key}` is at revision {revision}, expected {expected}; try again"
+            );
+            return Ok(Reply::refused(Kind::Conflict, message));
         }
+
         if old.is_none()
             && self.view.range(SETTINGS, &[], None, MAX_SETTINGS)?.len() >= MAX_SETTINGS
         {
             return Ok(Reply::refused(
                 Kind::Busy,
-                format!("there are {MAX_SETTINGS} settings already"),
+                format!("the cluster has reached its limit of {MAX_SETTINGS} settings"),
             ));
         }
+
         let record = SettingRecord {
             value: value.into(),
             revision: self.index,

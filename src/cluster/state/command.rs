@@ -165,12 +165,12 @@ pub enum Command {
         /// The member.
         node: NodeId,
     },
-    /// Marks a member as lost: the leader has not heard it for too long.
+    /// Marks a member as lost: the leader has not heard from it for too long.
     Lost {
         /// The member.
         node: NodeId,
     },
-    /// Ends [`Command::Lost`]: the member is heard again.
+    /// Ends [`Command::Lost`]: the member responds again.
     Back {
         /// The member.
         node: NodeId,
@@ -303,7 +303,7 @@ pub enum Command {
 }
 
 impl Command {
-    /// Whether it is one of the three commands that every task needs.
+    /// Whether this is one of the three commands that every task needs.
     pub(crate) fn is_step_of_task(&self) -> bool {
         matches!(
             self,
@@ -311,7 +311,7 @@ impl Command {
         )
     }
 
-    /// Whether this version can apply it; the leader logs no unknown command.
+    /// Whether this version can apply the command. The leader logs no unknown command.
     pub fn is_known(&self) -> bool {
         match self {
             Command::Unknown(_) => false,
@@ -321,6 +321,7 @@ impl Command {
     }
 }
 
+/// Serializes a command as a byte string of CBOR.
 fn nest<S: Serializer>(command: &Command, to: S) -> Result<S::Ok, S::Error> {
     match command {
         Command::Unknown(bytes) => to.serialize_bytes(bytes),
@@ -328,6 +329,7 @@ fn nest<S: Serializer>(command: &Command, to: S) -> Result<S::Ok, S::Error> {
     }
 }
 
+/// The reverse of [`nest`]. Bytes that do not decode become [`Command::Unknown`].
 fn unnest<'de, D: Deserializer<'de>>(from: D) -> Result<Command, D::Error> {
     let bytes = serde_bytes::ByteBuf::deserialize(from)?;
     Ok(cbor::from_slice(&bytes, MAX_ENTRY_BYTES)

@@ -25,28 +25,31 @@ pub(super) fn run_once<'s, 'o>(
     if request.client == [0; 16] {
         return run(context, request);
     }
+
     let key = [&request.client[..], &request.sequence.to_be_bytes()].concat();
     let hash = Sha256::digest(cbor::to_vec(&request.command));
     let digest: [u8; 8] = std::array::from_fn(|i| hash[i]);
-    if let Some(kept) = get::<ReplyRecord>(context.view, REPLIES, &key)? {
-        if kept.digest == digest {
-            return Ok(kept.reply);
+    if let Some(stored) = get::<ReplyRecord>(context.view, REPLIES, &key)? {
+        if stored.digest == digest {
+            return Ok(stored.reply);
         }
         return Ok(Reply::refused(
             Kind::Conflict,
-            "this client and sequence number carried another command before",
+            "this client has already used the sequence number for another command",
         ));
     }
+
     if context.meta.replies >= MAX_REPLIES && !evict_oldest(context)? {
         return Ok(Reply::refused(
             Kind::Busy,
-            "too many numbered requests in a short time; try again later",
+            "too many recent requests to deduplicate; try again later",
         ));
     }
+
     let reply = run(context, request)?;
     if !matches!(reply, Reply::Refused { .. }) {
         let time_ms = context.meta.time_ms;
-        let kept = ReplyRecord {
+        let stored = ReplyRecord {
             digest,
             reply: reply.clone(),
             time_ms,
@@ -56,12 +59,13 @@ pub(super) fn run_once<'s, 'o>(
             [&time_ms.to_be_bytes()[..], &key].concat(),
             Vec::new(),
         );
-        context.view.put(REPLIES, key, records::encode(&kept));
+        context.view.put(REPLIES, key, records::encode(&stored));
         context.meta.replies += 1;
     }
     Ok(reply)
 }
 
+/// Removes the oldest stored reply if it is old enough; returns whether it was.
 fn evict_oldest(context: &mut EntryContext<'_, '_>) -> Result<bool, StateError> {
     let before = context.meta.time_ms.saturating_sub(REPLY_KEPT_MS);
     Ok(drop_before(context, before, 1)? > 0)
@@ -77,6 +81,7 @@ pub(super) fn forget(
     Ok(context.done())
 }
 
+/// Removes at most `limit` replies stored before `before_ms`; returns their number.
 fn drop_before(
     context: &mut EntryContext<'_, '_>,
     before_ms: u64,
@@ -86,10 +91,11 @@ fn drop_before(
         .view
         .range(REPLY_TIMES, &[], Some(&before_ms.to_be_bytes()), limit)?;
     let dropped = rows.len() as u64;
+
     for (key, _) in rows {
         context
             .view
-            .delete(REPLIES, key.get(8..).unwrap_or_default());
+            .delete(REPLIES, key.get(size_of::<u64>()..).unwrap_or_default());
         context.view.delete(REPLY_TIMES, key);
     }
     context.meta.replies = context.meta.replies.saturating_sub(dropped);

@@ -10,11 +10,12 @@ use super::level::FEATURE_LEVEL;
 #[non_exhaustive]
 pub enum StateError {
     /// The tables cannot be read.
-    #[error("cannot read the cluster's state: {0}")]
+    #[error("failed to read the cluster's state: {0}")]
     Storage(String),
     /// A record cannot be decoded or contradicts another.
     #[error(
-        "the cluster's state is damaged in table {table}: {reason}; remove this node and let it join again"
+        "the cluster's state is damaged in table `{table}`: {reason}; remove this node and let \
+         it join again"
     )]
     Damaged {
         /// The table.
@@ -32,7 +33,8 @@ pub enum StateError {
     },
     /// A record of a newer version.
     #[error(
-        "the cluster's state was written by a newer ipfs-kit (version {version} in table {table}); upgrade this node"
+        "the cluster's state was written by a newer ipfs-kit (version {version} in table \
+         `{table}`); upgrade this node"
     )]
     Version {
         /// The table.
@@ -42,7 +44,8 @@ pub enum StateError {
     },
     /// The cluster's feature level is above what this version supports.
     #[error(
-        "the cluster is at feature level {level}, and this ipfs-kit supports {FEATURE_LEVEL} at most; upgrade it"
+        "the cluster is at feature level {level}, but this ipfs-kit supports at most \
+         {FEATURE_LEVEL}; upgrade it"
     )]
     Level {
         /// The cluster's level.

@@ -1,4 +1,4 @@
-//! Sans-IO: what members say about themselves: their names and labels.
+//! Sans-IO: the facts that members report about themselves, such as their names and labels.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -8,32 +8,33 @@ use sha2::{Digest, Sha256};
 use super::{StateError, StateRead, StateReader, rows::Table};
 use crate::base::{PeerId, Role, id_text};
 
-/// The longest name, as of a DNS label.
+/// The longest member name, in bytes: the limit of a DNS label.
 pub const MAX_NAME: usize = 63;
 
 /// A member's description of itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Facts {
-    /// It need not be unique.
+    /// The member's name, which need not be unique.
     pub name: String,
-    /// Its setting `tasks.labels`.
+    /// The member's `tasks.labels` setting.
     pub labels: Vec<String>,
-    /// `gateway`, `observer` or `auto`.
+    /// The member's role preset: `gateway`, `observer` or `auto`.
     pub preset: Option<String>,
-    /// Of a member with a cluster secret: the same for its successor with an empty disk.
+    /// An id that a successor with an empty disk shares ([`Facts::place_of`]). Only members with a
+    /// cluster secret have one.
     pub place: Option<u64>,
-    /// Whether its build joins again by itself after the leader has removed it.
+    /// Whether the member's build rejoins automatically after the leader has evicted it.
     pub rejoins: bool,
-    /// Set by the leader.
+    /// The member's role, set by the leader.
     pub role: Option<Role>,
-    /// Set by the leader for leechers, whose departure the log does not record.
+    /// When the row expires. The leader sets it for leechers, whose departure is not logged.
     pub expires_ms: Option<u64>,
 }
 
 impl Facts {
-    /// The place of a node with this setting `node.name`; without one, with this host name and path
-    /// of its repo.
+    /// Derives [`Facts::place`] from a node's `node.name` or, without one, from its host name and
+    /// repo path.
     pub fn place_of(text: &str) -> u64 {
         Sha256::digest(text)
             .iter()
@@ -75,7 +76,7 @@ impl Table for MemberFacts {
 }
 
 impl<R: StateRead> StateReader<R> {
-    /// All rows; those of former members may be among them.
+    /// The facts of all members, possibly including former ones.
     pub(crate) fn facts(&self) -> Result<Arc<BTreeMap<PeerId, Facts>>, StateError> {
         match &self.member_cache {
             Some(cache) => cache.facts.read(

@@ -13,12 +13,12 @@ use super::PinId;
 use crate::base::{Cid, Kind, NodeId};
 use crate::cluster::model::ClusterError;
 
-/// The most pools beside the default one. With [`MAX_COPIES`] the holders of all their groups with
-/// one first byte fit into one setting.
+/// The maximum number of pools besides the default one. Even at [`MAX_COPIES`], the holders of all
+/// groups with the same first byte then fit into one setting.
 pub const MAX_POOLS: usize = 8;
 /// The most copies that a pin can ask for.
 pub const MAX_COPIES: u8 = 16;
-/// The start of the names of the settings with the holders. Users cannot set them.
+/// The prefix of the settings that store the holders. Users cannot set them.
 const PREFIX: &str = "placement.";
 /// Where the pool begins and ends in an id.
 const POOL_START: usize = 9;
@@ -42,8 +42,8 @@ impl Pool {
         let max = max.unwrap_or(target.saturating_add(1).min(MAX_COPIES));
         if ![1, min, target, max, MAX_COPIES].is_sorted() {
             let message = format!(
-                "a pin cannot have a minimum of {min}, a target of {target} and a maximum of {max} copies; give numbers \
-                 from 1 to {MAX_COPIES} in ascending order"
+                "invalid numbers of copies (minimum {min}, target {target}, maximum {max}): \
+                 expected numbers from 1 to {MAX_COPIES} in ascending order"
             );
             return Err(ClusterError::Refused {
                 kind: Kind::Invalid,
@@ -53,12 +53,12 @@ impl Pool {
         Ok(Pool([min, target, max]))
     }
 
-    /// Whether it follows the cluster's settings.
+    /// Whether the pool follows the cluster's settings.
     pub fn is_default(self) -> bool {
         self == Pool::default()
     }
 
-    /// Its target of copies, unless it follows the settings.
+    /// The pool's target number of copies, unless it follows the settings.
     pub(crate) fn own_target(self) -> Option<u8> {
         let [_, target, _] = self.0;
         (!self.is_default()).then_some(target)
@@ -82,15 +82,15 @@ impl Pool {
         }
     }
 
-    /// Its numbers. The cluster's minimum is guarded by votes, so it holds for every pin, up to the
-    /// pin's target.
-    pub(in crate::cluster) fn copies(self, of_cluster: Copies) -> Copies {
+    /// The pool's numbers of copies. The cluster's minimum is guarded by votes, so it applies to
+    /// every pin, up to the pin's target.
+    pub(in crate::cluster) fn copies(self, settings: Copies) -> Copies {
         let [min, target, max] = self.0.map(usize::from);
         if self.is_default() {
-            of_cluster
+            settings
         } else {
             Copies {
-                min: min.max(of_cluster.min).min(target),
+                min: min.max(settings.min).min(target),
                 target,
                 max,
             }
@@ -147,13 +147,9 @@ impl From<u32> for Group {
 }
 
 impl From<Group> for u32 {
-    fn from(
-        Group {
-            byte,
-            pool: Pool([min, target, max]),
-        }: Group,
-    ) -> Self {
-        u32::from_be_bytes([min, target, max, byte])
+    fn from(group: Group) -> Self {
+        let Pool([min, target, max]) = group.pool;
+        u32::from_be_bytes([min, target, max, group.byte])
     }
 }
 
@@ -192,34 +188,36 @@ impl Group {
         }
     }
 
-    /// The bytes that all its ids start with. Those of the default pool share theirs with the other
-    /// pools.
+    /// The prefix of all ids in the group. In the default pool, the prefix also matches ids of
+    /// other pools.
     pub(crate) fn prefix(self) -> Vec<u8> {
-        match self.pool.is_default() {
-            true => vec![self.byte],
-            false => [&[self.byte][..], &[0; POOL_START - 1], &self.pool.0].concat(),
+        if self.pool.is_default() {
+            vec![self.byte]
+        } else {
+            [&[self.byte][..], &[0; POOL_START - 1], &self.pool.0].concat()
         }
     }
 
-    /// An id before its first one, and its last id.
+    /// The exclusive lower and the inclusive upper bound of the group's ids.
     pub(crate) fn bounds(self) -> (PinId, PinId) {
-        let before = match self.pool.is_default() {
-            true => Group::bounds_of_pools(self.byte).1,
-            false => padded(&self.prefix(), 0),
+        let before = if self.pool.is_default() {
+            Group::bounds_of_pools(self.byte).1
+        } else {
+            padded(&self.prefix(), 0)
         };
         (before, padded(&self.prefix(), u8::MAX))
     }
 
     /// The byte of an id after its group's prefix. It chooses the subgroup.
     pub(crate) fn position(id: &PinId) -> u8 {
-        id.0[if Group::of(id).pool.is_default() {
-            1
+        if Group::of(id).pool.is_default() {
+            id.0[1]
         } else {
-            POOL_END
-        }]
+            id.0[POOL_END]
+        }
     }
 
-    /// Its last id with this position.
+    /// The group's last id with this [position](Group::position).
     pub(crate) fn last_id_at(self, position: u8) -> PinId {
         let mut prefix = self.prefix();
         prefix.push(position);
@@ -246,8 +244,8 @@ pub(crate) fn byte_of_key(name: &str) -> Option<u8> {
     u8::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok()
 }
 
-/// The value of that setting: `1 2;1/3/4:1 2 3` names two holders in the default pool and three in
-/// another.
+/// Encodes the value of the setting named by [`key`]: `1 2;1/3/4:1 2 3` names two holders in the
+/// default pool and three in another.
 pub(in crate::cluster) fn to_text(holders: &Holders) -> String {
     let part = |(group, nodes): (&Group, &Vec<NodeId>)| {
         let nodes = nodes
@@ -261,6 +259,7 @@ pub(in crate::cluster) fn to_text(holders: &Holders) -> String {
             format!("{}:{nodes}", group.pool)
         }
     };
+
     holders
         .iter()
         .filter(|(_, nodes)| !nodes.is_empty())
@@ -284,17 +283,19 @@ pub(crate) fn from_text(byte: u8, text: &str) -> Holders {
                 .collect(),
         ))
     };
+
     text.split(';').filter_map(part).collect()
 }
 
 /// How many copies of a pin there are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Copies {
-    /// Fewer are repaired at once, and no member gives up a copy when fewer would be left.
+    /// Below this number a pin is repaired at once, and no member drops a copy if fewer would be
+    /// left.
     pub min: usize,
-    /// The number that is kept.
+    /// The number of copies that the cluster maintains.
     pub target: usize,
-    /// The most while a copy moves to another member.
+    /// The upper limit while a copy moves to another member.
     pub max: usize,
 }
 
@@ -343,6 +344,7 @@ mod tests {
         let holders: Holders = pools()
             .map(|pool| (Group { byte: 7, pool }, nodes(count(pool))))
             .collect();
+
         assert!(to_text(&holders).len() <= MAX_TEXT_BYTES);
         assert_eq!(from_text(7, &to_text(&holders)), holders);
         assert_eq!(
@@ -367,12 +369,13 @@ mod tests {
             );
         }
         assert!(Pool([0, 2, 3]).checked().is_err());
-        let of_cluster = Copies {
+
+        let settings = Copies {
             min: 2,
             target: 2,
             max: 3,
         };
-        let copies = |target| Pool::new(None, target, None).unwrap().copies(of_cluster);
+        let copies = |target| Pool::new(None, target, None).unwrap().copies(settings);
         assert_eq!(
             [copies(1), copies(5)],
             [
@@ -388,6 +391,6 @@ mod tests {
                 }
             ]
         );
-        assert_eq!(Pool::default().copies(of_cluster), of_cluster);
+        assert_eq!(Pool::default().copies(settings), settings);
     }
 }

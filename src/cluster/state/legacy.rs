@@ -17,12 +17,17 @@ use super::{
 };
 use crate::base::{PeerId, id_text};
 
-/// A string with its name, and the log index that set it.
+/// A legacy string as it is sent to members: its name, its text, and the log index that set it.
 pub type LogValue = (String, String, u64);
 
-/// More changes of settings than a string holds.
+/// An upper bound on the changes of settings that fit into one string.
 const RECENT_CHANGES: u64 = 64;
+/// The number of strings over which join tokens are sharded.
+const TOKEN_SHARDS: u8 = 64;
+/// The number of strings over which removed leechers are sharded.
+const REMOVED_SHARDS: u8 = 16;
 
+/// Whether the setting `name` is one of the legacy strings.
 pub(super) fn holds_rows(name: &str) -> bool {
     name == Settings::NAME || name.starts_with("tokens.") || name.starts_with("removed.")
 }
@@ -32,11 +37,11 @@ pub fn string_of(path: &str) -> Option<String> {
     match path.split_once('/')? {
         (Tokens::NAME, id) => Some(format!(
             "tokens.{:02x}",
-            u8::from_str_radix(id.get(..2)?, 16).ok()? % 64
+            u8::from_str_radix(id.get(..2)?, 16).ok()? % TOKEN_SHARDS
         )),
         (RemovedLeechers::NAME, peer) => Some(format!(
             "removed.{:x}",
-            id_text::decode::<PeerId>(peer).ok()?.to_bytes().pop()? % 16
+            id_text::decode::<PeerId>(peer).ok()?.to_bytes().pop()? % REMOVED_SHARDS
         )),
         (Settings::NAME | History::NAME, _) => Some(Settings::NAME.into()),
         _ => None,
@@ -49,6 +54,7 @@ pub fn decode(name: &str, text: &str) -> Result<Vec<Write>, StateError> {
         table: SETTINGS,
         reason: format!("{name}: {e}"),
     };
+
     Ok(if name.starts_with(Tokens::NAME) {
         let tokens: Vec<TokenRecord> = serde_json::from_str(text).map_err(damaged)?;
         tokens
@@ -73,11 +79,12 @@ pub fn decode(name: &str, text: &str) -> Result<Vec<Write>, StateError> {
     })
 }
 
-/// The string with these rows. The oldest changes and unrevoked tokens give way; `None` if it is
-/// still too long.
+/// Encodes rows as a legacy string. The oldest changes and unrevoked tokens are dropped until it
+/// fits; `None` if it is still too long.
 pub fn encode(name: &str, rows: &[Write]) -> Result<Option<String>, StateError> {
     let fitting =
         |text: serde_json::Result<String>| text.ok().filter(|text| text.len() <= MAX_TEXT_BYTES);
+
     Ok(if name.starts_with(Tokens::NAME) {
         let mut tokens = Vec::from_iter(Tokens::decode(rows)?.into_values());
         tokens.sort_by_key(|token| (token.revoked, token.created_ms));
@@ -98,7 +105,7 @@ pub fn encode(name: &str, rows: &[Write]) -> Result<Option<String>, StateError> 
 }
 
 impl<R: StateRead> StateReader<R> {
-    /// All of these strings. After their conversion only that of the settings, which workers of
+    /// All legacy strings. After their conversion, only the settings are returned, which workers of
     /// earlier releases read.
     pub(crate) fn strings(&self) -> Result<Vec<LogValue>, StateError> {
         let strings = self
@@ -110,6 +117,7 @@ impl<R: StateRead> StateReader<R> {
                 .map(|(name, text)| (name, text.value, text.revision))
                 .collect());
         }
+
         let document = self.row::<Settings>("")?.unwrap_or_default();
         let from = History::path(&History::key(
             document.revision.saturating_sub(RECENT_CHANGES) + 1,
@@ -120,6 +128,7 @@ impl<R: StateRead> StateReader<R> {
             document.revision.min(RECENT_CHANGES) as usize,
         )?;
         rows.push(Settings::write("", Some(&document)));
+
         Ok(Vec::from_iter(
             encode(Settings::NAME, &rows)?.map(|text| (Settings::NAME.into(), text, 0)),
         ))
@@ -127,9 +136,10 @@ impl<R: StateRead> StateReader<R> {
 }
 
 impl EntryContext<'_, '_> {
+    /// Moves the contents of the legacy strings into typed tables.
     pub(super) fn convert_strings(&mut self) -> Result<(), StateError> {
         for (name, text) in StateReader::new(&*self.view).settings()? {
-            // A damaged one stays, and fails its readers instead of stopping every master.
+            // A damaged string stays, and fails its readers instead of stopping every master.
             if holds_rows(&name)
                 && let Ok(rows) = decode(&name, &text.value)
             {

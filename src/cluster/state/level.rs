@@ -51,28 +51,30 @@ impl EntryContext<'_, '_> {
         if level <= self.level {
             return Ok(self.done());
         }
+
         if level != self.level + 1 {
-            let why = format!(
-                "the feature level is {} and rises by one at a time",
+            let message = format!(
+                "cannot raise the feature level from {} to {level}: levels cannot be skipped",
                 self.level
             );
-            return Ok(Reply::refused(Kind::Invalid, why));
+            return Ok(Reply::refused(Kind::Invalid, message));
         }
         if admission != self.meta.last_admission {
             return Ok(Reply::refused(
                 Kind::Conflict,
-                "a member was admitted meanwhile; ask all masters again",
+                "cannot raise the feature level: a member joined after the masters were checked",
             ));
         }
         if level > FEATURE_LEVEL {
             let reason = format!(
-                "it raises the feature level to {level}, this version supports {FEATURE_LEVEL}"
+                "it requires feature level {level}, but this version supports {FEATURE_LEVEL}"
             );
             return Err(StateError::Newer {
                 index: self.index,
                 reason,
             });
         }
+
         if level == ROWS_LEVEL {
             self.convert_strings()?;
         }

@@ -1,8 +1,8 @@
 //! Sans-IO: the tables with a row for each member, decoded and in memory. The leader reads them
 //! several times a second.
 //!
-//! The state machine names the keys of a change before it commits, and readers read those rows
-//! again. So the cache is never behind the tables.
+//! The state machine marks the keys of a change as stale before it commits, and readers reload
+//! those rows. The cache is therefore never behind the tables.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,10 +25,10 @@ pub(super) struct CachedTable<K, V>(Mutex<Rows<K, V>>);
 
 #[derive(Debug)]
 struct Rows<K, V> {
-    /// `None` until the first read.
+    /// All rows; `None` until the first read.
     all: Option<Arc<BTreeMap<K, V>>>,
     stale: BTreeSet<K>,
-    /// While a commit runs, stale rows stay so after a read.
+    /// While a commit runs, a read leaves stale rows marked as stale.
     is_committing: bool,
     /// While a snapshot is installed, nothing is cached.
     is_replacing: bool,
@@ -50,16 +50,18 @@ impl<K: Copy + Ord, V: Clone> CachedTable<K, V> {
         self.0.lock()
     }
 
+    /// Returns all rows. Loads them with `read_all` if none are cached, and reloads stale ones with
+    /// `read_one`.
     pub fn read(
         &self,
         read_all: impl FnOnce() -> Result<BTreeMap<K, V>, StateError>,
         read_one: impl Fn(K) -> Result<Option<V>, StateError>,
     ) -> Result<Arc<BTreeMap<K, V>>, StateError> {
         let mut rows = self.rows();
-        let mut all = rows
-            .all
-            .take()
-            .map_or_else(|| read_all().map(Arc::new), Ok)?;
+        let mut all = match rows.all.take() {
+            Some(all) => all,
+            None => Arc::new(read_all()?),
+        };
 
         for key in &rows.stale {
             match read_one(*key)? {
@@ -94,7 +96,7 @@ impl<K: Copy + Ord, V: Clone> CachedTable<K, V> {
         rows.is_committing = false;
         rows.is_replacing = false;
 
-        // A follower may never read.
+        // A follower may never read, so the set of stale keys needs a bound.
         if rows.stale.len() > MAX_MEMBERS as usize {
             rows.stale.clear();
             rows.all = None;
@@ -102,10 +104,10 @@ impl<K: Copy + Ord, V: Clone> CachedTable<K, V> {
     }
 }
 
-/// See the module.
+/// The cached records and facts of all members.
 #[derive(Debug, Default)]
 pub(crate) struct MemberCache {
-    /// Without the tombstones of removed members.
+    /// The current members, without the tombstones of removed ones.
     pub(super) members: CachedTable<NodeId, Member>,
     pub(super) facts: CachedTable<PeerId, Facts>,
 }
@@ -129,7 +131,7 @@ impl MemberCache {
         }
     }
 
-    /// The tables have the announced changes.
+    /// Records that the announced changes are committed.
     pub fn committed(&self) {
         self.members.committed();
         self.facts.committed();

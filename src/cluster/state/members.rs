@@ -29,8 +29,8 @@ pub struct NewEpoch {
 }
 
 /// Begins a new epoch with `master` as the only master, after the loss of a majority or of all
-/// masters. This is no command: the log before `index` is replaced by a snapshot of the changed
-/// state. `log_id` is random: see [`StateReader::log_id`].
+/// masters. This is not a logged command: the log before `index` is replaced by a snapshot of the
+/// changed state. `log_id` is random: see [`StateReader::log_id`].
 pub fn begin_epoch(
     view: &mut Overlay<'_>,
     index: u64,
@@ -42,6 +42,7 @@ pub fn begin_epoch(
         .epoch
         .checked_add(1)
         .ok_or(StateError::IndexOverflow(index))?;
+
     let members = StateReader::new(&*view).members()?;
     let mut context = EntryContext {
         view,
@@ -51,6 +52,8 @@ pub fn begin_epoch(
         assignees: Default::default(),
         events: Vec::new(),
     };
+
+    // Remove every other master, and any earlier membership of this peer.
     let mut kept = None;
     let mut removed = Vec::new();
     for Member {
@@ -65,7 +68,8 @@ pub fn begin_epoch(
             continue;
         };
         if (peer, storage_id, role) == (master.peer, master.storage_id, Role::Master) {
-            (row.member.state, row.draining) = (MemberState::Alive, false);
+            row.member.state = MemberState::Alive;
+            row.draining = false;
             context.save(row);
             kept = Some(node);
         } else if role == Role::Master || peer == master.peer {
@@ -73,12 +77,14 @@ pub fn begin_epoch(
             removed.push(peer);
         }
     }
+
     let node = kept.unwrap_or_else(|| {
         let node = NodeId::new(context.meta.epoch, index);
         context.meta.last_admission = index;
         context.add(node, master);
         node
     });
+
     let epoch = context.meta.epoch;
     let record = records::encode_meta(&context.meta, level);
     context.view.put(META, META_KEY, record);
@@ -89,6 +95,7 @@ pub fn begin_epoch(
     context
         .view
         .put(SETTINGS, LOG_ID.as_bytes(), records::encode(&record));
+
     Ok(NewEpoch {
         epoch,
         node,
@@ -105,24 +112,23 @@ impl EntryContext<'_, '_> {
         if let Some(known) = self.meta.cluster {
             let same =
                 known == *cluster && node_of_peer(self.view, &founder.peer)? == Some(FOUNDER);
-            return Ok(match same {
-                true => Reply::Admitted {
-                    node: FOUNDER,
-                    index: self.index,
-                    duplicate: true,
-                },
-                false => Reply::refused(
-                    Kind::Conflict,
-                    format!("this log belongs to the cluster {known}"),
-                ),
+            if !same {
+                let message = format!("this log belongs to the cluster {known}");
+                return Ok(Reply::refused(Kind::Conflict, message));
+            }
+            return Ok(Reply::Admitted {
+                node: FOUNDER,
+                index: self.index,
+                duplicate: true,
             });
         }
         if founder.role != Role::Master {
             return Ok(Reply::refused(
                 Kind::Invalid,
-                "a cluster is founded by a master",
+                "only a master can found a cluster",
             ));
         }
+
         self.meta.cluster = Some(*cluster);
         self.meta.epoch = FIRST_EPOCH;
         self.meta.founded_ms = self.meta.time_ms;
@@ -138,9 +144,10 @@ impl EntryContext<'_, '_> {
         if info.role == Role::Leecher {
             return Ok(Reply::refused(
                 Kind::Invalid,
-                "leechers have no number in the log",
+                "only masters and workers can be admitted through the Raft log",
             ));
         }
+
         let old = match node_of_peer(self.view, &info.peer)? {
             Some(node) => member_row(self.view, node)?,
             None => None,
@@ -152,15 +159,16 @@ impl EntryContext<'_, '_> {
         } else if self.meta.members >= MAX_MEMBERS {
             return Ok(Reply::refused(
                 Kind::Busy,
-                format!("the cluster has {MAX_MEMBERS} members already"),
+                format!("the cluster has reached its limit of {MAX_MEMBERS} members"),
             ));
         }
         if self.meta.last_admission == self.index {
             return Ok(Reply::refused(
                 Kind::Busy,
-                "one admission for each log entry; try again",
+                "another member is being admitted; try again",
             ));
         }
+
         // The same peer with another disk: the old member is removed, because all that its disk
         // acknowledged is lost.
         if let Some(row) = old {
@@ -176,15 +184,17 @@ impl EntryContext<'_, '_> {
         })
     }
 
+    /// Answers a repeated admission, and updates a master's addresses.
     fn admit_again(&mut self, mut row: MemberRow, info: &MemberInfo) -> Reply {
         let member = &row.member;
         if member.role != info.role {
-            let why = format!(
-                "{} is a member already, as {}; change its role instead",
+            let message = format!(
+                "{} is already a member with the role `{}`; change its role instead",
                 info.peer, member.role
             );
-            return Reply::refused(Kind::Conflict, why);
+            return Reply::refused(Kind::Conflict, message);
         }
+
         let node = member.node;
         let index = row.admitted;
         if info.role == Role::Master && row.addrs != info.addrs {
@@ -212,6 +222,7 @@ impl EntryContext<'_, '_> {
         } else {
             Vec::new()
         };
+
         self.view
             .put(MEMBER_PEERS, info.peer.to_bytes(), records::encode(&node));
         self.meta.members += 1;
@@ -256,6 +267,7 @@ impl EntryContext<'_, '_> {
                 format!("{node} is not a member"),
             ));
         };
+
         let mut new = row.clone();
         change(&mut new);
         if new != row {
@@ -271,7 +283,7 @@ impl EntryContext<'_, '_> {
         if role == Role::Leecher {
             return Ok(Reply::refused(
                 Kind::Invalid,
-                "leechers have no number in the log; remove the member instead",
+                "cannot change a member's role to `leecher`; remove the member instead",
             ));
         }
         self.change(node, |row| row.member.role = role)

@@ -25,6 +25,7 @@ pub mod records;
 pub(crate) mod registry;
 pub(crate) mod rows;
 pub mod settings;
+pub(crate) mod stored_errors;
 pub(crate) mod subgroup;
 pub mod tables;
 mod task_cache;
@@ -55,29 +56,29 @@ pub const FOUNDER: NodeId = NodeId(1 << 48);
 /// The epoch of a cluster that was never recovered from lost quorum.
 pub const FIRST_EPOCH: u16 = 1;
 
-/// Most tasks that have not ended; further submissions are refused as busy.
+/// The limit of tasks that have not ended; further submissions are refused as busy.
 pub const MAX_LIVE_TASKS: u64 = 100_000;
-/// Most task records, ended tasks included, without the reserve for authors that have few of them.
+/// The limit of task records, ended tasks included, without the reserve for authors that have few.
 pub const MAX_TASKS: u64 = 1_000_000;
-/// That reserve.
+/// Task records beyond [`MAX_TASKS`] that are reserved for authors that have few.
 const RESERVED_TASKS: u64 = 100_000;
-/// Most pins.
+/// The limit of pin records.
 pub const MAX_PINS: u64 = 10_000_000;
-/// Most members.
+/// The limit of current members.
 pub const MAX_MEMBERS: u64 = 10_000;
-/// Most settings.
+/// The limit of settings.
 pub const MAX_SETTINGS: usize = 1_000;
-/// Most replies kept for deduplication.
+/// The limit of replies kept for deduplication.
 pub const MAX_REPLIES: u64 = 100_000;
 /// A reply is kept at least this long, in milliseconds.
 pub const REPLY_KEPT_MS: u64 = 600_000;
 /// An ended task's record is kept this long after its spec's `not_after_ms`, in milliseconds.
 pub const TASK_KEPT_MS: u64 = 3_600_000;
-/// Attempts at a task before it fails for good.
+/// Attempts at a task before it fails permanently.
 pub const MAX_ATTEMPTS: u32 = 5;
-/// Most nodes kept in a task's list of failed attempts.
+/// The limit of nodes in a task's list of failed attempts.
 pub const MAX_TRIED: usize = 5;
-/// Most holders of one pin.
+/// The limit of holders of one pin.
 pub const MAX_HOLDERS: usize = 64;
-/// Most records removed by one command.
+/// The limit of records that one command removes.
 pub const FORGET_BATCH: usize = 1_000;

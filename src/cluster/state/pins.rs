@@ -10,6 +10,7 @@ use crate::{
 use super::{
     HOLDS_LEVEL, MAX_HOLDERS, MAX_PINS,
     apply::EntryContext,
+    catalog::Catalog,
     command::{Event, MAX_PIN_CHANGES, PinChange, Reply},
     error::StateError,
     reader::{get, member_row},
@@ -22,6 +23,7 @@ pub(super) fn cid_prefix(cid: &Cid) -> Vec<u8> {
     out.extend([0; 2]);
     cid.write_bytes(&mut out)
         .expect("writing to memory cannot fail");
+
     let length = (out.len() - 2) as u16;
     out[..2].copy_from_slice(&length.to_be_bytes());
     out
@@ -31,6 +33,24 @@ fn cid_key(cid: &Cid, id: &PinId) -> Vec<u8> {
     let mut key = cid_prefix(cid);
     key.extend(id.0);
     key
+}
+
+/// Refuses a command that would exceed [`MAX_PINS`].
+pub(super) fn pin_limit_reached() -> Reply {
+    Reply::refused(
+        Kind::Busy,
+        format!("the cluster's limit of {MAX_PINS} pins would be exceeded; remove some pins"),
+    )
+}
+
+impl PinChange {
+    fn id(&self) -> &PinId {
+        match self {
+            PinChange::Put { id, .. }
+            | PinChange::Holders { id, .. }
+            | PinChange::Remove { id } => id,
+        }
+    }
 }
 
 impl EntryContext<'_, '_> {
@@ -44,6 +64,7 @@ impl EntryContext<'_, '_> {
                 out.push(*node);
             }
         }
+
         out.sort_unstable();
         out.dedup();
         Ok(out)
@@ -77,7 +98,9 @@ impl EntryContext<'_, '_> {
         for (id, replacement) in pins {
             let old: Option<PinRecord> = get(self.view, PINS, &id.0)?;
             let new: Option<PinRecord> = get(self.view, PINS, &replacement.0)?;
-            if let Some((old, _)) = old.zip(new).filter(|(old, new)| old.index < new.index) {
+            if let Some(old) = old
+                && new.is_some_and(|new| old.index < new.index)
+            {
                 self.remove_pin(*id, &old);
             }
         }
@@ -88,26 +111,26 @@ impl EntryContext<'_, '_> {
         if changes.len() > MAX_PIN_CHANGES {
             return Ok(Reply::refused(
                 Kind::Invalid,
-                format!("at most {MAX_PIN_CHANGES} pins change at once"),
+                format!("too many pin changes in one batch: expected at most {MAX_PIN_CHANGES}"),
             ));
         }
+
         // All or none: every reason to refuse is checked before the first write. A pin may change
         // once in a batch, so its record is read once.
         let mut records: BTreeMap<PinId, Option<PinRecord>> = BTreeMap::new();
-        let mut more = 0;
+        let mut new_pins = 0;
         for change in changes {
-            let (PinChange::Put { id, .. }
-            | PinChange::Holders { id, .. }
-            | PinChange::Remove { id }) = change;
+            let id = change.id();
             if records.contains_key(id) {
                 return Ok(Reply::refused(
                     Kind::Invalid,
                     format!("pin {id} is changed twice in one batch"),
                 ));
             }
+
             let record = get(self.view, PINS, &id.0)?;
             match change {
-                PinChange::Put { .. } => more += u64::from(record.is_none()),
+                PinChange::Put { .. } => new_pins += u64::from(record.is_none()),
                 PinChange::Holders { .. } if record.is_none() => {
                     return Ok(Reply::refused(
                         Kind::NotFound,
@@ -118,31 +141,38 @@ impl EntryContext<'_, '_> {
             }
             records.insert(*id, record);
         }
-        if self.meta.pins + more > MAX_PINS {
-            return Ok(Reply::refused(
-                Kind::Busy,
-                format!("the cluster has room for {MAX_PINS} pins"),
-            ));
+        if self.meta.pins + new_pins > MAX_PINS {
+            return Ok(pin_limit_reached());
         }
+
+        self.apply_pin_batch(changes, records)
+    }
+
+    /// Applies a validated batch. `records` has the current record of each changed pin.
+    fn apply_pin_batch(
+        &mut self,
+        changes: &[PinChange],
+        mut records: BTreeMap<PinId, Option<PinRecord>>,
+    ) -> Result<Reply, StateError> {
         let catalogued = if self.level < HOLDS_LEVEL {
             self.mirror_batch(changes)?
         } else {
             Default::default()
         };
-        let has_entries =
-            self.level >= HOLDS_LEVEL && !super::catalog::Catalog(self.view).first(1)?.is_empty();
+        let has_entries = self.level >= HOLDS_LEVEL && !Catalog(self.view).first(1)?.is_empty();
+
         for change in changes {
             if has_entries && self.change_plain_pin(change)? {
-                // It may have changed records that were read for later changes.
+                // The catalog may have changed records that were read for later changes.
                 records.clear();
                 continue;
             }
-            let (PinChange::Put { id, .. }
-            | PinChange::Holders { id, .. }
-            | PinChange::Remove { id }) = change;
-            let old = records
-                .remove(id)
-                .map_or_else(|| get(self.view, PINS, &id.0), Ok)?;
+
+            let id = change.id();
+            let old = match records.remove(id) {
+                Some(record) => record,
+                None => get(self.view, PINS, &id.0)?,
+            };
             let index = self.index;
             let time_ms = self.meta.time_ms;
             match (change, old) {
@@ -179,6 +209,7 @@ impl EntryContext<'_, '_> {
                 (_, None) => {}
             }
         }
+
         self.release(catalogued)?;
         Ok(self.done())
     }

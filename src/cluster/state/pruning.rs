@@ -1,9 +1,9 @@
 //! Sans-IO: deletes the records of completed transient tasks early, so that a steady flow of them
 //! never fills the state.
 //!
-//! A record also keeps a repeated spec from running again. For deleted ones a watermark does that:
-//! the latest time at which one of them was created. An unknown transient task that is no newer is
-//! refused.
+//! A record also keeps a repeated spec from running again. For deleted records a watermark does
+//! that: the latest creation time of any deleted task. An unknown transient task that is not newer
+//! is refused.
 
 use super::{
     StateReader,
@@ -12,6 +12,7 @@ use super::{
     error::StateError,
     reader::{get, id_of},
     records::{self, META, TASK_STATES},
+    tasks::STATE_KEY_ID_OFFSET,
     view::{Row, StateRead},
 };
 use crate::{
@@ -24,9 +25,9 @@ pub(crate) const PRUNE_ABOVE: u64 = if cfg!(test) { 20 } else { 250_000 };
 /// A record is kept at least this long after the task's creation and end, in milliseconds: twice
 /// the default time for which an author repeats its submission.
 pub(super) const TRANSIENT_KEPT_MS: u64 = 120_000;
-/// Most tasks of one command; later entries wait while it is applied.
+/// The most tasks that one command prunes. Later entries wait while it is applied.
 const BATCH: usize = 500;
-/// The first byte of the index in [`TASK_STATES`]; no state has it.
+/// The first byte of the pruning index in [`TASK_STATES`]. No task state uses it.
 const PREFIX: u8 = 0x80;
 /// The key of the watermark in [`META`].
 const WATERMARK: &[u8] = b"pruned";
@@ -35,8 +36,8 @@ fn key(due_ms: u64, id: &[u8]) -> Vec<u8> {
     [&[PREFIX][..], &due_ms.to_be_bytes(), id].concat()
 }
 
-/// The key of a completed transient task in the index. A time of creation in the future counts, or
-/// the watermark would refuse new tasks.
+/// The key of a completed transient task in the index. A creation time in the future delays the
+/// pruning; otherwise the watermark would refuse new tasks.
 pub(super) fn prune_key(record: &TaskRecord) -> Option<Vec<u8>> {
     let created_ms = record
         .spec
@@ -50,6 +51,7 @@ pub(super) fn prune_key(record: &TaskRecord) -> Option<Vec<u8>> {
     ))
 }
 
+/// The index rows of the tasks that may be pruned at `now_ms`.
 fn due(tables: &dyn StateRead, now_ms: u64, limit: usize) -> Result<Vec<Row>, StateError> {
     tables.range(TASK_STATES, &[PREFIX], Some(&key(now_ms, &[])), limit)
 }
@@ -69,7 +71,7 @@ impl EntryContext<'_, '_> {
     /// Whether a task without a record may have had one.
     pub(super) fn may_be_pruned(&self, spec: &TaskSpec) -> Result<bool, StateError> {
         match spec.transient_since() {
-            // The watermark is older than that, so new tasks need no read.
+            // The watermark is older than `TRANSIENT_KEPT_MS`, so newer tasks need no read.
             Some(ms) if ms.saturating_add(TRANSIENT_KEPT_MS) < self.meta.time_ms => {
                 Ok(Some(ms) <= self.watermark()?)
             }
@@ -80,7 +82,10 @@ impl EntryContext<'_, '_> {
     pub(super) fn prune(&mut self, authors: &[PeerId], results: bool) -> Result<Reply, StateError> {
         let mut watermark = self.watermark()?;
         for (key, _) in due(self.view, self.meta.time_ms, BATCH)? {
-            let id = TaskId(id_of(TASK_STATES, key.get(9..).unwrap_or_default())?);
+            let id = TaskId(id_of(
+                TASK_STATES,
+                key.get(STATE_KEY_ID_OFFSET..).unwrap_or_default(),
+            )?);
             match self.task_row(&id)?.map(|row| row.record) {
                 Some(record)
                     if authors.contains(&record.spec.author)
@@ -92,6 +97,7 @@ impl EntryContext<'_, '_> {
                 _ => self.view.delete(TASK_STATES, key),
             }
         }
+
         if let Some(created_ms) = watermark {
             self.view.put(META, WATERMARK, records::encode(&created_ms));
         }

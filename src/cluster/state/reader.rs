@@ -18,12 +18,12 @@ use super::{
     error::StateError,
     records::{
         self, MEMBER_PEERS, MEMBERS, META, META_KEY, MemberRow, Meta, PIN_CIDS, PINS, PinId,
-        REPLY_TIMES, SETTINGS, STATE_TABLES, SettingRecord, TASK_ENDS, TASK_STATES, TASKS,
+        REPLY_TIMES, SETTINGS, STATE_TABLES, SettingRecord, TASK_ENDS, TASK_STATES, TASKS, TaskRow,
         node_key,
     },
     task_cache::TaskCache,
     task_rows,
-    tasks::{state_key, state_prefix},
+    tasks::{STATE_KEY_ID_OFFSET, state_key, state_prefix},
     view::StateRead,
 };
 
@@ -31,7 +31,7 @@ use super::{
 pub(super) const LOG_ID: &str = "log.id";
 
 /// Rows per read while scanning a table.
-const PAGE: usize = 1_000;
+const PAGE_ROWS: usize = 1_000;
 
 /// Typed reads of the state. Two calls may see different versions of it.
 #[derive(Clone, Debug)]
@@ -82,6 +82,7 @@ impl<R: StateRead> StateReader<R> {
         let Some(cache) = &self.member_cache else {
             return Ok(self.read_members()?.into_values().collect());
         };
+
         let read_one = |node| {
             Ok(self
                 .member(node)?
@@ -146,8 +147,8 @@ impl<R: StateRead> StateReader<R> {
         Ok(member_row(&self.tables, node)?.is_some_and(|row| row.draining))
     }
 
-    /// As [`StateReader::is_removed`], and whether its admission was lost with the log of an
-    /// earlier epoch.
+    /// As [`StateReader::is_removed`], but also true if the member's admission was lost with the
+    /// log of an earlier epoch.
     pub(in crate::cluster) fn was_removed(
         &self,
         peer: &PeerId,
@@ -156,7 +157,8 @@ impl<R: StateRead> StateReader<R> {
         if self.is_current(peer, node)? {
             return Ok(false);
         }
-        // First, since a snapshot may replace an empty state between the two reads.
+
+        // Read the epoch first: a snapshot may replace an empty state between the two reads.
         let epoch = self.meta()?.epoch;
         Ok(match self.member(node)? {
             // Two restorations of one backup have the same epoch, and may give one id to different
@@ -171,8 +173,8 @@ impl<R: StateRead> StateReader<R> {
         Ok(self.member(node)?.is_none() && node.epoch() == self.meta()?.epoch)
     }
 
-    /// A number, not 0, that changes whenever the log is replaced. The epoch does not if a backup
-    /// is older than a recovery.
+    /// A nonzero number that changes whenever the log is replaced. The epoch is not enough: it
+    /// repeats when a backup from before a recovery is restored.
     pub(in crate::cluster) fn log_id(&self) -> Result<u64, StateError> {
         Ok(self
             .setting(LOG_ID)?
@@ -183,7 +185,10 @@ impl<R: StateRead> StateReader<R> {
 
     /// A task.
     pub fn task(&self, id: &TaskId) -> Result<Option<TaskRecord>, StateError> {
-        Ok(self.tasks.read(&self.tables, id)?.map(|row| row.record))
+        Ok(self
+            .tasks
+            .read(&self.tables, id)?
+            .map(TaskRow::into_translated_record))
     }
 
     /// The nodes whose attempts at a task failed or expired, oldest first.
@@ -200,7 +205,7 @@ impl<R: StateRead> StateReader<R> {
         Ok(self
             .tasks
             .read(&self.tables, id)?
-            .map(|row| row.failures)
+            .map(TaskRow::into_translated_failures)
             .unwrap_or_default())
     }
 
@@ -214,6 +219,7 @@ impl<R: StateRead> StateReader<R> {
         let Some(state) = state else {
             return self.tasks_by_id(after, limit);
         };
+
         let after = after.map(|id| self.task(id)).transpose()?.flatten();
         self.tasks_in(
             state,
@@ -237,9 +243,8 @@ impl<R: StateRead> StateReader<R> {
             for (key, value) in &rows {
                 // The longer keys are those of specs.
                 let Ok(id) = key[..].try_into() else { continue };
-                found.extend(
-                    task_rows::decode(&self.tables, &TaskId(id), value)?.map(|row| row.record),
-                );
+                let row = task_rows::decode(&self.tables, &TaskId(id), value)?;
+                found.extend(row.map(TaskRow::into_translated_record));
             }
         }
         Ok(found)
@@ -258,6 +263,7 @@ impl<R: StateRead> StateReader<R> {
         let mut from = after.map_or(prefix.to_vec(), |(accepted, id)| {
             next_key(&state_key(state, accepted, &id))
         });
+
         loop {
             let rows = self.tables.range(
                 TASK_STATES,
@@ -265,19 +271,19 @@ impl<R: StateRead> StateReader<R> {
                 Some(&[prefix[0] + 1]),
                 limit - out.len(),
             )?;
+
             let before = out.len();
             for (key, _) in &rows {
-                match self.task(&TaskId(id_of(
-                    TASK_STATES,
-                    key.get(9..).unwrap_or_default(),
-                )?))? {
+                let id = key.get(STATE_KEY_ID_OFFSET..).unwrap_or_default();
+                match self.task(&TaskId(id_of(TASK_STATES, id)?))? {
                     Some(record) => out.push(record),
                     // Deleted since the index was read.
                     None if self.tables.get(TASK_STATES, key)?.is_none() => {}
-                    None => return Err(damaged(TASK_STATES, "names a task that is not there")),
+                    None => return Err(damaged(TASK_STATES, "an indexed task is missing")),
                 }
             }
-            // Callers take a short page for the last one.
+
+            // Callers treat a short page as the last one, so replace the deleted tasks.
             match rows.last() {
                 Some((key, _)) if out.len() - before < rows.len() => from = next_key(key),
                 _ => return Ok(out),
@@ -289,16 +295,17 @@ impl<R: StateRead> StateReader<R> {
     /// there are no such records.
     pub fn overdue(&self, now_ms: u64) -> Result<Vec<Command>, StateError> {
         let before_ms = now_ms.max(self.meta()?.time_ms);
-        let any = |table, before: u64| {
+        let has_expired = |table, before: u64| {
             self.tables
                 .range(table, &[], Some(&before.to_be_bytes()), 1)
                 .map(|rows| !rows.is_empty())
         };
+
         let mut commands = Vec::new();
-        if any(TASK_ENDS, before_ms)? {
+        if has_expired(TASK_ENDS, before_ms)? {
             commands.push(Command::ForgetTasks { before_ms });
         }
-        if any(REPLY_TIMES, before_ms.saturating_sub(TASK_KEPT_MS))? {
+        if has_expired(REPLY_TIMES, before_ms.saturating_sub(TASK_KEPT_MS))? {
             commands.push(Command::ForgetReplies { before_ms });
         }
         Ok(commands)
@@ -360,15 +367,21 @@ impl<R: StateRead> StateReader<R> {
         let mut prefix = Vec::new();
         let mut pins = 0;
         let mut has_wanted = false;
+
+        // The index has the pins of one CID next to each other.
         walk(&self.tables, PIN_CIDS, &[], |key, _| {
             let (start, id) = key
                 .split_last_chunk()
-                .ok_or_else(|| damaged(PIN_CIDS, "a key that is no id"))?;
+                .ok_or_else(|| damaged(PIN_CIDS, "invalid id in a key"))?;
             if start != prefix {
-                (prefix, pins, has_wanted) = (start.to_vec(), 0, false);
+                prefix = start.to_vec();
+                pins = 0;
+                has_wanted = false;
             }
+
             let listed = pins > 1 && has_wanted;
-            (pins, has_wanted) = (pins + 1, has_wanted || wanted(&PinId(*id)));
+            pins += 1;
+            has_wanted = has_wanted || wanted(&PinId(*id));
             if !listed && pins > 1 && has_wanted {
                 out.extend(self.pin(&PinId(*id))?.map(|pin| pin.cid));
             }
@@ -381,6 +394,7 @@ impl<R: StateRead> StateReader<R> {
     pub fn pins_of(&self, cid: &Cid, limit: usize) -> Result<Vec<(PinId, PinRecord)>, StateError> {
         let prefix = super::pins::cid_prefix(cid);
         let end = next_key(&[&prefix[..], &[u8::MAX; 32]].concat());
+
         let mut out = Vec::new();
         for (key, _) in &self.tables.range(PIN_CIDS, &prefix, Some(&end), limit)? {
             let id = PinId(id_of(PIN_CIDS, &key[prefix.len()..])?);
@@ -388,7 +402,7 @@ impl<R: StateRead> StateReader<R> {
                 Some(pin) => out.push((id, pin)),
                 // Removed since the index was read.
                 None if self.tables.get(PIN_CIDS, key)?.is_none() => {}
-                None => return Err(damaged(PIN_CIDS, "names a pin that is not there")),
+                None => return Err(damaged(PIN_CIDS, "an indexed pin is missing")),
             }
         }
         Ok(out)
@@ -442,10 +456,11 @@ fn damaged(table: &'static str, reason: &str) -> StateError {
     }
 }
 
+/// Parses the task id or pin id at the end of a key of `table`.
 pub(super) fn id_of(table: &'static str, bytes: &[u8]) -> Result<[u8; 32], StateError> {
     bytes
         .try_into()
-        .map_err(|_| damaged(table, "a key that is no id"))
+        .map_err(|_| damaged(table, "invalid id in a key"))
 }
 
 /// The smallest key greater than `key`.
@@ -462,19 +477,21 @@ fn walk(
 ) -> Result<(), StateError> {
     let mut from = from.to_vec();
     loop {
-        let rows = tables.range(table, &from, None, PAGE)?;
+        let rows = tables.range(table, &from, None, PAGE_ROWS)?;
         for (key, value) in &rows {
             if !each(key, value)? {
                 return Ok(());
             }
         }
+
         match rows.last() {
-            Some((key, _)) if rows.len() == PAGE => from = next_key(key),
+            Some((key, _)) if rows.len() == PAGE_ROWS => from = next_key(key),
             _ => return Ok(()),
         }
     }
 }
 
+/// Reads and decodes one record.
 pub(super) fn get<T: serde::de::DeserializeOwned>(
     tables: &dyn StateRead,
     table: &'static str,

@@ -137,9 +137,9 @@ pub struct Meta {
 #[serde(deny_unknown_fields)]
 pub(super) struct MemberRow {
     pub member: Member,
-    /// Its addresses at its admission; the current ones of masters are in the Raft membership.
+    /// The member's addresses at its admission. Masters' current ones are in the Raft membership.
     pub addrs: Vec<Multiaddr>,
-    /// Kept beside the state, so that a draining member is still draining after it was lost.
+    /// Whether the member is drained. Separate from its state, so that it survives being lost.
     pub draining: bool,
     /// The log index of the admission.
     pub admitted: u64,
@@ -165,8 +165,10 @@ pub(super) struct TaskRow {
     pub tried: Vec<NodeId>,
     /// The last reported outcome as its fence and the start of its hash, so that a repeated report
     /// is harmless.
-    pub told: Option<(Fence, [u8; 8])>,
-    /// Oldest first; empty below [`FAILURES_LEVEL`](super::level::FAILURES_LEVEL).
+    #[serde(rename = "told")]
+    pub last_report: Option<(Fence, [u8; 8])>,
+    /// The failed attempts, oldest first; empty below
+    /// [`FAILURES_LEVEL`](super::level::FAILURES_LEVEL).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub failures: Vec<FailedAttempt>,
     /// Whether the spec has [a row of its own](super::task_rows).
@@ -207,20 +209,21 @@ pub fn node_key(node: NodeId) -> [u8; 8] {
 pub(crate) fn reencode(table: &str, row: &[u8]) -> Result<Vec<u8>, StateError> {
     use crate::cluster::model::PinRecord;
 
-    fn again<T: Serialize + DeserializeOwned>(
+    fn round_trip<T: Serialize + DeserializeOwned>(
         table: &'static str,
         row: &[u8],
     ) -> Result<Vec<u8>, StateError> {
         Ok(encode(&decode::<T>(table, row)?))
     }
+
     match table {
         META => decode_meta(row).map(|(meta, level)| encode_meta(&meta, level)),
-        MEMBERS => again::<MemberRow>(MEMBERS, row),
-        MEMBER_PEERS => again::<NodeId>(MEMBER_PEERS, row),
-        SETTINGS => again::<SettingRecord>(SETTINGS, row),
-        TASKS => again::<TaskRow>(TASKS, row),
-        PINS => again::<PinRecord>(PINS, row),
-        REPLIES => again::<ReplyRecord>(REPLIES, row),
+        MEMBERS => round_trip::<MemberRow>(MEMBERS, row),
+        MEMBER_PEERS => round_trip::<NodeId>(MEMBER_PEERS, row),
+        SETTINGS => round_trip::<SettingRecord>(SETTINGS, row),
+        TASKS => round_trip::<TaskRow>(TASKS, row),
+        PINS => round_trip::<PinRecord>(PINS, row),
+        REPLIES => round_trip::<ReplyRecord>(REPLIES, row),
         // Index tables have empty values.
         _ => Ok(row.to_vec()),
     }

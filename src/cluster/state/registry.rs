@@ -25,10 +25,10 @@ impl Table for Rows {
     type Row = NumberedRow;
 }
 
-/// Names a row. The default is the start of the table.
+/// Identifies a row. The default is the position before the first row.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// Counts from 1.
+    /// The row's number, counted from 1.
     pub number: u64,
     /// The id of the command that wrote the row. A cluster that was restored from a backup repeats
     /// numbers.
@@ -39,7 +39,7 @@ pub struct Position {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NumberedRow {
     pub position: Position,
-    /// `None` once a later row has replaced it.
+    /// The row's content; `None` once a later row has replaced it.
     pub data: Option<ByteBuf>,
 }
 
@@ -47,7 +47,7 @@ pub struct NumberedRow {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Append {
-    /// Random.
+    /// The command's random id.
     #[serde(with = "serde_bytes")]
     pub id: [u8; 16],
     /// The last row that the writer has read. The command is a conflict unless that is still the
@@ -90,14 +90,15 @@ impl EntryContext<'_, '_> {
         if append.rows.iter().any(|row| row.len() > MAX_ROW_BYTES) {
             return Ok(Reply::refused(
                 Kind::Invalid,
-                format!("a version has at most {MAX_ROW_BYTES} bytes"),
+                format!("the version's description exceeds the limit of {MAX_ROW_BYTES} bytes"),
             ));
         }
+
         let unread = StateReader::new(&*self.view).registry_rows(append.after, 1)?;
         if unread.is_none_or(|rows| !rows.is_empty()) {
             return Ok(Reply::refused(
                 Kind::Conflict,
-                "the registry has changed; read it again",
+                "the registry was changed concurrently; try again",
             ));
         }
 
@@ -120,6 +121,7 @@ impl EntryContext<'_, '_> {
                 ))?;
             }
         }
+
         for (number, data) in (append.after.number + 1..).zip(&append.rows) {
             let row = NumberedRow {
                 position: Position {

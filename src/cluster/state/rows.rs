@@ -25,21 +25,21 @@ const MAX_VALUE_BYTES: usize = 16 * 1024;
 /// The most expired rows that one transaction deletes.
 const MAX_EXPIRED: usize = 100;
 const ROWS: &str = "row/";
-/// The start of the index of rows by the time at which they expire.
+/// The prefix of the index of rows by their expiry time.
 const EXPIRIES: &[u8] = b"expiry/";
 
 /// A table of the replicated state, with strings as keys.
 pub trait Table: Sized {
-    /// Unique, and without a slash.
+    /// The table's name, which is unique and has no slash.
     const NAME: &str;
     type Row: Serialize + DeserializeOwned + Clone + PartialEq;
 
-    /// From when on a row may be deleted, by the cluster's clock.
+    /// The time from which a row may be deleted, by the cluster's clock.
     fn expires_ms(_: &Self::Row) -> Option<u64> {
         None
     }
 
-    /// The name of a row among those of all tables.
+    /// The row's path, `TABLE/KEY`, which is unique across tables.
     fn path(key: &str) -> String {
         format!("{}/{key}", Self::NAME)
     }
@@ -91,8 +91,8 @@ pub struct Write {
     pub path: String,
     pub value: Option<serde_bytes::ByteBuf>,
     pub expires_ms: Option<u64>,
-    /// Of a stored row, the log index that wrote it. In a command, the one that the row must have;
-    /// 0 if it must not exist.
+    /// In a stored row, the log index that wrote it. In a command, the revision that the row must
+    /// have; 0 if it must not exist.
     pub revision: Option<u64>,
 }
 
@@ -107,7 +107,7 @@ fn expiry_key(at_ms: u64, path: &str) -> Vec<u8> {
 impl<R: StateRead> StateReader<R> {
     /// A row, as far as this master has applied the log.
     pub(crate) fn row<T: Table>(&self, key: &str) -> Result<Option<T::Row>, StateError> {
-        // The string first: the entry that deletes it writes the rows.
+        // Read the legacy string first: the entry that deletes it also writes the rows.
         let name = legacy::string_of(&T::path(key)).unwrap_or_default();
         let rows = match self.setting(&name)? {
             Some(text) => legacy::decode(&name, &text.value)?,
@@ -150,21 +150,25 @@ impl EntryContext<'_, '_> {
                     .as_ref()
                     .is_some_and(|value| value.len() > MAX_VALUE_BYTES)
             {
-                let limits =
-                    format!("a key has at most {MAX_KEY_BYTES} bytes, a row {MAX_VALUE_BYTES}");
-                return Ok(Reply::refused(Kind::Invalid, limits));
+                let message = format!(
+                    "row is too large: expected at most {MAX_KEY_BYTES} bytes for the key and \
+                     {MAX_VALUE_BYTES} for the value"
+                );
+                return Ok(Reply::refused(Kind::Invalid, message));
             }
+
             let current = get::<Write>(self.view, META, &row_key(path))?
                 .and_then(|row| row.revision)
                 .unwrap_or(0);
             if revision.is_some_and(|expected| expected != current) {
                 return Ok(Reply::refused(
                     Kind::Conflict,
-                    format!("'{path}' has changed; read it again"),
+                    format!("`{path}` was changed concurrently; try again"),
                 ));
             }
         }
-        // Either time may be ahead because of a wrong clock.
+
+        // Delete expired rows by the earlier of the two times: either clock may be ahead.
         let due = expiry_key(now_ms.min(self.meta.time_ms), "");
         for (key, _) in self.view.range(META, EXPIRIES, Some(&due), MAX_EXPIRED)? {
             self.view
@@ -172,6 +176,7 @@ impl EntryContext<'_, '_> {
             self.row_changed(&String::from_utf8_lossy(&key[due.len()..]));
             self.view.delete(META, key);
         }
+
         for write in writes {
             self.put_row(write)?;
             self.row_changed(&write.path);
@@ -179,7 +184,8 @@ impl EntryContext<'_, '_> {
         Ok(self.done())
     }
 
-    /// [`Event`] is public and cannot get a variant for rows. See [`Table::changed`].
+    /// Reports a changed row as a changed setting, because [`Event`] is public and cannot get a new
+    /// variant. See [`Table::changed`].
     fn row_changed(&mut self, path: &str) {
         // A row without a key has the name of its table, as the setting that it once was.
         let key = match path.split_once('/') {
@@ -192,6 +198,7 @@ impl EntryContext<'_, '_> {
         });
     }
 
+    /// Writes or deletes a row, and updates the expiry index.
     pub(super) fn put_row(&mut self, write: &Write) -> Result<(), StateError> {
         let key = row_key(&write.path);
         if let Some(Write {
@@ -205,6 +212,7 @@ impl EntryContext<'_, '_> {
             self.view
                 .put(META, expiry_key(at_ms, &write.path), Vec::new());
         }
+
         match write.value {
             Some(_) => self.view.put(
                 META,

@@ -7,15 +7,16 @@ use serde::{Deserialize, Serialize};
 use super::{command::MAX_TEXT_BYTES, group::Copies, rows::Table};
 use crate::base::NodeId;
 
-/// Most proposals at once.
+/// The limit of open proposals.
 const MAX_PROPOSALS: usize = 8;
-/// Proposals that are older are dropped, in milliseconds.
-const PROPOSAL_MS: u64 = 7 * 24 * 3_600_000;
+/// The age at which an undecided proposal is dropped, in milliseconds.
+const PROPOSAL_TTL_MS: u64 = 7 * 24 * 3_600_000;
 
 pub(crate) const MIN_COPIES: &str = "pins.min_copies";
 pub(crate) const TARGET_COPIES: &str = "pins.target_copies";
 pub(crate) const MAX_COPIES: &str = "pins.max_copies";
-/// The state machine compares holds with these, so other defaults need a new feature level.
+/// The default numbers of copies. The state machine compares holds with them, so changing them
+/// needs a new feature level.
 pub(crate) const DEFAULT_COPIES: Copies = Copies {
     min: 1,
     target: 2,
@@ -47,7 +48,7 @@ impl History {
     }
 }
 
-/// See the module.
+/// The cluster's settings, with their latest changes and the open proposals.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Document {
@@ -66,9 +67,9 @@ pub struct Document {
 /// A change of settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The revision that it made.
+    /// The revision that the change created.
     pub revision: u64,
-    /// When, in milliseconds since 1970.
+    /// The time of the change, in milliseconds since 1970.
     pub time_ms: u64,
     /// The master that made it.
     pub by: NodeId,
@@ -81,7 +82,7 @@ pub struct Change {
 /// A value that a majority of the masters has to agree to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// Its number.
+    /// The proposal's number.
     pub id: u64,
     /// When it was made, in milliseconds since 1970.
     pub time_ms: u64,
@@ -113,6 +114,7 @@ impl Proposal {
                 .filter(|(node, vote)| **vote == yes && masters.contains(node))
                 .count()
         };
+
         if count(true) * 2 > masters.len() {
             VoteResult::Accepted
         } else if count(false) * 2 >= masters.len() {
@@ -164,12 +166,13 @@ impl Document {
         self.values.get(key).map(|(value, _)| *value)
     }
 
-    /// Changes settings in one revision; none if they have these values already.
+    /// Changes settings in one revision. Does nothing if they have these values already.
     pub fn set(&mut self, mut after: Values, author: Author) {
         after.retain(|key, value| self.value(key) != *value);
         if after.is_empty() {
             return;
         }
+
         let before = after
             .keys()
             .map(|key| (key.clone(), self.value(key)))
@@ -177,15 +180,15 @@ impl Document {
         self.revision += 1;
         for (key, value) in &after {
             match value {
-                Some(value) => drop(self.values.insert(key.clone(), (*value, self.revision))),
-                None => drop(self.values.remove(key)),
-            }
+                Some(value) => self.values.insert(key.clone(), (*value, self.revision)),
+                None => self.values.remove(key),
+            };
         }
-        let Author { node: by, time_ms } = author;
+
         self.changes.push(Change {
             revision: self.revision,
-            time_ms,
-            by,
+            time_ms: author.time_ms,
+            by: author.node,
             before,
             after,
         });
@@ -202,7 +205,8 @@ impl Document {
         if revision > self.revision || since.len() as u64 != self.revision - revision {
             return None;
         }
-        // The oldest change since then knows the value of that time.
+
+        // Newest first, so that the oldest change of each setting wins.
         Some(
             since
                 .iter()
@@ -215,7 +219,7 @@ impl Document {
     /// Drops the proposals that were not decided in time.
     pub fn expire_proposals(&mut self, now_ms: u64) {
         self.proposals
-            .retain(|proposal| now_ms.saturating_sub(proposal.time_ms) < PROPOSAL_MS);
+            .retain(|proposal| now_ms.saturating_sub(proposal.time_ms) < PROPOSAL_TTL_MS);
     }
 
     /// Proposes a value, with its author's vote; returns the number. `None` when there are too many
@@ -229,6 +233,7 @@ impl Document {
         if self.proposals.len() >= MAX_PROPOSALS {
             return None;
         }
+
         self.proposed += 1;
         let id = self.proposed;
         let votes = BTreeMap::from([(author.node, true)]);
@@ -258,6 +263,7 @@ impl Document {
             VoteResult::Open => self.proposals[at].clone(),
             VoteResult::Accepted | VoteResult::Rejected => self.proposals.remove(at),
         };
+
         if verdict == VoteResult::Accepted {
             self.set([(proposal.key.clone(), proposal.value)].into(), author);
         }
@@ -294,11 +300,13 @@ mod tests {
             assert_eq!(Document::read(Some(&text)).unwrap(), document);
             known.push(document.clone());
         }
+
         document.set(one("pins.max_copies", 199), by(1));
         assert_eq!(
             document.revision, 200,
             "setting the same value again is no change"
         );
+
         let restored = (0..=200).filter(|revision| {
             let Some(values) = document.values_at(*revision) else {
                 return false;
@@ -335,6 +343,7 @@ mod tests {
             document.settle(id, &masters(3), by(1)).unwrap().1,
             VoteResult::Open
         );
+
         // A second proposal of the same is a vote, and one of a node that is no master does not
         // count.
         assert_eq!(document.propose("k", Some(7), by(9)), Some(id));
@@ -343,6 +352,7 @@ mod tests {
             VoteResult::Open
         );
         assert_eq!((document.value("k"), document.revision), (None, 0));
+
         assert_eq!(document.propose("k", Some(7), by(2)), Some(id));
         assert_eq!(
             document.settle(id, &masters(3), by(2)).unwrap().1,
@@ -365,6 +375,7 @@ mod tests {
             (document.value("k"), document.proposals.len()),
             (Some(7), 0)
         );
+
         let many = (0..20)
             .filter_map(|n| document.propose("k", Some(10 + n), by(1)))
             .count();

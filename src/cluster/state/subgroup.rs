@@ -34,11 +34,12 @@ impl Subgroup {
         self == Subgroup::whole(self.group)
     }
 
-    /// The number of its positions, from 1 to 256.
+    /// The number of positions in the subgroup, from 1 to 256.
     pub fn width(self) -> u64 {
         u64::from(self.last - self.first) + 1
     }
 
+    /// Splits the subgroup in two; `None` if it has a single position.
     pub fn halves(self) -> Option<[Subgroup; 2]> {
         let middle = self.first.midpoint(self.last);
         (self.first < self.last).then(|| {
@@ -55,7 +56,7 @@ impl Subgroup {
         })
     }
 
-    /// An id before its first one, and its last id.
+    /// The exclusive lower and the inclusive upper bound of the subgroup's ids.
     pub fn bounds(self) -> (PinId, PinId) {
         let before = match self.first.checked_sub(1) {
             Some(position) => self.group.last_id_at(position),
@@ -75,6 +76,7 @@ pub struct Placed {
 }
 
 impl Placed {
+    /// The placement of a group that has no holders yet.
     pub fn nowhere(group: Group) -> Placed {
         Placed {
             subgroup: Subgroup::whole(group),
@@ -141,14 +143,14 @@ impl<R: StateRead> StateReader<R> {
         byte: u8,
         prefix: &str,
     ) -> Result<BTreeMap<Group, Vec<Placed>>, StateError> {
-        // The setting first: it stops naming a group only after that has rows.
+        // Read the setting first: a group is removed from it only after the group has rows.
         let setting = self.setting(&group::key(byte))?;
 
         let mut groups: BTreeMap<Group, Vec<Placed>> = BTreeMap::new();
         for row in self.rows(&Subgroups::path(prefix), "", usize::MAX)? {
             let damaged = || StateError::Damaged {
                 table: Subgroups::NAME,
-                reason: "a key that is no group".into(),
+                reason: "invalid group in a key".into(),
             };
             let (group, first) = Subgroups::key_of(&row.path)
                 .and_then(Subgroups::parse)

@@ -17,11 +17,12 @@ use super::{
 };
 use crate::cluster::model::TaskId;
 
-/// Cached rows; tasks whose ids begin alike share a slot.
+/// The number of cached rows. The first two bytes of a task's id choose its slot.
 const SLOTS: usize = 1_024;
 /// The longest cached row with its parameters, in bytes.
 const MAX_ROW_BYTES: usize = 1_024;
 
+/// A cached row, encoded and decoded.
 type Slot = Option<Box<(Vec<u8>, TaskRow)>>;
 
 /// The task rows that were written last. Clones share them; the default caches nothing.
@@ -74,6 +75,7 @@ impl TaskCache {
         let Some(bytes) = tables.get(TASKS, &id.0)? else {
             return Ok(None);
         };
+
         if let Some(slot) = self.slot(id)
             && let Some((_, row)) = slot
                 .as_deref()

@@ -1,4 +1,4 @@
-//! Sans-IO: how a task lies in the table [`TASKS`].
+//! Sans-IO: the layout of a task in the table [`TASKS`].
 //!
 //! From [`SPEC_ROW_LEVEL`](super::level::SPEC_ROW_LEVEL) on, a new task has two rows: its progress
 //! under its id, and its spec, which is written once, under the next key. An older task keeps its
@@ -17,7 +17,7 @@ use crate::cluster::model::{Fence, TaskId, TaskSpec, progress::Progress};
 /// The format version of a row without the spec.
 const SPLIT_VERSION: u8 = 2;
 
-/// [`TaskRow::told`] as it is stored: epoch, index and digest.
+/// [`TaskRow::last_report`] as it is stored: epoch, index and digest.
 type Report = (u16, u64, ByteArray<8>);
 
 pub(super) fn spec_key(id: &TaskId) -> Vec<u8> {
@@ -70,7 +70,7 @@ pub(super) fn encode(row: &TaskRow) -> Vec<u8> {
     }
 
     let report: Option<Report> = row
-        .told
+        .last_report
         .map(|(fence, digest)| (fence.epoch, fence.index, ByteArray::new(digest)));
     let body = cbor::to_vec(&(Progress::of(&row.record), &row.tried, report, &row.failures));
     [&[SPLIT_VERSION], &body[..]].concat()
@@ -99,11 +99,12 @@ pub(super) fn decode(
         }
     };
 
-    let told = report.map(|(epoch, index, digest)| (Fence { epoch, index }, digest.into_array()));
+    let last_report =
+        report.map(|(epoch, index, digest)| (Fence { epoch, index }, digest.into_array()));
     Ok(Some(TaskRow {
         record: progress.into_record(*id, spec),
         tried,
-        told,
+        last_report,
         failures,
         is_split: true,
     }))

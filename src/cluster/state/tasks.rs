@@ -3,7 +3,7 @@
 use sha2::{Digest, Sha256};
 
 use crate::{
-    base::{Kind, NodeId, PeerId, cbor},
+    base::{Kind, NodeId, PeerId, cbor, units::plural},
     cluster::model::{
         Fence, MemberState, Outcome, PinRecord, TaskId, TaskRecord, TaskSpec, TaskState,
         spec::{CLOCK_SKEW_MS, MAX_LIFE_MS},
@@ -18,15 +18,21 @@ use super::{
     command::{Event, Reply},
     error::StateError,
     level::{FAILURES_LEVEL, PRUNE_LEVEL, SPEC_ROW_LEVEL},
+    pins::pin_limit_reached,
     pruning::prune_key,
-    reader::{get, member_row},
+    reader::{get, id_of, member_row},
     records::{PINS, PinId, TASK_ENDS, TASK_STATES, TASKS, TaskRow},
+    stored_errors,
     task_rows::{encode_spec, spec_key},
     view::StateRead,
 };
 
-/// The backoff after the first failure, in milliseconds; it doubles with every attempt.
-const RETRY_MS: u64 = 500;
+/// The delay before a failed task is retried is this many milliseconds, doubled once for each
+/// attempt so far. The result is stored, so it cannot follow the shared retry policy.
+const RETRY_BASE_DELAY_MS: u64 = 500;
+const MAX_RETRY_DOUBLINGS: u32 = 6;
+/// The offset of the task's id in a key of [`TASK_STATES`].
+pub(super) const STATE_KEY_ID_OFFSET: usize = 1 + size_of::<u64>();
 
 /// Key prefix of tasks in `state` in [`TASK_STATES`].
 pub(super) fn state_prefix(state: TaskState) -> [u8; 1] {
@@ -47,6 +53,7 @@ pub(super) fn state_key(state: TaskState, accepted: u64, id: &TaskId) -> Vec<u8>
     [&state_prefix(state)[..], &accepted.to_be_bytes(), &id.0].concat()
 }
 
+/// A task's key in [`TASK_ENDS`].
 fn end_key(record: &TaskRecord) -> Vec<u8> {
     let when = record.spec.not_after_ms.saturating_add(TASK_KEPT_MS);
     [&when.to_be_bytes()[..], &record.id.0].concat()
@@ -60,6 +67,7 @@ fn truncate(text: &str, limit: usize) -> String {
     text[..end].into()
 }
 
+/// A short hash of a reported outcome, by which a repeated report is recognised.
 fn digest(node: NodeId, outcome: &Outcome) -> [u8; 8] {
     let hash = Sha256::digest(cbor::to_vec(&(node, outcome)));
     std::array::from_fn(|i| hash[i])
@@ -74,6 +82,7 @@ impl EntryContext<'_, '_> {
     fn save_task(&mut self, mut row: TaskRow, old: Option<TaskState>) {
         row.record.changed_index = self.index;
         row.record.changed_ms = self.meta.time_ms;
+
         let record = &row.record;
         if let Some(old) = old {
             let key = state_key(old, record.accepted_index, &record.id);
@@ -88,6 +97,7 @@ impl EntryContext<'_, '_> {
             state_key(record.state, record.accepted_index, &record.id),
             Vec::new(),
         );
+
         if record.state.is_final() {
             self.view.put(TASK_ENDS, end_key(record), Vec::new());
             self.meta.live_tasks = self.meta.live_tasks.saturating_sub(1);
@@ -101,12 +111,14 @@ impl EntryContext<'_, '_> {
         self.view.put(TASKS, id.0, bytes);
     }
 
+    /// Moves a task to the final `state`.
     fn end(&mut self, mut row: TaskRow, state: TaskState) -> Reply {
         let old = row.record.state;
         let attempt = match (old, row.record.node, row.record.fence) {
             (TaskState::Assigned, Some(node), Some(fence)) => Some((node, fence)),
             _ => None,
         };
+
         let task = row.record.id;
         row.record.state = state;
         self.save_task(row, Some(old));
@@ -127,7 +139,7 @@ impl EntryContext<'_, '_> {
             if row.record.spec != *spec {
                 return Ok(Reply::refused(
                     Kind::Conflict,
-                    format!("task {task} has another spec"),
+                    format!("task {task} already exists with a different spec"),
                 ));
             }
             return Ok(Reply::Task {
@@ -136,54 +148,12 @@ impl EntryContext<'_, '_> {
                 duplicate: true,
             });
         }
+
+        if let Some(refusal) = self.check_new_task(task, spec)? {
+            return Ok(refusal);
+        }
+
         let now = self.meta.time_ms;
-        if self.meta.cluster != Some(spec.cluster) {
-            return Ok(Reply::refused(
-                Kind::Invalid,
-                "the spec is for another cluster",
-            ));
-        }
-        if let Err(e) = spec.check_sizes() {
-            return Ok(Reply::refused(Kind::Invalid, e.to_string()));
-        }
-        if spec.id() != *task {
-            return Ok(Reply::refused(
-                Kind::Invalid,
-                "the task's id is not the hash of its spec",
-            ));
-        }
-        if spec.not_after_ms <= now {
-            return Ok(Reply::refused(
-                Kind::Timeout,
-                format!(
-                    "the spec's time was over {} ms ago",
-                    now - spec.not_after_ms
-                ),
-            ));
-        }
-        if spec.not_after_ms > now.saturating_add(MAX_LIFE_MS + CLOCK_SKEW_MS) {
-            return Ok(Reply::refused(
-                Kind::Invalid,
-                "the spec is valid for more than 24 hours",
-            ));
-        }
-        if self.may_be_pruned(spec)? {
-            let why = format!(
-                "task {task} was created minutes ago, and the cluster no longer knows whether it has run; submit a new one"
-            );
-            return Ok(Reply::refused(Kind::Conflict, why));
-        }
-        let reserve = if self.level >= PRUNE_LEVEL {
-            RESERVED_TASKS
-        } else {
-            0
-        };
-        if self.meta.live_tasks >= MAX_LIVE_TASKS || self.meta.tasks >= MAX_TASKS + reserve {
-            return Ok(Reply::refused(
-                Kind::Busy,
-                "too many tasks; try again later",
-            ));
-        }
         let record = TaskRecord {
             id: *task,
             spec: spec.clone(),
@@ -212,18 +182,66 @@ impl EntryContext<'_, '_> {
             TaskRow {
                 record,
                 tried: Vec::new(),
-                told: None,
+                last_report: None,
                 failures: Vec::new(),
                 is_split,
             },
             None,
         );
+
         self.events.push(Event::TaskSubmitted { id: *task });
         Ok(Reply::Task {
             id: *task,
             index: self.index,
             duplicate: false,
         })
+    }
+
+    /// Returns the refusal of a task that has no record yet, or `None` if it can be accepted.
+    fn check_new_task(&self, task: &TaskId, spec: &TaskSpec) -> Result<Option<Reply>, StateError> {
+        let refuse = |kind: Kind, message: &str| Ok(Some(Reply::refused(kind, message)));
+
+        if self.meta.cluster != Some(spec.cluster) {
+            return refuse(Kind::Invalid, "the spec is for another cluster");
+        }
+        if let Err(error) = spec.check_sizes() {
+            return refuse(Kind::Invalid, &error.to_string());
+        }
+        if spec.id() != *task {
+            return refuse(Kind::Invalid, "the task's id is not the hash of its spec");
+        }
+
+        let now = self.meta.time_ms;
+        if spec.not_after_ms <= now {
+            let message = format!(
+                "the task's deadline passed {} ms ago",
+                now - spec.not_after_ms
+            );
+            return refuse(Kind::Timeout, &message);
+        }
+        if spec.not_after_ms > now.saturating_add(MAX_LIFE_MS + CLOCK_SKEW_MS) {
+            return refuse(
+                Kind::Invalid,
+                "the task's deadline is more than 24 hours away",
+            );
+        }
+        if self.may_be_pruned(spec)? {
+            let message = format!(
+                "task {task} is too old: the cluster no longer knows whether it has run; submit a \
+     new one"
+            );
+            return refuse(Kind::Conflict, &message);
+        }
+
+        let reserve = if self.level >= PRUNE_LEVEL {
+            RESERVED_TASKS
+        } else {
+            0
+        };
+        if self.meta.live_tasks >= MAX_LIVE_TASKS || self.meta.tasks >= MAX_TASKS + reserve {
+            return refuse(Kind::Busy, "too many tasks; try again later");
+        }
+        Ok(None)
     }
 
     /// The peer id of a member that takes tasks.
@@ -245,35 +263,38 @@ impl EntryContext<'_, '_> {
         attempt: u32,
     ) -> Result<Reply, StateError> {
         let Some(mut row) = self.task_row(task)? else {
-            return Ok(unknown(task));
+            return Ok(no_such_task(task));
         };
+
         let record = &mut row.record;
         if record.state != TaskState::Pending || attempt != record.attempts + 1 {
-            let why = format!(
-                "task {task} is {} after {} attempts",
-                record.state, record.attempts
+            let message = format!(
+                "cannot assign task {task}: it is {} after {}",
+                record.state,
+                plural(record.attempts, "attempt")
             );
-            return Ok(Reply::refused(Kind::Conflict, why));
+            return Ok(Reply::refused(Kind::Conflict, message));
         }
         if record.spec.not_after_ms <= self.meta.time_ms {
             return Ok(Reply::refused(
                 Kind::Timeout,
-                format!("the time of task {task} is over"),
+                format!("cannot assign task {task}: its deadline has passed"),
             ));
         }
         // The index is the fence, so one entry cannot assign a task twice.
         if record.fence.is_some_and(|last| last.index >= self.index) {
             return Ok(Reply::refused(
                 Kind::Conflict,
-                format!("task {task} had an attempt in this entry already"),
+                format!("cannot assign task {task} twice in one log entry"),
             ));
         }
         let Some(worker) = self.assignee(node)? else {
             return Ok(Reply::refused(
                 Kind::Conflict,
-                format!("{node} takes no tasks"),
+                format!("node {node} does not accept tasks"),
             ));
         };
+
         let fence = Fence {
             epoch: self.meta.epoch,
             index: self.index,
@@ -284,6 +305,7 @@ impl EntryContext<'_, '_> {
         record.node = Some(node);
         record.worker = Some(worker);
         self.save_task(row, Some(TaskState::Pending));
+
         self.events.push(Event::TaskAssigned {
             id: *task,
             node,
@@ -301,10 +323,12 @@ impl EntryContext<'_, '_> {
         holders: &[NodeId],
     ) -> Result<Reply, StateError> {
         let Some(mut row) = self.task_row(task)? else {
-            return Ok(unknown(task));
+            return Ok(no_such_task(task));
         };
+
+        // A repeated report, as after a lost acknowledgement, changes nothing.
         let reported = (fence, digest(node, outcome));
-        if row.told == Some(reported) {
+        if row.last_report == Some(reported) {
             let TaskRecord {
                 state,
                 changed_index,
@@ -316,6 +340,7 @@ impl EntryContext<'_, '_> {
                 index: changed_index,
             });
         }
+
         let record = &mut row.record;
         if record.state != TaskState::Assigned
             || record.fence != Some(fence)
@@ -323,18 +348,18 @@ impl EntryContext<'_, '_> {
         {
             return Ok(Reply::Stale);
         }
+
         match outcome {
             Outcome::Success { result, bytes } => {
                 if result.is_some() && self.meta.pins >= MAX_PINS {
-                    return Ok(Reply::refused(
-                        Kind::Busy,
-                        "no room for another pin; remove some",
-                    ));
+                    return Ok(pin_limit_reached());
                 }
+
                 record.result = *result;
                 record.result_bytes = *bytes;
                 record.error = None;
-                row.told = Some(reported);
+                row.last_report = Some(reported);
+
                 if let Some(cid) = *result {
                     let mut holders = self.known_holders(holders)?;
                     if holders.is_empty() {
@@ -353,9 +378,9 @@ impl EntryContext<'_, '_> {
             }
             Outcome::Failure { message, retryable } => {
                 record.error = Some(truncate(message, MAX_MESSAGE_BYTES));
-                row.told = Some(reported);
-                let wait = RETRY_MS << record.attempts.min(6);
-                Ok(self.retry_or_fail(row, *retryable, wait))
+                row.last_report = Some(reported);
+                let delay_ms = RETRY_BASE_DELAY_MS << record.attempts.min(MAX_RETRY_DOUBLINGS);
+                Ok(self.retry_or_fail(row, *retryable, delay_ms))
             }
         }
     }
@@ -372,6 +397,7 @@ impl EntryContext<'_, '_> {
                 row.tried.remove(0);
             }
         }
+
         if let Some(worker) = record.worker.filter(|_| self.level >= FAILURES_LEVEL) {
             let error = record.error.clone().unwrap_or_default();
             row.failures.push(FailedAttempt {
@@ -381,14 +407,17 @@ impl EntryContext<'_, '_> {
                 error,
             });
         }
+
         if !retryable || record.attempts >= MAX_ATTEMPTS {
             return self.end(row, TaskState::Failed);
         }
+
         record.not_before_ms = self.meta.time_ms.saturating_add(wait_ms);
         let id = record.id;
         let old = record.state;
         record.state = TaskState::Pending;
         self.save_task(row, Some(old));
+
         if let Some((node, fence)) = attempt {
             self.events.push(Event::TaskRequeued { id, node, fence });
         }
@@ -401,8 +430,9 @@ impl EntryContext<'_, '_> {
 
     pub(super) fn cancel(&mut self, task: &TaskId) -> Result<Reply, StateError> {
         let Some(row) = self.task_row(task)? else {
-            return Ok(unknown(task));
+            return Ok(no_such_task(task));
         };
+
         let TaskRecord {
             state,
             changed_index,
@@ -418,7 +448,8 @@ impl EntryContext<'_, '_> {
         Ok(self.end(row, TaskState::Cancelled))
     }
 
-    /// Ends those of the attempts that still run with `error`; their tasks are pending at once.
+    /// Fails those of `attempts` that are still running with `error`. Their tasks are retried
+    /// without delay.
     pub(super) fn end_attempts(
         &mut self,
         attempts: &[(TaskId, Fence)],
@@ -441,7 +472,8 @@ impl EntryContext<'_, '_> {
         leases: &[(TaskId, Fence)],
         tasks: &[TaskId],
     ) -> Result<Reply, StateError> {
-        self.end_attempts(leases, "the lease ran out")?;
+        self.end_attempts(leases, stored_errors::LEASE_EXPIRED)?;
+
         for task in tasks {
             let Some(mut row) = self.task_row(task)? else {
                 continue;
@@ -449,7 +481,7 @@ impl EntryContext<'_, '_> {
             if !row.record.state.is_final() && row.record.spec.not_after_ms <= self.meta.time_ms {
                 row.record
                     .error
-                    .get_or_insert_with(|| "its time was over before it was done".into());
+                    .get_or_insert_with(|| stored_errors::TIMED_OUT.into());
                 self.end(row, TaskState::TimedOut);
             }
         }
@@ -466,9 +498,11 @@ impl EntryContext<'_, '_> {
             self.view.delete(TASK_STATES, key);
         }
         self.view.delete(TASK_ENDS, end_key(record));
+
         self.view.delete(TASKS, record.id.0);
         self.view.delete(TASKS, spec_key(&record.id));
         self.meta.tasks = self.meta.tasks.saturating_sub(1);
+
         let pin = PinId(record.id.0);
         if let Some(result) =
             get::<PinRecord>(self.view, PINS, &pin.0)?.filter(|p| p.task == Some(record.id))
@@ -484,13 +518,7 @@ impl EntryContext<'_, '_> {
             .view
             .range(TASK_ENDS, &[], Some(&before), FORGET_BATCH)?
         {
-            let id: [u8; 32] = key
-                .get(8..)
-                .and_then(|id| id.try_into().ok())
-                .ok_or_else(|| StateError::Damaged {
-                    table: TASK_ENDS,
-                    reason: "a key that is no id".into(),
-                })?;
+            let id = id_of(TASK_ENDS, key.get(size_of::<u64>()..).unwrap_or_default())?;
             if let Some(row) = self.task_row(&TaskId(id))? {
                 self.delete_task(&row.record)?;
             }
@@ -500,6 +528,6 @@ impl EntryContext<'_, '_> {
     }
 }
 
-fn unknown(task: &TaskId) -> Reply {
+fn no_such_task(task: &TaskId) -> Reply {
     Reply::refused(Kind::NotFound, format!("there is no task {task}"))
 }

@@ -1,7 +1,7 @@
 //! Sans-IO: read access to the tables, and the overlay that collects writes until they are
 //! committed.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, ops::Bound};
 
 use super::{error::StateError, task_cache::TaskCache};
 
@@ -80,8 +80,8 @@ impl<'a> Overlay<'a> {
             .insert(key.into(), None);
     }
 
-    /// Deletes a key that was set only once. If that was in this overlay, the base never hears of
-    /// it.
+    /// Deletes a key that was set only once. If it was set in this overlay, nothing is written to
+    /// the base.
     pub(super) fn retract(&mut self, table: &'static str, key: Vec<u8>) {
         let keys = self.changes.entry(table).or_default();
         if keys.remove(&key).flatten().is_none() {
@@ -129,8 +129,9 @@ impl StateRead for Overlay<'_> {
         if to.is_some_and(|to| to <= from) {
             return Ok(Vec::new());
         }
-        let end = to.map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded);
-        let bounds = (std::ops::Bound::Included(from), end);
+
+        let end = to.map_or(Bound::Unbounded, Bound::Excluded);
+        let bounds = (Bound::Included(from), end);
         // Each deleted key may hide a row of the base, so that many more are read.
         let hidden = keys
             .range::<[u8], _>(bounds)
@@ -141,6 +142,7 @@ impl StateRead for Overlay<'_> {
             .range(table, from, to, limit.saturating_add(hidden))?
             .into_iter()
             .collect();
+
         for (key, value) in keys.range::<[u8], _>(bounds) {
             match value {
                 Some(value) => rows.insert(key.clone(), value.clone()),

@@ -1,4 +1,4 @@
-//! Sans-IO: the changes of a catalog. Each is applied whole or refused.
+//! Sans-IO: changes to a catalog. Each is applied atomically or refused.
 
 use std::collections::BTreeSet;
 
@@ -12,17 +12,18 @@ use crate::cluster::state::{
 };
 use crate::dag::parts::Part;
 
+/// A command that changes the catalog.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub enum Change {
-    /// Adds entries. An existing one keeps the name and the labels that are not given; empty ones
-    /// are removed. With a `pool`, they get its numbers of copies.
+    /// Adds entries. An existing entry keeps its name and labels unless they are given; empty ones
+    /// are removed. With a `pool`, the entries get its numbers of copies.
     Put {
         entries: Vec<Entry>,
         pool: Option<Pool>,
     },
-    /// Removes entries, with their owners' further pins of the same CIDs; unknown ones are no
-    /// error.
+    /// Removes entries, and their owners' additional pins of the same CIDs. Unknown ids are
+    /// ignored.
     Remove(Vec<EntryId>),
     /// Removes an owner's pins of these CIDs, plain ones too: all, or those with this name.
     Unpin {
@@ -51,8 +52,8 @@ pub enum Change {
         replaces: Option<String>,
         max_pins: u64,
     },
-    /// Ends the wait of an entry that is still at `cid`. A request fails unless it is complete and
-    /// within its quota.
+    /// Completes a pending entry that is still at `cid`. A pin request fails unless it is fully
+    /// copied and within its quota.
     Settle {
         id: EntryId,
         cid: Cid,
@@ -70,13 +71,13 @@ pub enum Change {
         source: Option<PeerId>,
         hold: Option<Box<(Entry, Option<Pool>)>>,
     },
-    /// Ends the whole copies of those of these spread roots whose newest record still has this log
-    /// index.
+    /// Drops the whole copies of spread roots. A root is skipped unless its newest record still has
+    /// the given log index.
     DropWhole(Vec<(Cid, u64)>),
 }
 
 impl Change {
-    /// The lowest feature level at which every master can read it.
+    /// The lowest feature level at which every master can decode this change.
     pub fn level(&self) -> u32 {
         let has_new_fields = |entry: &Entry| entry.pool.is_some() || !entry.replaced.is_empty();
         match self {
@@ -91,14 +92,14 @@ impl Change {
     }
 }
 
-/// The reason if a change is refused.
+/// Whether a change is accepted; the error has the kind and message of the refusal.
 pub type Verdict = Result<(), (Kind, String)>;
 
-/// Applies changes.
+/// Applies changes to the entries of a catalog and their indexes.
 pub struct Writer<'v, 'o> {
     pub(super) view: &'v mut Overlay<'o>,
     pub(super) now_ms: u64,
-    /// The roots that have lost an entry. Others may still keep them.
+    /// The roots that have lost an entry. Other entries may still keep them.
     pub released: BTreeSet<Cid>,
 }
 
@@ -151,12 +152,13 @@ impl<'v, 'o> Writer<'v, 'o> {
                     self.withdraw(&id)?;
                 }
             }
+            // These concern pin records, which `EntryContext::change_catalog` updates.
             Change::Derive(_) | Change::Spread { .. } | Change::DropWhole(_) => {}
         }
         Ok(Ok(()))
     }
 
-    /// Adds an entry of an export as it is, unless its id is taken.
+    /// Adds an exported entry unchanged, unless its id is taken.
     pub fn import(&mut self, entry: &Entry) -> Result<(), StateError> {
         if self.catalog().get(&entry.id)?.is_some() {
             Ok(())
@@ -167,9 +169,10 @@ impl<'v, 'o> Writer<'v, 'o> {
 
     pub(super) fn insert(&mut self, entry: &Entry) -> Result<(), StateError> {
         self.remove(&entry.id)?;
-        index::rows(entry)
-            .into_iter()
-            .for_each(|(key, value)| self.view.put(META, key, value));
+
+        for (key, value) in index::rows(entry) {
+            self.view.put(META, key, value);
+        }
         self.count_pools(entry, u64::saturating_add)?;
         self.account_for(entry, u64::saturating_add)
     }
@@ -178,9 +181,10 @@ impl<'v, 'o> Writer<'v, 'o> {
         let Some(entry) = self.catalog().get(id)? else {
             return Ok(());
         };
-        index::rows(&entry)
-            .into_iter()
-            .for_each(|(key, _)| self.view.delete(META, key));
+
+        for (key, _) in index::rows(&entry) {
+            self.view.delete(META, key);
+        }
         self.released.extend(entry.roots());
         self.count_pools(&entry, u64::saturating_sub)?;
         self.account_for(&entry, u64::saturating_sub)

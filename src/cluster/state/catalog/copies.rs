@@ -19,7 +19,7 @@ const BY_POOL: &[u8] = b"pin/k";
 /// For each pool but the default one, the number of holds that ask for it.
 const POOL_COUNTS: &[u8] = b"pin/q";
 /// Index rows that are read at once.
-const PAGE: usize = 1_000;
+const PAGE_ROWS: usize = 1_000;
 
 /// Orders pools. Of two with equal numbers the explicit one is stronger, because the settings may
 /// fall.
@@ -28,6 +28,7 @@ pub(super) fn strength(pool: Pool, settings: Copies) -> (usize, usize, Pool) {
     (copies.target, copies.min, pool)
 }
 
+/// Whether `pool` has a lower target or minimum than `other`.
 pub(super) fn is_weaker(pool: Pool, other: Pool, settings: Copies) -> bool {
     let copies = pool.copies(settings);
     let other = other.copies(settings);
@@ -62,6 +63,7 @@ fn pools_of(entry: &Entry) -> impl Iterator<Item = (Cid, Pool)> {
     holds.filter_map(|hold| Some((hold.cid, hold.pool?)))
 }
 
+/// The prefixes of an entry's keys in [`BY_POOL`].
 pub(super) fn index_prefixes(entry: &Entry) -> impl Iterator<Item = Vec<u8>> {
     pools_of(entry).map(|(root, pool)| pool_prefix(&root, pool))
 }
@@ -75,12 +77,15 @@ impl Catalog<'_> {
             .copies())
     }
 
-    /// The pools that holds ask for, beside the default one. Some have no record while a stronger
-    /// hold lasts.
+    /// The pools that holds ask for, except the default one. A pool may have no pin record while a
+    /// stronger hold keeps the same root.
     pub fn pools(self) -> Result<BTreeSet<Pool>, StateError> {
-        let rows = self
-            .0
-            .range(META, POOL_COUNTS, Some(&index::end_of(POOL_COUNTS)), PAGE)?;
+        let rows = self.0.range(
+            META,
+            POOL_COUNTS,
+            Some(&index::end_of(POOL_COUNTS)),
+            PAGE_ROWS,
+        )?;
         Ok(rows
             .iter()
             .filter_map(|(key, _)| key.last_chunk().copied().map(Pool::from_bytes))
@@ -119,14 +124,14 @@ impl Catalog<'_> {
         Ok(wanted.filter(|_| wanted != current))
     }
 
-    /// One page of the search for roots whose strongest hold has changed with the settings. It
-    /// advances `cursor`, which starts empty, and returns `None` at the end.
+    /// Returns the next page of roots whose strongest hold has changed with the settings, or `None`
+    /// at the end. Advances `cursor`, which starts empty.
     pub fn misplaced_roots(self, cursor: &mut Vec<u8>) -> Result<Option<Vec<Cid>>, StateError> {
         let rows = self.0.range(
             META,
             BY_POOL.max(cursor.as_slice()),
             Some(&index::end_of(BY_POOL)),
-            PAGE,
+            PAGE_ROWS,
         )?;
         let Some((last, _)) = rows.last() else {
             return Ok(None);
@@ -151,8 +156,8 @@ impl Catalog<'_> {
 }
 
 impl Writer<'_, '_> {
-    /// Gives `pool` to the holds of a root, if they have none yet. So either all holds of a root
-    /// have one, or none.
+    /// Assigns `pool` to the holds of a root, unless they have pools already. Either all holds of a
+    /// root have a pool, or none has.
     pub(super) fn assign_pool(&mut self, root: &Cid, pool: Pool) -> Result<(), StateError> {
         if !self.catalog().pools_of_root(root)?.is_empty() {
             return Ok(());

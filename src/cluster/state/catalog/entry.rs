@@ -13,7 +13,7 @@ use crate::cluster::state::group::Pool;
 pub const USER: &str = "";
 /// The owner of the pins that follow a name. Their keys are the paths.
 pub const FOLLOWED: &str = "follow";
-/// The start of the owners of pin requests; the name of a token follows.
+/// The prefix of the owners of pin requests; the name of a token follows.
 pub const REQUESTS: &str = "pinning:";
 
 /// The longest name, in characters as the Pinning Service API counts it; and the longest owner, in
@@ -21,13 +21,14 @@ pub const REQUESTS: &str = "pinning:";
 const MAX_NAME: usize = 255;
 const MAX_KEY_BYTES: usize = 1_024;
 const MAX_LABELS: usize = 32;
-/// Of one label with its value, which are part of an index key, and of all.
+/// The limit of one label with its value, which together are part of an index key.
 const MAX_LABEL_BYTES: usize = 1_024;
+/// The limit of all labels of an entry together.
 const MAX_LABELS_BYTES: usize = 4_096;
 
 pub type Labels = BTreeMap<String, String>;
 
-/// An owner, and what tells its entries apart: a CID, a followed path or the id of a request.
+/// Identifies an entry by its owner and a key: a CID, a followed path or the id of a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EntryId {
     pub owner: String,
@@ -56,15 +57,15 @@ pub struct Entry {
     pub labels: Labels,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_ms: Option<u64>,
-    /// Its own numbers of copies. An entry of feature level 5 gets those of its root before that
-    /// root's holds change.
+    /// The hold's numbers of copies. An entry from feature level 5 has none, and gets those of its
+    /// root before that root's holds change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Pool>,
-    /// The holds that it replaces, the oldest first. They keep their roots until `cid` has its
-    /// copies.
+    /// The holds that this one replaces, oldest first. They keep their roots until `cid` is fully
+    /// copied.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub replaced: Vec<Entry>,
-    /// What feature level 5 has in place of `replaced`: the root before an update.
+    /// The root before an update. Feature level 5 uses it in place of `replaced`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Cid>,
     /// The newest IPNS record of a followed name.
@@ -98,7 +99,7 @@ impl Entry {
             .is_some_and(|request| request.state == state)
     }
 
-    /// Whether it waits for the copies of its root.
+    /// Whether the entry is waiting for its root to be copied.
     pub fn is_pending(&self) -> bool {
         self.is_replacement() || self.is_request_in(RequestState::Pinning)
     }
@@ -107,21 +108,21 @@ impl Entry {
         self.replaced_roots().next().is_some()
     }
 
-    /// The roots that it keeps until its own is copied, the oldest first.
+    /// The replaced roots that the entry keeps until its own is copied, oldest first.
     pub fn replaced_roots(&self) -> impl Iterator<Item = Cid> {
         self.previous
             .into_iter()
             .chain(self.replaced.iter().map(|old| old.cid))
     }
 
-    /// The roots that it keeps, the older first.
+    /// All roots that the entry keeps, oldest first.
     pub(super) fn roots(&self) -> impl Iterator<Item = Cid> {
         self.replaced_roots()
             .chain([self.cid])
             .filter(|_| !self.is_request_in(RequestState::Failed))
     }
 
-    /// Says which limit it is over.
+    /// Checks the entry's limits; the error is a message for the user.
     pub fn check(&self) -> Result<(), String> {
         let EntryId { owner, key } = &self.id;
         let name = self.name.as_deref().unwrap_or_default();
@@ -130,18 +131,23 @@ impl Entry {
             .iter()
             .map(|(label, value)| label.len() + value.len());
         let labels = self.labels.iter().flat_map(|(label, value)| [label, value]);
+
         if name.chars().count() > MAX_NAME {
-            Err(format!("a pin's name has at most {MAX_NAME} characters"))
+            Err(format!(
+                "pin name is too long: expected at most {MAX_NAME} characters"
+            ))
         } else if owner.len() > MAX_NAME || key.len() > MAX_KEY_BYTES {
             Err(format!(
-                "a pin's owner has at most {MAX_NAME} bytes, and a followed path {MAX_KEY_BYTES}"
+                "pin owner or followed path is too long: expected at most {MAX_NAME} bytes for \
+                 the owner and {MAX_KEY_BYTES} for the path"
             ))
         } else if sizes.len() > MAX_LABELS
             || sizes.clone().max() > Some(MAX_LABEL_BYTES)
             || sizes.sum::<usize>() > MAX_LABELS_BYTES
         {
             Err(format!(
-                "a pin has at most {MAX_LABELS} labels, of {MAX_LABEL_BYTES} bytes each and {MAX_LABELS_BYTES} in all"
+                "invalid pin labels: expected at most {MAX_LABELS} labels, of at most \
+                 {MAX_LABEL_BYTES} bytes each and {MAX_LABELS_BYTES} bytes in total"
             ))
         } else if name.contains('\0') || labels.chain([owner, key]).any(|text| text.contains('\0'))
         {

@@ -1,7 +1,7 @@
 //! Sans-IO: the keys of entries and their indexes, and reads by them.
 //!
-//! All are in [`META`] under `pin/` and a letter. Every key ends with NUL, the owner, NUL and the
-//! entry's key.
+//! All rows are in [`META`] under `pin/` and a letter. Every key ends with NUL, the owner, NUL and
+//! the entry's key.
 
 use super::{Entry, EntryId, Owner, USER, copies, requests};
 use crate::base::Cid;
@@ -23,6 +23,7 @@ pub(super) fn key(prefix: &[u8], id: &EntryId) -> Vec<u8> {
     [prefix, id.owner.as_bytes(), id.key.as_bytes()].join(&0)
 }
 
+/// The entry id at the end of a [`key`].
 pub(super) fn id_in(key: &[u8]) -> EntryId {
     let mut parts = key
         .rsplit(|byte| *byte == 0)
@@ -45,7 +46,7 @@ fn root_prefix(cid: &Cid) -> Vec<u8> {
     [BY_ROOT, &cid_prefix(cid)].concat()
 }
 
-/// The end of the keys in which text follows `prefix`: UTF-8 has no byte 255.
+/// The exclusive upper bound of the keys in which text follows `prefix`. UTF-8 has no byte 255.
 pub(super) fn end_of(prefix: &[u8]) -> Vec<u8> {
     [prefix, &[u8::MAX]].concat()
 }
@@ -53,21 +54,18 @@ pub(super) fn end_of(prefix: &[u8]) -> Vec<u8> {
 /// The row of an entry, and its rows in the indexes.
 pub(super) fn rows(entry: &Entry) -> Vec<Row> {
     let mut prefixes = Vec::from_iter(entry.roots().map(|root| root_prefix(&root)));
-    prefixes.extend(
-        entry
-            .name
-            .iter()
-            .map(|name| [BY_NAME, name.as_bytes()].concat()),
-    );
-    prefixes.extend(
-        entry
-            .labels
-            .iter()
-            .map(|(label, value)| label_prefix(label, value)),
-    );
+    if let Some(name) = &entry.name {
+        prefixes.push([BY_NAME, name.as_bytes()].concat());
+    }
+    for (label, value) in &entry.labels {
+        prefixes.push(label_prefix(label, value));
+    }
     prefixes.extend(entry.expires_ms.map(expiry_prefix));
-    prefixes.extend(entry.is_pending().then(|| PENDING.to_vec()));
+    if entry.is_pending() {
+        prefixes.push(PENDING.to_vec());
+    }
     prefixes.extend(copies::index_prefixes(entry));
+
     let indexed = prefixes
         .iter()
         .map(|prefix| (key(prefix, &entry.id), Vec::new()));
@@ -92,7 +90,7 @@ impl Catalog<'_> {
         get(self.0, META, &key(ENTRIES, id))
     }
 
-    /// The first entries of all owners.
+    /// The ids of the first `limit` entries, of any owner.
     pub fn first(self, limit: usize) -> Result<Vec<EntryId>, StateError> {
         self.under(ENTRIES, limit)
     }
@@ -107,6 +105,7 @@ impl Catalog<'_> {
             || ENTRIES.to_vec(),
             |id| [key(ENTRIES, id), vec![0]].concat(),
         );
+
         let rows = self.0.range(META, &from, Some(&end_of(ENTRIES)), limit)?;
         rows.iter()
             .map(|(_, value)| records::decode(META, value))
@@ -133,6 +132,7 @@ impl Catalog<'_> {
             let owner = Owner::parse(&id.owner);
             (owner.whole().is_some(), owner.is_job())
         });
+
         ids.iter()
             .take(limit)
             .filter_map(|id| self.get(id).transpose())
@@ -147,6 +147,7 @@ impl Catalog<'_> {
             .map(|id| id.owner)
             .collect();
         owners.dedup();
+
         Ok(if owners.is_empty() {
             vec![USER.into()]
         } else {
@@ -154,6 +155,7 @@ impl Catalog<'_> {
         })
     }
 
+    /// Whether any entry keeps `root`.
     pub fn keeps(self, root: &Cid) -> Result<bool, StateError> {
         Ok(!self.under(&root_prefix(root), 1)?.is_empty())
     }
@@ -167,6 +169,7 @@ impl Catalog<'_> {
         self.between(BY_EXPIRY, &expiry_prefix(now_ms), limit)
     }
 
+    /// The entry ids in the first `limit` keys that start with `prefix`.
     pub(super) fn under(self, prefix: &[u8], limit: usize) -> Result<Vec<EntryId>, StateError> {
         self.between(prefix, &end_of(prefix), limit)
     }

@@ -7,14 +7,16 @@
 use std::collections::BTreeSet;
 
 use super::{
-    Catalog, Change, Entry, EntryId, FOLLOWED, RequestState, USER, Writer, change::Verdict,
+    Catalog, Change, Entry, EntryId, FOLLOWED, RequestState, USER, Writer,
+    change::Verdict,
     records::is_catalogued,
+    replacement::{already_pinned, no_such_pin},
 };
 use crate::base::{Cid, Kind};
 use crate::cluster::model::PinRecord;
 use crate::cluster::state::{
     FORGET_BATCH, MAX_PINS, PinChange, Reply, StateError, apply::EntryContext, group::Group,
-    reader::get, records::PINS,
+    pins::pin_limit_reached, reader::get, records::PINS,
 };
 
 impl Entry {
@@ -38,7 +40,7 @@ impl Entry {
         };
 
         if let Some(request) = &mut old.request {
-            // Level 5 has kept neither its id nor whether it was complete.
+            // Level 5 stored neither the replaced request's id nor whether it was complete.
             request.state = RequestState::Pinning;
             old.id.key.push_str("-replaced");
             old.created_ms = old.created_ms.saturating_sub(1);
@@ -50,8 +52,8 @@ impl Entry {
         self
     }
 
-    /// Makes it keep the last complete root of the entry that it replaces.
-    fn succeed(&mut self, old: &Entry) {
+    /// Makes this entry keep the last complete root of `old`, which it replaces.
+    fn inherit_root(&mut self, old: &Entry) {
         self.previous = old.roots().next().filter(|root| *root != self.cid);
     }
 }
@@ -68,7 +70,12 @@ impl Writer<'_, '_> {
                 replaces,
                 max_pins,
             } => {
-                return self.insert_request(entry, replaces.as_deref(), *max_pins, Entry::succeed);
+                return self.insert_request(
+                    entry,
+                    replaces.as_deref(),
+                    *max_pins,
+                    Entry::inherit_root,
+                );
             }
             Change::Remove(ids) => ids.iter().try_for_each(|id| self.remove(id))?,
             Change::Follow {
@@ -83,7 +90,7 @@ impl Writer<'_, '_> {
                         record: record.clone(),
                         ..old.clone()
                     };
-                    new.succeed(&old);
+                    new.inherit_root(&old);
                     self.insert(&new)?;
                 }
             }
@@ -116,6 +123,7 @@ impl Writer<'_, '_> {
                 expired.iter().try_for_each(|id| self.remove(id))?;
             }
         }
+
         Ok(Ok(()))
     }
 
@@ -124,9 +132,10 @@ impl Writer<'_, '_> {
             .iter()
             .map(|entry| self.merged_at_level_5(entry.clone()))
             .collect::<Result<Vec<_>, _>>()?;
-        if let Err(why) = entries.iter().try_for_each(Entry::check) {
-            return Ok(Err((Kind::Invalid, why)));
+        if let Err(message) = entries.iter().try_for_each(Entry::check) {
+            return Ok(Err((Kind::Invalid, message)));
         }
+
         entries
             .iter()
             .try_for_each(|entry| self.insert(entry))
@@ -134,16 +143,17 @@ impl Writer<'_, '_> {
     }
 
     fn merged_at_level_5(&self, mut new: Entry) -> Result<Entry, StateError> {
-        (new.created_ms, new.previous) = (self.now_ms, None);
+        new.created_ms = self.now_ms;
+        new.previous = None;
+
         if let Some(old) = self.catalog().get(&new.id)? {
-            new.succeed(&old);
-            (new.created_ms, new.name, new.record) = (
-                old.created_ms,
-                new.name.or(old.name),
-                new.record.or(old.record),
-            );
+            new.inherit_root(&old);
+            new.created_ms = old.created_ms;
+            new.name = new.name.or(old.name);
+            new.record = new.record.or(old.record);
             new.labels = old.labels.into_iter().chain(new.labels).collect();
         }
+
         new.name.take_if(|name| name.is_empty());
         new.labels.retain(|_, value| !value.is_empty());
         Ok(new)
@@ -156,11 +166,9 @@ impl Writer<'_, '_> {
         to: Cid,
     ) -> Result<Verdict, StateError> {
         let Some(old) = self.catalog().get(&EntryId::new(owner, from))? else {
-            let why = format!(
-                "the cluster has no such pin of {from}; 'ipfs-kit cluster pin ls' lists its pins"
-            );
-            return Ok(Err((Kind::NotFound, why)));
+            return Ok(no_such_pin(from));
         };
+
         let mut new = Entry {
             id: EntryId::new(owner, to),
             cid: to,
@@ -169,18 +177,16 @@ impl Writer<'_, '_> {
         if let Some(existing) = self.catalog().get(&new.id)?.filter(|_| from != to) {
             if existing.name.is_some() || !existing.labels.is_empty() || existing.previous.is_some()
             {
-                let why = format!(
-                    "{to} has a pin of its own, which this would overwrite; remove one of the two pins"
-                );
-                return Ok(Err((Kind::Conflict, why)));
+                return Ok(already_pinned(to));
             }
-            // An update shortens the life of no pin.
+            // An update never shortens the life of a pin.
             new.expires_ms = new
                 .expires_ms
                 .zip(existing.expires_ms)
                 .map(|(one, other)| one.max(other));
         }
-        new.succeed(&old);
+
+        new.inherit_root(&old);
         self.remove(&old.id)?;
         self.insert(&new).map(Ok)
     }
@@ -191,36 +197,40 @@ impl EntryContext<'_, '_> {
         &mut self,
         change: &Change,
     ) -> Result<Reply, StateError> {
-        let (roots, pool, from): (BTreeSet<Cid>, _, _) = match change {
-            Change::Put { entries, pool } => {
-                (entries.iter().map(|entry| entry.cid).collect(), *pool, None)
-            }
-            Change::Update { from, to, .. } | Change::Follow { from, to, .. } => {
-                ([*to].into(), None, Some(from))
-            }
-            Change::Request { entry, .. } => ([entry.cid].into(), None, None),
-            _ => Default::default(),
+        let roots: BTreeSet<Cid> = match change {
+            Change::Put { entries, .. } => entries.iter().map(|entry| entry.cid).collect(),
+            Change::Update { to, .. } | Change::Follow { to, .. } => [*to].into(),
+            Change::Request { entry, .. } => [entry.cid].into(),
+            _ => BTreeSet::new(),
         };
+        let pool = match change {
+            Change::Put { pool, .. } => *pool,
+            _ => None,
+        };
+        let from = match change {
+            Change::Update { from, .. } | Change::Follow { from, .. } => Some(from),
+            _ => None,
+        };
+
         if !roots.is_empty() && self.meta.pins + roots.len() as u64 > MAX_PINS {
-            return Ok(Reply::refused(
-                Kind::Busy,
-                format!("the cluster has room for {MAX_PINS} pins"),
-            ));
+            return Ok(pin_limit_reached());
         }
-        let inherited = from
-            .map(|from| self.adopt(from))
-            .transpose()?
-            .flatten()
-            .map(|id| Group::of(&id).pool);
+
+        let inherited = match from {
+            Some(from) => self.adopt(from)?.map(|id| Group::of(&id).pool),
+            None => None,
+        };
         let newest = roots
             .iter()
             .map(|root| self.adopt(root))
             .collect::<Result<Vec<_>, _>>()?;
+
         let mut writer = Writer::new(self.view, self.meta.time_ms);
         if let Err((kind, message)) = writer.apply_at_level_5(change)? {
             return Ok(Reply::refused(kind, message));
         }
         let released = writer.released;
+
         let pool = pool.or(inherited.filter(|pool| !pool.is_default()));
         for (cid, newest) in roots.into_iter().zip(newest) {
             let id = pool.unwrap_or_default().pin_id(&cid);
@@ -233,20 +243,19 @@ impl EntryContext<'_, '_> {
             if newest.is_none_or(moves)
                 && (matches!(change, Change::Put { .. }) || Catalog(self.view).keeps(&cid)?)
             {
-                let index = self.index;
-                let time_ms = self.meta.time_ms;
                 self.put_pin(
                     id,
                     PinRecord {
                         cid,
                         holders: Vec::new(),
                         task: None,
-                        index,
-                        time_ms,
+                        index: self.index,
+                        time_ms: self.meta.time_ms,
                     },
                 )?;
             }
         }
+
         self.release(released)?;
         Ok(self.done())
     }
@@ -264,6 +273,7 @@ impl EntryContext<'_, '_> {
         if writer.catalog().first(1)?.is_empty() {
             return Ok(BTreeSet::new());
         }
+
         for change in changes {
             let (id, cid, list) = match change {
                 PinChange::Put { id, cid, .. } => (id, Some(*cid), &mut added),
@@ -281,9 +291,10 @@ impl EntryContext<'_, '_> {
                 list.push(cid);
             }
         }
-        removed
-            .iter()
-            .try_for_each(|cid| writer.remove(&EntryId::new(USER, cid)))?;
+
+        for cid in &removed {
+            writer.remove(&EntryId::new(USER, cid))?;
+        }
         for cid in added {
             writer.insert(&writer.merged_at_level_5(Entry::new(USER, cid))?)?;
         }

@@ -1,10 +1,10 @@
 //! Sans-IO: the catalog of the cluster's holds: which owner keeps a root, with how many copies, and
 //! for how long.
 //!
-//! Invariants: a CID that an [`Entry`] refers to has a pin record, which goes with the last such
-//! entry; a record without any entry is a user's plain pin. A node without a cluster keeps its pin
-//! requests in a catalog of its own, without records. A change alters only its own hold, and the
-//! record follows from all of them ([`copies`]). Start with `entry.rs`, then `change.rs`.
+//! Invariants: a CID that an [`Entry`] refers to has a pin record, which is deleted with the last
+//! such entry; a record without any entry is a user's plain pin. A node without a cluster keeps its
+//! pin requests in a catalog of its own, without records. A change alters only its own hold, and
+//! the record is derived from all holds ([`copies`]). Start with `entry.rs`, then `change.rs`.
 
 mod change;
 mod copies;

@@ -6,7 +6,7 @@ use super::{FOLLOWED, REQUESTS, USER};
 use crate::base::{Cid, cid};
 
 const JOBS: &str = "job:";
-/// In characters of base32.
+/// The length of a job's id, in base32 characters.
 const JOB_ID_LENGTH: usize = 16;
 const CHECKPOINT: &str = ":checkpoint-";
 const PART_OF: &str = "part-of:";
@@ -25,7 +25,7 @@ pub enum Owner {
     Requests(String),
     /// The inputs and the result of the detached job with this id.
     Job(String),
-    /// A job's checkpoint. Slots 0 and 1 take turns, so that one checkpoint is held while the next
+    /// A job's checkpoint. Slots 0 and 1 alternate, so that one checkpoint is held while the next
     /// is copied.
     Checkpoint { job: String, slot: u8 },
     /// The versions of `dataset:NAME` or `model:NAME`.
@@ -74,7 +74,8 @@ impl Owner {
         }
     }
 
-    /// Users may choose owners such as `job:nightly`, so only the form of a job's id counts.
+    /// Parses the text after `job:`. Users may choose owners such as `job:nightly`, so only a
+    /// well-formed job id counts.
     fn parse_job(text: &str) -> Option<Owner> {
         let (id, rest) = text.split_at_checked(JOB_ID_LENGTH)?;
         if !id

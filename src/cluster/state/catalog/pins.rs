@@ -1,7 +1,7 @@
 //! Sans-IO: adds and removes pins.
 //!
-//! An owner's first pin of a CID has the CID as its key. An add under another name that would
-//! weaken that pin makes a further one, whose key also has a hash of its name.
+//! An owner's first pin of a CID has the CID as its key. If adding a pin under another name would
+//! weaken the first, it becomes an additional pin, whose key also has a hash of its name.
 
 use data_encoding::HEXLOWER;
 use sha2::{Digest, Sha256};
@@ -19,13 +19,13 @@ use crate::cluster::state::{
 };
 
 impl Entry {
-    /// Its name; empty if it has none.
+    /// The entry's name; empty if it has none.
     pub(super) fn name(&self) -> &str {
         self.name.as_deref().unwrap_or_default()
     }
 
-    /// The id that it has as a further pin of its CID.
-    pub(super) fn further_id(&self) -> EntryId {
+    /// The entry's id as an additional pin of its CID.
+    pub(super) fn additional_id(&self) -> EntryId {
         let hash = Sha256::digest(self.name());
         EntryId::new(
             &self.id.owner,
@@ -37,7 +37,7 @@ impl Entry {
     fn weakens(&self, old: &Entry, pool: Option<Pool>, settings: Copies) -> bool {
         let ends_sooner = self.expires_ms.unwrap_or(u64::MAX) < old.expires_ms.unwrap_or(u64::MAX);
 
-        // An add without a name may give numbers to a pin that has none of its own.
+        // An add without a name may set the copies of a pin that follows the cluster's settings.
         let current = old.pool.unwrap_or_default();
         let lowers_copies = (self.name.is_some() || !current.is_default())
             && pool.is_some_and(|pool| {
@@ -47,35 +47,35 @@ impl Entry {
         self.name() != old.name() && (ends_sooner || lowers_copies)
     }
 
-    /// An add without any option asks for the default pool. That does not lower the copies of a pin
-    /// with a name.
-    fn pool_after_adding(&self, asked: Option<Pool>, settings: Copies) -> Pool {
+    /// The pool of this pin after it is added again. An add without options asks for the default
+    /// pool, which does not lower the copies of a named pin.
+    fn pool_after_adding(&self, requested: Option<Pool>, settings: Copies) -> Pool {
         let current = self.pool.unwrap_or_default();
-        match asked {
-            Some(asked)
-                if asked.is_default()
+        match requested {
+            Some(requested)
+                if requested.is_default()
                     && self.name.is_some()
-                    && copies::is_weaker(asked, current, settings) =>
+                    && copies::is_weaker(requested, current, settings) =>
             {
                 current
             }
-            Some(asked) => asked,
+            Some(requested) => requested,
             None => current,
         }
     }
 }
 
 impl Catalog<'_> {
-    /// The entry with this id and its owner's further pins of the same CID: all, or those with this
-    /// name.
+    /// The entry with this id and its owner's additional pins of the same CID, optionally filtered
+    /// by name.
     pub fn pins_at(self, id: &EntryId, name: Option<&str>) -> Result<Vec<Entry>, StateError> {
         let mut pins = Vec::from_iter(self.get(id)?);
 
         // The keys of followed names are paths, in which a slash means something else.
         if id.owner != FOLLOWED {
             let prefix = [&index::key(ENTRIES, id)[..], b"/"].concat();
-            for further in self.under(&prefix, usize::MAX)? {
-                pins.extend(self.get(&further)?);
+            for additional in self.under(&prefix, usize::MAX)? {
+                pins.extend(self.get(&additional)?);
             }
         }
 
@@ -98,15 +98,16 @@ impl Writer<'_, '_> {
         let mut draft = Writer::new(&mut draft_view, self.now_ms);
         for entry in entries {
             let hold = draft.merged(entry, pool, settings)?;
-            if let Err(why) = hold.check() {
-                return Ok(Err((Kind::Invalid, why)));
+            if let Err(message) = hold.check() {
+                return Ok(Err((Kind::Invalid, message)));
             }
             if hold.id.owner == FOLLOWED && hold.id != entry.id {
-                let why = format!(
-                    "a pin with another name follows {}, for longer or with more copies; give its name to change it",
+                let message = format!(
+                    "{} is already followed by a pin with another name and a later expiry or \
+                     more copies; pass that pin's name to change it",
                     entry.id.key
                 );
-                return Ok(Err((Kind::Conflict, why)));
+                return Ok(Err((Kind::Conflict, message)));
             }
             draft.insert(&hold)?;
         }
@@ -137,16 +138,16 @@ impl Writer<'_, '_> {
             ..entry.clone()
         };
 
-        let further_id = entry.further_id();
+        let additional_id = entry.additional_id();
         let first = self.catalog().get(&entry.id)?;
-        let further = self.catalog().get(&further_id)?;
-        let old = if further.is_some()
+        let additional = self.catalog().get(&additional_id)?;
+        let old = if additional.is_some()
             || first
                 .as_ref()
                 .is_some_and(|first| entry.weakens(first, pool, settings))
         {
-            new.id = further_id;
-            further
+            new.id = additional_id;
+            additional
         } else {
             first
         };
@@ -167,7 +168,7 @@ impl Writer<'_, '_> {
 
     /// Removes the pins at these ids: all, or those with this name.
     pub(super) fn unpin(&mut self, ids: &[EntryId], name: Option<&str>) -> Result<(), StateError> {
-        // A withdrawn replacement may give back a pin that is to be removed too.
+        // Withdrawing a replacement may restore a pin that has to be removed too.
         let mut restored = true;
         while restored {
             restored = false;

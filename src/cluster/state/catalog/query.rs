@@ -11,8 +11,7 @@ use crate::cluster::state::{StateError, reader::next_key, records::META};
 /// The most index rows that one page reads.
 const MAX_SCANNED: usize = 10_000;
 
-/// Conditions on entries. A name, owner or label value that ends with `*` matches all that begin
-/// so.
+/// Conditions on entries. A name, owner or label value that ends with `*` matches by prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filter {
     pub name: Option<String>,
@@ -21,16 +20,15 @@ pub struct Filter {
     pub expires_before_ms: Option<u64>,
 }
 
-fn fits(pattern: &str, text: Option<&String>) -> bool {
-    text.is_some_and(|text| {
-        pattern
-            .strip_suffix('*')
-            .map_or(text == pattern, |start| text.starts_with(start))
+fn matches_pattern(pattern: &str, text: Option<&String>) -> bool {
+    text.is_some_and(|text| match pattern.strip_suffix('*') {
+        Some(prefix) => text.starts_with(prefix),
+        None => text == pattern,
     })
 }
 
-/// What the texts that fit a pattern begin with in a key.
-fn start_of(pattern: &str) -> String {
+/// The key prefix shared by all texts that match `pattern`.
+fn key_prefix(pattern: &str) -> String {
     pattern
         .strip_suffix('*')
         .map_or_else(|| format!("{pattern}\0"), str::to_owned)
@@ -38,39 +36,40 @@ fn start_of(pattern: &str) -> String {
 
 impl Filter {
     fn matches(&self, entry: &Entry) -> bool {
-        // Parts are listed only for those who name their owner.
+        // Parts are listed only if the filter names their owner.
         if entry.is_part() && self.owner.as_ref() != Some(&entry.id.owner) {
             return false;
         }
 
         self.name
             .as_ref()
-            .is_none_or(|name| fits(name, entry.name.as_ref()))
+            .is_none_or(|name| matches_pattern(name, entry.name.as_ref()))
             && self
                 .owner
                 .as_ref()
-                .is_none_or(|owner| fits(owner, Some(&entry.id.owner)))
+                .is_none_or(|owner| matches_pattern(owner, Some(&entry.id.owner)))
             && self
                 .labels
                 .iter()
-                .all(|(label, value)| fits(value, entry.labels.get(label)))
+                .all(|(label, value)| matches_pattern(value, entry.labels.get(label)))
             && self
                 .expires_before_ms
                 .is_none_or(|before| entry.expires_ms.is_some_and(|at| at < before))
     }
 
+    /// The start and the exclusive end of the index keys to scan.
     fn range(&self) -> (Vec<u8>, Vec<u8>) {
         let prefix = match (
             &self.name,
             self.labels.first_key_value(),
             self.expires_before_ms,
         ) {
-            (Some(name), ..) => [BY_NAME, start_of(name).as_bytes()].concat(),
-            (_, Some((label, value)), _) => index::label_prefix(label, &start_of(value)),
+            (Some(name), ..) => [BY_NAME, key_prefix(name).as_bytes()].concat(),
+            (_, Some((label, value)), _) => index::label_prefix(label, &key_prefix(value)),
             (.., Some(before)) => return (BY_EXPIRY.to_vec(), index::expiry_prefix(before)),
             _ => [
                 ENTRIES,
-                start_of(self.owner.as_deref().unwrap_or("*")).as_bytes(),
+                key_prefix(self.owner.as_deref().unwrap_or("*")).as_bytes(),
             ]
             .join(&0),
         };
@@ -79,8 +78,8 @@ impl Filter {
 }
 
 impl Catalog<'_> {
-    /// Passes the matches after the cursor to `take` until that returns false, which it does after
-    /// about `expected`. Returns the next cursor unless the list has ended.
+    /// Passes the matches after the cursor `after` to `take`, until that returns false. `expected`
+    /// estimates how many it takes. Returns the next cursor unless the list has ended.
     pub fn search(
         self,
         filter: &Filter,
@@ -92,6 +91,7 @@ impl Catalog<'_> {
         let batch = expected + 1;
         let mut from = after.map(next_key).unwrap_or_default().max(start);
         let mut scanned = 0;
+
         while from < end {
             let rows = self.0.range(META, &from, Some(&end), batch)?;
             for (at, (key, _)) in rows.iter().enumerate() {
@@ -99,10 +99,17 @@ impl Catalog<'_> {
                     .get(&index::id_in(key))?
                     .filter(|entry| filter.matches(entry));
                 scanned += 1;
-                if !entry.is_none_or(&mut *take) || scanned == MAX_SCANNED {
-                    return Ok((at + 1 < rows.len() || rows.len() == batch).then(|| key.clone()));
+
+                let wants_more = match entry {
+                    Some(entry) => take(entry),
+                    None => true,
+                };
+                if !wants_more || scanned == MAX_SCANNED {
+                    let has_more = at + 1 < rows.len() || rows.len() == batch;
+                    return Ok(has_more.then(|| key.clone()));
                 }
             }
+
             let Some((last, _)) = rows.get(batch - 1) else {
                 break;
             };

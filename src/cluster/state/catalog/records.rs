@@ -9,6 +9,7 @@ use crate::cluster::state::{
     HOLDS_LEVEL, MAX_PINS, PinChange, PinId, Reply, StateError, StateRead, StateReader,
     apply::EntryContext,
     group::{Group, Pool},
+    pins::pin_limit_reached,
     reader::get,
     records::PINS,
 };
@@ -24,12 +25,14 @@ impl<R: StateRead> StateReader<R> {
         {
             pins.extend(self.pin(&id)?.map(|pin| (id, pin)));
         }
+
         pins.sort_by_key(|(_, pin)| pin.index);
         Ok(pins)
     }
 }
 
-/// The ids of tasks' results do not follow from their CIDs.
+/// Whether a pin record belongs to the catalog. Task results do not: their ids are not derived from
+/// their CIDs.
 pub(super) fn is_catalogued(id: &PinId, cid: &Cid) -> bool {
     Group::of(id).pool.pin_id(cid) == *id
 }
@@ -45,7 +48,7 @@ fn added_roots(change: &Change) -> BTreeSet<Cid> {
 }
 
 impl Entry {
-    /// The entry that a record without any stands for.
+    /// The implied entry of a plain pin, which is a record without entries.
     pub fn plain(pin: &PinRecord) -> Entry {
         Entry {
             created_ms: pin.time_ms,
@@ -64,9 +67,10 @@ impl EntryContext<'_, '_> {
         }
 
         if let Some(whole) = spread::touched_whole(change) {
-            let why =
-                format!("the parts of {whole} follow its pins; change or remove those instead");
-            return Ok(Reply::refused(Kind::Invalid, why));
+            let message = format!(
+                "cannot change the parts of {whole} directly; change or remove its pins instead"
+            );
+            return Ok(Reply::refused(Kind::Invalid, message));
         }
 
         let reply = match change {
@@ -87,10 +91,7 @@ impl EntryContext<'_, '_> {
     pub(super) fn change_holds(&mut self, change: &Change) -> Result<Reply, StateError> {
         let mut roots = added_roots(change);
         if !roots.is_empty() && self.meta.pins + roots.len() as u64 > MAX_PINS {
-            return Ok(Reply::refused(
-                Kind::Busy,
-                format!("the cluster has room for {MAX_PINS} pins"),
-            ));
+            return Ok(pin_limit_reached());
         }
 
         // The change has to see every hold of its roots as an entry with numbers of copies.
@@ -114,6 +115,7 @@ impl EntryContext<'_, '_> {
                 self.put_record(*root, pool)?;
             }
         }
+
         self.release(roots)?;
         Ok(self.done())
     }
@@ -134,7 +136,8 @@ impl EntryContext<'_, '_> {
         }
     }
 
-    /// Makes the record in `pool` the root's newest. Older ones go when it has its copies.
+    /// Makes the record in `pool` the root's newest. Older records are removed once it is fully
+    /// copied.
     fn put_record(&mut self, cid: Cid, pool: Pool) -> Result<(), StateError> {
         let record = PinRecord {
             cid,
@@ -157,6 +160,7 @@ impl EntryContext<'_, '_> {
                 )?;
             }
         }
+
         self.outdate_parts(&cid)?;
         self.put_pin(id, record)
     }
@@ -184,10 +188,11 @@ impl EntryContext<'_, '_> {
         }
     }
 
-    fn add_plain_pin(&mut self, cid: Cid, asked: Pool) -> Result<bool, StateError> {
+    fn add_plain_pin(&mut self, cid: Cid, requested: Pool) -> Result<bool, StateError> {
         if !Catalog(self.view).keeps(&cid)? {
             return Ok(false);
         }
+
         let current = self
             .records_of(&cid)?
             .pop()
@@ -197,21 +202,22 @@ impl EntryContext<'_, '_> {
 
         let mut writer = Writer::new(self.view, self.meta.time_ms);
         writer.assign_pool(&cid, current)?;
-        let hold = writer.merged(&Entry::new(USER, cid), Some(asked), settings)?;
+        let hold = writer.merged(&Entry::new(USER, cid), Some(requested), settings)?;
         writer.insert(&hold)?;
         let pool = writer
             .catalog()
             .pool_to_move_to(&cid, settings)?
             .unwrap_or(current);
 
-        // Also without a change: a new record makes the holders try a missing copy again.
+        // Written even if the pool is unchanged: a new record makes the holders retry missing
+        // copies.
         self.put_record(cid, pool)?;
         self.update_outdated_parts()?;
         Ok(true)
     }
 
-    /// Gives a plain pin its entry, so that it outlasts those of other owners. Returns the CID's
-    /// newest record.
+    /// Gives a plain pin an entry, so that it survives the removal of other owners' entries.
+    /// Returns the id of the CID's newest record.
     pub(super) fn adopt(&mut self, cid: &Cid) -> Result<Option<PinId>, StateError> {
         let Some((id, pin)) = self.records_of(cid)?.pop() else {
             return Ok(None);
@@ -229,9 +235,9 @@ impl EntryContext<'_, '_> {
     ) -> Result<(), StateError> {
         for root in roots {
             if !Catalog(self.view).keeps(&root)? {
-                self.records_of(&root)?
-                    .iter()
-                    .for_each(|(id, pin)| self.remove_pin(*id, pin));
+                for (id, pin) in self.records_of(&root)? {
+                    self.remove_pin(id, &pin);
+                }
                 self.outdate_parts(&root)?;
             }
         }

@@ -1,8 +1,8 @@
 //! Sans-IO: replaces one hold by another: `pin update`, a followed name that moves, a replaced pin
 //! request.
 //!
-//! The new hold carries the old one, which keeps its root. The old one goes when the new root has
-//! its copies, and comes back when the new hold fails or is withdrawn.
+//! The new hold carries the old one, which keeps its root. The old hold is released when the new
+//! root is fully copied, and restored when the new hold fails or is withdrawn.
 
 use std::mem;
 
@@ -16,8 +16,23 @@ use crate::cluster::state::StateError;
 /// newest ones.
 const MAX_REPLACED: usize = 8;
 
+/// Refuses an update whose old root is not pinned by the owner.
+pub(super) fn no_such_pin(from: Cid) -> Verdict {
+    let message = format!(
+        "the cluster has no such pin of {from}; run `ipfs-kit cluster pin ls` to list its pins"
+    );
+    Err((Kind::NotFound, message))
+}
+
+/// Refuses an update that would overwrite the owner's pin of the new root.
+pub(super) fn already_pinned(to: Cid) -> Verdict {
+    let message =
+        format!("the update would overwrite an existing pin of {to}; remove one of the two pins");
+    Err((Kind::Conflict, message))
+}
+
 impl Entry {
-    /// The holds that it has replaced and then itself, each as an entry of its own.
+    /// The holds that this entry replaces, followed by the entry itself.
     pub fn history(&self) -> Vec<Entry> {
         let mut entry = self.clone().upgraded();
         let mut holds = mem::take(&mut entry.replaced);
@@ -25,6 +40,7 @@ impl Entry {
         holds
     }
 
+    /// Makes this entry carry `old` and the holds that `old` replaces.
     pub(super) fn replace(&mut self, old: &Entry) {
         self.replaced = old.history();
 
@@ -40,8 +56,8 @@ impl Entry {
         }
     }
 
-    /// Of a series of requests only the oldest can have been `pinned`, and only it counts for the
-    /// quota.
+    /// As [`Entry::replace`], for pin requests. Only the oldest of a series is kept: no other can
+    /// have been `pinned` or counts for the quota.
     pub(super) fn replace_request(&mut self, old: &Entry) {
         self.replaced = old.history();
         self.replaced.truncate(1);
@@ -61,18 +77,14 @@ impl Writer<'_, '_> {
         let pins = self.catalog().pins_at(&EntryId::new(owner, from), name)?;
         let old = match pins.as_slice() {
             [old] => old,
-            [] => {
-                let why = format!(
-                    "the cluster has no such pin of {from}; 'ipfs-kit cluster pin ls' lists its pins"
-                );
-                return Ok(Err((Kind::NotFound, why)));
-            }
+            [] => return Ok(no_such_pin(from)),
             several => {
-                let why = format!(
-                    "{from} has {} pins; choose one with --name, as 'ipfs-kit why {from}' lists them",
+                let message = format!(
+                    "{from} has {} pins; choose one with `--name` (`ipfs-kit why {from}` lists \
+                     them)",
                     several.len()
                 );
-                return Ok(Err((Kind::Conflict, why)));
+                return Ok(Err((Kind::Conflict, message)));
             }
         };
         if from == to {
@@ -91,12 +103,9 @@ impl Writer<'_, '_> {
         let has_details =
             |pin: &Entry| pin.name.is_some() || !pin.labels.is_empty() || pin.is_replacement();
         if existing.as_ref().is_some_and(has_details)
-            || self.catalog().get(&new.further_id())?.is_some()
+            || self.catalog().get(&new.additional_id())?.is_some()
         {
-            let why = format!(
-                "{to} has a pin of its own, which this would overwrite; remove one of the two pins"
-            );
-            return Ok(Err((Kind::Conflict, why)));
+            return Ok(already_pinned(to));
         }
 
         // The owner's bare pin of the new root becomes this pin, and loses neither time nor copies.
@@ -138,8 +147,8 @@ impl Writer<'_, '_> {
         self.insert(&new)
     }
 
-    /// Ends the wait of an entry: it releases the holds that it replaces, or gives them back if it
-    /// has failed.
+    /// Completes a pending entry: releases the holds that it replaces, or restores them if it has
+    /// failed.
     pub(super) fn settle(
         &mut self,
         id: &EntryId,
@@ -172,7 +181,7 @@ impl Writer<'_, '_> {
         }
     }
 
-    /// Removes an entry, and gives back the holds that it was to replace.
+    /// Removes an entry, and restores the holds that it was to replace.
     pub(super) fn withdraw(&mut self, id: &EntryId) -> Result<(), StateError> {
         let Some(entry) = self.catalog().get(id)? else {
             return Ok(());
@@ -187,7 +196,7 @@ impl Writer<'_, '_> {
         }
     }
 
-    /// Lists the newest of these holds again, as the replacement of the others.
+    /// Reinserts the newest of `holds`, as the replacement of the others.
     fn restore(&mut self, mut holds: Vec<Entry>) -> Result<(), StateError> {
         while let Some(mut hold) = holds.pop() {
             if hold.request.is_none() {
@@ -202,9 +211,10 @@ impl Writer<'_, '_> {
                     continue;
                 }
                 if self.catalog().get(&hold.id)?.is_some() {
-                    hold.id = hold.further_id();
+                    hold.id = hold.additional_id();
                 }
             }
+
             return self.insert(&Entry {
                 replaced: holds,
                 ..hold

@@ -4,20 +4,25 @@
 use serde::{Deserialize, Serialize};
 
 use super::{Catalog, Entry, EntryId, Labels, Writer, change::Verdict, index};
-use crate::base::{Cid, Kind, Multiaddr, cbor};
+use crate::base::{
+    Cid, Kind, Multiaddr, cbor,
+    units::{format_size, plural},
+};
 use crate::cluster::state::{
     Row, StateError,
     group::Pool,
     reader::{get, next_key},
     records::{self, META},
+    stored_errors,
 };
 
 /// An owner's requests, the newest first. A list has to count all matches, so the rows have what
 /// most filters need: the state, a checksum of the CID, and the name.
 const BY_AGE: &[u8] = b"pin/t";
+/// The prefix of each owner's [`Usage`].
 const USAGE: &[u8] = b"pin/u";
 /// Index rows that are read at once.
-const ROWS: usize = 4_096;
+const SCAN_ROWS: usize = 4_096;
 /// A page ends once its entries have this size, so that it fits into a response.
 const PAGE_BYTES: usize = 3 << 20;
 
@@ -25,27 +30,27 @@ const PAGE_BYTES: usize = 3 << 20;
 pub enum RequestState {
     Pinning = 0,
     Pinned = 1,
-    /// It keeps nothing, and is listed until its owner deletes it.
+    /// The request keeps no content, and is listed until its owner deletes it.
     Failed = 2,
 }
 
-/// What a request has beyond other entries.
+/// The fields of an [`Entry`] that only pin requests have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PinRequest {
     pub state: RequestState,
     /// Peers that have the content.
     pub origins: Vec<Multiaddr>,
-    /// What it uses of the quota: the size of its DAG, and until that is known, of the one that it
-    /// replaces.
+    /// The bytes charged to the quota: the size of the DAG or, until that is known, of the replaced
+    /// request's DAG.
     pub bytes: u64,
-    /// The owner's quota when it was made.
+    /// The owner's quota when the request was made.
     pub max_bytes: Option<u64>,
-    /// Why it has failed.
+    /// Why the request failed. Show it through [`stored_errors::pin_request_message`].
     pub reason: Option<String>,
 }
 
-/// How far the copies of an entry are.
+/// The progress of copying an entry's root.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Progress {
@@ -57,12 +62,10 @@ pub struct Progress {
 }
 
 impl PinRequest {
+    /// The request in its final state, given the `allowance` in bytes that is left of its quota.
     pub(super) fn settled(self, progress: &Progress, allowance: u64) -> PinRequest {
         let reason = if progress.bytes > allowance {
-            format!(
-                "it has at least {} bytes, and {allowance} are left of the token's quota",
-                progress.bytes
-            )
+            stored_errors::too_large(progress.bytes, allowance)
         } else if progress.is_complete {
             return PinRequest {
                 state: RequestState::Pinned,
@@ -73,8 +76,9 @@ impl PinRequest {
             progress
                 .error
                 .clone()
-                .unwrap_or_else(|| "it was over the token's quota".into())
+                .unwrap_or_else(|| stored_errors::OVER_QUOTA.into())
         };
+
         PinRequest {
             state: RequestState::Failed,
             bytes: 0,
@@ -84,6 +88,7 @@ impl PinRequest {
     }
 }
 
+/// The part of its quota that an owner uses.
 #[derive(Default, Serialize, Deserialize)]
 struct Usage {
     pins: u64,
@@ -94,11 +99,12 @@ struct Usage {
 
 impl Usage {
     fn refusal(&self) -> Verdict {
-        let Usage { pins, bytes, .. } = self;
-        let why = format!(
-            "the token's quota is used up by {pins} pins of {bytes} bytes; remove some, failed ones too"
+        let message = format!(
+            "the token's quota is used up by {} ({}); remove some pins, including failed ones",
+            plural(self.pins, "pin"),
+            format_size(self.bytes)
         );
-        Err((Kind::Conflict, why))
+        Err((Kind::Conflict, message))
     }
 }
 
@@ -140,7 +146,7 @@ pub struct RequestQuery {
     pub limit: usize,
 }
 
-/// The newest matches, and the number of all.
+/// The newest matching requests, and the total number of matches.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct RequestPage {
     pub count: u64,
@@ -151,11 +157,12 @@ fn age_prefix(owner: &str, created_ms: u64) -> Vec<u8> {
     [BY_AGE, owner.as_bytes(), &(!created_ms).to_be_bytes()].join(&0)
 }
 
-/// The same for both versions of a CID.
+/// A checksum of a CID's digest, which is the same for CIDv0 and CIDv1.
 fn checksum(cid: &Cid) -> [u8; 4] {
     crc32c::crc32c(cid.hash().digest()).to_be_bytes()
 }
 
+/// An entry's row in [`BY_AGE`], if it is a request.
 pub(super) fn index_row(entry: &Entry) -> Option<Row> {
     let state = entry.request.as_ref()?.state as u8;
     let name = entry.name.as_deref().unwrap_or_default();
@@ -167,10 +174,12 @@ pub(super) fn index_row(entry: &Entry) -> Option<Row> {
 }
 
 impl RequestQuery {
+    /// Prefilters by a row of [`BY_AGE`], without reading the entry.
     fn may_match(&self, index_value: &[u8]) -> bool {
         let Some(([state, sum @ ..], name)) = index_value.split_first_chunk::<5>() else {
             return false;
         };
+
         self.states.iter().any(|wanted| *wanted as u8 == *state)
             && (self.cids.is_empty() || self.cids.iter().any(|cid| checksum(cid) == *sum))
             && self
@@ -215,12 +224,14 @@ impl Catalog<'_> {
             query.before_ms.unwrap_or(u64::MAX),
         ));
         let end = age_prefix(&query.owner, query.after_ms.unwrap_or(0));
+
         let mut page = RequestPage::default();
         let mut bytes = 0;
         while from < end {
-            let rows = self.0.range(META, &from, Some(&end), ROWS)?;
+            let rows = self.0.range(META, &from, Some(&end), SCAN_ROWS)?;
             for (key, _) in rows.iter().filter(|(_, value)| query.may_match(value)) {
                 let is_listed = page.entries.len() < query.limit && bytes < PAGE_BYTES;
+                // The index alone suffices for counting, unless CIDs or labels are compared.
                 if is_listed || !query.cids.is_empty() || !query.labels.is_empty() {
                     let Some(entry) = self
                         .get(&index::id_in(key))?
@@ -235,7 +246,8 @@ impl Catalog<'_> {
                 }
                 page.count += 1;
             }
-            let Some((last, _)) = rows.get(ROWS - 1) else {
+
+            let Some((last, _)) = rows.get(SCAN_ROWS - 1) else {
                 break;
             };
             from = next_key(last);
@@ -251,7 +263,7 @@ impl Writer<'_, '_> {
         replaces: Option<&str>,
         max_pins: u64,
     ) -> Result<Verdict, StateError> {
-        // A failed replacement is listed beside the request that it gives back, so replacements can
+        // A failed replacement is listed beside the request that it restores, so replacements can
         // add to the count.
         let usage = self.catalog().usage(&entry.id.owner)?;
         if usage.pins > max_pins && self.catalog().get(&entry.id)?.is_none() {
@@ -266,7 +278,8 @@ impl Writer<'_, '_> {
         self.insert_request(&entry, replaces, max_pins, Entry::replace_request)
     }
 
-    /// Has the requests of a root that has lost blocks wait for it again; on a lone node.
+    /// Returns the requests of a root that has lost blocks to `Pinning`. Only for a node without a
+    /// cluster.
     pub(crate) fn reopen_requests(&mut self, root: &Cid) -> Result<(), StateError> {
         let reopen = |entry: &mut Entry| {
             if let Some(request) = &mut entry.request
@@ -274,8 +287,8 @@ impl Writer<'_, '_> {
                 && entry.cid == *root
             {
                 request.state = RequestState::Pinning;
-                // It has passed its quota once, and a failure would release the rest of its
-                // content.
+                // The request passed the quota check once, and a failure now would release the rest
+                // of its content.
                 request.max_bytes = None;
             }
         };
@@ -291,7 +304,8 @@ impl Writer<'_, '_> {
         Ok(())
     }
 
-    /// `replace` makes the new request keep the content of the one that it replaces.
+    /// Adds a request within its owner's quota. `replace` makes it keep the content of the request
+    /// that it replaces.
     pub(super) fn insert_request(
         &mut self,
         entry: &Entry,
@@ -299,8 +313,8 @@ impl Writer<'_, '_> {
         max_pins: u64,
         replace: fn(&mut Entry, &Entry),
     ) -> Result<Verdict, StateError> {
-        if let Err(why) = entry.check() {
-            return Ok(Err((Kind::Invalid, why)));
+        if let Err(message) = entry.check() {
+            return Ok(Err((Kind::Invalid, message)));
         }
         // The call was repeated.
         if self.catalog().get(&entry.id)?.is_some() {
@@ -330,6 +344,7 @@ impl Writer<'_, '_> {
         } else if usage.pins >= max_pins || self.catalog().allowance(entry)? == 0 {
             return Ok(usage.refusal());
         }
+
         self.insert(&new).map(Ok)
     }
 
@@ -342,17 +357,12 @@ impl Writer<'_, '_> {
         let Some(request) = &entry.request else {
             return Ok(());
         };
-        let Usage {
-            pins,
-            bytes,
-            last_ms,
-        } = self.catalog().usage(&entry.id.owner)?;
-        let pins = operation(pins, 1);
-        let bytes = operation(bytes, request.bytes);
+
+        let old = self.catalog().usage(&entry.id.owner)?;
         let usage = Usage {
-            pins,
-            bytes,
-            last_ms: last_ms.max(entry.created_ms),
+            pins: operation(old.pins, 1),
+            bytes: operation(old.bytes, request.bytes),
+            last_ms: old.last_ms.max(entry.created_ms),
         };
         self.view.put(
             META,

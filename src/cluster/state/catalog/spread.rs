@@ -1,9 +1,9 @@
 //! Sans-IO: roots that are kept in parts. Each part is a hold that its root owns, with the root's
 //! numbers of copies.
 //!
-//! A part may be spread in turn, and several roots may hold one part. When a spread root's record
-//! moves or goes, its parts follow. One log entry does that for a limited number of parts, and the
-//! leader has the rest done.
+//! A part may itself be spread, and several roots may hold one part. When a spread root's record
+//! changes its pool or is removed, its parts follow. One log entry updates a limited number of
+//! parts; the leader proposes more entries for the rest.
 
 use std::collections::BTreeSet;
 
@@ -21,13 +21,13 @@ use crate::cluster::state::{
 };
 use crate::dag::parts::{MAX_PARTS, Part};
 
-/// Each of these prefixes is followed by the CID of a root.
+/// The prefix of each root's [`Spread`]. The root's CID follows, as after the next two prefixes.
 const SPREADS: &[u8] = b"pin/S";
 /// The roots with [`Spread::keeps_whole`].
 const KEPT_WHOLE: &[u8] = b"pin/W";
 /// The roots whose parts have yet to follow their record.
 const OUTDATED: &[u8] = b"pin/O";
-/// About so many parts follow their roots in one change.
+/// The approximate number of outdated parts that one change updates.
 const PARTS_PER_CHANGE: usize = 2_000;
 
 /// How a root is kept in parts.
@@ -46,7 +46,8 @@ fn key(prefix: &[u8], root: &Cid) -> Vec<u8> {
     [prefix, &root.to_bytes()].concat()
 }
 
-/// The event for a change that concerns the holders of a record, and no user. It names no CID.
+/// The event for a change that concerns only the holders of a record. It names no CID, so users do
+/// not see it.
 fn changed_for_holders(id: PinId) -> Event {
     Event::PinChanged {
         id,
@@ -65,7 +66,8 @@ impl Catalog<'_> {
         get(self.0, META, &key(SPREADS, root))
     }
 
-    /// Most clusters have none, and save a read for each pin.
+    /// Whether any root is spread. In most clusters none is, which saves callers a read for each
+    /// pin.
     pub fn has_spreads(self) -> Result<bool, StateError> {
         Ok(!self.roots_under(SPREADS, 1)?.is_empty())
     }
@@ -113,6 +115,7 @@ impl Catalog<'_> {
         Ok(pins)
     }
 
+    /// The spread roots of which members may still have whole copies.
     pub fn kept_whole(self) -> Result<Vec<Cid>, StateError> {
         self.roots_under(KEPT_WHOLE, usize::MAX)
     }
@@ -142,13 +145,13 @@ impl EntryContext<'_, '_> {
         if !(1..=MAX_PARTS).contains(&parts.len()) || parts.iter().any(|part| part.root == root) {
             return Ok(Reply::refused(
                 Kind::Invalid,
-                format!("a root has 1 to {MAX_PARTS} parts other than itself"),
+                format!("invalid parts: expected 1 to {MAX_PARTS}, none equal to the root"),
             ));
         }
         if self.meta.pins + parts.len() as u64 >= MAX_PINS {
             return Ok(Reply::refused(
                 Kind::Busy,
-                format!("the cluster has room for {MAX_PINS} pins and parts"),
+                format!("the parts would exceed the cluster's limit of {MAX_PINS} pins and parts"),
             ));
         }
 
@@ -209,7 +212,7 @@ impl EntryContext<'_, '_> {
         Ok(self.done())
     }
 
-    /// Notes that the record of a root has moved or gone.
+    /// Marks a root's parts as outdated, after its record has changed its pool or was removed.
     pub(super) fn outdate_parts(&mut self, root: &Cid) -> Result<(), StateError> {
         if Catalog(self.view).spread(root)?.is_some() {
             self.view.put(META, key(OUTDATED, root), Vec::new());

@@ -77,6 +77,7 @@ fn a_pin_expires_only_when_both_clocks_say_so() {
         }],
         pool: None,
     });
+
     for (log_ms, now_ms, left) in [
         (end - 1, end + 1, 1),
         (end + 1, end - 1, 1),
@@ -100,11 +101,13 @@ fn pages_of_any_size_have_each_match_once() {
         entries: (0..60).map(entry).collect(),
         pool: None,
     });
+
     let filter = Filter {
         name: Some("n1*".into()),
         labels: entry(0).labels,
         ..Filter::default()
     };
+
     for size in 1..10 {
         let mut found = Vec::new();
         let mut after = Some(Vec::new());
@@ -146,6 +149,7 @@ fn requests_of_one_millisecond_get_different_times() {
             max_pins: 3
         }));
     }
+
     let query = RequestQuery {
         owner: "token".into(),
         states: vec![state],
@@ -160,26 +164,35 @@ fn requests_of_one_millisecond_get_different_times() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 100, ..Default::default() })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        cases: 100,
+        ..Default::default()
+    })]
 
     #[test]
     fn a_cid_is_pinned_while_anyone_wants_it_and_no_longer(
         steps in prop::collection::vec((0u8..6, 0usize..3, 0u8..3, 0u8..3), 1..40),
     ) {
-        let (mut machine, mut wanted) = (TestMachine::with_catalog(), BTreeSet::new());
+        let mut machine = TestMachine::with_catalog();
+        let mut wanted = BTreeSet::new();
         let remove = |machine: &mut TestMachine, owner, root| match owner {
             USER => machine.pin_plain(root, false),
             _ => assert!(machine.change(Change::Remove(vec![EntryId::new(owner, root)]))),
         };
+
         for (kind, owner, root, other) in steps {
-            let (owner, root, to) = ([USER, "a", "ab"][owner], cid(root), cid(other));
+            let owner = [USER, "a", "ab"][owner];
+            let root = cid(root);
+            let to = cid(other);
             match kind {
                 0 => {
                     machine.pin_plain(root, true);
                     wanted.insert((USER, root));
                 }
                 1 => {
-                    let entries = vec![Entry { name: Some("x".repeat(other.into())), ..Entry::new(owner, root) }];
+                    let name = Some("x".repeat(other.into()));
+                    let entries = vec![Entry { name, ..Entry::new(owner, root) }];
                     machine.change(Change::Put { entries, pool: None });
                     wanted.insert((owner, root));
                 }
@@ -189,16 +202,24 @@ proptest! {
                     wanted.remove(&(owner, root));
                 }
                 3 => machine.settle_pending(),
-                _ if machine.change(Change::Update { owner: owner.into(), from: root, to, name: None }) => {
+                _ if machine.change(Change::Update {
+                    owner: owner.into(),
+                    from: root,
+                    to,
+                    name: None,
+                }) => {
                     prop_assert!(wanted.remove(&(owner, root)));
                     wanted.insert((owner, to));
                 }
                 _ => prop_assert!(!wanted.contains(&(owner, root)) || wanted.contains(&(owner, to))),
             }
-            let (roots, pinned) = (wanted.iter().map(|(_, root)| *root).collect(), machine.pinned_roots());
+
+            let roots = wanted.iter().map(|(_, root)| *root).collect();
+            let pinned = machine.pinned_roots();
             prop_assert!(pinned.is_superset(&roots));
             prop_assert!(pinned == roots || !machine.state.catalog().pending(99).unwrap().is_empty());
         }
+
         machine.settle_pending();
         wanted.into_iter().for_each(|(owner, root)| remove(&mut machine, owner, root));
         prop_assert!(machine.pinned_roots().is_empty());

@@ -37,6 +37,7 @@ fn commands() -> Vec<Command> {
         outcome,
         holders: vec![node],
     };
+
     vec![
         Command::Found {
             cluster: cluster(),
@@ -145,10 +146,11 @@ fn task_row() -> TaskRow {
         changed_index: 301,
         changed_ms: START_MS + 1,
     };
+
     TaskRow {
         record,
         tried: vec![node],
-        told: Some((fence, [6; 8])),
+        last_report: Some((fence, [6; 8])),
         failures: Vec::new(),
         is_split: false,
     }
@@ -204,6 +206,7 @@ fn the_log_and_the_tables_have_the_bytes_of_the_first_release() {
     let mut lines = String::new();
     let mut line =
         |name: &str, bytes: &[u8]| writeln!(lines, "{name} {}", HEXLOWER.encode(bytes)).unwrap();
+
     for command in commands() {
         let name = format!("{command:?}");
         let name = name.split(|c: char| !c.is_alphanumeric()).next().unwrap();
@@ -222,6 +225,7 @@ fn the_log_and_the_tables_have_the_bytes_of_the_first_release() {
     line("task", &records::encode(&task_row()));
     line("pin", &records::encode(&pin()));
     line("reply", &records::encode(&reply()));
+
     assert!(
         lines == include_str!("golden.txt"),
         "the bytes have changed; they are now\n{lines}"
@@ -232,6 +236,7 @@ fn the_log_and_the_tables_have_the_bytes_of_the_first_release() {
 /// its lists.
 fn with_unknown_fields(value: &Value) -> Vec<Value> {
     let mut out = Vec::new();
+
     match value {
         Value::Map(fields) => {
             for (at, (key, inner)) in fields.iter().enumerate() {
@@ -287,6 +292,7 @@ fn records_with_an_unknown_field_are_refused() {
     check_unknown_fields_refused(&task_row());
     check_unknown_fields_refused(&pin());
     check_unknown_fields_refused(&reply());
+
     // Inside an entry an unknown command keeps its bytes: the leader does not log it, and a node
     // that applies it stops.
     let Value::Map(mut kind) = Value::serialized(&Command::Drain { node: FOUNDER }).unwrap() else {
@@ -304,6 +310,7 @@ fn records_with_an_unknown_field_are_refused() {
     request[2].1 = Value::Bytes(command);
     let request: Request = cbor::from_slice(&cbor::to_vec(&Value::Map(request)), LIMIT).unwrap();
     assert!(matches!(request.command, Command::Unknown(_)) && !request.command.is_known());
+
     let world = TestMachine::founded();
     let tables = KvTables(world.kv.clone());
     let entry = Entry {
@@ -316,6 +323,7 @@ fn records_with_an_unknown_field_are_refused() {
         matches!(stopped, Err(StateError::Newer { index: 9, .. })),
         "{stopped:?}"
     );
+
     let newer = Entry::decode_logged(9, &cbor::to_vec(&("no", "entry")))
         .unwrap_err()
         .to_string();
@@ -333,6 +341,7 @@ fn meta_record(world: &TestMachine) -> Vec<u8> {
 fn the_feature_level_rises_by_one_unless_a_member_was_admitted_meanwhile() {
     let mut world = TestMachine::founded();
     let raise = |level, admission| Command::RaiseLevel { level, admission };
+
     let seen = world.state.meta().unwrap().last_admission;
     world.worker(2);
     assert_eq!(kind(&world.one(raise(1, seen))), Some(Kind::Conflict));
@@ -344,6 +353,7 @@ fn the_feature_level_rises_by_one_unless_a_member_was_admitted_meanwhile() {
         records::encode(&world.state.meta().unwrap()),
         "as builds without levels write it"
     );
+
     assert!(matches!(world.one(raise(1, seen)), Reply::Done { .. }));
     assert_eq!(world.state.level().unwrap(), 1);
     assert_eq!(
@@ -351,6 +361,7 @@ fn the_feature_level_rises_by_one_unless_a_member_was_admitted_meanwhile() {
         [2, 0, 0, 0, 1],
         "builds without levels refuse a record of version 2"
     );
+
     // A repeated command, as after a lost reply, changes nothing, and later commands work as
     // before.
     assert!(matches!(world.one(raise(1, seen)), Reply::Done { .. }));
@@ -374,11 +385,13 @@ fn an_unsupported_feature_level_stops_the_node() {
             admission: seen,
         });
     }
+
     let beyond = Command::RaiseLevel {
         level: FEATURE_LEVEL + 1,
         admission: seen,
     };
     assert!(!beyond.is_known(), "the leader does not log it");
+
     let tables = KvTables(world.kv.clone());
     let entry = Entry {
         time_ms: START_MS,
@@ -390,6 +403,7 @@ fn an_unsupported_feature_level_stops_the_node() {
         matches!(stopped, StateError::Newer { index: 99, .. }),
         "{stopped}"
     );
+
     // The state of a newer build is refused, whatever its record holds.
     let mut batch = Batch::new();
     batch.put(
@@ -414,6 +428,7 @@ fn failed_attempts_are_recorded_only_from_their_feature_level_on() {
     let node = world.worker(2);
     let task = world.submit(1);
     let admission = world.state.meta().unwrap().last_admission;
+
     for (attempt, level) in [(1, 1), (2, 2), (3, 2)] {
         world.one(Command::RaiseLevel { level, admission });
         let Reply::Assigned { fence, .. } = world.one(Command::Assign {
@@ -435,6 +450,7 @@ fn failed_attempts_are_recorded_only_from_their_feature_level_on() {
             holders: Vec::new(),
         });
     }
+
     let failures = world.state.task_failures(&task).unwrap();
     assert_eq!(
         failures
@@ -454,13 +470,18 @@ fn attempts_are_returned_only_from_their_feature_level_on() {
         attempts: vec![(task, world.assign(task, node, 1))],
     };
     assert_eq!(kind(&world.one(returned.clone())), Some(Kind::Conflict));
+
     world.raise_level();
     world.one(returned.clone());
     let record = world.state.task(&task).unwrap().unwrap();
     assert_eq!(
         (record.state, record.error.as_deref()),
-        (TaskState::Pending, Some("its worker was stopped"))
+        (
+            TaskState::Pending,
+            Some("the worker shut down before the task finished")
+        )
     );
+
     world.assign(task, node, 2);
     assert_eq!(
         world.entry(vec![Request::once(returned)]).events,

@@ -28,6 +28,7 @@ fn any_command() -> impl Strategy<Value = Command> {
             retryable
         }),
     ];
+
     prop_oneof![
         4 => (2u8..8, 0u8..2, any::<bool>()).prop_map(|(n, disk, master)| Command::Admit {
             member: member(n, disk, if master { Role::Master } else { Role::Worker }),
@@ -51,22 +52,32 @@ fn any_command() -> impl Strategy<Value = Command> {
             let spec = spec(n, START_MS + 40_000 + u64::from(n) * 10_000);
             Command::Submit { task: spec.id(), spec }
         }),
-        12 => (task(), node(), 1u32..4).prop_map(|(task, node, attempt)| Command::Assign { task, node, attempt }),
+        12 => (task(), node(), 1u32..4)
+            .prop_map(|(task, node, attempt)| Command::Assign { task, node, attempt }),
         12 => (task(), fence(), node(), outcome, proptest::collection::vec(node(), 0..3)).prop_map(
-            |(task, fence, node, outcome, holders)| Command::Complete { task, fence, node, outcome, holders }
+            |(task, fence, node, outcome, holders)| {
+                Command::Complete { task, fence, node, outcome, holders }
+            }
         ),
         1 => task().prop_map(|task| Command::Cancel { task }),
-        3 => (proptest::collection::vec((task(), fence()), 0..4), proptest::collection::vec(task(), 0..2))
+        3 => (
+            proptest::collection::vec((task(), fence()), 0..4),
+            proptest::collection::vec(task(), 0..2),
+        )
             .prop_map(|(leases, tasks)| Command::Expire { leases, tasks }),
-        1 => proptest::collection::vec((task(), fence()), 0..4).prop_map(|attempts| Command::Return { attempts }),
-        1 => (0u8..3, 0u8..3)
-            .prop_map(|(old, new)| Command::Supersede { pins: vec![(PinId([old; 32]), PinId([new; 32]))] }),
+        1 => proptest::collection::vec((task(), fence()), 0..4)
+            .prop_map(|attempts| Command::Return { attempts }),
+        1 => (0u8..3, 0u8..3).prop_map(|(old, new)| Command::Supersede {
+            pins: vec![(PinId([old; 32]), PinId([new; 32]))],
+        }),
         1 => Just(Command::ForgetTasks { before_ms: u64::MAX }),
         1 => Just(Command::ForgetReplies { before_ms: u64::MAX }),
         1 => (0u8..3, 0u8..4, node()).prop_map(|(id, c, node)| Command::PinBatch {
             changes: vec![PinChange::Put { id: PinId([id; 32]), cid: cid(c), holders: vec![node] }],
         }),
-        1 => (0u8..3).prop_map(|id| Command::PinBatch { changes: vec![PinChange::Remove { id: PinId([id; 32]) }] }),
+        1 => (0u8..3).prop_map(|id| Command::PinBatch {
+            changes: vec![PinChange::Remove { id: PinId([id; 32]) }],
+        }),
         1 => Just(Command::Noop { payload: vec![1] }),
     ]
 }
@@ -92,6 +103,7 @@ fn any_step() -> impl Strategy<Value = Step> {
 fn requests(machine: &TestMachine, step: &Step) -> Vec<Request> {
     let tasks = machine.state.tasks(None, None, 100).unwrap();
     let once = |command| vec![Request::once(command)];
+
     match step {
         Step::Random(all) => all
             .iter()
@@ -151,12 +163,14 @@ fn check(machine: &TestMachine) {
     assert_eq!(meta.members, members.len() as u64);
     let peers: BTreeSet<_> = members.iter().map(|m| m.peer).collect();
     assert_eq!(peers.len(), members.len(), "a peer is one member");
+
     let tasks = machine.state.tasks(None, None, usize::MAX).unwrap();
     assert_eq!(meta.tasks, tasks.len() as u64);
     assert_eq!(
         meta.live_tasks,
         tasks.iter().filter(|t| !t.state.is_final()).count() as u64
     );
+
     let mut indexed = 0;
     for state in TaskState::ALL {
         let of_state = machine.state.tasks(Some(state), None, usize::MAX).unwrap();
@@ -165,6 +179,7 @@ fn check(machine: &TestMachine) {
         indexed += of_state.len();
     }
     assert_eq!(indexed, tasks.len(), "a task is indexed once");
+
     for task in &tasks {
         assert!(task.state != TaskState::Assigned || (task.fence.is_some() && task.node.is_some()));
         if task.state == TaskState::Completed
@@ -178,6 +193,7 @@ fn check(machine: &TestMachine) {
             assert_eq!((pin.cid, pin.task), (result, Some(task.id)));
         }
     }
+
     let pins = machine.state.pins(None, usize::MAX).unwrap();
     assert_eq!(meta.pins, pins.len() as u64);
     for (id, pin) in pins {
@@ -190,6 +206,7 @@ fn check(machine: &TestMachine) {
                 .any(|(other, _)| *other == id)
         );
     }
+
     let replies = machine.rows().iter().filter(|r| r.0 == REPLIES).count() as u64;
     assert_eq!(meta.replies, replies);
     assert_eq!(
@@ -221,16 +238,19 @@ proptest! {
         let mut fences: BTreeMap<TaskId, Fence> = BTreeMap::new();
         let mut owners: BTreeMap<TaskId, (NodeId, Fence)> = BTreeMap::new();
         let mut answered: BTreeMap<([u8; 16], u64), Reply> = BTreeMap::new();
+
         for (at, (step, elapsed)) in steps.iter().enumerate() {
             if at == snapshot_at {
                 snapshot = Some((log.len(), machine.rows()));
             }
             machine.time_ms += elapsed;
             let requests = requests(&machine, step);
-            let entry = Entry { time_ms: machine.time_ms, proposer: FOUNDER, requests: requests.clone() };
+            let entry =
+                Entry { time_ms: machine.time_ms, proposer: FOUNDER, requests: requests.clone() };
             machine.index += 1;
             let applied = machine.apply(machine.index, &entry);
             log.push((machine.index, entry, applied.clone()));
+
             for (request, reply) in requests.iter().zip(&applied.replies) {
                 if let Reply::Admitted { node, duplicate: false, .. } = reply
                     && request.client == [0; 16]
@@ -240,28 +260,36 @@ proptest! {
                 // Replies are kept for an hour, longer than this test's time: a repeated request
                 // always gets the same one.
                 if request.client != [0; 16] && !matches!(reply, Reply::Refused { .. }) {
-                    let first = answered.entry((request.client, request.sequence)).or_insert_with(|| reply.clone());
+                    let first = answered
+                        .entry((request.client, request.sequence))
+                        .or_insert_with(|| reply.clone());
                     prop_assert_eq!(first, reply);
                 }
             }
+
             for event in &applied.events {
                 match event {
                     Event::TaskAssigned { id, node, fence } => {
                         prop_assert!(fences.get(id).is_none_or(|last| fence > last), "fences grow");
                         fences.insert(*id, *fence);
-                        prop_assert!(owners.insert(*id, (*node, *fence)).is_none(), "two owners of {id}");
+                        let previous = owners.insert(*id, (*node, *fence));
+                        prop_assert!(previous.is_none(), "two owners of {id}");
                     }
                     Event::TaskRequeued { id, node, fence } => {
                         prop_assert_eq!(owners.remove(id), Some((*node, *fence)));
                     }
-                    Event::TaskEnded { id, attempt, .. } => prop_assert_eq!(owners.remove(id), *attempt),
+                    Event::TaskEnded { id, attempt, .. } => {
+                        prop_assert_eq!(owners.remove(id), *attempt);
+                    }
                     _ => {}
                 }
             }
+
             if at % 8 == 7 || at + 1 == steps.len() {
                 check(&machine);
             }
         }
+
         // Replaying from the start and from the snapshot gives the same bytes, replies and events.
         let again = start();
         for (index, entry, applied) in &log {
@@ -269,6 +297,7 @@ proptest! {
         }
         prop_assert_eq!(again.rows(), machine.rows());
         prop_assert_eq!(again.state.state_hash().unwrap(), machine.state.state_hash().unwrap());
+
         if let Some((from, rows)) = snapshot {
             let later = TestMachine::new();
             let mut batch = Batch::new();
@@ -276,6 +305,7 @@ proptest! {
                 batch.put(&table, key, value);
             }
             later.kv.commit(batch, Durability::Lazy).unwrap();
+
             // One overlay for all entries, as when a follower catches up.
             let tables = KvTables(later.kv.clone());
             let mut view = Overlay::new(&tables);

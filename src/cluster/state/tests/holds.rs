@@ -153,7 +153,11 @@ fn holds_of_level_5_keep_their_copies_and_their_pending_updates() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 100, ..Default::default() })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        cases: 100,
+        ..Default::default()
+    })]
 
     #[test]
     fn a_root_has_the_most_copies_that_any_hold_asks_for(
@@ -185,8 +189,12 @@ proptest! {
             machine.entry(requests);
 
             for root in 0..2 {
-                let most = wanted.iter().filter(|((held, _), _)| *held == root).map(|(_, copies)| *copies).max();
-                prop_assert_eq!(machine.target(cid(root)), most);
+                let strongest = wanted
+                    .iter()
+                    .filter(|((held, _), _)| *held == root)
+                    .map(|(_, copies)| *copies)
+                    .max();
+                prop_assert_eq!(machine.target(cid(root)), strongest);
             }
         }
 

@@ -71,9 +71,11 @@ fn a_pruned_task_leaves_no_row_and_does_not_run_again() {
     let mut machine = TestMachine::pruning();
     let task = transient(1, START_MS);
     machine.run(&task, success(Some(cid(1))));
+
     assert_eq!(machine.prune_after(TRANSIENT_KEPT_MS, true), (1, 1));
     assert_eq!(machine.prune_after(1, true), (0, 0));
     assert!(!machine.has_rows_of_tasks());
+
     assert_eq!(
         kind(&machine.run(&task, success(None))),
         Some(Kind::Conflict)
@@ -92,6 +94,7 @@ fn all_other_tasks_are_kept_for_the_usual_time() {
         !machine.state.can_prune(u64::MAX).unwrap(),
         "older masters write no index"
     );
+
     machine.raise_level();
     machine.run(&spec(1, START_MS + 3_600_000), success(None));
     machine.run(
@@ -110,8 +113,10 @@ fn all_other_tasks_are_kept_for_the_usual_time() {
     );
     machine.run(&transient(4, START_MS), success(Some(cid(1))));
     machine.run(&transient(5, START_MS + 600_000), success(None));
+
     assert_eq!(machine.prune_after(2 * TRANSIENT_KEPT_MS, false), (6, 1));
     assert!(!machine.state.can_prune(machine.time_ms).unwrap());
+
     machine.time_ms += 2 * TASK_KEPT_MS;
     machine.one(Command::ForgetTasks {
         before_ms: u64::MAX,
@@ -121,14 +126,14 @@ fn all_other_tasks_are_kept_for_the_usual_time() {
 
 #[test]
 fn the_reserve_of_records_needs_its_feature_level() {
-    for (level, most) in [
+    for (level, limit) in [
         (level::PRUNE_LEVEL - 1, MAX_TASKS),
         (level::PRUNE_LEVEL, MAX_TASKS + RESERVED_TASKS),
     ] {
         let mut machine = TestMachine::founded();
         let mut batch = Batch::new();
         let meta = Meta {
-            tasks: most - 1,
+            tasks: limit - 1,
             ..machine.state.meta().unwrap()
         };
         batch.put(
@@ -137,6 +142,7 @@ fn the_reserve_of_records_needs_its_feature_level() {
             records::encode_meta(&meta, level),
         );
         machine.kv.commit(batch, Durability::Lazy).unwrap();
+
         let replies = [1, 2].map(|n| kind(&machine.run(&transient(n, START_MS), success(None))));
         assert_eq!(replies, [None, Some(Kind::Busy)]);
     }
@@ -177,7 +183,9 @@ fn lists_go_on_past_records_that_are_deleted_meanwhile() {
             .for_each(|spec| drop(machine.run(spec, success(Some(cid(1))))));
         StateReader::new(PrunedMeanwhile(RefCell::new(machine)))
     };
+
     assert_eq!(filled().pins_of(&cid(1), 9).unwrap().len(), 2);
+
     let state = filled();
     let deleted = state.task(&specs[1].id()).unwrap().unwrap();
     let page = |after| {
@@ -196,11 +204,19 @@ fn lists_go_on_past_records_that_are_deleted_meanwhile() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 32, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig {
+        cases: 32,
+        rng_seed: proptest::test_runner::RngSeed::Fixed(1),
+        ..ProptestConfig::default()
+    })]
 
     #[test]
-    fn no_spec_runs_twice_and_no_recent_one_is_refused(steps in proptest::collection::vec((0u8..12, 0u64..60_000), 40)) {
-        let (mut machine, mut ran) = (TestMachine::pruning(), std::collections::BTreeSet::new());
+    fn no_spec_runs_twice_and_no_recent_one_is_refused(
+        steps in proptest::collection::vec((0u8..12, 0u64..60_000), 40),
+    ) {
+        let mut machine = TestMachine::pruning();
+        let mut ran = std::collections::BTreeSet::new();
+
         for (n, pause_ms) in steps {
             let created_ms = START_MS + u64::from(n) * 70_000;
             match machine.run(&transient(n, created_ms), success(None)) {

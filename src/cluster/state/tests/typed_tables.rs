@@ -28,6 +28,7 @@ fn the_strings_of_earlier_releases_become_rows() {
         ("settings".into(), document.text()),
         removed,
     ];
+
     for refusal in [None, Some(Kind::Conflict)] {
         for (key, value) in strings.clone() {
             assert_eq!(
@@ -45,6 +46,7 @@ fn the_strings_of_earlier_releases_become_rows() {
                 refusal
             );
         }
+
         assert!(world.state.row::<Tokens>(&id).unwrap().unwrap().revoked);
         assert_eq!(
             world.state.row::<RemovedLeechers>(&leecher).unwrap(),
@@ -58,6 +60,7 @@ fn the_strings_of_earlier_releases_become_rows() {
                 .as_ref(),
             document.changes.first()
         );
+
         world.raise_level();
         assert_eq!(world.state.settings().unwrap(), []);
         assert_eq!(
@@ -89,6 +92,7 @@ fn a_full_string_drops_no_revocation_and_no_removal() {
             .map(|text| text.matches("true").count())
     };
     assert_eq!([kept(12), kept(1)], [Some(5), None]);
+
     let rows = Vec::from_iter(
         (0..99).map(|n| RemovedLeechers::write(&peer(n).to_string(), Some(&START_MS))),
     );
@@ -110,6 +114,7 @@ fn a_transaction_is_conditional_and_atomic_and_deletes_what_has_expired() {
             world.state.rows("", "", 9).unwrap().len(),
         )
     };
+
     assert_eq!(
         write(vec![row("a", 5, Some(0)), row("b", 5, None)], 0),
         (None, 2)
