@@ -8,7 +8,7 @@ use crate::cluster::model::MasterInfo;
 #[non_exhaustive]
 pub enum ProposeError {
     /// This node is not the leader.
-    #[error("this master does not lead; {}", describe(.leader))]
+    #[error("this master is not the leader; {}", describe(.leader))]
     NotLeader {
         /// The leader, as far as this node knows.
         leader: Option<(NodeId, MasterInfo)>,
@@ -20,10 +20,10 @@ pub enum ProposeError {
     #[error("the proposal is too large: {0}")]
     TooLarge(String),
     /// The membership change is invalid, or another one is in progress.
-    #[error("the group of masters cannot be changed now: {0}")]
+    #[error("failed to change the Raft membership: {0}")]
     Membership(String),
     /// The time limit has expired; the proposal may still be applied.
-    #[error("no answer in time; what was asked may still be done")]
+    #[error("the request timed out, but may still take effect")]
     Timeout,
     /// Raft has stopped.
     #[error("raft has stopped: {0}")]
@@ -32,7 +32,7 @@ pub enum ProposeError {
 
 fn describe(leader: &Option<(NodeId, MasterInfo)>) -> String {
     match leader {
-        Some((node, info)) => format!("{} (node {node}) does", info.peer),
+        Some((node, info)) => format!("the leader is {} (node {node})", info.peer),
         None => "no leader is known, try again".into(),
     }
 }

@@ -1,8 +1,8 @@
 //! Sends the leader's heartbeats, at a shorter interval than the time limit for their responses.
 //!
-//! openraft has one setting for both, and ignores a later response. A leader with a longer round
-//! trip than the interval would lose its lease for good, while its heartbeats keep the followers
-//! from an election.
+//! openraft has one setting for both, and ignores a late response. A leader whose round trip
+//! exceeds the interval would lose its lease permanently, while its heartbeats keep the followers
+//! from starting an election.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use crate::base::Tasks;
 
 /// Time limit for the response to a heartbeat. A vote takes two round trips within the shortest
 /// election timeout, so a longer limit would keep a leader that no election can replace.
-pub(super) fn response_limit_ms(timing: Timing) -> u64 {
+pub(super) fn response_timeout_ms(timing: Timing) -> u64 {
     (timing.election_min_ms / 2).clamp(timing.heartbeat_ms, timing.heartbeat_ms.saturating_mul(2))
 }
 
@@ -21,10 +21,10 @@ pub(super) fn response_limit_ms(timing: Timing) -> u64 {
 /// does not lead.
 pub(super) fn start(raft: OpenRaft, timing: Timing, tasks: &Tasks) {
     tasks.spawn("raft heartbeats", async move {
-        let mut due = interval(Duration::from_millis(timing.heartbeat_ms));
-        due.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = interval(Duration::from_millis(timing.heartbeat_ms));
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while raft.trigger().heartbeat().await.is_ok() {
-            due.tick().await;
+            ticks.tick().await;
         }
     });
 }

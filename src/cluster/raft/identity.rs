@@ -13,6 +13,7 @@ use crate::cluster::model::ClusterError;
 
 const FILE: &str = "identity";
 const MAX_BYTES: usize = 1024;
+const VERSION: u8 = 1;
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -32,44 +33,44 @@ pub(crate) fn bind(
     empty: bool,
 ) -> Result<(), ClusterError> {
     let refuse = |reason: String| ClusterError::Identity { node, reason };
-    match fs::read(dir.join(FILE)) {
-        Ok(bytes) => {
-            let known: Identity = cbor::from_slice(&bytes, MAX_BYTES)
-                .map_err(|e| refuse(format!("its identity file is damaged ({e})")))?;
-            if known.version != 1 {
-                return Err(refuse(format!(
-                    "its identity file has version {}; use a newer ipfs-kit",
-                    known.version
-                )));
-            }
-            if known.node != node {
-                return Err(refuse(format!("its log belongs to member {}", known.node)));
-            }
-            if known.storage_id != storage_id {
-                return Err(refuse("its log was copied here from another repo".into()));
-            }
-            Ok(())
-        }
-        Err(e) if e.kind() == io::ErrorKind::NotFound && empty => write(
-            dir,
-            &Identity {
-                version: 1,
+    let io_error = |action: &str, error: io::Error| ClusterError::Storage {
+        kind: Kind::Bug,
+        message: format!("failed to {action} the Raft identity file: {error}"),
+    };
+
+    let bytes = match fs::read(dir.join(FILE)) {
+        Ok(bytes) => bytes,
+        Err(e) if e.kind() != io::ErrorKind::NotFound => return Err(io_error("read", e)),
+        Err(_) if empty => {
+            let identity = Identity {
+                version: VERSION,
                 node,
                 storage_id,
-            },
-        )
-        .map_err(|e| ClusterError::Storage {
-            kind: Kind::Bug,
-            message: format!("writing {FILE}: {e}"),
-        }),
-        Err(e) if e.kind() == io::ErrorKind::NotFound => Err(refuse(
-            "its log has lost its identity file and may be another member's".into(),
-        )),
-        Err(e) => Err(ClusterError::Storage {
-            kind: Kind::Bug,
-            message: format!("reading {FILE}: {e}"),
-        }),
+            };
+            return write(dir, &identity).map_err(|e| io_error("write", e));
+        }
+        Err(_) => {
+            return Err(refuse(
+                "its Raft log has no identity file and may belong to another member".into(),
+            ));
+        }
+    };
+
+    let stored: Identity = cbor::from_slice(&bytes, MAX_BYTES)
+        .map_err(|e| refuse(format!("its identity file is damaged ({e})")))?;
+    if stored.version != VERSION {
+        return Err(refuse(format!(
+            "its identity file has version {}; use a newer ipfs-kit",
+            stored.version
+        )));
     }
+    if stored.node != node {
+        return Err(refuse(format!("its log belongs to member {}", stored.node)));
+    }
+    if stored.storage_id != storage_id {
+        return Err(refuse("its log was copied here from another repo".into()));
+    }
+    Ok(())
 }
 
 /// Checks the identity of a log that is not empty, without writing.
@@ -83,6 +84,7 @@ fn write(dir: &Path, identity: &Identity) -> io::Result<()> {
     let mut file = fs::File::create(&temporary)?;
     file.write_all(&cbor::to_vec(identity))?;
     file.sync_all()?;
+
     fs::rename(&temporary, dir.join(FILE))?;
     fs::File::open(dir)?.sync_all()
 }

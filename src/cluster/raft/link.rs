@@ -21,8 +21,8 @@ pub const SNAPSHOT_PROTOCOL: &str = "/ipfs-kit/raft-snapshot/1.0.0";
 pub const RESUMABLE_SNAPSHOT_PROTOCOL: &str = "/ipfs-kit/raft-snapshot/1.1.0";
 
 /// Inbound streams that may wait to be served, for each protocol.
-const INBOUND_BOUND: usize = 64;
-/// Time within which a machine has to refuse a connection.
+const INBOUND_CAPACITY: usize = 64;
+/// How long [`Link::is_dead`] waits for a machine to refuse the connection.
 const REFUSAL_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// A duplex byte stream.
@@ -123,20 +123,21 @@ impl NetLink {
     }
 
     fn accept_from(&self, protocol: &'static str, class: Class) -> mpsc::Receiver<InboundStream> {
-        let mut inbound = self.streams.accept(&[protocol], class, INBOUND_BOUND);
-        let (to, out) = mpsc::channel(1);
+        let mut inbound = self.streams.accept(&[protocol], class, INBOUND_CAPACITY);
+        let (sender, receiver) = mpsc::channel(1);
+
         self.tasks.spawn("raft inbound", async move {
             while let Some(stream) = inbound.recv().await {
                 let link = InboundStream {
                     peer: stream.peer,
                     stream: Box::new(stream.stream),
                 };
-                if to.send(link).await.is_err() {
+                if sender.send(link).await.is_err() {
                     return;
                 }
             }
         });
-        out
+        receiver
     }
 }
 

@@ -44,6 +44,7 @@ struct Synced {
     failed: Option<Arc<str>>,
 }
 
+/// The vote and the bounds of the log, cached in memory.
 #[derive(Clone, Debug, Default)]
 struct Metadata {
     vote: Option<VoteOf>,
@@ -70,6 +71,7 @@ impl LogStore {
             .as_ref()
             .map(|(_, meta)| decode_small::<LogIdOf>(meta))
             .transpose()?;
+
         let synced = Synced {
             next: recovered.last.map_or(0, |last| last + 1),
             failed: None,
@@ -80,6 +82,7 @@ impl LogStore {
             synced: watch::Sender::new(synced),
             appended: watch::Sender::default(),
         };
+
         let last = match recovered.last {
             Some(last) => store
                 .read(last, last + 1, 1)
@@ -131,6 +134,7 @@ impl LogStore {
         if from >= to {
             return Ok(Vec::new());
         }
+
         let rows = self.wal.read(from, to, max_bytes).await?;
         rows.into_iter()
             .map(|(_, bytes)| Ok(decode_entry(bytes)?))
@@ -143,9 +147,10 @@ impl LogStore {
         let reached = synced
             .wait_for(|synced| synced.failed.is_some() || synced.next >= next)
             .await;
+
         match reached.map(|synced| synced.failed.clone()) {
             Ok(None) => Ok(()),
-            Ok(Some(why)) => Err(io::Error::other(why.to_string())),
+            Ok(Some(reason)) => Err(io::Error::other(reason.to_string())),
             Err(_) => Err(io::Error::other("the log is closed")),
         }
     }
@@ -163,6 +168,7 @@ impl LogStore {
             Bound::Excluded(at) => *at,
             Bound::Unbounded => u64::MAX,
         };
+
         let first = meta.first.unwrap_or(u64::MAX);
         let end = meta.last.map_or(0, |id| id.index + 1);
         (from.max(first), to.min(end))
@@ -177,10 +183,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let (mut from, to) = self.clamp(range);
         let mut out = Vec::new();
         while from < to {
-            let part = self.read(from, to, READ_BYTES).await?;
-            let Some(last) = part.last() else { break };
+            let page = self.read(from, to, READ_BYTES).await?;
+            let Some(last) = page.last() else { break };
             from = last.log_id.index + 1;
-            out.extend(part);
+            out.extend(page);
         }
         Ok(out)
     }
@@ -197,11 +203,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let (from, to) = self.clamp(range);
         let log = self.clone();
         let pages = stream::try_unfold((log, from), move |(log, from)| async move {
-            let part = log.read(from, to, READ_BYTES).await?;
-            let next = part.last().map(|last| last.log_id.index + 1);
+            let page = log.read(from, to, READ_BYTES).await?;
+            let next = page.last().map(|last| last.log_id.index + 1);
             log.synced(next.unwrap_or_default()).await?;
             Ok::<_, io::Error>(
-                next.map(|next| (stream::iter(part.into_iter().map(Ok)), (log, next))),
+                next.map(|next| (stream::iter(page.into_iter().map(Ok)), (log, next))),
             )
         });
         Box::pin(futures::TryStreamExt::try_flatten(pages))
@@ -262,20 +268,23 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 (entry.log_id.index, encode_entry(&entry))
             })
             .collect();
+
         let Some(first) = rows.first().map(|(index, _)| *index) else {
             callback.io_completed(Ok(()));
             return Ok(());
         };
+
         let synced = self.synced.clone();
         let next = last.map_or(0, |id| id.index + 1);
-        let done = move |result: io::Result<()>| {
+        let on_durable = move |result: io::Result<()>| {
             synced.send_modify(|synced| match &result {
                 Ok(()) => synced.next = synced.next.max(next),
                 Err(e) => synced.failed = Some(e.to_string().into()),
             });
             callback.io_completed(result);
         };
-        self.wal.append(rows, Box::new(done));
+        self.wal.append(rows, Box::new(on_durable));
+
         // Entries are readable now and durable when the callback runs.
         let mut meta = self.meta();
         meta.last = last;
@@ -287,9 +296,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn truncate_after(&mut self, last: Option<LogIdOf>) -> io::Result<()> {
         self.wal.truncate_after(last.map(|id| id.index)).await?;
+
         // Earlier appends have completed.
         self.synced
             .send_modify(|synced| synced.next = synced.next.min(last.map_or(0, |id| id.index + 1)));
+
         let mut meta = self.meta();
         // Truncating after the end is a no-op.
         meta.last = last.min(meta.last).max(meta.purged);
@@ -303,10 +314,11 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.wal
             .purge_upto(upto.index, stored::encode(&upto))
             .await?;
+
         let mut meta = self.meta();
         meta.purged = meta.purged.max(Some(upto));
-        let behind = meta.last.is_some_and(|last| last.index > upto.index);
-        meta.first = if behind {
+        let has_later_entries = meta.last.is_some_and(|last| last.index > upto.index);
+        meta.first = if has_later_entries {
             meta.first.map(|first| first.max(upto.index + 1))
         } else {
             None

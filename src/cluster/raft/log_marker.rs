@@ -34,12 +34,14 @@ pub(super) fn write(path: &Path, cluster: &ClusterId, node: NodeId) -> io::Resul
     if exists(path, cluster, node)? {
         return Ok(());
     }
+
     let folder = path.parent().unwrap_or(Path::new("."));
     fs::create_dir_all(folder)?;
     let temporary = path.with_extension("new");
     let mut file = File::create(&temporary)?;
     file.write_all(content(cluster, node).as_bytes())?;
     file.sync_all()?;
+
     fs::rename(&temporary, path)?;
     File::open(folder)?.sync_all()
 }

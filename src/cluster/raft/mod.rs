@@ -82,8 +82,8 @@ pub type State = StateReader<KvTables>;
 
 /// Time limit for a membership change or a snapshot.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time after which a snapshot is triggered again.
-const SNAPSHOT_RETRY: Duration = Duration::from_millis(250);
+/// The interval at which a snapshot is triggered until it has been built.
+const SNAPSHOT_TRIGGER_INTERVAL: Duration = Duration::from_millis(250);
 /// Time limit for a read barrier.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -231,11 +231,11 @@ impl Raft {
 
     /// The masters in the Raft membership, with their replication state on the leader.
     pub(crate) fn group(&self) -> RaftGroup {
-        let lately = Duration::from_millis(2 * self.inner.timing.election_max_ms);
+        let max_ack_age = Duration::from_millis(2 * self.inner.timing.election_max_ms);
         status::group(
             self.inner.node,
             &self.inner.raft.metrics().borrow_watched(),
-            lately,
+            max_ack_age,
         )
     }
 
@@ -293,6 +293,7 @@ impl Raft {
         if info.addrs == addrs {
             return Ok(());
         }
+
         // The peer id stays: a node id is never given to another peer.
         let changed = MasterNode {
             peer: Some(info.peer),
@@ -305,6 +306,7 @@ impl Raft {
         .await
     }
 
+    /// Changes the membership. With `retain`, removed voters stay as learners.
     async fn change(
         &self,
         change: ChangeMembers<u64, MasterNode>,
@@ -313,6 +315,7 @@ impl Raft {
         self.change_if(change, retain, None).await
     }
 
+    /// Changes the membership if it is still that of `group`.
     async fn change_from(
         &self,
         group: &RaftGroup,
@@ -350,8 +353,8 @@ impl Raft {
         }
     }
 
-    /// Waits until no change of the voters is in progress, or this node does not lead. Until its
-    /// end the new voters need the former ones.
+    /// Waits until no change of the voters is in progress, or this node is not the leader. During a
+    /// change, the new voters still need the former ones.
     pub(crate) async fn settled(&self) -> Result<(), ProposeError> {
         let wait = self.inner.raft.wait(Some(CHANGE_TIMEOUT));
         let settled = wait.metrics(
@@ -365,6 +368,7 @@ impl Raft {
     pub async fn snapshot_now(&self) -> Result<(), ProposeError> {
         let stopped =
             |e: openraft::errors::Fatal<TypeConfig>| ProposeError::Stopped(status::reason(&e));
+
         let applied = self.status().applied;
         let built = async {
             let mut status = self.watch();
@@ -373,6 +377,7 @@ impl Raft {
                 if at >= applied {
                     return Ok(());
                 }
+
                 // openraft ignores the trigger during a build, so trigger again after it.
                 self.inner
                     .raft
@@ -380,7 +385,11 @@ impl Raft {
                     .snapshot()
                     .await
                     .map_err(stopped)?;
-                let done = timeout(SNAPSHOT_RETRY, status.wait_for(|s| s.snapshot > at)).await;
+                let done = timeout(
+                    SNAPSHOT_TRIGGER_INTERVAL,
+                    status.wait_for(|s| s.snapshot > at),
+                )
+                .await;
                 if let Ok(Err(_)) = done {
                     return Err(ProposeError::Stopped("the node is stopping".into()));
                 }
@@ -389,6 +398,7 @@ impl Raft {
         timeout(CHANGE_TIMEOUT, built)
             .await
             .map_err(|_| ProposeError::Timeout)??;
+
         let upto = self
             .status()
             .snapshot
@@ -405,13 +415,14 @@ impl Raft {
         Ok(())
     }
 
+    /// Waits at most `limit` for a status that meets `condition`.
     async fn wait(
         &self,
         limit: Duration,
-        is: impl FnMut(&RaftStatus) -> bool,
+        condition: impl FnMut(&RaftStatus) -> bool,
     ) -> Result<(), ProposeError> {
         let mut status = self.watch();
-        match timeout(limit, status.wait_for(is)).await {
+        match timeout(limit, status.wait_for(condition)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ProposeError::Stopped("the node is stopping".into())),
             Err(_) => Err(ProposeError::Timeout),
@@ -420,13 +431,15 @@ impl Raft {
 
     /// Stops Raft on this node; returns when log and state are durable.
     pub async fn shutdown(&self) {
-        // First, because openraft logs an error for each request that reaches it afterwards.
+        // Stop serving first: openraft logs an error for each request that reaches it after its
+        // shutdown.
         self.inner.serving.stop();
+
         if let Err(e) = self.inner.raft.shutdown().await {
             tracing::warn!(%e, "raft did not stop cleanly");
         }
         if let Err(e) = self.inner.machine.sync().await {
-            tracing::warn!(%e, "the cluster's state was not synced");
+            tracing::warn!(%e, "failed to sync the cluster's state to disk");
         }
     }
 
@@ -436,6 +449,7 @@ impl Raft {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         let lease = Duration::from_millis(self.inner.timing.election_max_ms);
+
         metrics
             .membership_config
             .voter_ids()
@@ -447,7 +461,7 @@ impl Raft {
 
     /// Paces a leader's duty: waits for `interval`, and longer while proposals would fail for lack
     /// of a majority.
-    pub(super) async fn next_turn(&self, interval: std::time::Duration) {
+    pub(super) async fn next_turn(&self, interval: Duration) {
         tokio::time::sleep(interval).await;
         while !self.has_majority() {
             tokio::time::sleep(interval).await;

@@ -34,7 +34,7 @@ use tokio::{sync::watch, time::timeout};
 
 use crate::{
     base::{
-        NodeId,
+        NodeId, backoff,
         frame::{self, FrameError},
     },
     cluster::model::MasterInfo,
@@ -52,9 +52,15 @@ use super::{
 
 pub(crate) type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
-/// The pause after a failed dial for appends. openraft repeats them at once: its backoff delays
-/// only the requests of an open stream.
-const REDIAL_PAUSE: Duration = Duration::from_millis(50);
+/// The minimum time between failed dials for appends. openraft repeats them at once: its backoff
+/// delays only the requests of an open stream.
+const REDIAL_COOLDOWN: Duration = Duration::from_millis(50);
+/// openraft's waits for an unreachable master. They start below the shared schedules, so that a
+/// brief outage does not cause an election.
+const UNREACHABLE_BACKOFF: backoff::Backoff = backoff::Backoff {
+    base: Duration::from_millis(50),
+    max: Duration::from_millis(500),
+};
 
 /// Creates a [`NetworkClient`] for each other master.
 #[derive(Clone)]
@@ -68,7 +74,7 @@ pub(crate) struct NetworkFactory {
     pub purging: Arc<AtomicU64>,
     /// Time limit for the response to an append, after which the stream is closed. Entries add
     /// their transfer time.
-    pub response_limit: Duration,
+    pub response_timeout: Duration,
 }
 
 impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
@@ -109,13 +115,14 @@ fn idle(conn: &mut IdleConn) -> &mut Option<Conn> {
     conn.get_mut()
 }
 
+/// An open stream to another master.
 struct Conn {
     reader: HalfStream<ReadHalf<BoxDuplex>, Result<RaftResponse, String>>,
     writer: HalfStream<WriteHalf<BoxDuplex>, Result<(), FrameError>>,
     /// Outstanding responses to requests that timed out, as heartbeats often do.
     late: usize,
     /// The bytes of entries in the largest request since all were answered.
-    largest: usize,
+    largest_request: usize,
 }
 
 /// One half of a stream. A read or write in progress is kept, because it must not be cancelled
@@ -131,7 +138,7 @@ impl Conn {
             reader: HalfStream::Idle(reader),
             writer: HalfStream::Idle(writer),
             late: 0,
-            largest: 0,
+            largest_request: 0,
         }
     }
 
@@ -149,21 +156,31 @@ impl Conn {
     }
 }
 
+/// An error after which openraft backs off.
 pub(crate) fn unreachable(e: impl ToString) -> RPCError<TypeConfig> {
     RPCError::Unreachable(Unreachable::from_string(e))
 }
 
-pub(crate) fn broken(e: impl ToString) -> RPCError<TypeConfig> {
+/// An error after which openraft retries at once.
+pub(crate) fn network_error(e: impl ToString) -> RPCError<TypeConfig> {
     RPCError::Network(NetworkError::from_string(e))
 }
 
-pub(crate) async fn read_answer(
+pub(crate) async fn read_response(
     reader: &mut ReadHalf<BoxDuplex>,
 ) -> Result<RaftResponse, FrameError> {
     let ended = || FrameError::Io(io::ErrorKind::UnexpectedEof.into());
     frame::read(reader, MAX_FRAME_BYTES)
         .await?
         .ok_or_else(ended)
+}
+
+/// An open stream for sending a snapshot.
+pub(crate) struct SnapshotStream {
+    pub reader: ReadHalf<BoxDuplex>,
+    pub writer: WriteHalf<BoxDuplex>,
+    /// Whether the negotiated protocol can resume a transfer.
+    pub resumable: bool,
 }
 
 impl NetworkClient {
@@ -188,8 +205,8 @@ impl NetworkClient {
         self.send_hello(stream).await
     }
 
-    /// Opens a stream for a snapshot; true if its protocol can resume a transfer.
-    pub async fn dial_snapshot(&self) -> Rpc<(ReadHalf<BoxDuplex>, WriteHalf<BoxDuplex>, bool)> {
+    /// Opens a stream for a snapshot.
+    pub async fn dial_snapshot(&self) -> Rpc<SnapshotStream> {
         let (stream, resumable) = self
             .factory
             .link
@@ -197,7 +214,11 @@ impl NetworkClient {
             .await
             .map_err(unreachable)?;
         let (reader, writer) = self.send_hello(stream).await?;
-        Ok((reader, writer, resumable))
+        Ok(SnapshotStream {
+            reader,
+            writer,
+            resumable,
+        })
     }
 
     async fn send_hello(
@@ -217,37 +238,42 @@ impl NetworkClient {
         Ok((reader, writer))
     }
 
-    async fn call(&mut self, ask: RaftRequest, option: RPCOption) -> Rpc<RaftResponse> {
+    /// Sends one request and reads its response, on the idle stream or a new one.
+    async fn call(&mut self, request: RaftRequest, option: RPCOption) -> Rpc<RaftResponse> {
         let work = async {
             let (mut reader, mut writer) =
                 match idle(&mut self.conn).take().and_then(Conn::into_clean) {
                     Some(halves) => halves,
                     None => self.dial().await?,
                 };
-            frame::write(&mut writer, &ask).await.map_err(broken)?;
-            match read_answer(&mut reader).await.map_err(broken)? {
-                RaftResponse::Refused(why) => Err(unreachable(why)),
-                answer => {
+
+            frame::write(&mut writer, &request)
+                .await
+                .map_err(network_error)?;
+            match read_response(&mut reader).await.map_err(network_error)? {
+                RaftResponse::Refused(reason) => Err(unreachable(reason)),
+                response => {
                     *idle(&mut self.conn) = Some(Conn::new(reader, writer));
-                    Ok(answer)
+                    Ok(response)
                 }
             }
         };
+
         // Opening the stream takes a round trip too, so the call needs all the time that openraft
         // gives it.
         timeout(option.hard_ttl(), work)
             .await
-            .unwrap_or_else(|_| Err(unreachable("no answer in time")))
+            .unwrap_or_else(|_| Err(unreachable("timed out waiting for a response")))
     }
 
     async fn request_vote(
         &mut self,
-        ask: RaftRequest,
+        request: RaftRequest,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        match self.call(ask, option).await? {
+        match self.call(request, option).await? {
             RaftResponse::Vote(response) => Ok(response),
-            _ => Err(broken("the response does not match the request")),
+            _ => Err(network_error("the response does not match the request")),
         }
     }
 }
@@ -261,10 +287,13 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
         option: RPCOption,
     ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
         let once = Box::pin(futures::stream::once(async { rpc }));
-        let mut answers = RaftNetworkV2::stream_append(self, once, option).await?;
-        let result = answers.next().await.ok_or_else(|| broken("no answer"))??;
+        let mut responses = RaftNetworkV2::stream_append(self, once, option).await?;
+        let result = responses
+            .next()
+            .await
+            .ok_or_else(|| network_error("the stream ended without a response"))??;
         // The end of the stream returns the connection.
-        while answers.next().await.is_some() {}
+        while responses.next().await.is_some() {}
         Ok(result.into())
     }
 
@@ -277,30 +306,31 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
         Box::pin(async move {
-            let response_limit = self.factory.response_limit.max(option.soft_ttl());
+            let response_timeout = self.factory.response_timeout.max(option.soft_ttl());
             let conn = match idle(&mut self.conn).take() {
                 Some(conn) => conn,
                 None => {
-                    let dialled = timeout(response_limit, self.dial()).await;
+                    let dialled = timeout(response_timeout, self.dial()).await;
                     if matches!(dialled, Ok(Err(_))) {
-                        tokio::time::sleep(REDIAL_PAUSE).await;
+                        tokio::time::sleep(REDIAL_COOLDOWN).await;
                     }
                     let (reader, writer) =
-                        dialled.unwrap_or_else(|_| Err(unreachable("no connection in time")))?;
+                        dialled.unwrap_or_else(|_| Err(unreachable("timed out connecting")))?;
                     Conn::new(reader, writer)
                 }
             };
+
             let stream = AppendStream {
-                back: idle(&mut self.conn),
+                idle_conn: idle(&mut self.conn),
                 input: Some(paced(input, self.factory.appended.clone()).boxed()),
                 writer: Some(conn.writer),
                 reader: Some(conn.reader),
                 late: conn.late,
-                largest: conn.largest,
+                largest_request: conn.largest_request,
                 waiting: VecDeque::new(),
                 matched: None,
                 purging: self.factory.purging.clone(),
-                response_limit,
+                response_timeout,
                 closed: false,
             };
             Ok(Box::pin(stream) as BoxStream<'s, _>)
@@ -343,24 +373,21 @@ impl RaftNetworkV2<TypeConfig> for NetworkClient {
     ) -> Rpc<TransferLeaderResponse<TypeConfig>> {
         match self.call(RaftRequest::Transfer(req), option).await? {
             RaftResponse::Transfer(response) => Ok(response),
-            _ => Err(broken("the response does not match the request")),
+            _ => Err(network_error("the response does not match the request")),
         }
     }
 
     fn backoff(&self) -> Option<Backoff> {
-        let waits = [50, 100, 200, 400].map(Duration::from_millis);
-        Some(Backoff::new(
-            waits
-                .into_iter()
-                .chain(std::iter::repeat(Duration::from_millis(500))),
-        ))
+        let delays = (1..=u32::MAX).map(|failures| UNREACHABLE_BACKOFF.wait(failures, 0.0));
+        Some(Backoff::new(delays))
     }
 }
 
 /// Pipelined appends: writes requests before earlier responses arrive; responses come in order.
 /// Returns the connection when it ends or is dropped; the next user skips the late responses.
 struct AppendStream<'s, S> {
-    back: &'s mut Option<Conn>,
+    /// The client's slot, to which the connection is returned.
+    idle_conn: &'s mut Option<Conn>,
     input: Option<S>,
     writer: Option<HalfStream<WriteHalf<BoxDuplex>, Result<(), FrameError>>>,
     reader: Option<HalfStream<ReadHalf<BoxDuplex>, Result<RaftResponse, String>>>,
@@ -368,14 +395,14 @@ struct AppendStream<'s, S> {
     late: usize,
     /// The last log id of each request without a response.
     waiting: VecDeque<Option<LogIdOf>>,
-    /// The index after which the other master needs entries, from the first request with entries
-    /// on.
+    /// The index after which the other master needs entries; `None` until a request has carried
+    /// entries.
     matched: Option<u64>,
     /// As [`NetworkFactory::purging`].
     purging: Arc<AtomicU64>,
-    /// As [`Conn::largest`].
-    largest: usize,
-    response_limit: Duration,
+    /// As [`Conn::largest_request`].
+    largest_request: usize,
+    response_timeout: Duration,
     /// Whether the stream has failed, so that the connection cannot be reused.
     closed: bool,
 }
@@ -387,8 +414,8 @@ impl<S> AppendStream<'_, S> {
 
     /// Time limit for writing a request, and for the next response. Either may wait for the largest
     /// outstanding request.
-    fn limit(&self) -> Duration {
-        self.response_limit + frame::transfer_time(self.largest)
+    fn io_timeout(&self) -> Duration {
+        self.response_timeout + frame::transfer_time(self.largest_request)
     }
 }
 
@@ -396,6 +423,7 @@ impl<S> AppendStream<'_, S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
 {
+    /// Writes requests until the input, the stream or the pipeline has to wait.
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), String>> {
         loop {
             match self.writer.take() {
@@ -411,6 +439,7 @@ where
                 },
                 idle => self.writer = idle,
             }
+
             if self.is_full() {
                 return Poll::Pending;
             }
@@ -424,6 +453,7 @@ where
             let Some(HalfStream::Idle(mut writer)) = self.writer.take() else {
                 return Poll::Ready(Err("the stream is broken".into()));
             };
+
             let entries: Vec<ByteBuf> = request
                 .entries
                 .iter()
@@ -432,9 +462,9 @@ where
             let earlier = if self.late == 0 && self.waiting.is_empty() {
                 0
             } else {
-                self.largest
+                self.largest_request
             };
-            self.largest = earlier.max(entries.iter().map(|entry| entry.len()).sum());
+            self.largest_request = earlier.max(entries.iter().map(|entry| entry.len()).sum());
             // Requests without entries are sent during a snapshot too.
             if !entries.is_empty() {
                 self.matched
@@ -447,15 +477,16 @@ where
                     .map(|e| e.log_id)
                     .or(request.prev_log_id),
             );
-            let response_limit = self.limit();
+
+            let response_timeout = self.io_timeout();
             self.writer = Some(HalfStream::Busy(Box::pin(async move {
-                let ask = RaftRequest::Append(AppendRequest {
+                let message = RaftRequest::Append(AppendRequest {
                     vote: request.vote,
                     prev: request.prev_log_id,
                     commit: request.leader_commit,
                     entries,
                 });
-                let result = timeout(response_limit, frame::write(&mut writer, &ask)).await;
+                let result = timeout(response_timeout, frame::write(&mut writer, &message)).await;
                 (
                     result.unwrap_or_else(|_| Err(io::Error::from(io::ErrorKind::TimedOut).into())),
                     writer,
@@ -464,31 +495,36 @@ where
         }
     }
 
+    /// Reads the next expected response, skipping late ones.
     fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<Result<RaftResponse, String>> {
         loop {
             if self.late == 0 && self.waiting.is_empty() {
                 return Poll::Pending;
             }
+
             let mut reading = match self.reader.take() {
                 Some(HalfStream::Busy(reading)) => reading,
                 Some(HalfStream::Idle(mut reader)) => {
-                    let response_limit = self.limit();
+                    let response_timeout = self.io_timeout();
                     async move {
-                        let result = match timeout(response_limit, read_answer(&mut reader)).await {
-                            Ok(result) => result.map_err(|e| e.to_string()),
-                            Err(_) => Err("no answer in time".into()),
-                        };
+                        let result =
+                            match timeout(response_timeout, read_response(&mut reader)).await {
+                                Ok(result) => result.map_err(|e| e.to_string()),
+                                Err(_) => Err("timed out waiting for a response".into()),
+                            };
                         (result, reader)
                     }
                     .boxed()
                 }
                 None => return Poll::Ready(Err("the stream is broken".into())),
             };
+
             let Poll::Ready((result, reader)) = reading.poll_unpin(cx) else {
                 self.reader = Some(HalfStream::Busy(reading));
                 return Poll::Pending;
             };
             self.reader = Some(HalfStream::Idle(reader));
+
             match result {
                 // A late response: its request has timed out, but the other master is alive.
                 Ok(RaftResponse::Append(Ok(_))) if self.late > 0 => self.late -= 1,
@@ -513,10 +549,11 @@ where
         if this.closed {
             return Poll::Ready(None);
         }
-        if let Poll::Ready(Err(why)) = this.poll_write(cx) {
+        if let Poll::Ready(Err(reason)) = this.poll_write(cx) {
             this.closed = true;
-            return Poll::Ready(Some(Err(broken(why))));
+            return Poll::Ready(Some(Err(network_error(reason))));
         }
+
         // openraft purges nothing while a stream needs any of those entries, however long that
         // lasts. After an error it sends a snapshot.
         if this
@@ -524,14 +561,15 @@ where
             .is_some_and(|matched| matched < this.purging.load(Ordering::Relaxed))
         {
             this.closed = true;
-            return Poll::Ready(Some(Err(broken(
-                "the other master is too far behind for the log",
+            return Poll::Ready(Some(Err(network_error(
+                "the other master needs log entries that are being purged",
             ))));
         }
+
         let full = this.is_full();
-        if let Poll::Ready(answer) = this.poll_read(cx) {
+        if let Poll::Ready(response) = this.poll_read(cx) {
             let sent = this.waiting.pop_front().flatten();
-            let result = match answer {
+            let result = match response {
                 // openraft would take this response for the next request's too, which has no
                 // further entries, and date its leadership from when that was sent. Only the last
                 // response for a log id proves that.
@@ -548,14 +586,15 @@ where
                     Ok(Ok(sent))
                 }
                 Ok(RaftResponse::Append(Err(e))) => Ok(Err(e)),
-                Ok(RaftResponse::Refused(why)) => Err(unreachable(why)),
-                Ok(_) => Err(broken("the response does not match the request")),
-                Err(why) => Err(broken(why)),
+                Ok(RaftResponse::Refused(reason)) => Err(unreachable(reason)),
+                Ok(_) => Err(network_error("the response does not match the request")),
+                Err(reason) => Err(network_error(reason)),
             };
             // After a conflict or an error the other master closes its half of the stream.
             this.closed = !matches!(result, Ok(Ok(_)));
             return Poll::Ready(Some(result));
         }
+
         if full && !this.is_full() {
             // Late responses have freed capacity for waiting requests.
             cx.waker().wake_by_ref();
@@ -577,12 +616,13 @@ impl<S> Drop for AppendStream<'_, S> {
         if self.closed || late >= PIPELINE {
             return;
         }
+
         if let (Some(reader), Some(writer)) = (self.reader.take(), self.writer.take()) {
-            *self.back = Some(Conn {
+            *self.idle_conn = Some(Conn {
                 reader,
                 writer,
                 late,
-                largest: self.largest,
+                largest_request: self.largest_request,
             });
         }
     }

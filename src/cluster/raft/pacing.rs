@@ -16,21 +16,21 @@ use tokio::{
 use super::types::TypeConfig;
 use crate::base::time;
 
-/// The longest time from an entry to the next that counts as close, and so the longest delay of a
-/// commit index.
-const CLOSE: Duration = Duration::from_millis(4);
-/// Close entries in a row before the first delay. A client that waits for a follower's state ends
-/// the row.
-const ROW: u32 = 32;
+/// The longest gap between two entries of a burst, and so the longest delay of a commit index.
+const MAX_COMMIT_DELAY: Duration = Duration::from_millis(4);
+/// The length that a burst must reach before the first delay. A client that waits for a follower's
+/// state ends the burst.
+const MIN_BURST: u32 = 32;
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
 struct Pacer<S> {
     requests: S,
     appended: watch::Receiver<u64>,
-    /// The index of the last entry sent, and the time until which the next one is close.
+    /// The index of the last entry sent, and the time until which the next one continues the burst.
     sent: Option<(u64, Instant)>,
-    row: u32,
+    /// The length of the current burst, up to [`MIN_BURST`].
+    burst: u32,
 }
 
 /// Passes all `requests` on; `appended` is the last index of the log. Entries are never delayed.
@@ -38,31 +38,35 @@ pub(super) fn paced(
     requests: impl Stream<Item = Request> + Unpin,
     appended: watch::Receiver<u64>,
 ) -> impl Stream<Item = Request> {
-    stream::unfold(
-        Pacer {
-            requests,
-            appended,
-            sent: None,
-            row: 0,
-        },
-        |mut pacer| async move {
-            if let Some((sent, until)) = pacer.sent.filter(|_| pacer.row == ROW)
-                && timeout_at(until, pacer.appended.wait_for(|last| *last > sent))
-                    .await
-                    .is_err()
-            {
-                pacer.row = 0;
-            }
-            let request = pacer.requests.next().await?;
-            if let Some(last) = request.entries.last() {
-                let now = time::timer_now();
-                let close = pacer.sent.is_some_and(|(_, until)| now < until);
-                pacer.row = if close { ROW.min(pacer.row + 1) } else { 0 };
-                pacer.sent = Some((last.log_id.index, now + CLOSE));
-            }
-            Some((request, pacer))
-        },
-    )
+    let pacer = Pacer {
+        requests,
+        appended,
+        sent: None,
+        burst: 0,
+    };
+
+    stream::unfold(pacer, |mut pacer| async move {
+        if let Some((sent, until)) = pacer.sent.filter(|_| pacer.burst == MIN_BURST)
+            && timeout_at(until, pacer.appended.wait_for(|last| *last > sent))
+                .await
+                .is_err()
+        {
+            pacer.burst = 0;
+        }
+
+        let request = pacer.requests.next().await?;
+        if let Some(last) = request.entries.last() {
+            let now = time::timer_now();
+            let in_burst = pacer.sent.is_some_and(|(_, until)| now < until);
+            pacer.burst = if in_burst {
+                MIN_BURST.min(pacer.burst + 1)
+            } else {
+                0
+            };
+            pacer.sent = Some((last.log_id.index, now + MAX_COMMIT_DELAY));
+        }
+        Some((request, pacer))
+    })
 }
 
 #[cfg(test)]
@@ -93,18 +97,19 @@ mod tests {
         });
         let mut entries =
             std::pin::pin!(paced(requests, appended).map(|request| request.entries.len()));
+
         for _ in 0..2 {
-            for row in 0..ROW + 3 {
+            for burst in 0..MIN_BURST + 3 {
                 log.send_modify(|last| *last += 1);
                 assert_eq!(entries.next().now_or_never(), Some(Some(1)));
                 assert_eq!(
                     entries.next().now_or_never(),
-                    (row < ROW).then_some(Some(0)),
-                    "after {row}"
+                    (burst < MIN_BURST).then_some(Some(0)),
+                    "after {burst}"
                 );
             }
             assert_eq!(
-                tokio::time::timeout(2 * CLOSE, entries.next()).await,
+                tokio::time::timeout(2 * MAX_COMMIT_DELAY, entries.next()).await,
                 Ok(Some(0))
             );
         }

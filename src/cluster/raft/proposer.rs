@@ -46,14 +46,14 @@ impl LogClock {
 type OpenRaft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// Proposals that may wait; more are refused as busy.
-const QUEUE: usize = 4_096;
+const QUEUE_CAPACITY: usize = 4_096;
 /// Entries that are replicated at once.
-const IN_FLIGHT: usize = 16;
-/// How long after an entry the next one waits for its commit. An entry costs every master more than
-/// dozens of requests in it, but distant masters need several entries in flight.
-const BEHIND: Duration = Duration::from_millis(5);
+const MAX_IN_FLIGHT: usize = 16;
+/// How long the next entry waits for the previous one to commit. An entry costs every master more
+/// than dozens of requests in it, but distant masters need several entries in flight.
+const PIPELINE_DELAY: Duration = Duration::from_millis(5);
 /// The most bytes of requests in one entry; the rest of the limit is for its encoding.
-const CLOSE_BYTES: usize = MAX_ENTRY_BYTES / 2;
+const MAX_BATCH_BYTES: usize = MAX_ENTRY_BYTES / 2;
 /// Time limit of a proposal.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time limit for openraft to publish why it has stopped.
@@ -65,11 +65,48 @@ struct Proposal {
     /// The encoded requests.
     requests: Vec<Vec<u8>>,
     bytes: usize,
-    /// Whether it may wait for others to share its entry.
+    /// Whether the proposal may wait for others to share its entry.
     may_linger: bool,
-    /// Whether it admits a member, which one request of an entry may do.
+    /// Whether the proposal admits a member. An entry may admit only one.
     admits: bool,
-    answer: oneshot::Sender<ProposeResult>,
+    reply_to: oneshot::Sender<ProposeResult>,
+}
+
+/// The proposals that will share one log entry.
+struct Batch {
+    proposals: Vec<Proposal>,
+    bytes: usize,
+    request_count: usize,
+    /// Whether all proposals may wait for more.
+    may_linger: bool,
+    /// Whether one of the proposals admits a member.
+    admits: bool,
+}
+
+impl Batch {
+    fn new(first: Proposal) -> Self {
+        Batch {
+            bytes: first.bytes,
+            request_count: first.requests.len(),
+            may_linger: first.may_linger,
+            admits: first.admits,
+            proposals: vec![first],
+        }
+    }
+
+    fn can_add(&self, next: &Proposal) -> bool {
+        self.bytes + next.bytes <= MAX_BATCH_BYTES
+            && self.request_count + next.requests.len() <= MAX_ENTRY_REQUESTS
+            && !(self.admits && next.admits)
+    }
+
+    fn add(&mut self, next: Proposal) {
+        self.bytes += next.bytes;
+        self.request_count += next.requests.len();
+        self.admits |= next.admits;
+        self.may_linger &= next.may_linger;
+        self.proposals.push(next);
+    }
 }
 
 /// Queues proposals. Cheap to clone.
@@ -89,7 +126,7 @@ impl Proposer {
         time: LogClock,
         tasks: &Tasks,
     ) -> Self {
-        let (queue, inbox) = mpsc::channel(QUEUE);
+        let (queue, inbox) = mpsc::channel(QUEUE_CAPACITY);
         let linger = watch::Sender::new(Duration::ZERO);
         tasks.spawn(
             "raft proposer",
@@ -105,10 +142,11 @@ impl Proposer {
         }
         if requests.len() > MAX_ENTRY_REQUESTS {
             return Err(ProposeError::TooLarge(format!(
-                "{} requests, at most {MAX_ENTRY_REQUESTS}",
+                "{} requests exceed the limit of {MAX_ENTRY_REQUESTS}",
                 requests.len()
             )));
         }
+
         // Refused before the log: masters of this version would stop at an unknown command.
         if requests.iter().any(|r| !r.command.is_known()) {
             let refused = Reply::refused(
@@ -117,27 +155,29 @@ impl Proposer {
             );
             return Ok(vec![refused; requests.len()]);
         }
+
         let encoded: Vec<Vec<u8>> = requests.iter().map(cbor::to_vec).collect();
         let bytes = encoded.iter().map(Vec::len).sum();
-        if bytes > CLOSE_BYTES {
+        if bytes > MAX_BATCH_BYTES {
             return Err(ProposeError::TooLarge(format!(
-                "{bytes} bytes, at most {CLOSE_BYTES}"
+                "{bytes} bytes exceed the limit of {MAX_BATCH_BYTES}"
             )));
         }
+
         let admits = requests
             .iter()
             .any(|r| matches!(r.command, Command::Admit { .. } | Command::Found { .. }));
         let may_linger = requests
             .iter()
             .all(|request| request.command.is_step_of_task());
-        let (answer, reply) = oneshot::channel();
+        let (reply_to, reply) = oneshot::channel();
         self.queue
             .try_send(Proposal {
                 requests: encoded,
                 bytes,
                 may_linger,
                 admits,
-                answer,
+                reply_to,
             })
             .map_err(|e| match e {
                 mpsc::error::TrySendError::Full(_) => ProposeError::Busy,
@@ -145,14 +185,16 @@ impl Proposer {
                     ProposeError::Stopped("the node is stopping".into())
                 }
             })?;
+
         match timeout(PROPOSE_TIMEOUT, reply).await {
-            Ok(Ok(answer)) => answer,
+            Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(ProposeError::Stopped("the node is stopping".into())),
             Err(_) => Err(ProposeError::Timeout),
         }
     }
 }
 
+/// Turns queued proposals into log entries, until the queue is closed.
 async fn run(
     node: NodeId,
     raft: OpenRaft,
@@ -164,6 +206,7 @@ async fn run(
     let mut in_flight: FuturesUnordered<BoxFuture<'static, ()>> = FuturesUnordered::new();
     let mut next_proposal: Option<Proposal> = None;
     let mut last_entry = now();
+
     loop {
         let first = match next_proposal.take() {
             Some(proposal) => proposal,
@@ -175,28 +218,26 @@ async fn run(
                 Some(()) = in_flight.next(), if !in_flight.is_empty() => continue,
             },
         };
+
         // At the limit the queue fills, and the next entry is larger.
-        while in_flight.len() >= IN_FLIGHT {
+        while in_flight.len() >= MAX_IN_FLIGHT {
             in_flight.next().await;
         }
         time.clock.settled().await;
-        let mut batch = vec![first];
-        let mut bytes = batch[0].bytes;
-        let mut count = batch[0].requests.len();
-        let mut admits = batch[0].admits;
-        let mut lingers = batch[0].may_linger;
+
+        // Collect proposals until the entry is full or due.
+        let mut batch = Batch::new(first);
         loop {
-            let pause = if lingers {
+            let mut delay = if batch.may_linger {
                 *linger.borrow()
             } else {
                 Duration::ZERO
             };
-            let due = last_entry
-                + if in_flight.is_empty() {
-                    pause
-                } else {
-                    pause.max(BEHIND)
-                };
+            if !in_flight.is_empty() {
+                delay = delay.max(PIPELINE_DELAY);
+            }
+            let due = last_entry + delay;
+
             let next = match inbox.try_recv() {
                 Ok(next) => next,
                 Err(_) if now() >= due => break,
@@ -206,27 +247,23 @@ async fn run(
                     () = tokio::time::sleep_until(due.into()) => break,
                 },
             };
-            let fits = bytes + next.bytes <= CLOSE_BYTES
-                && count + next.requests.len() <= MAX_ENTRY_REQUESTS;
-            if !fits || (admits && next.admits) {
+            if !batch.can_add(&next) {
                 next_proposal = Some(next);
                 break;
             }
-            bytes += next.bytes;
-            count += next.requests.len();
-            admits |= next.admits;
-            lingers &= next.may_linger;
-            batch.push(next);
+            batch.add(next);
         }
+
         last_entry = now();
         last_ms = last_ms.max(time.now_ms());
-        let mut requests = Vec::with_capacity(count);
-        let mut callers = Vec::with_capacity(batch.len());
-        for proposal in batch {
-            callers.push((proposal.requests.len(), proposal.answer));
+        let mut requests = Vec::with_capacity(batch.request_count);
+        let mut callers = Vec::with_capacity(batch.proposals.len());
+        for proposal in batch.proposals {
+            callers.push((proposal.requests.len(), proposal.reply_to));
             requests.extend(proposal.requests);
         }
         let entry = Entry::encode_parts(last_ms, node, &requests);
+
         let (responder, outcome) = ProgressResponder::complete_only();
         match raft
             .client_write_ff(LoggedEntry(entry.into()), Some(responder))
@@ -236,8 +273,8 @@ async fn run(
                 let raft = raft.clone();
                 in_flight.push(Box::pin(async move {
                     let result = match outcome.await {
-                        Ok(result) => split(result),
-                        Err(_) => Err(ProposeError::Stopped(why_stopped(&raft).await)),
+                        Ok(result) => into_replies(result),
+                        Err(_) => Err(ProposeError::Stopped(stop_reason(&raft).await)),
                     };
                     deliver(callers, result);
                 }));
@@ -248,9 +285,9 @@ async fn run(
 }
 
 /// Why openraft has dropped an entry: it publishes the reason shortly after the drop.
-async fn why_stopped(raft: &OpenRaft) -> String {
+async fn stop_reason(raft: &OpenRaft) -> String {
     let mut metrics = raft.metrics();
-    let saying = async {
+    let reason = async {
         loop {
             if let Err(fatal) = &metrics.borrow_watched().running_state {
                 return status::reason(fatal);
@@ -260,12 +297,13 @@ async fn why_stopped(raft: &OpenRaft) -> String {
             }
         }
     };
-    timeout(REASON_TIMEOUT, saying)
+
+    timeout(REASON_TIMEOUT, reason)
         .await
         .unwrap_or_else(|_| "the entry was dropped".into())
 }
 
-fn split(result: ClientWriteResult<TypeConfig>) -> ProposeResult {
+fn into_replies(result: ClientWriteResult<TypeConfig>) -> ProposeResult {
     match result {
         Ok(response) => Ok(response.data.0),
         Err(ClientWriteError::ForwardToLeader(forward)) => Err(not_leader(&forward)),
@@ -283,6 +321,7 @@ pub(crate) fn not_leader(forward: &ForwardToLeader<TypeConfig>) -> ProposeError 
     }
 }
 
+/// Distributes an entry's result. Each caller comes with the number of its requests.
 fn deliver(callers: Vec<(usize, oneshot::Sender<ProposeResult>)>, result: ProposeResult) {
     // Callers may have stopped waiting.
     match result {

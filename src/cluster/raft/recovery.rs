@@ -16,7 +16,7 @@ use tokio::sync::broadcast;
 use super::{
     identity,
     log::LogStore,
-    start::{RaftFiles, failed},
+    start::{RaftFiles, io_error},
     state_machine::{Applied, StateMachine},
     types::{CommittedLeaderId, MasterNode, VoteOf},
 };
@@ -28,7 +28,7 @@ use crate::store::{Durability, Repo};
 pub(crate) use crate::cluster::state::NewEpoch;
 
 /// Replaces the log in `repo` by one whose only master is `me`. A master keeps its number `node`;
-/// `None` gives a new one to a repo that has a snapshot alone. Can be repeated after an
+/// `None` gives a new one to a repo that has only a snapshot. Can be repeated after an
 /// interruption.
 pub(crate) async fn renew(
     repo: &Repo,
@@ -45,41 +45,22 @@ pub(crate) async fn renew(
     if let Some(node) = node {
         identity::check(&folder, node, storage_id)?;
     }
-    let mut log = LogStore::open(wal, recovered).await.map_err(failed)?;
+
+    let mut log = LogStore::open(wal, recovered).await.map_err(io_error)?;
     let (events, _) = broadcast::channel(1);
     let machine =
-        StateMachine::open(kv.clone(), &folder.join("snapshots"), events).map_err(failed)?;
+        StateMachine::open(kv.clone(), &folder.join("snapshots"), events).map_err(io_error)?;
     machine
         .check_recoverable(log.last(), log.purged())
-        .map_err(failed)?;
+        .map_err(io_error)?;
 
-    let mut applied = machine.applied_record();
-    let end = log.last().map_or(0, |last| last.index + 1);
-    loop {
-        let from = applied.last.map_or(0, |last| last.index + 1);
-        let entries = if from < end {
-            log.limited_get_log_entries(from, end)
-                .await
-                .map_err(failed)?
-        } else {
-            Vec::new()
-        };
-        if entries.is_empty() {
-            break;
-        }
-        let base = KvTables(kv.clone());
-        let mut view = Overlay::new(&base);
-        for entry in entries {
-            applied.take(&mut view, entry).map_err(failed)?;
-        }
-        kv.commit(applied.batch(view), Durability::Lazy)
-            .map_err(storage)?;
-    }
+    let applied =
+        apply_remaining(&mut log, &KvTables(kv.clone()), machine.applied_record()).await?;
 
     let last = applied
         .last
         .max(log.last())
-        .ok_or_else(|| failed(io::Error::from(io::ErrorKind::NotFound)))?;
+        .ok_or_else(|| io_error(io::Error::from(io::ErrorKind::NotFound)))?;
     let base = KvTables(kv.clone());
     let mut view = Overlay::new(&base);
     let info = MasterInfo {
@@ -88,14 +69,16 @@ pub(crate) async fn renew(
     };
     let renewed = begin_epoch(&mut view, last.index + 1, &me, random::u64()).map_err(storage)?;
     if node.is_some_and(|node| node != renewed.node) {
-        let reason = "it is no master of this cluster any more".into();
+        let reason = "it is no longer a master of this cluster".into();
         return Err(ClusterError::Identity {
             node: renewed.node,
             reason,
         });
     }
     identity::bind(&folder, renewed.node, storage_id, node.is_none())?;
-    let vote = log.read_vote().await.map_err(failed)?;
+
+    // The new log starts in a term above any that this master has seen.
+    let vote = log.read_vote().await.map_err(io_error)?;
     let term = vote
         .map_or(0, |vote| vote.leader_id.term)
         .max(last.leader_id.term)
@@ -108,6 +91,7 @@ pub(crate) async fn renew(
         leader_id,
         index: last.index + 1,
     };
+
     let masters = BTreeMap::from([(renewed.node.0, MasterNode::from(info))]);
     let membership = Membership::new(vec![BTreeSet::from([renewed.node.0])], masters);
     let membership = membership.map_err(|e| ClusterError::Raft {
@@ -119,15 +103,50 @@ pub(crate) async fn renew(
     };
     kv.commit(applied.batch(view), Durability::Immediate)
         .map_err(storage)?;
+
+    // The old log is purged only after a snapshot covers it.
     let snapshots = machine.snapshots().clone();
     let built = crate::base::spawn_blocking(move || snapshots.build().map(drop)).await;
-    built.map_err(|_| ClusterError::Stopped)?.map_err(failed)?;
+    built
+        .map_err(|_| ClusterError::Stopped)?
+        .map_err(io_error)?;
     log.save_vote(&VoteOf {
         leader_id,
         committed: false,
     })
     .await
-    .map_err(failed)?;
-    log.purge(begin).await.map_err(failed)?;
+    .map_err(io_error)?;
+    log.purge(begin).await.map_err(io_error)?;
     Ok(renewed)
+}
+
+/// Applies all entries after `applied`, whether or not they are known to be committed.
+async fn apply_remaining(
+    log: &mut LogStore,
+    tables: &KvTables,
+    mut applied: Applied,
+) -> Result<Applied, ClusterError> {
+    let end = log.last().map_or(0, |last| last.index + 1);
+    loop {
+        let from = applied.last.map_or(0, |last| last.index + 1);
+        if from >= end {
+            return Ok(applied);
+        }
+        let entries = log
+            .limited_get_log_entries(from, end)
+            .await
+            .map_err(io_error)?;
+        if entries.is_empty() {
+            return Ok(applied);
+        }
+
+        let mut view = Overlay::new(tables);
+        for entry in entries {
+            applied.apply_entry(&mut view, entry).map_err(io_error)?;
+        }
+        tables
+            .0
+            .commit(applied.batch(view), Durability::Lazy)
+            .map_err(storage)?;
+    }
 }

@@ -19,7 +19,7 @@ use super::{
     options::{Authorise, SnapshotPolicy},
     snapshot::maintain_log,
     state_machine::StateMachine,
-    succession::Pulse,
+    succession::LeaderActivity,
     types::{TypeConfig, decode_entry},
     wire::{AppendRequest, Hello, MAX_FRAME_BYTES, MAX_HELLO_BYTES, RaftRequest, RaftResponse},
 };
@@ -45,7 +45,7 @@ pub(crate) struct RaftServer {
     pub state: StateReader<KvTables>,
     pub authorise: Arc<dyn Authorise>,
     pub snapshots: SnapshotPolicy,
-    pub pulse: Arc<Pulse>,
+    pub leader_activity: Arc<LeaderActivity>,
     pub tasks: Tasks,
 }
 
@@ -65,6 +65,7 @@ impl RaftServer {
             "raft log",
             maintain_log(self.raft.clone(), self.machine.clone(), self.snapshots),
         );
+
         let snapshots = Arc::new(Semaphore::new(MAX_SNAPSHOTS));
         self.accept(
             link.accept(StreamKind::Raft),
@@ -83,28 +84,32 @@ impl RaftServer {
         );
     }
 
+    /// Starts the task that accepts the streams of one protocol. `slots` limits how many
+    /// authenticated ones are served at once.
     fn accept(
         &self,
         mut inbound: mpsc::Receiver<InboundStream>,
         protocol: Protocol,
-        served: Arc<Semaphore>,
+        slots: Arc<Semaphore>,
     ) {
         // Idle streams of unauthenticated peers must not use up the capacity for masters, least of
         // all for snapshots.
         let this = self.clone();
         let unauthenticated = PeerLimits::unauthenticated();
+
         self.tasks.spawn("raft accept", async move {
             while let Some(stream) = inbound.recv().await {
-                let member = this.state.is_member(&stream.peer);
+                let is_member = this.state.is_member(&stream.peer);
                 // Dropping the stream resets it, and the other master backs off.
-                let Some(permit) = unauthenticated.try_acquire(stream.peer, member) else {
+                let Some(permit) = unauthenticated.try_acquire(stream.peer, is_member) else {
                     continue;
                 };
+
                 let server = this.clone();
-                let served = served.clone();
+                let slots = slots.clone();
                 this.tasks.spawn("raft stream", async move {
                     let peer = stream.peer;
-                    if let Err(why) = server.serve(stream, protocol, permit, served).await {
+                    if let Err(why) = server.serve(stream, protocol, permit, slots).await {
                         tracing::debug!(%peer, why, "a raft stream ended");
                     }
                 });
@@ -117,7 +122,7 @@ impl RaftServer {
         stream: InboundStream,
         protocol: Protocol,
         permit: Permit,
-        served: Arc<Semaphore>,
+        slots: Arc<Semaphore>,
     ) -> Result<(), String> {
         let InboundStream { peer, stream } = stream;
         let (mut reader, mut writer) = stream.split();
@@ -126,9 +131,10 @@ impl RaftServer {
             .map_err(text)?
             .map_err(text)?;
         let Some(hello) = hello else { return Ok(()) };
-        if let Err(why) = self.check(peer, &hello) {
+
+        if let Err(why) = self.authenticate(peer, &hello) {
             tracing::warn!(%peer, why, "refused a raft stream");
-            answer(&mut writer, &RaftResponse::Refused(why)).await?;
+            respond(&mut writer, &RaftResponse::Refused(why)).await?;
             // Read the data in transit, because a reset could lose the refusal.
             let _ = timeout(
                 READ_TIMEOUT,
@@ -137,29 +143,31 @@ impl RaftServer {
             .await;
             return writer.close().await.map_err(text);
         }
-        let Ok(_served) = served.try_acquire_owned() else {
-            return Err("too many streams are served".into());
+
+        let Ok(_slot) = slots.try_acquire_owned() else {
+            return Err("too many concurrent Raft streams".into());
         };
         drop(permit);
+
         match protocol {
             Protocol::Raft => {
-                let served = self.serve_requests(reader, writer).await;
-                self.pulse.lost();
-                served
+                let result = self.serve_requests(reader, writer).await;
+                self.leader_activity.record_stream_end();
+                result
             }
             Protocol::Snapshot => {
                 let reply = match self.receive_snapshot(&mut reader).await {
                     Ok(vote) => RaftResponse::Installed(vote),
                     Err(why) => RaftResponse::Refused(why),
                 };
-                answer(&mut writer, &reply).await?;
+                respond(&mut writer, &reply).await?;
                 writer.close().await.map_err(text)
             }
             Protocol::ResumableSnapshot => self.resume_snapshot(&mut reader, &mut writer).await,
         }
     }
 
-    fn check(&self, peer: PeerId, hello: &Hello) -> Result<(), String> {
+    fn authenticate(&self, peer: PeerId, hello: &Hello) -> Result<(), String> {
         if hello.to != self.node {
             return Err(format!("this is node {}, not {}", self.node, hello.to));
         }
@@ -177,10 +185,11 @@ impl RaftServer {
         mut writer: WriteHalf<BoxDuplex>,
     ) -> Result<(), String> {
         loop {
-            let ask: Option<RaftRequest> = frame::read(&mut reader, MAX_FRAME_BYTES)
+            let request: Option<RaftRequest> = frame::read(&mut reader, MAX_FRAME_BYTES)
                 .await
                 .map_err(text)?;
-            let reply = match ask {
+
+            let reply = match request {
                 None => return Ok(()),
                 Some(RaftRequest::Append(first)) => {
                     return self.serve_appends(first, reader, writer).await;
@@ -198,29 +207,31 @@ impl RaftServer {
                         .map_err(text)?,
                 ),
             };
-            answer(&mut writer, &reply).await?;
+            respond(&mut writer, &reply).await?;
         }
     }
 
+    /// Serves a pipeline of appends. After its first append, a stream carries no other requests.
     async fn serve_appends(
         &self,
         first: AppendRequest,
         reader: ReadHalf<BoxDuplex>,
         mut writer: WriteHalf<BoxDuplex>,
     ) -> Result<(), String> {
-        let requests = stream::once(async { request(first) }).chain(rest(reader));
+        let requests = stream::once(async { decode_append(first) }).chain(read_appends(reader));
         let stopped = self.tasks.clone();
-        let pulse = self.pulse.clone();
+        let leader_activity = self.leader_activity.clone();
         let requests = requests
             .take_while(|r| std::future::ready(r.is_ok()))
             .filter_map(|r| std::future::ready(r.ok()));
         let requests = requests.take_until(async move { stopped.stopped().await });
-        let requests = requests.inspect(move |_| pulse.heard());
+        let requests = requests.inspect(move |_| leader_activity.record_append());
+
         let mut results = std::pin::pin!(self.raft.stream_append(requests));
         while let Some(result) = results.next().await {
             let result = result.map_err(text)?;
             let ended = result.is_err();
-            answer(&mut writer, &RaftResponse::Append(result)).await?;
+            respond(&mut writer, &RaftResponse::Append(result)).await?;
             if ended {
                 return writer.close().await.map_err(text);
             }
@@ -233,6 +244,7 @@ pub(crate) fn text(e: impl ToString) -> String {
     e.to_string()
 }
 
+/// Reads one frame of at most `limit` bytes within [`READ_TIMEOUT`].
 pub(crate) async fn read_message<T: serde::de::DeserializeOwned>(
     reader: &mut ReadHalf<BoxDuplex>,
     limit: usize,
@@ -244,11 +256,11 @@ pub(crate) async fn read_message<T: serde::de::DeserializeOwned>(
     frame.ok_or_else(|| "the stream ended early".into())
 }
 
-async fn answer(writer: &mut WriteHalf<BoxDuplex>, answer: &RaftResponse) -> Result<(), String> {
-    frame::write(writer, answer).await.map_err(text)
+async fn respond(writer: &mut WriteHalf<BoxDuplex>, response: &RaftResponse) -> Result<(), String> {
+    frame::write(writer, response).await.map_err(text)
 }
 
-fn request(append: AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, String> {
+fn decode_append(append: AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, String> {
     let entries = append
         .entries
         .into_iter()
@@ -261,14 +273,14 @@ fn request(append: AppendRequest) -> Result<AppendEntriesRequest<TypeConfig>, St
     })
 }
 
-fn rest(
+fn read_appends(
     reader: ReadHalf<BoxDuplex>,
 ) -> impl Stream<Item = Result<AppendEntriesRequest<TypeConfig>, String>> {
     stream::unfold(reader, |mut reader| async move {
         let next = match frame::read::<_, RaftRequest>(&mut reader, MAX_FRAME_BYTES).await {
             Ok(None) => return None,
-            Ok(Some(RaftRequest::Append(append))) => request(append),
-            Ok(Some(_)) => Err("a request of another kind among appends".into()),
+            Ok(Some(RaftRequest::Append(append))) => decode_append(append),
+            Ok(Some(_)) => Err("unexpected request on a stream of appends".into()),
             Err(e) => Err(e.to_string()),
         };
         Some((next, reader))

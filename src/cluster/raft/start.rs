@@ -17,31 +17,25 @@ use super::{
     server::RaftServer,
     state_machine::StateMachine,
     status,
-    succession::{Pulse, Succession},
+    succession::{LeaderActivity, Succession},
     types::TypeConfig,
 };
 use crate::base::{HasKind, Kind, NodeId, Tasks};
 use crate::cluster::local::{clock::Clock, member_file};
-use crate::cluster::model::{ClusterError, ClusterId};
+use crate::cluster::model::{ClusterError, ClusterId, storage};
 use crate::cluster::state::{FEATURE_LEVEL, StateError};
-use crate::store::{Kv, Recovered, Repo, StoreError, Wal};
+use crate::store::{Kv, Recovered, Repo, Wal};
 
 /// Events kept for slow listeners.
-const EVENTS: usize = 4_096;
+const EVENT_CAPACITY: usize = 4_096;
 /// The name of the log and of the state in the repository.
 const NAME: &str = "cluster";
 /// Time limit for the tasks of an ended membership to close its log.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-const CLOSE_PAUSE: Duration = Duration::from_millis(20);
+const CLOSE_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-fn store(e: StoreError) -> ClusterError {
-    ClusterError::Storage {
-        kind: e.kind(),
-        message: e.to_string(),
-    }
-}
-
-pub(super) fn failed(e: std::io::Error) -> ClusterError {
+/// Converts an error of Raft's files; invalid data counts as corruption.
+pub(super) fn io_error(e: std::io::Error) -> ClusterError {
     let kind = if e.kind() == std::io::ErrorKind::InvalidData {
         Kind::Corrupt
     } else {
@@ -53,25 +47,22 @@ pub(super) fn failed(e: std::io::Error) -> ClusterError {
     }
 }
 
-fn unreadable(e: StateError) -> ClusterError {
+fn state_error(e: StateError) -> ClusterError {
     match e {
         StateError::Level { level } => ClusterError::Level {
             needed: level,
             supported: FEATURE_LEVEL,
         },
-        e => ClusterError::Storage {
-            kind: e.kind(),
-            message: e.to_string(),
-        },
+        e => storage(e),
     }
 }
 
 fn config(timing: Timing, snapshots: SnapshotPolicy) -> Result<Config, ClusterError> {
     let config = Config {
         cluster_name: NAME.into(),
-        // `heartbeats` sends them.
+        // The `heartbeats` module sends the heartbeats.
         enable_heartbeat: false,
-        heartbeat_interval: heartbeats::response_limit_ms(timing),
+        heartbeat_interval: heartbeats::response_timeout_ms(timing),
         election_timeout_min: timing.election_min_ms,
         election_timeout_max: timing.election_max_ms,
         enable_pre_vote: Some(true),
@@ -82,14 +73,15 @@ fn config(timing: Timing, snapshots: SnapshotPolicy) -> Result<Config, ClusterEr
         // may vote for another.
         quorum_loss_probe_interval: Some(timing.election_max_ms.saturating_mul(3)),
         max_payload_entries: 256,
-        // `maintain_log` triggers them, by the size of the state too.
+        // `maintain_log` triggers snapshots, because it also considers the size of the state.
         snapshot_policy: RaftSnapshotPolicy::Never,
-        // It also purges: by bytes too, and not before slow followers have the entries.
+        // `maintain_log` also purges: by bytes too, and not before slow followers have the entries.
         max_in_snapshot_log_to_keep: u64::MAX,
         replication_lag_threshold: snapshots.every.saturating_mul(2),
         purge_batch_size: 256,
         ..Config::default()
     };
+
     config.validate().map_err(|e| ClusterError::Raft {
         reason: e.to_string(),
     })
@@ -111,34 +103,37 @@ impl RaftFiles {
             folder: repo.dir().join("raft"),
             marker: repo.dir().join("cluster/log"),
             storage_id: repo.storage_id(),
-            wal: repo.open_wal(NAME).map_err(store)?,
-            kv: repo.open_kv(NAME).map_err(store)?,
+            wal: repo.open_wal(NAME).map_err(storage)?,
+            kv: repo.open_kv(NAME).map_err(storage)?,
         })
     }
 }
 
 /// Deletes the log and the state of a membership that has ended, if there is one. Its member number
-/// is never used again, so the votes and entries there count no more.
+/// is never used again, so its votes and entries no longer count.
 pub(crate) async fn discard_ended(repo: &Repo) -> Result<(), ClusterError> {
     if !member_file::is_log_ended(repo.dir()) {
         return Ok(());
     }
+
     // Tasks of the ended membership drop their handles soon after Raft's shutdown.
     let closed = async {
         while repo.is_raft_open(NAME) {
-            tokio::time::sleep(CLOSE_PAUSE).await;
+            tokio::time::sleep(CLOSE_POLL_INTERVAL).await;
         }
     };
     if tokio::time::timeout(CLOSE_TIMEOUT, closed).await.is_err() {
-        let limit = CLOSE_TIMEOUT;
         return Err(ClusterError::Timeout {
-            what: "the end of the earlier membership's log".into(),
-            limit,
+            what: "the previous membership's Raft log to close".into(),
+            limit: CLOSE_TIMEOUT,
         });
     }
+
     let removing = repo.clone();
     let removed = crate::base::spawn_blocking(move || removing.remove_raft(NAME)).await;
-    removed.map_err(|_| ClusterError::Stopped)?.map_err(store)?;
+    removed
+        .map_err(|_| ClusterError::Stopped)?
+        .map_err(storage)?;
     member_file::unmark_log_ended(repo.dir())
 }
 
@@ -183,18 +178,18 @@ pub(crate) struct StartOptions {
 /// [`start_by`] with this machine's clock.
 #[cfg(test)]
 pub(crate) async fn start_on(
-    disk: RaftFiles,
-    settings: StartOptions,
+    files: RaftFiles,
+    options: StartOptions,
     tasks: &Tasks,
 ) -> Result<Raft, ClusterError> {
-    start_by(Clock::default(), disk, settings, tasks).await
+    start_by(Clock::default(), files, options, tasks).await
 }
 
 /// [`start`] on files that are open.
 async fn start_by(
     clock: Clock,
-    disk: RaftFiles,
-    settings: StartOptions,
+    files: RaftFiles,
+    options: StartOptions,
     tasks: &Tasks,
 ) -> Result<Raft, ClusterError> {
     let StartOptions {
@@ -203,40 +198,44 @@ async fn start_by(
         timing,
         snapshots,
         authorise,
-    } = settings;
+    } = options;
     let RaftFiles {
         folder,
         marker,
         storage_id,
         wal: (wal, recovered),
         kv,
-    } = disk;
-    let (events, _) = broadcast::channel(EVENTS);
-    let log = LogStore::open(wal, recovered).await.map_err(failed)?;
+    } = files;
+
+    let (events, _) = broadcast::channel(EVENT_CAPACITY);
+    let log = LogStore::open(wal, recovered).await.map_err(io_error)?;
     let machine =
-        StateMachine::open(kv, &folder.join("snapshots"), events.clone()).map_err(failed)?;
+        StateMachine::open(kv, &folder.join("snapshots"), events.clone()).map_err(io_error)?;
     machine
         .check_recoverable(log.last(), log.purged())
-        .map_err(failed)?;
+        .map_err(io_error)?;
+
+    // A master that has lost votes or entries must not take part under its old id.
     let empty = log.is_pristine() && machine.applied().is_none();
     let cluster = authorise.certificate().cluster();
-    if empty && log_marker::exists(&marker, &cluster, node).map_err(failed)? {
-        let reason = "its log and its state are gone, and with them the votes it gave".into();
+    if empty && log_marker::exists(&marker, &cluster, node).map_err(io_error)? {
+        let reason = "its Raft log and state are missing, including the votes it cast".into();
         return Err(ClusterError::Identity { node, reason });
     }
     identity::bind(&folder, node, storage_id, empty)?;
     check_log_complete(node, &log, &machine)?;
+
     let factory = NetworkFactory {
         node,
         link: link.clone(),
         appended: log.appended(),
         purging: machine.snapshots().purging.clone(),
         authorise: authorise.clone(),
-        response_limit: Duration::from_millis(2 * timing.election_max_ms),
+        response_timeout: Duration::from_millis(2 * timing.election_max_ms),
     };
     let state = machine.reader();
     // Before any vote: a build that cannot read the state must not take part.
-    let last_ms = state.meta().map_err(unreadable)?.time_ms;
+    let last_ms = state.meta().map_err(state_error)?.time_ms;
     let config = Arc::new(config(timing, snapshots)?);
     let raft = OpenRaft::new(node.0, config, factory, log, machine.clone())
         .await
@@ -244,20 +243,22 @@ async fn start_by(
             reason: e.to_string(),
         })?;
     elect_single_voter(node, &raft).await;
+
     let time = LogClock {
         clock,
         state: state.clone(),
     };
     let proposer = Proposer::start(node, raft.clone(), last_ms, time.clone(), tasks);
     heartbeats::start(raft.clone(), timing, tasks);
-    let pulse = Arc::new(Pulse::default());
+    let leader_activity = Arc::new(LeaderActivity::default());
     Succession {
         node,
         raft: raft.clone(),
         link: link.clone(),
         timing,
     }
-    .start(pulse.clone(), tasks);
+    .start(leader_activity.clone(), tasks);
+
     let serving = tasks.child();
     let server = RaftServer {
         node,
@@ -266,15 +267,21 @@ async fn start_by(
         state: state.clone(),
         authorise,
         snapshots,
-        pulse,
+        leader_activity,
         tasks: serving.clone(),
     };
     server.start(&*link);
-    let (status, leads, leader) = status::watch(node, &raft, tasks);
+
+    let status::Watches {
+        status,
+        leads,
+        leader,
+    } = status::watch(node, &raft, tasks);
     tasks.spawn(
         "raft log marker",
         write_log_marker(marker, cluster, node, status.clone()),
     );
+
     let raft = Raft {
         inner: Arc::new(Inner {
             node,
@@ -292,6 +299,7 @@ async fn start_by(
             serving,
         }),
     };
+
     let ending = raft.clone();
     let stopped = tasks.clone();
     tasks.spawn_graceful("raft end", async move {
@@ -311,6 +319,7 @@ async fn elect_single_voter(node: NodeId, raft: &OpenRaft) {
             .voter_ids()
             .eq([node.0])
     };
+
     // If Raft has stopped, its status has the reason.
     if raft.with_raft_state(alone).await.is_ok_and(|alone| alone) {
         let _ = raft.trigger().elect(false).await;
@@ -328,25 +337,27 @@ fn check_log_complete(
     let last = log.last();
     let applied = machine.applied();
     let purged = log.purged();
-    let covered = machine.snapshot().map_err(failed)?;
+    let covered = machine.snapshot().map_err(io_error)?;
+
     if log.is_pristine() && applied.is_some() {
-        return refuse("its log is gone, and with it the votes it gave".into());
+        return refuse("its Raft log is missing, including the votes it cast".into());
     }
-    let shown = |id: Option<super::types::LogIdOf>| {
+
+    let describe = |id: Option<super::types::LogIdOf>| {
         id.map_or("nothing".into(), |id| format!("entry {}", id.index))
     };
     if applied > last && applied > covered {
         return refuse(format!(
             "its log ends at {}, but {} was applied; it was rolled back",
-            shown(last),
-            shown(applied)
+            describe(last),
+            describe(applied)
         ));
     }
     if purged > applied {
         return refuse(format!(
             "its state ends at {}, but the log begins after {}; it was rolled back",
-            shown(applied),
-            shown(purged)
+            describe(applied),
+            describe(purged)
         ));
     }
     Ok(())
@@ -362,9 +373,10 @@ async fn write_log_marker(
     if status.wait_for(|status| status.applied > 0).await.is_err() {
         return;
     }
+
     if let Ok(Err(e)) =
         crate::base::spawn_blocking(move || log_marker::write(&path, &cluster, node)).await
     {
-        tracing::warn!("the marker file of the Raft log cannot be written: {e}");
+        tracing::warn!("failed to write the marker file of the Raft log: {e}");
     }
 }

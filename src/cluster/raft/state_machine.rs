@@ -35,11 +35,11 @@ pub(crate) const RAFT_TABLE: &str = "raft";
 pub(crate) const APPLIED: &[u8] = b"applied";
 /// Entries applied in one commit.
 const APPLY_BATCH: usize = 256;
-/// Larger commits leave the runtime's threads: they can fill the store's buffers faster than those
-/// are written, and then wait.
-const INLINE_ROWS: usize = 256;
+/// Commits with more rows run on a blocking thread: they can fill the store's buffers faster than
+/// those are written, and then block.
+const MAX_INLINE_ROWS: usize = 256;
 /// Bytes of an entry in the log beside its requests.
-const ENTRY_BYTES: usize = 64;
+const ENTRY_OVERHEAD_BYTES: usize = 64;
 
 pub(crate) type SnapshotOf = Snapshot<CommittedLeaderId, u64, MasterNode, SnapshotFile>;
 
@@ -55,9 +55,13 @@ pub(crate) struct Applied {
 
 impl Applied {
     /// Applies an entry to `view`.
-    pub fn take(&mut self, view: &mut Overlay<'_>, entry: EntryOf) -> io::Result<state::Applied> {
+    pub fn apply_entry(
+        &mut self,
+        view: &mut Overlay<'_>,
+        entry: EntryOf,
+    ) -> io::Result<state::Applied> {
         let index = entry.log_id.index;
-        let done = match entry.payload {
+        let outcome = match entry.payload {
             EntryPayload::Blank => state::Applied::default(),
             EntryPayload::Normal(logged) => {
                 let entry = Entry::decode_logged(index, &logged.0).map_err(io::Error::other)?;
@@ -68,8 +72,9 @@ impl Applied {
                 state::Applied::default()
             }
         };
+
         self.last = Some(entry.log_id);
-        Ok(done)
+        Ok(outcome)
     }
 
     /// The changes of `view`, with this record.
@@ -180,15 +185,15 @@ impl StateMachine {
         Snapshot {
             meta,
             snapshot: SnapshotFile {
-                home: self.snapshots.clone(),
+                store: self.snapshots.clone(),
                 content,
                 received: None,
             },
         }
     }
 
-    /// Replaces a missing snapshot: openraft gets the metadata of the state, from which one can be
-    /// built.
+    /// A stand-in for a missing snapshot: openraft gets the metadata of the state, from which one
+    /// can be built.
     fn placeholder(&self) -> SnapshotOf {
         let Applied { last, membership } = self.applied_record();
         self.snapshot_of(
@@ -238,9 +243,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let mut chunks = entries.chunks(APPLY_BATCH);
         while let Some(chunk) = chunks.next().await {
             let mut applied = self.applied_record();
-            let mut answers = Vec::with_capacity(chunk.len());
+            let mut responses = Vec::with_capacity(chunk.len());
             let mut events = Vec::new();
-            let mut bytes = chunk.len() * ENTRY_BYTES;
+            let mut bytes = chunk.len() * ENTRY_OVERHEAD_BYTES;
             let batch = {
                 let base = KvTables(self.kv.clone());
                 let mut view = Overlay::with_cache(&base, self.tasks.clone());
@@ -250,31 +255,35 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                     if let EntryPayload::Normal(logged) = &entry.payload {
                         bytes += logged.0.len();
                     }
-                    let done = applied.take(&mut view, entry)?;
-                    events.extend(done.events.into_iter().map(|event| (index, event)));
+                    let outcome = applied.apply_entry(&mut view, entry)?;
+                    events.extend(outcome.events.into_iter().map(|event| (index, event)));
                     if let Some(responder) = responder {
-                        answers.push((responder, Replies(done.replies)));
+                        responses.push((responder, Replies(outcome.replies)));
                     }
                 }
                 applied.batch(view)
             };
+
             let kv = self.kv.clone();
-            let large = batch.len() > INLINE_ROWS;
+            let large = batch.len() > MAX_INLINE_ROWS;
             let commit = move || kv.commit(batch, Durability::Lazy).map_err(io::Error::other);
-            events
-                .iter()
-                .for_each(|(_, event)| self.members.prepare(event));
+            for (_, event) in &events {
+                self.members.prepare(event);
+            }
             if large {
-                blocking(commit).await
+                blocking(commit).await?;
             } else {
-                commit()
-            }?;
+                commit()?;
+            }
             self.members.committed();
+
             if let Some(last) = applied.last {
                 self.sizes().add(last.index, bytes as u64);
             }
             self.set_applied(applied);
-            for (responder, replies) in answers {
+
+            // Callers and subscribers hear of a change only once they can read it.
+            for (responder, replies) in responses {
                 responder.send(replies);
             }
             for event in events {
@@ -307,6 +316,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let kv = self.kv.clone();
         let snapshots = self.snapshots.clone();
         let covered = meta.clone();
+
         self.members.prepare(&Event::Reloaded);
         blocking(move || {
             // A received snapshot has been checked before, because an error here stops Raft.
@@ -314,16 +324,19 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 Some(received) => received,
                 None => snapshots.copy(snapshot.content.as_ref())?,
             };
+
             // The file first: after a crash before the commit, the next start installs it.
             if let Err(error) = snapshots.replace_current(&path, &covered) {
-                tracing::warn!(%error, "a received snapshot is used, but its file could not be kept");
+                tracing::warn!(%error, "failed to store a received snapshot; installing it anyway");
                 snapshots.mark_outdated();
             }
-            kv.commit(batch, Durability::Immediate).map_err(io::Error::other)
+            kv.commit(batch, Durability::Immediate)
+                .map_err(io::Error::other)
         })
         .await?;
         self.members.committed();
         tracing::debug!(snapshot_step = "the state is replaced");
+
         self.set_applied(Applied {
             last: meta.last_log_id,
             membership: meta.last_membership.clone(),
@@ -334,7 +347,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok(())
     }
 
-    /// Never an error, and `None` only before Raft runs: openraft would stop.
+    /// Reports no damage, and returns `None` only before Raft runs: either would stop openraft.
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf>> {
         let snapshots = self.snapshots.clone();
         let current = blocking(move || Ok(snapshots.current())).await?;
@@ -355,8 +368,8 @@ pub(crate) struct Builder {
 impl RaftSnapshotBuilder<TypeConfig> for Builder {
     type SnapshotData = SnapshotFile;
 
-    /// Never an error, because openraft would stop: a failed build is retried later, and until then
-    /// openraft gets the metadata of an empty snapshot.
+    /// Never fails, because that would stop openraft. A failed build is retried later, and until
+    /// then openraft gets the metadata of an empty snapshot.
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf> {
         let snapshots = self.machine.snapshots.clone();
         match blocking(move || snapshots.build()).await {

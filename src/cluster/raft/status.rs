@@ -21,7 +21,7 @@ use super::{
 pub(crate) fn reason(fatal: &Fatal<TypeConfig>) -> String {
     let text = fatal.to_string();
     text.rsplit_once("std::io::error::Error: ")
-        .map_or(text.as_str(), |(_, said)| said)
+        .map_or(text.as_str(), |(_, cause)| cause)
         .to_owned()
 }
 
@@ -42,9 +42,11 @@ fn update(
     metrics: &RaftMetrics<TypeConfig>,
     new_membership: bool,
 ) -> bool {
+    /// Assigns `value`; returns whether the field has changed.
     fn set<T: PartialEq>(field: &mut T, value: T) -> bool {
         std::mem::replace(field, value) != *field
     }
+
     let membership = metrics.membership_config.membership();
     let info = |id: &u64| membership.get_node(id).and_then(|n| n.info());
     let listed = |ids: &mut dyn Iterator<Item = u64>| -> Vec<(NodeId, MasterInfo)> {
@@ -52,6 +54,7 @@ fn update(
             .collect()
     };
     let index = |id: &Option<LogIdOf>| id.map_or(0, |id| id.index);
+
     let stopped = metrics.running_state.as_ref().err().map(reason);
     // The metrics keep the last leader after Raft has stopped.
     let leader = metrics.current_leader.filter(|_| stopped.is_none());
@@ -61,6 +64,7 @@ fn update(
             | set(&mut status.voters, listed(&mut membership.voter_ids()))
             | set(&mut status.learners, listed(&mut membership.learner_ids()));
     }
+
     // openraft refuses proposals until the leader's own committed vote is durable.
     let is_leader = leader == Some(status.node.0)
         && metrics.state.is_leader()
@@ -71,6 +75,8 @@ fn update(
         .iter()
         .flatten()
         .map(|(id, matched)| (NodeId(*id), index(matched)));
+
+    // `|` rather than `||`, so that every field is assigned.
     changed
         | set(&mut status.term, metrics.current_term)
         | set(
@@ -86,23 +92,28 @@ fn update(
         | set(&mut status.stopped, stopped)
 }
 
+/// Receivers of Raft's status, and of two parts of it that change far less often.
+pub(super) struct Watches {
+    pub status: watch::Receiver<RaftStatus>,
+    /// Whether this node is the leader.
+    pub leads: watch::Receiver<bool>,
+    pub leader: watch::Receiver<Option<PeerId>>,
+}
+
 /// Starts the task that publishes the status, whether this node leads, and which one does.
-pub(super) fn watch(
-    node: NodeId,
-    raft: &OpenRaft,
-    tasks: &Tasks,
-) -> (
-    watch::Receiver<RaftStatus>,
-    watch::Receiver<bool>,
-    watch::Receiver<Option<PeerId>>,
-) {
+pub(super) fn watch(node: NodeId, raft: &OpenRaft, tasks: &Tasks) -> Watches {
     let mut metrics = raft.metrics();
     let first = of(node, &metrics.borrow_watched());
     let leader_of = |status: &RaftStatus| status.leader_info.as_ref().map(|info| info.peer);
     let leader = watch::Sender::new(leader_of(&first));
     let leads = watch::Sender::new(first.is_leader);
     let status = watch::Sender::new(first);
-    let receivers = (status.subscribe(), leads.subscribe(), leader.subscribe());
+    let receivers = Watches {
+        status: status.subscribe(),
+        leads: leads.subscribe(),
+        leader: leader.subscribe(),
+    };
+
     tasks.spawn("raft status", async move {
         let mut membership = Arc::default();
         loop {
@@ -145,10 +156,11 @@ pub(crate) struct RaftGroup {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RaftPeer {
     pub node: NodeId,
+    /// Whether the master is a voter, in either half of a joint configuration.
     pub votes: bool,
-    /// Whether it has acknowledged a recent heartbeat.
+    /// Whether the master has acknowledged a recent heartbeat.
     pub live: bool,
-    /// The last log index that it has stored.
+    /// The last log index that the master has stored.
     pub stored: Option<u64>,
 }
 
@@ -159,15 +171,17 @@ pub(crate) fn settled(metrics: &RaftMetrics<TypeConfig>) -> bool {
     effective.membership().get_joint_config().len() == 1 && effective.log_id() == committed.log_id()
 }
 
-/// The group from the leader's metrics; `lately` is the greatest age of a recent acknowledgement.
+/// The group from the leader's metrics. A master is live if its last acknowledgement is at most
+/// `max_ack_age` old.
 pub(crate) fn group(
     node: NodeId,
     metrics: &RaftMetrics<TypeConfig>,
-    lately: Duration,
+    max_ack_age: Duration,
 ) -> RaftGroup {
     let effective = &metrics.membership_config;
     let committed = &metrics.committed_membership_config;
     let membership = effective.membership();
+
     let acknowledged = |id: &u64| {
         metrics
             .heartbeat
@@ -180,13 +194,14 @@ pub(crate) fn group(
             .get_joint_config()
             .iter()
             .any(|voters| voters.contains(&id)),
-        live: id == node.0 || acknowledged(&id).is_some_and(|at| at.elapsed() <= lately),
+        live: id == node.0 || acknowledged(&id).is_some_and(|at| at.elapsed() <= max_ack_age),
         stored: metrics
             .replication
             .as_ref()
             .and_then(|all| all.get(&id).copied().flatten())
             .map(|id| id.index),
     };
+
     RaftGroup {
         entry: *effective.log_id(),
         committed: effective.log_id() == committed.log_id(),

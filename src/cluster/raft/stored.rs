@@ -24,7 +24,7 @@ pub(crate) trait Stored: Sized {
     /// The serde type that is encoded.
     type Own: Serialize + DeserializeOwned;
     fn to_own(&self) -> Self::Own;
-    /// Errors when the values make no valid openraft type.
+    /// Fails if the values do not form a valid openraft value.
     fn from_own(own: Self::Own) -> Result<Self, String>;
 }
 
@@ -39,7 +39,7 @@ pub(crate) fn decode<T: Stored>(bytes: &[u8]) -> Result<T, RecordError> {
     T::from_own(own).map_err(RecordError)
 }
 
-/// With [`deserialize`] for `#[serde(with = "stored")]`.
+/// Together with [`deserialize`], implements `#[serde(with = "stored")]`.
 pub(crate) fn serialize<T: Stored, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
     value.to_own().serialize(to)
 }

@@ -36,22 +36,22 @@ type OpenRaft = openraft::Raft<TypeConfig, StateMachine>;
 
 /// The leader's activity, as the server observes it.
 #[derive(Default)]
-pub(crate) struct Pulse {
+pub(crate) struct LeaderActivity {
     /// When an append or a heartbeat came last, in milliseconds since boot.
     last_ms: AtomicU64,
-    lost: Notify,
+    stream_ended: Notify,
 }
 
-impl Pulse {
-    /// An append or a heartbeat has come.
-    pub fn heard(&self) {
+impl LeaderActivity {
+    /// Records that an append or a heartbeat has arrived.
+    pub fn record_append(&self) {
         self.last_ms
             .store(since_boot().as_millis() as u64, Ordering::Relaxed);
     }
 
-    /// The stream of a master has ended.
-    pub fn lost(&self) {
-        self.lost.notify_one();
+    /// Records that the stream of a master has ended.
+    pub fn record_stream_end(&self) {
+        self.stream_ended.notify_one();
     }
 
     fn silence(&self) -> Duration {
@@ -59,7 +59,7 @@ impl Pulse {
     }
 }
 
-/// Watches the leader.
+/// Watches the leader, and starts an election when its process has died.
 pub(crate) struct Succession {
     pub node: NodeId,
     pub raft: OpenRaft,
@@ -67,8 +67,8 @@ pub(crate) struct Succession {
     pub timing: Timing,
 }
 
-/// A leader that is no longer heard.
-struct Lost {
+/// A leader whose process may have died.
+struct SuspectedLeader {
     id: u64,
     info: MasterInfo,
     vote: VoteOf,
@@ -78,25 +78,28 @@ struct Lost {
 
 impl Succession {
     /// Starts the task, which stops with `tasks`.
-    pub fn start(self, pulse: Arc<Pulse>, tasks: &Tasks) {
+    pub fn start(self, activity: Arc<LeaderActivity>, tasks: &Tasks) {
         let heartbeat = self.heartbeat();
-        // After more, the election timeouts have expired.
-        let silent = 5 * heartbeat / 2..Duration::from_millis(2 * self.timing.election_max_ms);
+        // From two missed heartbeats until the election timeouts have expired anyway.
+        let suspicious_silence =
+            5 * heartbeat / 2..Duration::from_millis(2 * self.timing.election_max_ms);
+
         tasks.spawn("raft succession", async move {
-            let mut look = interval(heartbeat);
-            look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+            let mut ticks = interval(heartbeat);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 tokio::select! {
-                    () = pulse.lost.notified() => {}
-                    _ = look.tick() => if !silent.contains(&pulse.silence()) {
+                    () = activity.stream_ended.notified() => {}
+                    _ = ticks.tick() => if !suspicious_silence.contains(&activity.silence()) {
                         continue;
                     },
                 }
-                if let Some(lost) = self.leader()
-                    && self.link.is_dead(lost.info.clone()).await
+
+                if let Some(leader) = self.leader()
+                    && self.link.is_dead(leader.info.clone()).await
                 {
-                    tracing::info!(leader = %lost.info.peer, "the leader's process has ended");
-                    self.replace(lost).await;
+                    tracing::info!(leader = %leader.info.peer, "the leader's process has ended");
+                    self.replace(leader).await;
                 }
             }
         });
@@ -107,19 +110,20 @@ impl Succession {
     }
 
     /// The leader, if this node is a follower that votes.
-    fn leader(&self) -> Option<Lost> {
+    fn leader(&self) -> Option<SuspectedLeader> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let id = metrics
             .current_leader
             .filter(|_| metrics.state == ServerState::Follower)?;
+
         let members = metrics.membership_config.membership();
         let rank = members
             .voter_ids()
             .filter(|voter| *voter != id)
             .position(|voter| voter == self.node.0)?;
         let info = members.get_node(&id)?.info()?;
-        Some(Lost {
+        Some(SuspectedLeader {
             id,
             info,
             vote: metrics.vote,
@@ -128,44 +132,53 @@ impl Succession {
     }
 
     /// Gives up the leader's lease, and asks for elections until there is a new leader.
-    async fn replace(&self, lost: Lost) {
+    async fn replace(&self, leader: SuspectedLeader) {
         // openraft ends the lease with a transfer of the leadership, whose target here is not this
         // node. The last messages of the leader may renew it after that.
         let release = async || {
-            let release = TransferLeaderRequest::new(lost.vote, lost.id, None);
+            let release = TransferLeaderRequest::new(leader.vote, leader.id, None);
             self.raft.handle_transfer_leader(release).await.is_ok()
         };
-        let asking = async {
-            // One follower after another, and at longer and longer intervals, so that they do not
-            // share the votes for ever.
-            let mut wait = self.heartbeat() / 2 * (1 + lost.rank);
-            if !release().await
-                || lost.rank > 0 && self.is_replaced(&lost, self.heartbeat() * lost.rank).await
+
+        let campaign = async {
+            // Followers campaign in the order of their ranks and at growing intervals, so that they
+            // do not split the vote forever.
+            let mut wait = self.heartbeat() / 2 * (1 + leader.rank);
+            if !release().await {
+                return;
+            }
+            if leader.rank > 0
+                && self
+                    .is_replaced(&leader, self.heartbeat() * leader.rank)
+                    .await
             {
                 return;
             }
+
             while release().await
                 && self.raft.trigger().elect(true).await.is_ok()
-                && !self.is_replaced(&lost, wait).await
+                && !self.is_replaced(&leader, wait).await
             {
                 wait = wait * 3 / 2;
             }
         };
-        // Then it is left to the election timeouts, as when several new leaders get in each other's
-        // way, or a majority still follows the leader.
-        let _ = timeout(Duration::from_millis(self.timing.election_max_ms), asking).await;
+
+        // After this time the election timeouts take over, as when several candidates compete or a
+        // majority still follows the leader.
+        let _ = timeout(Duration::from_millis(self.timing.election_max_ms), campaign).await;
     }
 
-    /// Whether there is another leader, or none has to be found here any more. False when for
-    /// `wait` no master has asked for votes.
-    async fn is_replaced(&self, lost: &Lost, wait: Duration) -> bool {
+    /// Waits for a new leader. Returns true if there is one or Raft has stopped, and false if no
+    /// master has asked for votes for the duration of `wait`.
+    async fn is_replaced(&self, leader: &SuspectedLeader, wait: Duration) -> bool {
         let mut metrics = self.raft.metrics();
         loop {
             let vote = metrics.borrow_watched().vote;
-            if vote.committed && vote != lost.vote {
+            if vote.committed && vote != leader.vote {
                 return true;
             }
-            let another = async {
+
+            let vote_changed = async {
                 while metrics.borrow_watched().vote == vote {
                     if metrics.changed().await.is_err() {
                         return false;
@@ -173,7 +186,7 @@ impl Succession {
                 }
                 true
             };
-            match timeout(wait, another).await {
+            match timeout(wait, vote_changed).await {
                 Ok(true) => {}
                 // Raft has stopped.
                 Ok(false) => return true,

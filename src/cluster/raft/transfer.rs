@@ -26,6 +26,7 @@ impl Raft {
         if to == self.inner.node {
             return Ok(());
         }
+
         let term = self.status().term;
         self.inner
             .raft
@@ -33,6 +34,7 @@ impl Raft {
             .transfer_leader(to.0)
             .await
             .map_err(|e| ProposeError::Stopped(status::reason(&e)))?;
+
         self.wait(limit, |now| now.term > term && now.leader.is_some())
             .await?;
         match self.status().leader {
@@ -41,8 +43,8 @@ impl Raft {
         }
     }
 
-    /// The first voter among `candidates` that answers a request from now on, and has the log as it
-    /// is now.
+    /// Waits for the first voter among `candidates` that acknowledges a new heartbeat and has
+    /// stored the current log.
     async fn first_ready(
         &self,
         candidates: &[NodeId],
@@ -53,6 +55,7 @@ impl Raft {
         if !before.is_leader {
             return Err(self.not_leader());
         }
+
         let names = candidates
             .iter()
             .map(NodeId::to_string)
@@ -70,6 +73,7 @@ impl Raft {
                 "node {names} is not a voter"
             )));
         }
+
         let ready = |metrics: &RaftMetrics<TypeConfig>| {
             voters().find(|node| {
                 let answered = metrics
@@ -85,6 +89,7 @@ impl Raft {
                         && stored.is_some_and(|id| id.index >= before.last_log)
             })
         };
+
         self.inner
             .raft
             .trigger()
@@ -101,7 +106,8 @@ impl Raft {
         {
             Ok(now) => ready(&now).ok_or_else(|| self.not_leader()),
             Err(_) => Err(ProposeError::Membership(format!(
-                "node {names} does not answer or lags behind, so the leader stays; see 'ipfs-kit cluster status'"
+                "node {names} does not answer or lags behind, so the leadership was not \
+                 transferred; see `ipfs-kit cluster status`"
             ))),
         }
     }

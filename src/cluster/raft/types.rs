@@ -68,7 +68,7 @@ pub(crate) struct Replies(pub Vec<Reply>);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MasterNode {
-    /// `None` only in openraft's own tests.
+    /// The master's peer id; `None` only in openraft's own tests.
     pub peer: Option<PeerId>,
     pub addrs: Vec<Multiaddr>,
 }
@@ -93,7 +93,7 @@ impl From<MasterInfo> for MasterNode {
 
 /// The error of a malformed log record.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("a malformed log record: {0}")]
+#[error("malformed log record: {0}")]
 pub(crate) struct RecordError(pub String);
 
 impl From<RecordError> for std::io::Error {
@@ -106,6 +106,7 @@ const RECORD_VERSION: u8 = 1;
 const KIND_BLANK: u8 = 0;
 const KIND_NORMAL: u8 = 1;
 const KIND_MEMBERSHIP: u8 = 2;
+/// The size of an entry's header: version and kind, then term, leader and index as `u64`.
 const HEAD_BYTES: usize = 2 + 3 * 8;
 /// Largest record of the log or of the votes, in bytes.
 pub(crate) const MAX_RECORD_BYTES: usize = HEAD_BYTES + MAX_ENTRY_BYTES;
@@ -119,6 +120,7 @@ pub(crate) fn encode_entry(entry: &EntryOf) -> Bytes {
             (KIND_MEMBERSHIP, stored::encode(membership).into())
         }
     };
+
     let mut out = Vec::with_capacity(HEAD_BYTES + body.len());
     out.extend_from_slice(&[RECORD_VERSION, kind]);
     for word in [
@@ -135,14 +137,18 @@ pub(crate) fn encode_entry(entry: &EntryOf) -> Bytes {
 /// Reads what [`encode_entry`] wrote.
 pub(crate) fn decode_entry(bytes: Bytes) -> Result<EntryOf, RecordError> {
     if bytes.len() < HEAD_BYTES || bytes.len() > MAX_RECORD_BYTES {
-        return Err(RecordError(format!("{} bytes", bytes.len())));
+        return Err(RecordError(format!(
+            "invalid length of {} bytes",
+            bytes.len()
+        )));
     }
     if bytes[0] != RECORD_VERSION {
         return Err(RecordError(format!(
-            "version {}; use a newer ipfs-kit",
+            "unsupported version {}; use a newer ipfs-kit",
             bytes[0]
         )));
     }
+
     let word = |at: usize| {
         let part: [u8; 8] = std::array::from_fn(|i| bytes[2 + at * 8 + i]);
         u64::from_be_bytes(part)
@@ -151,13 +157,15 @@ pub(crate) fn decode_entry(bytes: Bytes) -> Result<EntryOf, RecordError> {
         term: word(0),
         node_id: word(1),
     };
+
     let body = bytes.slice(HEAD_BYTES..);
     let payload = match bytes[1] {
         KIND_BLANK => EntryPayload::Blank,
         KIND_NORMAL => EntryPayload::Normal(LoggedEntry(body)),
         KIND_MEMBERSHIP => EntryPayload::Membership(stored::decode(&body)?),
-        kind => return Err(RecordError(format!("kind {kind}"))),
+        kind => return Err(RecordError(format!("unknown kind {kind}"))),
     };
+
     Ok(EntryOf {
         log_id: LogId {
             leader_id,

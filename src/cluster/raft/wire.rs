@@ -61,13 +61,13 @@ pub(crate) struct AppendRequest {
 /// The response to a [`RaftRequest`] or to a snapshot.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum RaftResponse {
-    /// To [`RaftRequest::Append`].
+    /// The response to [`RaftRequest::Append`].
     Append(#[serde(with = "stored")] StreamAppendResult<TypeConfig>),
-    /// To [`RaftRequest::Vote`] and [`RaftRequest::PreVote`].
+    /// The response to [`RaftRequest::Vote`] and [`RaftRequest::PreVote`].
     Vote(#[serde(with = "stored")] VoteResponse<TypeConfig>),
-    /// To [`RaftRequest::Transfer`].
+    /// The response to [`RaftRequest::Transfer`].
     Transfer(#[serde(with = "stored")] TransferLeaderResponse<TypeConfig>),
-    /// To a snapshot: the receiver's vote.
+    /// The response to a snapshot: the receiver's vote.
     Installed(#[serde(with = "stored")] VoteOf),
     /// The request is refused for this reason, and the stream ends.
     Refused(String),

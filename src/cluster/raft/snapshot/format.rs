@@ -30,6 +30,7 @@ use crate::{
 
 pub(super) const MAGIC_1: &[u8; 8] = b"IPKSNAP1";
 pub(super) const MAGIC_2: &[u8; 8] = b"IPKSNAP2";
+// The kinds of frames.
 pub(super) const META: u8 = 0;
 pub(super) const ROWS: u8 = 1;
 pub(super) const END: u8 = 2;
@@ -40,7 +41,7 @@ const MAX_FRAME_BYTES: usize = FRAME_BYTES + MAX_RECORD_BYTES + 1024 * 1024;
 /// Most tables a snapshot may name.
 const MAX_TABLES: usize = 256;
 /// Bytes written between two checks of the free disk space.
-const ROOM_BYTES: usize = 4 * 1024 * 1024;
+const SPACE_CHECK_BYTES: usize = 4 * 1024 * 1024;
 
 /// The tables of `IPKSNAP1` in their order. Frozen: its hash covers the empty ones too.
 pub(super) static TABLES_1: [&str; 11] = [
@@ -57,6 +58,7 @@ pub(super) static TABLES_1: [&str; 11] = [
     "reply_times",
 ];
 
+/// The version of the file format: `IPKSNAP1` or `IPKSNAP2`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Format {
     One,
@@ -83,10 +85,10 @@ impl Head {
     }
 }
 
-pub(super) fn bad(what: impl Into<String>) -> io::Error {
+pub(super) fn damaged(reason: impl Into<String>) -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("damaged snapshot: {}", what.into()),
+        format!("damaged snapshot: {}", reason.into()),
     )
 }
 
@@ -95,7 +97,7 @@ pub(super) struct StateHash<'t, T> {
     hash: Sha256,
     tables: &'t [T],
     /// The number of tables whose names are hashed.
-    begun: usize,
+    hashed_tables: usize,
 }
 
 impl<'t, T: AsRef<str>> StateHash<'t, T> {
@@ -103,24 +105,26 @@ impl<'t, T: AsRef<str>> StateHash<'t, T> {
         StateHash {
             hash: Sha256::new(),
             tables,
-            begun: 0,
+            hashed_tables: 0,
         }
     }
 
     /// Adds a row and returns its table's index; none if the table is unknown or precedes that of
     /// the last row.
     pub(super) fn row(&mut self, table: &[u8], key: &[u8], value: &[u8]) -> Option<usize> {
-        while self.begun == 0 || self.tables[self.begun - 1].as_ref().as_bytes() != table {
-            let next = self.tables.get(self.begun)?;
+        while self.hashed_tables == 0
+            || self.tables[self.hashed_tables - 1].as_ref().as_bytes() != table
+        {
+            let next = self.tables.get(self.hashed_tables)?;
             hash_row(&mut self.hash, next.as_ref().as_bytes(), &[]);
-            self.begun += 1;
+            self.hashed_tables += 1;
         }
         hash_row(&mut self.hash, key, value);
-        Some(self.begun - 1)
+        Some(self.hashed_tables - 1)
     }
 
     pub(super) fn finish(mut self) -> [u8; 32] {
-        for table in &self.tables[self.begun..] {
+        for table in &self.tables[self.hashed_tables..] {
             hash_row(&mut self.hash, table.as_ref().as_bytes(), &[]);
         }
         self.hash.finalize().into()
@@ -131,26 +135,32 @@ pub(super) fn write_frame(out: &mut impl Write, kind: u8, body: &[u8]) -> io::Re
     let mut crc = crc32fast::Hasher::new();
     crc.update(&[kind]);
     crc.update(body);
-    let len = u32::try_from(body.len() + 1).map_err(|_| bad("a frame over 4 GiB"))?;
+    let len = u32::try_from(body.len() + 1).map_err(|_| damaged("a frame exceeds 4 GiB"))?;
+
     out.write_all(&len.to_be_bytes())?;
     out.write_all(&crc.finalize().to_be_bytes())?;
     out.write_all(&[kind])?;
     out.write_all(body)
 }
 
+/// Reads and checks one frame; returns its kind and body.
 fn read_frame(from: &mut impl Read) -> io::Result<(u8, Vec<u8>)> {
-    let mut head = [0; 8];
-    from.read_exact(&mut head)?;
-    let [a, b, c, d, e, f, g, h] = head;
-    let len = u32::from_be_bytes([a, b, c, d]) as usize;
+    let mut len = [0; 4];
+    let mut crc = [0; 4];
+    from.read_exact(&mut len)?;
+    from.read_exact(&mut crc)?;
+
+    let len = u32::from_be_bytes(len) as usize;
     if len == 0 || len > MAX_FRAME_BYTES {
-        return Err(bad(format!("a frame of {len} bytes")));
+        return Err(damaged(format!("invalid frame length {len}")));
     }
+
     let mut body = vec![0; len];
     from.read_exact(&mut body)?;
-    if crc32fast::hash(&body) != u32::from_be_bytes([e, f, g, h]) {
-        return Err(bad("a checksum does not match"));
+    if crc32fast::hash(&body) != u32::from_be_bytes(crc) {
+        return Err(damaged("a checksum does not match"));
     }
+
     let kind = body.remove(0);
     Ok((kind, body))
 }
@@ -180,7 +190,7 @@ pub(super) fn write(
         return Ok(meta);
     }
     write_as(Format::Two, &STATE_TABLES, kv, path, check_space)?
-        .ok_or_else(|| bad("the store gave its tables out of order"))
+        .ok_or_else(|| damaged("the store returned its tables out of order"))
 }
 
 /// [`write()`] in one format; `None` if that format lacks a table with rows. `live` are the tables
@@ -200,12 +210,14 @@ pub(super) fn write_as(
         Format::One => stored::encode(meta),
         Format::Two => cbor::to_vec(&Head::new(meta, tables)),
     };
+
     let mut out = BufWriter::with_capacity(FRAME_BYTES, File::create(path)?);
     out.write_all(magic)?;
+
     let mut meta: Option<SnapshotMetaOf> = None;
     let mut rows = Vec::with_capacity(FRAME_BYTES + 4096);
     let mut hash = StateHash::new(tables);
-    let mut unchecked = 0;
+    let mut unchecked_bytes = 0;
     let mut unsupported = false;
     let all: Vec<&str> = [RAFT_TABLE]
         .into_iter()
@@ -225,16 +237,17 @@ pub(super) fn write_as(
             }
             return Ok(());
         }
+
         if hash.row(table.as_bytes(), key, value).is_none() {
             unsupported = true;
-            return Err(io::Error::other("a table that the format does not have"));
+            return Err(io::Error::other("the format does not support this table"));
         }
         write_row(&mut rows, table, key, value);
         if rows.len() >= FRAME_BYTES {
-            unchecked += rows.len();
-            if unchecked >= ROOM_BYTES {
+            unchecked_bytes += rows.len();
+            if unchecked_bytes >= SPACE_CHECK_BYTES {
                 check_space()?;
-                unchecked = 0;
+                unchecked_bytes = 0;
             }
             write_frame(&mut out, ROWS, &rows)?;
             rows.clear();
@@ -245,15 +258,17 @@ pub(super) fn write_as(
         return Ok(None);
     }
     dumped.map_err(io::Error::other)?;
+
     let meta = match meta {
         Some(meta) => meta,
-        None if hash.begun == 0 => {
-            let nothing = SnapshotMetaOf::default();
-            write_frame(&mut out, META, &encode(&nothing))?;
-            nothing
+        None if hash.hashed_tables == 0 => {
+            let empty = SnapshotMetaOf::default();
+            write_frame(&mut out, META, &encode(&empty))?;
+            empty
         }
-        None => return Err(bad("the state does not say what is applied")),
+        None => return Err(damaged("the record of the last applied entry is missing")),
     };
+
     if !rows.is_empty() {
         write_frame(&mut out, ROWS, &rows)?;
     }
@@ -273,7 +288,9 @@ pub(super) fn meta(path: &Path) -> io::Result<SnapshotMetaOf> {
 pub(super) fn hash(file: &File, bytes: u64) -> io::Result<[u8; 32]> {
     use std::os::unix::fs::FileExt;
     let mut hash = [0; 32];
-    let at = bytes.checked_sub(32).ok_or_else(|| bad("it is cut"))?;
+    let at = bytes
+        .checked_sub(32)
+        .ok_or_else(|| damaged("the file is truncated"))?;
     file.read_exact_at(&mut hash, at)?;
     Ok(hash)
 }
@@ -285,8 +302,9 @@ fn open_frames(from: &mut impl Read) -> io::Result<(SnapshotMetaOf, Vec<String>)
     let format = match &magic {
         MAGIC_1 => Format::One,
         MAGIC_2 => Format::Two,
-        _ => return Err(bad("not a snapshot of this version")),
+        _ => return Err(damaged("unknown file format")),
     };
+
     match (read_frame(from)?, format) {
         ((META, body), Format::One) => Ok((
             decode_small(&body)?,
@@ -294,13 +312,13 @@ fn open_frames(from: &mut impl Read) -> io::Result<(SnapshotMetaOf, Vec<String>)
         )),
         ((META, body), Format::Two) => {
             let head: Head =
-                cbor::from_slice(&body, MAX_RECORD_BYTES).map_err(|e| bad(e.to_string()))?;
+                cbor::from_slice(&body, MAX_RECORD_BYTES).map_err(|e| damaged(e.to_string()))?;
             if head.tables.len() > MAX_TABLES {
-                return Err(bad(format!("it names {} tables", head.tables.len())));
+                return Err(damaged(format!("too many tables ({})", head.tables.len())));
             }
             Ok((head.meta, head.tables))
         }
-        _ => Err(bad("no metadata")),
+        _ => Err(damaged("the metadata is missing")),
     }
 }
 
@@ -324,10 +342,12 @@ pub(super) fn load(path: &Path) -> io::Result<(SnapshotMetaOf, Batch)> {
     for table in STATE_TABLES {
         batch.clear(table);
     }
+
     let mut from = BufReader::with_capacity(FRAME_BYTES, File::open(path)?);
     let meta = read_from(&mut from, &STATE_TABLES, |table, key, value| {
         batch.put(table, key, value)
     })?;
+
     let applied = Applied {
         last: meta.last_log_id,
         membership: meta.last_membership.clone(),
@@ -347,6 +367,7 @@ pub(super) fn read_from(
         .iter()
         .map(|table| live.iter().copied().find(|name| name == table))
         .collect();
+
     let mut hash = StateHash::new(&tables);
     loop {
         let (kind, body) = read_frame(from)?;
@@ -354,14 +375,14 @@ pub(super) fn read_from(
             ROWS => {
                 let mut rest = &body[..];
                 while !rest.is_empty() {
-                    let (name, key, value) =
-                        take_row(&mut rest).ok_or_else(|| bad("a row is cut"))?;
+                    let RawRow { name, key, value } =
+                        take_row(&mut rest).ok_or_else(|| damaged("a row is truncated"))?;
                     let at = hash
                         .row(name, key, value)
-                        .ok_or_else(|| bad("a row of a table it does not name"))?;
+                        .ok_or_else(|| damaged("a row belongs to an unexpected table"))?;
                     let Some(table) = known[at] else {
                         let text = format!(
-                            "the snapshot has a table {:?}; use a newer ipfs-kit",
+                            "the snapshot has an unknown table {:?}; use a newer ipfs-kit",
                             tables[at]
                         );
                         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
@@ -370,17 +391,26 @@ pub(super) fn read_from(
                 }
             }
             END => {
-                return match hash.finish()[..] == body[..] {
-                    true => Ok(meta),
-                    false => Err(bad("the hash of the state does not match")),
-                };
+                if hash.finish()[..] != body[..] {
+                    return Err(damaged("the hash of the state does not match"));
+                }
+                return Ok(meta);
             }
-            _ => return Err(bad("a frame of an unknown kind")),
+            _ => return Err(damaged(format!("unknown frame kind {kind}"))),
         }
     }
 }
 
-fn take_row<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8], &'a [u8])> {
+/// A row borrowed from the body of a frame.
+struct RawRow<'a> {
+    /// The name of the row's table.
+    name: &'a [u8],
+    key: &'a [u8],
+    value: &'a [u8],
+}
+
+/// Splits the next row off `rest`; `None` if it is truncated.
+fn take_row<'a>(rest: &mut &'a [u8]) -> Option<RawRow<'a>> {
     let (&len, tail) = rest.split_first()?;
     let (name, tail) = tail.split_at_checked(usize::from(len))?;
     let (lens, tail) = tail.split_at_checked(8)?;
@@ -388,6 +418,7 @@ fn take_row<'a>(rest: &mut &'a [u8]) -> Option<(&'a [u8], &'a [u8], &'a [u8])> {
     let value_len = u32::from_be_bytes(lens[4..].try_into().ok()?) as usize;
     let (key, tail) = tail.split_at_checked(key_len)?;
     let (value, tail) = tail.split_at_checked(value_len)?;
+
     *rest = tail;
-    Some((name, key, value))
+    Some(RawRow { name, key, value })
 }

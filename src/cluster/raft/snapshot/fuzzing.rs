@@ -25,16 +25,17 @@ fn read(bytes: &[u8], each: impl FnMut(&'static str, &[u8], &[u8])) -> io::Resul
 pub(crate) fn fuzz(data: &[u8]) {
     let frame = |kind, body: &[u8]| {
         let mut out = Vec::new();
-        write_frame(&mut out, kind, body).expect("memory takes bytes");
+        write_frame(&mut out, kind, body).expect("writing to memory cannot fail");
         out
     };
     let _ = read(data, |_, _, _| {});
+
     let mut input = Input(data);
-    let (magic, meta, whole) = match input.byte() {
+    let (magic, meta, is_valid) = match input.byte() {
         0 => {
             let meta = input.counted().to_vec();
-            let whole = decode_small::<SnapshotMetaOf>(&meta).is_ok();
-            (MAGIC_1, meta, whole)
+            let is_valid = decode_small::<SnapshotMetaOf>(&meta).is_ok();
+            (MAGIC_1, meta, is_valid)
         }
         2 => (MAGIC_2, input.counted().to_vec(), false),
         3 => (
@@ -45,6 +46,7 @@ pub(crate) fn fuzz(data: &[u8]) {
         _ => (MAGIC_1, stored::encode(&SnapshotMetaOf::default()), true),
     };
     let start = [&magic[..], &frame(META, &meta)].concat();
+
     // Frames of any kind with any body.
     let mut any = start.clone();
     let mut pieces = Input(input.0);
@@ -53,7 +55,8 @@ pub(crate) fn fuzz(data: &[u8]) {
         any.extend(frame(kind, pieces.counted()));
     }
     let _ = read(&any, |_, _, _| {});
-    // Rows.
+
+    // Well-formed rows, which must be read back.
     let mut rows = Vec::new();
     let mut expected = Vec::new();
     let mut hash = StateHash::new(&TABLES_1);
@@ -68,12 +71,13 @@ pub(crate) fn fuzz(data: &[u8]) {
         write_row(&mut rows, name, key, value);
         expected.push((name, key.to_vec(), value.to_vec()));
     }
+
     let file = [start, frame(ROWS, &rows), frame(END, &hash.finish())].concat();
     let mut found = Vec::new();
     let outcome = read(&file, |table, key, value| {
         found.push((table, key.to_vec(), value.to_vec()))
     });
-    if whole {
+    if is_valid {
         outcome.expect("a whole file is read");
         assert_eq!(found, expected);
     }

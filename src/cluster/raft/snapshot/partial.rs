@@ -14,9 +14,17 @@ use crate::base::time;
 /// The prefix of partial files.
 const PREFIX: &str = "part-";
 /// The most partial files kept.
-const MAX_PARTS: usize = 2;
+const MAX_PARTIAL_FILES: usize = 2;
 /// How long a partial file, and its snapshot at the sender, is kept without progress.
-pub(super) const PART_AGE: Duration = Duration::from_secs(30 * 60);
+pub(super) const PARTIAL_TTL: Duration = Duration::from_secs(30 * 60);
+
+/// A partial file that is open for appending.
+pub(crate) struct OpenPartial {
+    pub path: PathBuf,
+    pub file: File,
+    /// The bytes that earlier transfers have written.
+    pub received: u64,
+}
 
 /// The partial snapshots in a folder.
 pub(crate) struct PartialSnapshots {
@@ -38,15 +46,16 @@ impl PartialSnapshots {
 
     /// Acquires the right to receive a snapshot. The newest stream gets it, because an older one
     /// may be broken without an error yet; the older stream must release it when
-    /// [`ReceivePermit::newer`] resolves.
-    pub async fn receiving(&self, response_limit: Duration) -> Option<ReceivePermit<'_>> {
+    /// [`ReceivePermit::superseded`] resolves.
+    pub async fn acquire(&self, timeout: Duration) -> Option<ReceivePermit<'_>> {
         let mut number = 0;
         self.newest.send_modify(|newest| {
             *newest += 1;
             number = *newest;
         });
         let newest = self.newest.subscribe();
-        let held = tokio::time::timeout(response_limit, self.receiving.lock())
+
+        let held = tokio::time::timeout(timeout, self.receiving.lock())
             .await
             .ok()?;
         Some(ReceivePermit {
@@ -56,21 +65,27 @@ impl PartialSnapshots {
         })
     }
 
-    /// Opens the partial file of the snapshot `name` for appending and returns its length. Removes
-    /// other partial files when they are too many or too old. Blocks.
-    pub fn open(&self, name: &str) -> io::Result<(PathBuf, File, u64)> {
+    /// Opens the partial file of the snapshot `name`. Removes other partial files when they are too
+    /// many or too old. Blocks.
+    pub fn open(&self, name: &str) -> io::Result<OpenPartial> {
         let path = self.folder.join(format!("{PREFIX}{name}"));
+
         let mut others = self.list()?;
         others.retain(|(_, other)| *other != path);
-        let excess = (others.len() + 1).saturating_sub(MAX_PARTS);
+        let excess = (others.len() + 1).saturating_sub(MAX_PARTIAL_FILES);
         for (at, (modified, path)) in others.into_iter().enumerate() {
             if at < excess || is_expired(modified) {
                 fs::remove_file(path)?;
             }
         }
+
         let file = OpenOptions::new().create(true).append(true).open(&path)?;
-        let have = file.metadata()?.len();
-        Ok((path, file, have))
+        let received = file.metadata()?.len();
+        Ok(OpenPartial {
+            path,
+            file,
+            received,
+        })
     }
 
     /// Removes the partial files that are too old, unless a snapshot is being received. Blocks.
@@ -78,6 +93,7 @@ impl PartialSnapshots {
         let Ok(_held) = self.receiving.try_lock() else {
             return Ok(());
         };
+
         let mut old = self
             .list()?
             .into_iter()
@@ -110,10 +126,10 @@ fn is_expired(modified: SystemTime) -> bool {
     let modified = modified
         .duration_since(std::time::UNIX_EPOCH)
         .unwrap_or_default();
-    modified + PART_AGE < Duration::from_millis(time::unix_ms())
+    modified + PARTIAL_TTL < Duration::from_millis(time::unix_ms())
 }
 
-/// See [`PartialSnapshots::receiving`].
+/// The exclusive right to receive a snapshot, from [`PartialSnapshots::acquire`].
 pub(crate) struct ReceivePermit<'s> {
     number: u64,
     newest: watch::Receiver<u64>,
@@ -122,7 +138,7 @@ pub(crate) struct ReceivePermit<'s> {
 
 impl ReceivePermit<'_> {
     /// Resolves when a newer stream requests the permit.
-    pub async fn newer(&mut self) {
+    pub async fn superseded(&mut self) {
         let number = self.number;
         // The sender is not dropped before the mutex of the guard.
         let _ = self.newest.wait_for(|newest| *newest > number).await;

@@ -27,10 +27,15 @@ use crate::{
     store::Batch,
 };
 
-use super::{SnapshotFile, format, partial::ReceivePermit};
+use super::{
+    SnapshotFile, format,
+    partial::{OpenPartial, ReceivePermit},
+};
 
 /// Largest snapshot received, in bytes.
 const MAX_SNAPSHOT_BYTES: u64 = 64 << 30;
+/// The limit of a chunk's frame: its data, and a margin for the encoding.
+const MAX_CHUNK_FRAME_BYTES: usize = CHUNK_BYTES + 1024;
 /// Time limit for the next chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a stream waits for the [`ReceivePermit`] of the one before it.
@@ -44,6 +49,14 @@ struct Offered {
     last: Option<LogIdOf>,
     bytes: u64,
     name: String,
+}
+
+/// A snapshot that is completely received and checked.
+struct Verified {
+    path: PathBuf,
+    meta: SnapshotMetaOf,
+    /// The batch that replaces the state.
+    batch: Batch,
 }
 
 type Reader = ReadHalf<BoxDuplex>;
@@ -65,14 +78,15 @@ impl RaftServer {
         };
         // This version has no response before the last chunk, not even for a newer leader.
         self.validate(&offered)?;
+
         let snapshots = self.machine.snapshots();
         let mut permit = snapshots
             .partial
-            .receiving(PERMIT_TIMEOUT)
+            .acquire(PERMIT_TIMEOUT)
             .await
             .ok_or("another snapshot is being received")?;
-        let (path, meta, batch) = self.receive(&offered, &mut permit, reader, None).await?;
-        self.install(offered.vote, path, meta, batch).await
+        let verified = self.receive(&offered, &mut permit, reader, None).await?;
+        self.install(offered.vote, verified).await
     }
 
     /// Protocol version 1.1: resumes a transfer.
@@ -83,13 +97,14 @@ impl RaftServer {
     ) -> Result<(), String> {
         let reply = match self.resume(reader, writer).await {
             Ok(vote) => SnapshotReply::Installed(vote),
-            Err(why) => SnapshotReply::Refused(why),
+            Err(reason) => SnapshotReply::Refused(reason),
         };
         send_reply(writer, &reply).await?;
+
         // Read the data in transit, because a reset could lose the reply.
-        let rest =
+        let drain =
             async { while let Ok(Some(_)) = frame::read_bytes(reader, MAX_FRAME_BYTES).await {} };
-        let _ = timeout(READ_TIMEOUT, rest).await;
+        let _ = timeout(READ_TIMEOUT, drain).await;
         Ok(())
     }
 
@@ -101,6 +116,7 @@ impl RaftServer {
             bytes: offer.bytes,
             name: offer.name(),
         };
+
         if let Some(vote) = self.validate(&offered)? {
             return Ok(vote);
         }
@@ -110,18 +126,19 @@ impl RaftServer {
                 last_log_id: offered.last,
                 last_membership: StoredMembershipOf::default(),
             };
-            return self.offer(offered.vote, meta, None).await;
+            return self.pass_to_raft(offered.vote, meta, None).await;
         }
+
         let snapshots = self.machine.snapshots();
         let mut permit = snapshots
             .partial
-            .receiving(PERMIT_TIMEOUT)
+            .acquire(PERMIT_TIMEOUT)
             .await
             .ok_or("another snapshot is being received")?;
-        let (path, meta, batch) = self
+        let verified = self
             .receive(&offered, &mut permit, reader, Some(&mut *writer))
             .await?;
-        with_progress(writer, self.install(offered.vote, path, meta, batch)).await?
+        with_progress(writer, self.install(offered.vote, verified)).await?
     }
 
     /// Validates the offer. Returns this node's vote if it is newer than the sender's, so that
@@ -140,71 +157,82 @@ impl RaftServer {
         {
             return Err("the snapshot is newer than its sender's vote".into());
         }
+
         let vote = self.raft.metrics().borrow_watched().vote;
         Ok((vote > offered.vote).then_some(vote))
     }
 
     /// Logs a refusal because of the snapshot's content or the disk.
-    fn log_refusal<T>(&self, done: Result<T, String>) -> Result<T, String> {
-        if let Err(why) = &done {
-            self.machine.snapshots().refused(Some(why));
+    fn log_refusal<T>(&self, result: Result<T, String>) -> Result<T, String> {
+        if let Err(reason) = &result {
+            self.machine.snapshots().report_refusal(Some(reason));
         }
-        done
+        result
     }
 
-    /// Receives and checks the file; returns the batch that replaces the state. With a `writer` it
-    /// resumes an earlier transfer.
+    /// Receives and checks the file. With a `writer`, resumes an earlier transfer.
     async fn receive(
         &self,
         offered: &Offered,
         permit: &mut ReceivePermit<'_>,
         reader: &mut Reader,
         mut writer: Option<&mut Writer>,
-    ) -> Result<(PathBuf, SnapshotMetaOf, Batch), String> {
-        let home = self.machine.snapshots().clone();
+    ) -> Result<Verified, String> {
+        let store = self.machine.snapshots().clone();
         let name = offered.name.clone();
         let bytes = offered.bytes;
         let opened = blocking(move || {
-            let (path, file, have) = home.partial.open(&name)?;
-            // The new state needs as much again, and until it has replaced the old one still more.
-            if let Err(full) = home.check_free_space(bytes.saturating_mul(3).saturating_sub(have)) {
-                // Without the others there may be disk space for the next attempt.
-                home.partial.clear()?;
+            let partial = store.partial.open(&name)?;
+
+            // Space for the file, for the new state, and for as much again until that has replaced
+            // the old state.
+            let needed = bytes.saturating_mul(3).saturating_sub(partial.received);
+            if let Err(full) = store.check_free_space(needed) {
+                // Without partial files there may be disk space for the next attempt.
+                store.partial.clear()?;
                 return Err(full);
             }
-            Ok((path, file, have))
+            Ok(partial)
         });
-        let (path, mut file, mut have) = self.log_refusal(opened.await)?;
+        let OpenPartial {
+            path,
+            mut file,
+            mut received,
+        } = self.log_refusal(opened.await)?;
         let mut part = PartialFile {
             path: path.clone(),
             keep: writer.is_some(),
         };
+
         if let Some(writer) = &mut writer {
-            send_reply(writer, &SnapshotReply::From(have)).await?;
+            send_reply(writer, &SnapshotReply::From(received)).await?;
         }
-        while have < bytes {
+
+        while received < bytes {
             let read = timeout(
                 CHUNK_TIMEOUT,
-                frame::read::<_, SnapshotChunk>(reader, CHUNK_BYTES + 1024),
+                frame::read::<_, SnapshotChunk>(reader, MAX_CHUNK_FRAME_BYTES),
             );
             let chunk = tokio::select! {
                 chunk = read => chunk.map_err(text)?.map_err(text)?.ok_or("the stream ended early")?,
-                () = permit.newer() => return Err("a newer stream sends a snapshot".into()),
+                () = permit.superseded() => return Err("superseded by a newer transfer".into()),
             };
             if crc32fast::hash(&chunk.data) != chunk.crc {
                 return Err("a chunk of the snapshot was damaged in transit".into());
             }
-            have += chunk.data.len() as u64;
-            if have > bytes {
+            received += chunk.data.len() as u64;
+            if received > bytes {
                 part.keep = false;
                 return Err("the snapshot is larger than offered".into());
             }
+
             let written = blocking(move || file.write_all(&chunk.data).map(|()| file)).await;
             // A failed write may have appended a part of the chunk.
             part.keep &= written.is_ok();
             file = self.log_refusal(written)?;
-            tracing::trace!(snapshot_step = "a chunk is written", have);
+            tracing::trace!(snapshot_step = "a chunk is written", have = received);
         }
+
         let from = path.clone();
         let load = blocking(move || {
             file.sync_all()?;
@@ -214,43 +242,43 @@ impl RaftServer {
             Some(writer) => with_progress(writer, load).await?,
             None => load.await,
         };
+
+        // A file that fails the checks must not be resumed.
         part.keep = false;
         let (meta, batch) = self.log_refusal(loaded)?;
         if meta.last_log_id != offered.last {
             return Err("the snapshot is not the one that was offered".into());
         }
+
         part.keep = true;
-        self.machine.snapshots().refused(None);
-        Ok((path, meta, batch))
+        self.machine.snapshots().report_refusal(None);
+        Ok(Verified { path, meta, batch })
     }
 
-    async fn install(
-        &self,
-        vote: VoteOf,
-        path: PathBuf,
-        meta: SnapshotMetaOf,
-        batch: Batch,
-    ) -> Result<VoteOf, String> {
-        let vote = self.offer(vote, meta, Some((path, batch))).await;
+    async fn install(&self, vote: VoteOf, verified: Verified) -> Result<VoteOf, String> {
+        let Verified { path, meta, batch } = verified;
+        let vote = self.pass_to_raft(vote, meta, Some((path, batch))).await;
+
         // The file still has this name only if openraft did not need it. Other transfers will not
         // be resumed.
         if let Err(error) = self.machine.snapshots().partial.clear() {
-            tracing::warn!(%error, "partly received snapshots cannot be removed");
+            tracing::warn!(%error, "failed to remove partially received snapshots");
         }
         vote
     }
 
-    async fn offer(
+    /// Passes a snapshot to openraft, and returns this node's vote.
+    async fn pass_to_raft(
         &self,
         vote: VoteOf,
         meta: SnapshotMetaOf,
         received: Option<(PathBuf, Batch)>,
     ) -> Result<VoteOf, String> {
-        let home = self.machine.snapshots().clone();
+        let store = self.machine.snapshots().clone();
         let snapshot = Snapshot {
             meta,
             snapshot: SnapshotFile {
-                home,
+                store,
                 content: None,
                 received,
             },
@@ -287,7 +315,7 @@ async fn with_progress<T>(writer: &mut Writer, work: impl Future<Output = T>) ->
     let mut work = pin!(work);
     loop {
         tokio::select! {
-            done = &mut work => return Ok(done),
+            result = &mut work => return Ok(result),
             () = sleep(PROGRESS_INTERVAL) => send_reply(writer, &SnapshotReply::Working).await?,
         }
     }

@@ -16,20 +16,20 @@ use crate::{
 const KEPT_BYTES: u64 = 128 << 20;
 /// Bytes of the log that the leader keeps for followers that lag.
 const LAGGING_BYTES: u64 = 512 << 20;
-/// The same in entries, each of which takes 12 bytes of memory.
+/// The limit of entries kept for followers that lag. Each takes 12 bytes of memory.
 const LAGGING_ENTRIES: u64 = 1_000_000;
 /// Entries kept while no snapshot can be written.
 const DISK_FULL_ENTRIES: u64 = 1_000;
 /// Bytes of entries that end an interval of the [`SnapshotPolicy`], however few entries they are.
 const INTERVAL_BYTES: u64 = 64 << 20;
-/// A snapshot waits an interval of entries for each such part of the last one.
-const STATE_BYTES: u64 = 8 << 20;
+/// The next snapshot is delayed by one interval for each this many bytes of the last one.
+const STATE_BYTES_PER_INTERVAL: u64 = 8 << 20;
 /// Entries purged at once: each purge is a write to the log.
 const PURGE_ENTRIES: u64 = 256;
 /// The longest interval between checks, and the shortest between two triggers of the same snapshot.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The shortest interval between checks: the metrics change several times with each entry.
-const CHECK_PAUSE: Duration = Duration::from_millis(10);
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The approximate sizes of the entries applied since the start.
 #[derive(Debug, Default)]
@@ -97,6 +97,7 @@ fn purge_upto(sizes: &LogSizes, log: RetentionState) -> u64 {
     if log.disk_full {
         return log.snapshot.saturating_sub(log.keep.min(DISK_FULL_ENTRIES));
     }
+
     let behind = |entries: u64, bytes: u64| {
         log.snapshot
             .saturating_sub(entries)
@@ -109,11 +110,11 @@ fn purge_upto(sizes: &LogSizes, log: RetentionState) -> u64 {
     }
 }
 
-/// Whether the log since a snapshot of `state_bytes` is worth another, which writes the whole
-/// state: at fixed intervals an entry would cost more the larger the state is. A receiver of the
-/// snapshot has to apply that log.
+/// Whether the log has grown enough since a snapshot of `state_bytes` to justify another. A
+/// snapshot writes the whole state, so at fixed intervals an entry would cost more the larger the
+/// state is. On the other hand, a snapshot's receiver has to apply the log after it.
 fn is_worth_a_snapshot(state_bytes: u64, intervals: u64, log_bytes: u64) -> bool {
-    intervals >= state_bytes / STATE_BYTES || log_bytes >= state_bytes / 2
+    intervals >= state_bytes / STATE_BYTES_PER_INTERVAL || log_bytes >= state_bytes / 2
 }
 
 /// Syncs the state, triggers snapshots, also after failed ones, and purges the log, until Raft
@@ -121,18 +122,21 @@ fn is_worth_a_snapshot(state_bytes: u64, intervals: u64, log_bytes: u64) -> bool
 pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: SnapshotPolicy) {
     let snapshots = machine.snapshots().clone();
     let mut metrics = raft.metrics();
-    let mut asked_upto = 0;
-    let mut asked_at = None::<(u64, Instant)>;
+    let mut purge_requested = 0;
+    // The snapshot's index when the next one was last triggered, and the time of that trigger.
+    let mut last_trigger = None::<(u64, Instant)>;
+    // The index up to which the state is durable.
     let mut synced = 0;
+
     loop {
         let (log, purged, applied) = {
-            let seen = metrics.borrow_watched();
-            let purged = seen.purged.map_or(0, |id| id.index);
+            let current = metrics.borrow_watched();
+            let purged = current.purged.map_or(0, |id| id.index);
             let covered = snapshots
                 .covered()
-                .min(seen.snapshot)
+                .min(current.snapshot)
                 .map_or(0, |id| id.index);
-            let matched = seen
+            let matched = current
                 .replication
                 .iter()
                 .flatten()
@@ -148,10 +152,11 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
                 lagging,
                 disk_full,
             };
-            (log, purged, seen.last_applied.map_or(0, |id| id.index))
+            (log, purged, current.last_applied.map_or(0, |id| id.index))
         };
+
         synced = log.snapshot.max(synced);
-        let (upto, unsaved, unsynced) = {
+        let (upto, bytes_since_snapshot, bytes_since_sync) = {
             let mut sizes = machine.sizes();
             sizes.purged(purged);
             (
@@ -160,43 +165,53 @@ pub(crate) async fn maintain_log(raft: OpenRaft, machine: StateMachine, policy: 
                 sizes.after(synced),
             )
         };
+
         let mut running = true;
-        if upto >= purged.max(asked_upto) + PURGE_ENTRIES.min(policy.every) {
-            asked_upto = upto;
+        if upto >= purged.max(purge_requested) + PURGE_ENTRIES.min(policy.every) {
+            purge_requested = upto;
             snapshots.log_purged(upto);
             running &= raft.trigger().purge_log(upto).await.is_ok();
         }
+
         let intervals = |since: u64| applied.saturating_sub(since) / policy.every.max(1);
         let retry = snapshots.is_due();
-        let mut interval_ended = intervals(synced) > 0 || unsynced >= INTERVAL_BYTES;
+        let mut interval_ended = intervals(synced) > 0 || bytes_since_sync >= INTERVAL_BYTES;
         // The snapshot waits for its retry, which reports a failing disk; the sync does not wait.
-        if log.disk_full && std::mem::take(&mut interval_ended) {
+        if log.disk_full && interval_ended {
+            interval_ended = false;
             if let Err(error) = machine.sync().await {
-                tracing::debug!(%error, "the state was not synced");
+                tracing::debug!(%error, "failed to sync the cluster's state to disk");
             }
             synced = applied;
         }
-        let just_asked = asked_at
-            .is_some_and(|(after, at)| after == log.snapshot && time::now() < at + CHECK_INTERVAL);
-        if (retry || interval_ended) && applied > 0 && !just_asked {
+
+        let just_triggered = last_trigger.is_some_and(|(after, at)| {
+            after == log.snapshot && time::now() < at + MAX_CHECK_INTERVAL
+        });
+        if (retry || interval_ended) && applied > 0 && !just_triggered {
             // A sync limits the entries to apply after a crash. If it fails, the snapshot reports
             // the error.
             if retry
-                || is_worth_a_snapshot(snapshots.current_bytes(), intervals(log.snapshot), unsaved)
+                || is_worth_a_snapshot(
+                    snapshots.current_bytes(),
+                    intervals(log.snapshot),
+                    bytes_since_snapshot,
+                )
                 || machine.sync().await.is_err()
             {
-                asked_at = Some((log.snapshot, time::now()));
+                last_trigger = Some((log.snapshot, time::now()));
                 running &= raft.trigger().snapshot().await.is_ok();
             } else {
                 synced = applied;
             }
         }
+
         if !running {
             return;
         }
-        tokio::time::sleep(CHECK_PAUSE).await;
+        tokio::time::sleep(MIN_CHECK_INTERVAL).await;
         // The sender of the metrics is dropped when Raft ends.
-        if let Ok(Err(_)) = tokio::time::timeout(CHECK_INTERVAL, metrics.changed()).await {
+        if let Ok(Err(_)) = tokio::time::timeout(MAX_CHECK_INTERVAL, metrics.changed()).await {
             return;
         }
     }
@@ -250,8 +265,10 @@ mod tests {
             ),
             0
         );
+
         // Never beyond the snapshot.
         assert_eq!(purge_upto(&sizes(9_000), LOG), 2_000);
+
         // More for a lagging follower, up to a limit.
         assert_eq!(
             purge_upto(
@@ -283,6 +300,7 @@ mod tests {
             ),
             2_000 - 512
         );
+
         // Less when the disk is full.
         assert_eq!(
             purge_upto(
@@ -302,6 +320,7 @@ mod tests {
         let mut sizes = LogSizes::default();
         (1..=100_000).for_each(|index| sizes.add(index, 100));
         assert!(sizes.marks.len() < 200, "{}", sizes.marks.len());
+
         for index in [0, 1, 500, 70_000, 99_999, 100_000] {
             let after = sizes.after(index);
             let exact = (100_000 - index) * 100;
@@ -310,6 +329,7 @@ mod tests {
                 "{index}: {after}"
             );
         }
+
         sizes.purged(70_000);
         assert!(sizes.marks.len() < 60);
         assert!(

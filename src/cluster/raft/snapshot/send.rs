@@ -2,7 +2,11 @@
 
 use std::{io, os::unix::fs::FileExt, pin::pin, sync::Arc, time::Duration};
 
-use futures::{Stream, StreamExt, io::ReadHalf, stream};
+use futures::{
+    Stream, StreamExt,
+    io::{ReadHalf, WriteHalf},
+    stream,
+};
 use openraft::errors::RPCError;
 use tokio::{sync::mpsc, time::timeout};
 
@@ -10,7 +14,7 @@ use crate::{
     base::{frame, spawn_blocking},
     cluster::raft::{
         link::BoxDuplex,
-        network::{NetworkClient, Rpc, broken, read_answer, unreachable},
+        network::{NetworkClient, Rpc, SnapshotStream, network_error, read_response, unreachable},
         snapshot_messages::{
             CHUNK_BYTES, MAX_MESSAGE_BYTES, SnapshotChunk, SnapshotHead, SnapshotOffer,
             SnapshotReply,
@@ -43,42 +47,52 @@ impl NetworkClient {
             meta,
             snapshot: file,
         } = snapshot;
-        let home = file.home;
+        let store = file.store;
         let Some(content) = file.content else {
             // openraft's next attempt gets the new snapshot from the state machine.
             return Err(unreachable(
-                spawn_blocking(move || home.repair())
+                spawn_blocking(move || store.repair())
                     .await
-                    .map_err(broken)?,
+                    .map_err(network_error)?,
             ));
         };
-        let (reader, mut writer, resumable) = self.dial_snapshot().await?;
+
+        let SnapshotStream {
+            reader,
+            mut writer,
+            resumable,
+        } = self.dial_snapshot().await?;
         let mut replies = pin!(replies(reader, resumable));
-        home.sending(self.target(), &meta, &content);
+        store.transfer_started(self.target(), &meta, &content);
+
+        // Announce the snapshot. A receiver of version 1.1 answers with the offset to resume at.
         let mut from = 0;
         if resumable {
             let offered = content.clone();
             let hash = spawn_blocking(move || format::hash(&offered.file, offered.bytes))
                 .await
-                .map_err(broken)?;
+                .map_err(network_error)?;
             let hash = match hash {
                 Ok(hash) => hash,
-                Err(error) => return Err(repair(home, &meta, &error).await?),
+                Err(error) => return Err(repair(store, &meta, &error).await?),
             };
+
             let offer = SnapshotOffer {
                 vote,
                 last: meta.last_log_id,
                 bytes: content.bytes,
                 hash,
             };
-            frame::write(&mut writer, &offer).await.map_err(broken)?;
-            from = match next(&mut replies, STEP_TIMEOUT).await? {
+            frame::write(&mut writer, &offer)
+                .await
+                .map_err(network_error)?;
+            from = match next_reply(&mut replies, STEP_TIMEOUT).await? {
                 SnapshotReply::From(from) if from <= content.bytes => from,
                 SnapshotReply::Installed(vote) => {
-                    home.sent(self.target(), &meta);
+                    store.transfer_finished(self.target(), &meta);
                     return Ok(vote);
                 }
-                _ => return Err(broken("the response does not match the request")),
+                _ => return Err(network_error("the response does not match the request")),
             };
         } else {
             let head = SnapshotHead {
@@ -86,72 +100,85 @@ impl NetworkClient {
                 meta: meta.clone(),
                 bytes: content.bytes,
             };
-            frame::write(&mut writer, &head).await.map_err(broken)?;
+            frame::write(&mut writer, &head)
+                .await
+                .map_err(network_error)?;
         }
+
         let (to, mut chunks) = mpsc::channel(2);
         let offered_meta = meta.clone();
         let reading = spawn_blocking(move || read(&content, &offered_meta, from, to));
         while let Some(data) = chunks.recv().await {
-            let chunk = SnapshotChunk::new(data);
-            let failed = match timeout(STEP_TIMEOUT, frame::write(&mut writer, &chunk)).await {
-                Ok(Ok(())) => {
-                    home.sent_chunk();
-                    continue;
-                }
-                Ok(Err(e)) => e.to_string(),
-                Err(_) => "a chunk of the snapshot was not sent in time".into(),
-            };
-            // A receiver that refuses the snapshot sends the reason before it closes the stream.
-            return match timeout(REASON_TIMEOUT, replies.next()).await {
-                Ok(Some(Ok(SnapshotReply::Refused(why)))) => Err(unreachable(why)),
-                _ => Err(unreachable(failed)),
-            };
+            send_chunk(&mut writer, &mut replies, data).await?;
+            store.sent_chunk();
         }
-        if let Err(error) = reading.await.map_err(broken)? {
-            return Err(repair(home, &meta, &error).await?);
+        if let Err(error) = reading.await.map_err(network_error)? {
+            return Err(repair(store, &meta, &error).await?);
         }
-        let response_limit = if resumable {
+
+        // Wait while the receiver checks and installs the snapshot.
+        let response_timeout = if resumable {
             STEP_TIMEOUT
         } else {
             INSTALL_TIMEOUT
         };
         loop {
-            match next(&mut replies, response_limit).await? {
+            match next_reply(&mut replies, response_timeout).await? {
                 SnapshotReply::Working => {}
                 SnapshotReply::Installed(vote) => {
-                    home.sent(self.target(), &meta);
+                    store.transfer_finished(self.target(), &meta);
                     return Ok(vote);
                 }
-                _ => return Err(broken("the response does not match the request")),
+                _ => return Err(network_error("the response does not match the request")),
             }
         }
     }
 }
 
+/// Writes one chunk. If that fails, the error has the receiver's reason, if it sent one.
+async fn send_chunk(
+    writer: &mut WriteHalf<BoxDuplex>,
+    replies: &mut (impl Stream<Item = Rpc<SnapshotReply>> + Unpin),
+    data: Vec<u8>,
+) -> Rpc<()> {
+    let chunk = SnapshotChunk::new(data);
+    let write_error = match timeout(STEP_TIMEOUT, frame::write(writer, &chunk)).await {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(e)) => e.to_string(),
+        Err(_) => "timed out sending a chunk of the snapshot".into(),
+    };
+
+    // A receiver that refuses the snapshot sends the reason before it closes the stream.
+    match timeout(REASON_TIMEOUT, replies.next()).await {
+        Ok(Some(Ok(SnapshotReply::Refused(reason)))) => Err(unreachable(reason)),
+        _ => Err(unreachable(write_error)),
+    }
+}
+
 /// Replaces a damaged snapshot; returns the error that ends this attempt.
 async fn repair(
-    home: Arc<SnapshotStore>,
+    store: Arc<SnapshotStore>,
     meta: &SnapshotMetaOf,
     error: &io::Error,
 ) -> Rpc<RPCError<TypeConfig>> {
-    home.mark_damaged(meta, error);
+    store.mark_damaged(meta, error);
     Ok(unreachable(
-        spawn_blocking(move || home.repair())
+        spawn_blocking(move || store.repair())
             .await
-            .map_err(broken)?,
+            .map_err(network_error)?,
     ))
 }
 
 /// The next reply; a refusal is an error.
-async fn next(
+async fn next_reply(
     replies: &mut (impl Stream<Item = Rpc<SnapshotReply>> + Unpin),
-    response_limit: Duration,
+    response_timeout: Duration,
 ) -> Rpc<SnapshotReply> {
-    match timeout(response_limit, replies.next()).await {
-        Ok(Some(Ok(SnapshotReply::Refused(why)))) => Err(unreachable(why)),
+    match timeout(response_timeout, replies.next()).await {
+        Ok(Some(Ok(SnapshotReply::Refused(reason)))) => Err(unreachable(reason)),
         Ok(Some(reply)) => reply,
         Ok(None) => Err(unreachable("the stream ended early")),
-        Err(_) => Err(unreachable("no answer in time")),
+        Err(_) => Err(unreachable("timed out waiting for a response")),
     }
 }
 
@@ -159,18 +186,20 @@ async fn next(
 fn replies(reader: ReadHalf<BoxDuplex>, resumable: bool) -> impl Stream<Item = Rpc<SnapshotReply>> {
     stream::unfold(Some(reader), move |reader| async move {
         let mut reader = reader?;
-        let reply = match resumable {
-            true => match frame::read(&mut reader, MAX_MESSAGE_BYTES).await {
+        let reply = if resumable {
+            match frame::read(&mut reader, MAX_MESSAGE_BYTES).await {
                 Ok(reply) => Ok(reply?),
-                Err(e) => Err(broken(e)),
-            },
-            false => match read_answer(&mut reader).await {
+                Err(e) => Err(network_error(e)),
+            }
+        } else {
+            match read_response(&mut reader).await {
                 Ok(RaftResponse::Installed(vote)) => Ok(SnapshotReply::Installed(vote)),
-                Ok(RaftResponse::Refused(why)) => Ok(SnapshotReply::Refused(why)),
-                Ok(_) => Err(broken("the response does not match the request")),
-                Err(e) => Err(broken(e)),
-            },
+                Ok(RaftResponse::Refused(reason)) => Ok(SnapshotReply::Refused(reason)),
+                Ok(_) => Err(network_error("the response does not match the request")),
+                Err(e) => Err(network_error(e)),
+            }
         };
+
         let rest = reply.is_ok().then_some(reader);
         Some((reply, rest))
     })
@@ -191,19 +220,24 @@ fn read(
         at: from,
         last: Vec::new(),
         to,
-        gone: false,
+        is_closed: false,
     };
+
     let read = if from == 0 {
         format::check_from(&mut chunks).and_then(|found| {
-            match found == *meta && chunks.at == content.bytes {
-                true => Ok(()),
-                false => Err(format::bad("it is not the snapshot that was offered")),
+            if found == *meta && chunks.at == content.bytes {
+                Ok(())
+            } else {
+                Err(format::damaged(
+                    "the file is not the snapshot that was offered",
+                ))
             }
         })
     } else {
         io::copy(&mut chunks, &mut io::sink()).map(drop)
     };
-    if chunks.gone {
+
+    if chunks.is_closed {
         return Ok(());
     }
     read?;
@@ -218,13 +252,15 @@ struct ChunkReader<'c> {
     last: Vec<u8>,
     to: mpsc::Sender<Vec<u8>>,
     /// Whether the receiver was dropped.
-    gone: bool,
+    is_closed: bool,
 }
 
 impl ChunkReader<'_> {
     fn send_last(&mut self) {
         let piece = std::mem::take(&mut self.last);
-        self.gone |= !piece.is_empty() && self.to.blocking_send(piece).is_err();
+        if !piece.is_empty() && self.to.blocking_send(piece).is_err() {
+            self.is_closed = true;
+        }
     }
 }
 
@@ -235,12 +271,14 @@ impl io::Read for ChunkReader<'_> {
             .min(CHUNK_BYTES)
             .min((self.content.bytes - self.at) as usize);
         self.content.file.read_exact_at(&mut into[..len], self.at)?;
+
         if self.last.len() + len > CHUNK_BYTES {
             self.send_last();
         }
-        if self.gone {
+        if self.is_closed {
             return Err(io::ErrorKind::BrokenPipe.into());
         }
+
         self.last.extend_from_slice(&into[..len]);
         self.at += len as u64;
         Ok(len)

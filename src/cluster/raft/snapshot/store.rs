@@ -26,22 +26,23 @@ use crate::{
 
 use super::{
     format,
-    partial::{PART_AGE, PartialSnapshots},
+    partial::{PARTIAL_TTL, PartialSnapshots},
 };
 
 /// Name of the current snapshot's file.
 const CURRENT: &str = "current.snapshot";
 /// How long the log after a transferred snapshot is kept for its receiver.
-const LOG_GRACE: Duration = Duration::from_secs(2);
+const RECEIVER_LOG_TTL: Duration = Duration::from_secs(2);
 /// Free disk space that snapshots leave to the log: its next two segments.
-const LOG_BYTES: u64 = 32 << 20;
-/// Between attempts to build a snapshot.
-const BUILD_RETRY: Backoff = Backoff {
+const LOG_RESERVE_BYTES: u64 = 32 << 20;
+/// The delays between attempts to build a snapshot. They exceed the shared schedules, because each
+/// attempt may write the whole state.
+const BUILD_BACKOFF: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: Duration::from_secs(60),
 };
-/// Of so many attempts one begins although a file of the last one's size would not fit: the state
-/// may have shrunk.
+/// Every this many attempts, a build starts even if a file as large as the last one would not fit:
+/// the state may have shrunk.
 const PROBE_EVERY: u32 = 8;
 
 /// An open snapshot file; it stays readable after it is replaced.
@@ -53,8 +54,8 @@ pub(crate) struct SnapshotContent {
 
 /// The snapshot data type in openraft's traits.
 pub(crate) struct SnapshotFile {
-    pub home: Arc<SnapshotStore>,
-    /// `None` without a usable file: one is built before the transfer.
+    pub store: Arc<SnapshotStore>,
+    /// The open file; `None` if there is no usable one, which is then built before the transfer.
     pub content: Option<SnapshotContent>,
     /// For a received snapshot: its file and the batch that replaces the state.
     pub received: Option<(PathBuf, Batch)>,
@@ -93,7 +94,7 @@ struct Status {
     damage: Option<String>,
     outgoing: Option<Outgoing>,
     /// The index of a transferred snapshot, and until when the log after it is kept.
-    arrived: Option<(u64, Instant)>,
+    delivered: Option<(u64, Instant)>,
     postponed: Option<FailedBuild>,
     /// Why the last snapshot from another master was refused.
     refused: Option<String>,
@@ -103,7 +104,7 @@ impl Status {
     /// The snapshot in transfer; one that was abandoned, as by a change of the leader, is dropped.
     fn outgoing(&mut self) -> Option<&Outgoing> {
         self.outgoing
-            .take_if(|outgoing| outgoing.moved + PART_AGE <= time::now());
+            .take_if(|outgoing| outgoing.last_progress + PARTIAL_TTL <= time::now());
         self.outgoing.as_ref()
     }
 }
@@ -113,16 +114,17 @@ impl Status {
 struct Outgoing {
     meta: SnapshotMetaOf,
     content: SnapshotContent,
+    /// The node ids of the receivers.
     to: BTreeSet<u64>,
     /// When a chunk of it was last sent.
-    moved: Instant,
+    last_progress: Instant,
 }
 
 /// A failed build, which is retried.
 struct FailedBuild {
     reason: String,
     failures: u32,
-    again: Instant,
+    retry_at: Instant,
 }
 
 fn index(meta: &SnapshotMetaOf) -> u64 {
@@ -130,9 +132,9 @@ fn index(meta: &SnapshotMetaOf) -> u64 {
 }
 
 /// Describes why a snapshot's file is unusable.
-fn text(e: &io::Error) -> String {
+fn describe_damage(e: &io::Error) -> String {
     match e.kind() {
-        io::ErrorKind::UnexpectedEof => "damaged snapshot: it is cut".into(),
+        io::ErrorKind::UnexpectedEof => "damaged snapshot: the file is truncated".into(),
         _ => e.to_string(),
     }
 }
@@ -148,9 +150,14 @@ impl SnapshotStore {
             if path.file_name().is_some_and(|name| name != CURRENT)
                 && let Err(error) = fs::remove_file(&path)
             {
-                tracing::warn!(%error, file = %path.display(), "an incomplete snapshot cannot be removed");
+                tracing::warn!(
+                    %error,
+                    file = %path.display(),
+                    "failed to remove an incomplete snapshot"
+                );
             }
         }
+
         let path = folder.join(CURRENT);
         let mut status = Status::default();
         let found = match format::meta(&path) {
@@ -168,8 +175,9 @@ impl SnapshotStore {
                 status.current = Some(meta);
             }
             Err(e) if e.kind() == io::ErrorKind::NotFound => {}
-            Err(e) => status.damage = Some(text(&e)),
+            Err(e) => status.damage = Some(describe_damage(&e)),
         }
+
         Ok(SnapshotStore {
             kv,
             purging: Arc::default(),
@@ -198,14 +206,20 @@ impl SnapshotStore {
         let file = self.folder.join(CURRENT);
         if let Some(damage) = &status.damage {
             if purged > applied || applied > last {
-                let text = format!(
-                    "{}: {damage}; state and log cannot do without it. Restore the file from a backup, or join again with a new repo",
+                let message = format!(
+                    "{}: {damage}; the state cannot be rebuilt without it. Restore the file from a \
+                     backup, or join again with a new repo",
                     file.display()
                 );
-                return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
             }
-            tracing::warn!(damage, file = %file.display(), "the snapshot is not needed to start; another is made in its place");
+            tracing::warn!(
+                damage,
+                file = %file.display(),
+                "the snapshot is unusable, but not needed to start; rebuilding it"
+            );
         }
+
         let outdated = status
             .current
             .as_ref()
@@ -222,7 +236,7 @@ impl SnapshotStore {
     pub fn mark_outdated(&self) {
         let mut status = self.status();
         status.current = None;
-        status.damage = Some("it is older than the log".into());
+        status.damage = Some("the snapshot is older than the log".into());
     }
 
     /// Records that Raft runs.
@@ -241,14 +255,18 @@ impl SnapshotStore {
     /// Builds a snapshot of the state and replaces the current one. After a failure, such as a full
     /// disk, the current one stays. Blocks.
     pub fn build(&self) -> io::Result<(SnapshotMetaOf, SnapshotContent)> {
-        let _one = self.building.lock();
+        let _building = self.building.lock();
         let path = self.folder.join(format!("building-{:016x}", random::u64()));
         let built = self.build_at(&path);
+
         let mut status = self.status();
         match &built {
             Ok(_) => {
                 if status.postponed.take().is_some() {
-                    tracing::info!(folder = %self.folder.display(), "a snapshot of the cluster's state is made again");
+                    tracing::info!(
+                        folder = %self.folder.display(),
+                        "snapshots of the cluster's state can be written again"
+                    );
                 }
             }
             Err(error) => {
@@ -263,14 +281,16 @@ impl SnapshotStore {
                     tracing::warn!(
                         %error,
                         folder = %self.folder.display(),
-                        "no snapshot of the cluster's state can be written there, so the log cannot be shortened; free some \
-                         space on its disk, or check it. The master continues and tries again by itself"
+                        "failed to write a snapshot of the cluster's state, so the Raft log cannot \
+                         be compacted; free some space or check the disk. The master keeps running \
+                         and will retry"
                     );
                 }
+
                 status.postponed = Some(FailedBuild {
                     reason,
                     failures,
-                    again: time::now() + BUILD_RETRY.wait(failures, 0.0),
+                    retry_at: time::now() + BUILD_BACKOFF.wait(failures, 0.0),
                 });
             }
         }
@@ -286,9 +306,11 @@ impl SnapshotStore {
             .map_or(0, |postponed| postponed.failures);
         let is_probe = (failures + 1).is_multiple_of(PROBE_EVERY);
         self.check_free_space(if is_probe { 0 } else { self.current_bytes() })?;
+
         // The state the snapshot covers becomes durable first: the log behind it may be purged.
         self.kv.sync().map_err(io::Error::other)?;
         tracing::debug!(snapshot_step = "the state is synced");
+
         let level = StateReader::new(KvTables(self.kv.clone()))
             .level()
             .map_err(io::Error::other)?;
@@ -303,24 +325,26 @@ impl SnapshotStore {
         fs::metadata(self.folder.join(CURRENT)).map_or(0, |found| found.len())
     }
 
-    /// Errors when `more` bytes would leave too little disk space to the log. A failed write to the
-    /// log stops Raft on this master, a snapshot can wait.
-    pub fn check_free_space(&self, more: u64) -> io::Result<()> {
+    /// Fails if writing `needed` bytes would leave too little disk space for the log. A failed
+    /// write to the log stops Raft on this master, whereas a snapshot can wait.
+    pub fn check_free_space(&self, needed: u64) -> io::Result<()> {
         let disk = rustix::fs::statvfs(&self.folder)?;
         let total = disk.f_blocks.saturating_mul(disk.f_frsize);
         let free = disk.f_bavail.saturating_mul(disk.f_frsize);
-        let kept = LOG_BYTES.min(total / 32);
+        let reserved = LOG_RESERVE_BYTES.min(total / 32);
         // Some file systems do not report their size.
-        if total == 0 || free >= more.saturating_add(kept) {
+        if total == 0 || free >= needed.saturating_add(reserved) {
             return Ok(());
         }
-        let text = format!(
-            "a snapshot may need {} MiB and {} MiB are free, of which {} MiB are kept for the log",
-            more.div_ceil(1 << 20),
+
+        let message = format!(
+            "not enough disk space: a snapshot may need {} MiB and {} MiB are free, of which {} \
+             MiB are reserved for the log",
+            needed.div_ceil(1 << 20),
             free >> 20,
-            kept >> 20
+            reserved >> 20
         );
-        Err(io::Error::new(io::ErrorKind::StorageFull, text))
+        Err(io::Error::new(io::ErrorKind::StorageFull, message))
     }
 
     /// Replaces the current snapshot durably by a complete file, unless that is not newer.
@@ -335,9 +359,11 @@ impl SnapshotStore {
         {
             return fs::remove_file(from);
         }
+
         fs::rename(from, self.folder.join(CURRENT))?;
         File::open(&self.folder)?.sync_all()?;
         tracing::debug!(snapshot_step = "the file is the current one");
+
         let mut status = self.status();
         status.current = Some(meta.clone());
         status.damage = None;
@@ -347,7 +373,7 @@ impl SnapshotStore {
     /// Copies the snapshot of another state; returns the file and the batch that replaces the
     /// state. Blocks.
     pub fn copy(&self, content: Option<&SnapshotContent>) -> io::Result<(PathBuf, Batch)> {
-        let content = content.ok_or_else(|| format::bad("there is no file"))?;
+        let content = content.ok_or_else(|| format::damaged("there is no file"))?;
         let path = self.folder.join(format!("copied-{:016x}", random::u64()));
         io::copy(&mut &*content.file, &mut File::create(&path)?)?;
         let (_, batch) = format::load(&path)?;
@@ -361,12 +387,13 @@ impl SnapshotStore {
         if let Some(outgoing) = status.outgoing() {
             return Some((outgoing.meta.clone(), outgoing.content.clone()));
         }
+
         let meta = status.current.clone()?;
         match open(&self.folder.join(CURRENT)) {
             Ok(content) => Some((meta, content)),
             Err(e) => {
                 status.current = None;
-                status.damage = Some(text(&e));
+                status.damage = Some(describe_damage(&e));
                 None
             }
         }
@@ -380,9 +407,14 @@ impl SnapshotStore {
     /// Marks a snapshot that was found damaged during its transfer, so that it is not sent again.
     pub fn mark_damaged(&self, meta: &SnapshotMetaOf, error: &io::Error) {
         let mut status = self.status();
-        let damage = text(error);
+        let damage = describe_damage(error);
         let file = self.folder.join(CURRENT);
-        tracing::warn!(damage, file = %file.display(), "the snapshot cannot be sent; another is built from the state");
+        tracing::warn!(
+            damage,
+            file = %file.display(),
+            "failed to send the snapshot; rebuilding it from the state"
+        );
+
         status.outgoing = None;
         if status.current.as_ref() == Some(meta) {
             status.current = None;
@@ -401,11 +433,12 @@ impl SnapshotStore {
             if let Some(postponed) = status
                 .postponed
                 .as_ref()
-                .filter(|postponed| postponed.again > time::now())
+                .filter(|postponed| postponed.retry_at > time::now())
             {
                 return format!("there is no snapshot to send: {}", postponed.reason);
             }
         }
+
         match self.build() {
             Ok(_) => "a new snapshot was made".into(),
             Err(e) => format!("there is no snapshot to send: {e}"),
@@ -416,7 +449,7 @@ impl SnapshotStore {
     pub fn is_due(&self) -> bool {
         let status = self.status();
         match &status.postponed {
-            Some(postponed) => postponed.again <= time::now(),
+            Some(postponed) => postponed.retry_at <= time::now(),
             None => status.damage.is_some(),
         }
     }
@@ -426,20 +459,20 @@ impl SnapshotStore {
         let status = self.status();
         let postponed = status.postponed.as_ref()?;
         Some(format!(
-            "no snapshot can be written in {}: {}",
+            "failed to write a snapshot in {}: {}",
             self.folder.display(),
             postponed.reason
         ))
     }
 
     /// Records the start of a transfer to a master.
-    pub fn sending(&self, to: u64, meta: &SnapshotMetaOf, content: &SnapshotContent) {
+    pub fn transfer_started(&self, to: u64, meta: &SnapshotMetaOf, content: &SnapshotContent) {
         let mut status = self.status();
         let outgoing = status.outgoing.get_or_insert_with(|| Outgoing {
             meta: meta.clone(),
             content: content.clone(),
             to: BTreeSet::new(),
-            moved: time::now(),
+            last_progress: time::now(),
         });
         if outgoing.meta == *meta {
             outgoing.to.insert(to);
@@ -449,14 +482,14 @@ impl SnapshotStore {
     /// Records progress of a transfer.
     pub fn sent_chunk(&self) {
         if let Some(outgoing) = &mut self.status().outgoing {
-            outgoing.moved = time::now();
+            outgoing.last_progress = time::now();
         }
     }
 
     /// Records the end of a transfer to a master.
-    pub fn sent(&self, to: u64, meta: &SnapshotMetaOf) {
+    pub fn transfer_finished(&self, to: u64, meta: &SnapshotMetaOf) {
         let mut status = self.status();
-        status.arrived = Some((index(meta), time::now() + LOG_GRACE));
+        status.delivered = Some((index(meta), time::now() + RECEIVER_LOG_TTL));
         if let Some(outgoing) = &mut status.outgoing {
             outgoing.to.remove(&to);
             if outgoing.to.is_empty() {
@@ -469,11 +502,11 @@ impl SnapshotStore {
     pub fn oldest_needed(&self) -> Option<u64> {
         let mut status = self.status();
         let outgoing = status.outgoing().map(|outgoing| index(&outgoing.meta));
-        let arrived = status
-            .arrived
+        let delivered = status
+            .delivered
             .filter(|(_, until)| *until > time::now())
             .map(|(index, _)| index);
-        outgoing.into_iter().chain(arrived).min()
+        outgoing.into_iter().chain(delivered).min()
     }
 
     /// Ends the transfers of snapshots and of entries whose receivers could not continue with the
@@ -489,18 +522,19 @@ impl SnapshotStore {
 
     /// Logs why a snapshot of another master is refused, once for each reason; `None` after one was
     /// accepted.
-    pub fn refused(&self, why: Option<&str>) {
+    pub fn report_refusal(&self, refusal: Option<&str>) {
         let mut status = self.status();
-        if let Some(reason) = why
-            && status.refused.as_deref() != why
+        if let Some(reason) = refusal
+            && status.refused.as_deref() != refusal
         {
             tracing::warn!(
                 reason,
                 folder = %self.folder.display(),
-                "a snapshot from another master is refused; if the disk is full, free some space on it. It will be sent again"
+                "refused a snapshot from another master, which will send it again; if the disk is \
+                 full, free some space"
             );
         }
-        status.refused = why.map(str::to_owned);
+        status.refused = refusal.map(str::to_owned);
     }
 }
 
@@ -527,9 +561,11 @@ mod tests {
             file: Arc::new(tempfile::tempfile().unwrap()),
             bytes: 0,
         };
-        store.sending(2, &SnapshotMetaOf::default(), &content);
+
+        store.transfer_started(2, &SnapshotMetaOf::default(), &content);
         assert_eq!(store.oldest_needed(), Some(0));
-        store.status().outgoing.as_mut().unwrap().moved -= PART_AGE;
+
+        store.status().outgoing.as_mut().unwrap().last_progress -= PARTIAL_TTL;
         assert_eq!(
             (store.oldest_needed(), Arc::strong_count(&content.file)),
             (None, 1)
@@ -546,6 +582,7 @@ mod tests {
             .unwrap()
             .set_len(disk.f_blocks * disk.f_frsize)
             .unwrap();
+
         assert_eq!(
             store.build().unwrap_err().kind(),
             io::ErrorKind::StorageFull
@@ -558,11 +595,11 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let store =
             SnapshotStore::open(Arc::new(MemoryKv::default()), folder.path(), None).unwrap();
-        let [(old, file, _), (recent, ..)] =
-            ["old", "recent"].map(|name| store.partial.open(name).unwrap());
-        file.set_modified(file.metadata().unwrap().modified().unwrap() - 2 * PART_AGE)
-            .unwrap();
+        let [old, recent] = ["old", "recent"].map(|name| store.partial.open(name).unwrap());
+        let modified = old.file.metadata().unwrap().modified().unwrap();
+        old.file.set_modified(modified - 2 * PARTIAL_TTL).unwrap();
+
         store.build().unwrap();
-        assert_eq!((old.exists(), recent.exists()), (false, true));
+        assert_eq!((old.path.exists(), recent.path.exists()), (false, true));
     }
 }

@@ -34,6 +34,7 @@ fn state() -> MemoryKv {
         last: Some(id(12)),
         membership: StoredMembershipOf::new(Some(id(2)), membership),
     };
+
     let mut batch = Batch::new();
     batch.put(RAFT_TABLE, APPLIED, cbor::to_vec(&applied));
     batch.put("members", *b"one", *b"1");
@@ -67,6 +68,7 @@ fn both_formats_hold_the_same_and_damage_shows_anywhere() {
     let dir = tempfile::tempdir().unwrap();
     let kv = state();
     let [one, two] = ["one", "two"].map(|name| dir.path().join(name));
+
     assert!(written(Format::One, &STATE_TABLES, &kv, &one));
     // The bytes of both formats are frozen.
     let digest = |path: &Path| HEXLOWER.encode(&Sha256::digest(fs::read(path).unwrap()));
@@ -79,9 +81,11 @@ fn both_formats_hold_the_same_and_damage_shows_anywhere() {
         digest(&two),
         "9716a6645eda624f2df84e62d36dbab5d5c49ec1c6067056b0d873652080c451"
     );
+
     let found = read(&one, &STATE_TABLES).unwrap();
     assert_eq!((found.0.last_log_id.unwrap().index, found.1.len()), (12, 3));
     assert_eq!(read(&two, &STATE_TABLES).unwrap(), found);
+
     for path in [one, two] {
         let sound = fs::read(&path).unwrap();
         for at in (0..400)
@@ -106,6 +110,7 @@ fn a_later_table_changes_no_older_snapshot() {
     let path = dir.path().join("snapshot");
     let mut later = TABLES_1.to_vec();
     later.insert(3, "later");
+
     // Without rows in the new table the old format suffices, and its bytes do not change.
     assert!(written(Format::One, &TABLES_1, &kv, &path));
     let before = fs::read(&path).unwrap();
@@ -115,6 +120,7 @@ fn a_later_table_changes_no_older_snapshot() {
         read(&path, &later).unwrap(),
         read(&path, &TABLES_1).unwrap()
     );
+
     // With rows in it the new format is needed, which versions without the table refuse.
     let mut batch = Batch::new();
     batch.put("later", *b"key", *b"value");

@@ -26,6 +26,7 @@ async fn a_killed_leader_is_replaced_and_comes_back_from_its_disk() {
     for i in 0..20 {
         masters.write(&format!("a{i}"), "1").await;
     }
+
     let first = masters.leader(&[first]).await;
     let refused = masters
         .raft(first % 3 + 1)
@@ -35,6 +36,7 @@ async fn a_killed_leader_is_replaced_and_comes_back_from_its_disk() {
         matches!(refused, Err(ProposeError::NotLeader { .. })),
         "{refused:?}"
     );
+
     masters.stop(first).await;
     let rest = masters.running();
     let second = masters.leader(&rest).await;
@@ -42,9 +44,11 @@ async fn a_killed_leader_is_replaced_and_comes_back_from_its_disk() {
     for i in 0..20 {
         masters.write(&format!("b{i}"), "1").await;
     }
+
     masters.start(first).await;
     masters.agree().await;
     assert_eq!(masters.raft(first).state().settings().unwrap().len(), 41);
+
     // Restart all at once: acknowledged writes are durable, and no master leads without an
     // election.
     let term = masters.raft(first).status().term;
@@ -84,6 +88,7 @@ async fn submissions_under_way_when_the_leader_dies_are_in_the_log_exactly_once(
     masters.write("founded", "1").await;
     let rafts: Vec<Raft> = (1..=3).map(|n| masters.raft(n).clone()).collect();
     let client = random::bytes();
+
     // Proposes to every master in turn, with the same sequence number, until one replies.
     let propose = async |sequence: u8, command: Command| {
         let request = Request {
@@ -103,10 +108,12 @@ async fn submissions_under_way_when_the_leader_dies_are_in_the_log_exactly_once(
             let _ = timeout(Duration::from_millis(50), status.changed()).await;
         }
     };
+
     let commands: Vec<Command> = (0..COUNT).map(submit).collect();
     let mut under_way: FuturesUnordered<_> = (0..COUNT)
         .map(async |n| (n, propose(n, commands[usize::from(n)].clone()).await))
         .collect();
+
     let leader = masters.leader(&[1, 2, 3]).await;
     let mut replies = BTreeMap::new();
     let mut dying = None;
@@ -120,6 +127,7 @@ async fn submissions_under_way_when_the_leader_dies_are_in_the_log_exactly_once(
         }
     };
     timeout(PATIENCE, all).await.expect("all are accepted");
+
     masters.agree().await;
     let survivor = masters.leader(&masters.running()).await;
     let state = masters.raft(survivor).state().clone();
@@ -139,6 +147,7 @@ async fn submissions_under_way_when_the_leader_dies_are_in_the_log_exactly_once(
         assert_eq!(propose(*n, commands[usize::from(*n)].clone()).await, *reply);
     }
     assert_eq!(state.tasks(None, None, 1_000).unwrap(), records);
+
     // The last handles keep the stopped master's files locked.
     drop(under_way);
     drop(rafts);
@@ -157,6 +166,7 @@ async fn a_master_that_joins_after_20000_commands_and_a_purge_catches_up_from_a_
         },
     )
     .await;
+
     let mut under_way = Vec::new();
     for i in 0..250u64 {
         let raft = masters.raft(1).clone();
@@ -182,6 +192,7 @@ async fn a_master_that_joins_after_20000_commands_and_a_purge_catches_up_from_a_
             futures::future::join_all(under_way.drain(..)).await;
         }
     }
+
     let admission = masters.raft(1).state().meta().unwrap().last_admission;
     let raise = Command::RaiseLevel {
         level: 1,
@@ -192,6 +203,7 @@ async fn a_master_that_joins_after_20000_commands_and_a_purge_catches_up_from_a_
         .propose(vec![Request::once(raise)])
         .await
         .unwrap();
+
     masters.raft(1).snapshot_now().await.unwrap();
     let status = masters.raft(1).status();
     assert!(
@@ -199,6 +211,7 @@ async fn a_master_that_joins_after_20000_commands_and_a_purge_catches_up_from_a_
         "{status:?}"
     );
     assert_eq!(masters.raft(1).state().meta().unwrap().replies, 20_000);
+
     masters.add(2).await;
     let mut events = masters.raft(2).events();
     masters.raft(1).add_learner(node(2), info(2)).await.unwrap();
@@ -213,9 +226,11 @@ async fn a_master_that_joins_after_20000_commands_and_a_purge_catches_up_from_a_
         events.recv().await.unwrap().1,
         crate::cluster::state::Event::Reloaded
     );
+
     masters.raft(1).promote(vec![node(2)]).await.unwrap();
     masters.write("after", "1").await;
     masters.agree().await;
+
     // It is durable there: the master restarts from its own files.
     masters.stop(2).await;
     masters.start(2).await;
@@ -251,6 +266,7 @@ async fn acknowledged_writes_survive_partitions() {
     let (stop, _) = tokio::sync::watch::channel(false);
     let (acked, mut acks) = mpsc::channel(1_000);
     let tasks = Tasks::new();
+
     // Each writer proposes to every master in turn and reports the acknowledged writes.
     for writer in 0..4u8 {
         let masters = masters.clone();
@@ -277,6 +293,7 @@ async fn acknowledged_writes_survive_partitions() {
         });
     }
     drop(acked);
+
     let mut known: BTreeMap<String, (u64, String)> = BTreeMap::new();
     let mut total = 0;
     for _ in 0..4 {
@@ -299,12 +316,14 @@ async fn acknowledged_writes_survive_partitions() {
         }
         masters.network.heal();
     }
+
     stop.send(true).unwrap();
     while let Some((key, value, revision)) = acks.recv().await {
         total += 1;
         known.insert(key, (revision, value));
     }
     assert!(tasks.shutdown(PATIENCE).await);
+
     masters.agree().await;
     let leader = masters.leader(&[1, 2, 3]).await;
     for (key, (revision, value)) in &known {
@@ -345,6 +364,7 @@ async fn a_partitioned_master_does_not_disrupt_the_leader_when_it_returns() {
         .until(lonely, |s| s.leader == Some(node(leader)))
         .await;
     let term = masters.raft(leader).status().term;
+
     masters
         .network
         .partition(&[peer(lonely)], &[peer(leader), peer(third)]);
@@ -354,11 +374,13 @@ async fn a_partitioned_master_does_not_disrupt_the_leader_when_it_returns() {
             .await
             .unwrap();
     }
+
     // Two rounds of pre-votes to two masters each: they fail, so its term stays.
     timeout(PATIENCE, masters.network.refused(peer(lonely), 4))
         .await
         .expect("it stands for election");
     assert_eq!(masters.raft(lonely).status().term, term);
+
     masters.network.heal();
     masters.agree().await;
     assert_eq!(masters.raft(leader).status().term, term);
@@ -377,6 +399,7 @@ async fn leadership_is_transferred_and_members_change() {
     let leader = masters.leader(&[1, 2, 3]).await;
     let to = leader % 3 + 1;
     masters.write_at(leader, "before", "1").await.unwrap();
+
     masters
         .raft(leader)
         .transfer_leader(node(to))
@@ -384,6 +407,7 @@ async fn leadership_is_transferred_and_members_change() {
         .unwrap();
     assert_eq!(masters.leader(&[1, 2, 3]).await, to);
     masters.write_at(to, "after", "1").await.unwrap();
+
     // Addresses change; identities and votes stay.
     let addrs = vec!["/ip4/127.0.0.1/tcp/9999".parse().unwrap()];
     masters
@@ -400,6 +424,7 @@ async fn leadership_is_transferred_and_members_change() {
             .iter()
             .any(|(n, i)| *n == node(leader) && i.peer == peer(leader))
     );
+
     // A fourth joins, another leaves.
     masters.add(4).await;
     masters
@@ -409,6 +434,7 @@ async fn leadership_is_transferred_and_members_change() {
         .unwrap();
     masters.raft(to).promote(vec![node(4)]).await.unwrap();
     masters.raft(to).remove(node(leader)).await.unwrap();
+
     let voters = masters
         .raft(to)
         .status()
@@ -422,6 +448,7 @@ async fn leadership_is_transferred_and_members_change() {
         .map(node)
         .collect::<BTreeSet<_>>();
     assert_eq!(voters, expected);
+
     masters.stop(leader).await;
     masters.write("later", "1").await;
     masters.agree().await;
@@ -444,6 +471,7 @@ async fn masters_of_another_cluster_are_refused() {
     let foreign = start_on(disk_at(dir.path(), [2; 16]), settings, &tasks)
         .await
         .unwrap();
+
     masters.raft(1).add_learner(node(2), info(2)).await.unwrap();
     for i in 0..20 {
         masters.write(&format!("k{i}"), "v").await;
@@ -453,6 +481,7 @@ async fn masters_of_another_cluster_are_refused() {
         (0, 0)
     );
     assert!(tasks.shutdown(PATIENCE).await);
+
     // The same node id with the right certificate catches up.
     drop(foreign);
     masters.add(2).await;

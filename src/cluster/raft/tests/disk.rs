@@ -58,8 +58,10 @@ fn is_identity<T>(result: Result<T, ClusterError>) -> bool {
 async fn a_log_serves_its_node_and_repo_only() {
     let dir = tempfile::tempdir().unwrap();
     let applied = written(dir.path()).await;
+
     // Another node id.
     assert!(is_identity(one(dir.path(), 2).await));
+
     // The same node id with the files copied into another repo.
     let settings = StartOptions {
         node: node(1),
@@ -73,6 +75,7 @@ async fn a_log_serves_its_node_and_repo_only() {
         start_on(disk_at(dir.path(), [77; 16]), settings, &tasks).await
     ));
     assert!(tasks.shutdown(PATIENCE).await);
+
     // Its own log is complete.
     let (raft, tasks) = one(dir.path(), 1).await.unwrap();
     raft.watch()
@@ -81,6 +84,7 @@ async fn a_log_serves_its_node_and_repo_only() {
         .unwrap();
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
+
     // Without the identity file.
     std::fs::remove_file(dir.path().join("raft/identity")).unwrap();
     assert!(is_identity(one(dir.path(), 1).await));
@@ -92,6 +96,7 @@ async fn a_log_behind_the_state_is_refused() {
     written(dir.path()).await;
     std::fs::remove_dir_all(dir.path().join("raft/log")).unwrap();
     assert!(is_identity(one(dir.path(), 1).await));
+
     // A snapshot of the whole state does not have the votes.
     let dir = tempfile::tempdir().unwrap();
     written(dir.path()).await;
@@ -100,6 +105,7 @@ async fn a_log_behind_the_state_is_refused() {
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
     std::fs::remove_dir_all(dir.path().join("raft/log")).unwrap();
+
     let Err(ClusterError::Identity { reason, .. }) = one(dir.path(), 1).await else {
         panic!("it started")
     };
@@ -110,6 +116,7 @@ async fn a_log_behind_the_state_is_refused() {
 async fn a_state_above_this_builds_feature_level_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     written(dir.path()).await;
+
     let disk = disk_at(dir.path(), [1; 16]);
     let mut batch = Batch::new();
     batch.put(
@@ -119,6 +126,7 @@ async fn a_state_above_this_builds_feature_level_is_refused() {
     );
     disk.kv.commit(batch, Durability::Immediate).unwrap();
     drop(disk);
+
     let Err(error) = one(dir.path(), 1).await else {
         panic!("it started")
     };
@@ -140,6 +148,7 @@ async fn a_lost_log_and_state_are_not_taken_for_new_ones() {
     let dir = tempfile::tempdir().unwrap();
     written(dir.path()).await;
     let (raft, tasks) = one(dir.path(), 1).await.unwrap();
+
     let mut look = tokio::time::interval(Duration::from_millis(10));
     let noted = async {
         while !dir.path().join("begun").exists() {
@@ -149,12 +158,14 @@ async fn a_lost_log_and_state_are_not_taken_for_new_ones() {
     tokio::time::timeout(PATIENCE, noted).await.unwrap();
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
+
     std::fs::remove_dir_all(dir.path().join("raft")).unwrap();
     std::fs::remove_file(dir.path().join("cluster.redb")).unwrap();
     let Err(ClusterError::Identity { reason, .. }) = one(dir.path(), 1).await else {
         panic!("it started")
     };
     assert!(reason.contains("votes"), "{reason}");
+
     // With another node id it is a new log.
     let (raft, tasks) = one(dir.path(), 2).await.unwrap();
     assert!(tasks.shutdown(PATIENCE).await);
@@ -180,6 +191,7 @@ fn forget_last_frame(dir: &Path) {
 async fn a_log_without_its_last_acknowledged_frame_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let applied = written(dir.path()).await;
+
     // The frames after the last entry only have the committed id.
     let last = loop {
         forget_last_frame(dir.path());
@@ -188,6 +200,7 @@ async fn a_log_without_its_last_acknowledged_frame_is_refused() {
             break last;
         }
     };
+
     for _ in 0..2 {
         let Err(ClusterError::Identity { reason, .. }) = one(dir.path(), 1).await else {
             panic!("it started")
@@ -197,6 +210,7 @@ async fn a_log_without_its_last_acknowledged_frame_is_refused() {
             "{reason}"
         );
     }
+
     // The same for a log that is older than the state.
     let old = tempfile::tempdir().unwrap();
     let new = tempfile::tempdir().unwrap();
@@ -211,6 +225,7 @@ async fn a_log_without_its_last_acknowledged_frame_is_refused() {
         .unwrap();
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
+
     let log = new.path().join("raft/log");
     std::fs::remove_dir_all(&log).unwrap();
     std::fs::rename(old.path().join("raft/log"), &log).unwrap();
@@ -221,6 +236,7 @@ async fn a_log_without_its_last_acknowledged_frame_is_refused() {
 async fn a_lost_state_is_rebuilt_from_the_log_and_a_damaged_snapshot_refused_when_it_is_needed() {
     let dir = tempfile::tempdir().unwrap();
     let applied = written(dir.path()).await;
+
     // Commits of the state are lazy: it may be lost while the log is complete.
     std::fs::remove_file(dir.path().join("cluster.redb")).unwrap();
     let (raft, tasks) = one(dir.path(), 1).await.unwrap();
@@ -231,6 +247,7 @@ async fn a_lost_state_is_rebuilt_from_the_log_and_a_damaged_snapshot_refused_whe
     raft.snapshot_now().await.unwrap();
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
+
     let damage = || {
         let path = dir.path().join("raft/snapshots/current.snapshot");
         let mut bytes = std::fs::read(&path).unwrap();
@@ -246,6 +263,7 @@ async fn a_lost_state_is_rebuilt_from_the_log_and_a_damaged_snapshot_refused_whe
         .await
         .unwrap();
     raft.snapshot_now().await.unwrap();
+
     // Without the log's first entries the state cannot be rebuilt.
     raft.inner.raft.trigger().purge_log(applied).await.unwrap();
     raft.watch()
@@ -254,11 +272,14 @@ async fn a_lost_state_is_rebuilt_from_the_log_and_a_damaged_snapshot_refused_whe
         .unwrap();
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
+
     damage();
     let refused = one(dir.path(), 1).await;
-    assert!(
-        matches!(&refused, Err(ClusterError::Storage { kind: Kind::Corrupt, message }) if message.contains("join again"))
-    );
+    assert!(matches!(
+        &refused,
+        Err(ClusterError::Storage { kind: Kind::Corrupt, message })
+            if message.contains("join again")
+    ));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -270,6 +291,7 @@ async fn a_master_whose_log_cannot_be_written_stops_leading_and_reports_why() {
         .wait_for(|s| s.is_leader && s.applied >= applied)
         .await
         .unwrap();
+
     // The next segment cannot be created without the folder.
     std::fs::rename(dir.path().join("raft/log"), dir.path().join("raft/gone")).unwrap();
     let noop = || {
@@ -285,11 +307,13 @@ async fn a_master_whose_log_cannot_be_written_stops_leading_and_reports_why() {
         }
         assert!(acknowledged < 100, "a log of 1 MiB took 6 MB");
     };
-    let why = "the log cannot be written";
+
+    let why = "failed to write the Raft log";
     assert!(
         matches!(&error, ProposeError::Stopped(text) if text.starts_with(why)),
         "{error}"
     );
+
     let status = raft
         .watch()
         .wait_for(|s| s.stopped.is_some())
@@ -305,6 +329,7 @@ async fn a_master_whose_log_cannot_be_written_stops_leading_and_reports_why() {
             .stopped
             .is_some_and(|text| text.contains(why) && text.contains("then restart"))
     );
+
     let again = raft.propose(noop()).await;
     assert!(
         matches!(&again, Err(ProposeError::Stopped(text)) if text.contains(why)),
@@ -312,6 +337,7 @@ async fn a_master_whose_log_cannot_be_written_stops_leading_and_reports_why() {
     );
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
+
     // With the folder back, no acknowledged entry is lost.
     std::fs::rename(dir.path().join("raft/gone"), dir.path().join("raft/log")).unwrap();
     let (raft, tasks) = one(dir.path(), 1).await.unwrap();
@@ -334,6 +360,7 @@ async fn entries_that_wait_for_a_failed_write_report_why_it_failed() {
     } = disk_at(dir.path(), [0; 16]);
     let mut log = LogStore::open(wal, recovered).await.unwrap();
     std::fs::rename(folder.join("log"), folder.join("gone")).unwrap();
+
     let leader_id = CommittedLeaderId {
         term: 1,
         node_id: 1,
@@ -346,6 +373,7 @@ async fn entries_that_wait_for_a_failed_write_report_why_it_failed() {
         };
         log.append([entry], IOFlushed::noop()).await.unwrap();
     }
+
     let mut entries = std::pin::pin!(log.entries_stream(..).await);
     let error = loop {
         match entries

@@ -100,6 +100,7 @@ fn records_and_messages_have_the_bytes_of_the_first_release() {
         last_membership: stored,
     };
     lines.record("snapshot-meta", &meta);
+
     for (name, payload) in [
         ("entry-blank", EntryPayload::Blank),
         (
@@ -118,6 +119,7 @@ fn records_and_messages_have_the_bytes_of_the_first_release() {
         assert_eq!(encode_entry(&decode_entry(bytes.clone()).unwrap()), bytes);
         lines.bytes(name, &bytes);
     }
+
     lines.message(
         "snapshot-head",
         SnapshotHead {
@@ -126,6 +128,7 @@ fn records_and_messages_have_the_bytes_of_the_first_release() {
             bytes: 70_000,
         },
     );
+
     let heartbeat = AppendRequest {
         vote,
         prev: None,
@@ -157,6 +160,7 @@ fn records_and_messages_have_the_bytes_of_the_first_release() {
         "ask-transfer",
         RaftRequest::Transfer(TransferLeaderRequest::new(vote, node(2).0, Some(log_id(9)))),
     );
+
     lines.message("answer-appended", RaftResponse::Append(Ok(Some(log_id(9)))));
     lines.message(
         "answer-conflict",
@@ -182,6 +186,7 @@ fn records_and_messages_have_the_bytes_of_the_first_release() {
     };
     lines.message("answer-not-flushed", RaftResponse::Transfer(Err(behind)));
     lines.message("answer-installed", RaftResponse::Installed(vote));
+
     assert!(
         lines.0 == include_str!("golden.txt"),
         "the bytes have changed; they are now\n{}",
@@ -202,6 +207,7 @@ fn unknown_fields_of_a_record_are_refused() {
         term: u64,
         node_id: u64,
     }
+
     let newer = Newer {
         leader_id: Leader {
             term: 1,
@@ -210,6 +216,7 @@ fn unknown_fields_of_a_record_are_refused() {
         committed: true,
         since: 3,
     };
+
     let error = stored::decode::<VoteOf>(&cbor::to_vec(&newer))
         .unwrap_err()
         .to_string();
@@ -225,9 +232,11 @@ fn the_bytes_are_those_of_openraft() {
             HEXLOWER.encode(&cbor::to_vec(value))
         );
     }
+
     let vote = VoteOf::new_committed(7, node(5).0);
     let joint = membership(&[&[1], &[1, 2, 3]], &[1, 2, 3, 4]);
     let stored = StoredMembership::new(Some(log_id(4)), joint.clone());
+
     same(&vote);
     same(&log_id(300));
     same(&joint);

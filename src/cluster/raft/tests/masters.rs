@@ -36,9 +36,11 @@ impl Masters {
             snapshots,
             timing,
         };
+
         masters.add(1).await;
         masters.raft(1).initialize(info(1)).await.unwrap();
         masters.until(1, |s| s.is_leader).await;
+
         for n in 2..=count {
             masters.add(n).await;
             masters.raft(1).add_learner(node(n), info(n)).await.unwrap();
@@ -50,6 +52,7 @@ impl Masters {
                 .await
                 .unwrap();
         }
+
         masters.write("founded", "1").await;
         masters
     }
@@ -111,6 +114,7 @@ impl Masters {
     pub async fn leader(&self, among: &[u8]) -> u8 {
         let watches = among.iter().map(|n| self.raft(*n).watch());
         let mut watches: Vec<_> = watches.collect();
+
         let found = timeout(PATIENCE, async {
             loop {
                 let leading: Vec<u8> = among
@@ -132,6 +136,7 @@ impl Masters {
                 let _ = futures::future::select_all(changes).await;
             }
         });
+
         let status = |n: &u8| self.raft(*n).status();
         found.await.unwrap_or_else(|_| {
             panic!(
@@ -189,6 +194,7 @@ impl Masters {
         for n in &running {
             self.until(*n, |s| s.applied >= last).await;
         }
+
         let hashes: BTreeSet<_> = running
             .iter()
             .map(|n| self.raft(*n).state().state_hash().unwrap())

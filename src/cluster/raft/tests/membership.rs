@@ -10,20 +10,24 @@ async fn a_change_that_stopped_halfway_outlives_its_leader_and_is_completed_by_t
     let mut masters = Masters::new(3, SnapshotPolicy::default()).await;
     let first = masters.leader(&[1, 2, 3]).await;
     let rest: Vec<u8> = (1..=3).filter(|n| *n != first).collect();
+
     masters
         .raft(first)
         .change_halfway(rest.iter().copied().map(node))
         .await;
     masters.stop(first).await;
+
     // The next leader commits an entry of its own, and with it the joint membership.
     masters.write("between", "1").await;
     let second = masters.leader(&rest).await;
     let group = masters.raft(second).group();
     assert!(group.joint && group.committed, "{group:?}");
+
     masters.raft(second).complete_change(&group).await.unwrap();
     masters.until(second, |s| s.voters.len() == 2).await;
     let group = masters.raft(second).group();
     assert!(!group.joint, "{group:?}");
+
     // The former voter becomes a learner; a change based on an outdated membership is refused.
     masters.start(first).await;
     masters.agree().await;
@@ -38,6 +42,7 @@ async fn a_change_that_stopped_halfway_outlives_its_leader_and_is_completed_by_t
         .set_voters(&group, BTreeSet::from([node(second)]))
         .await;
     assert!(matches!(late, Err(ProposeError::Membership(_))), "{late:?}");
+
     let status = masters.until(second, |s| s.voters.len() == 3).await;
     assert_eq!(
         status
@@ -60,6 +65,7 @@ async fn a_single_voter_leads_at_once_after_a_restart_and_in_a_new_term() {
     };
     let mut masters = Masters::timed(1, SnapshotPolicy::default(), timing).await;
     let term = masters.raft(1).status().term;
+
     masters.stop(1).await;
     masters.start(1).await;
     // In the same term it could reuse the log id of a lost entry.

@@ -84,11 +84,12 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
         appended: tokio::sync::watch::channel(0).1,
         purging: Arc::default(),
         authorise: Arc::new(masters(9, 1)),
-        response_limit: PATIENCE,
+        response_timeout: PATIENCE,
     };
     let mut client = factory
         .new_client(node(2).0, &MasterNode::from(info(2)))
         .await;
+
     // Without a response, three heartbeats time out.
     let soon = Duration::from_millis(30);
     for _ in 0..3 {
@@ -99,6 +100,7 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
         .await
         .unwrap()
         .unwrap();
+
     // Then all requests, old and new, get a response.
     let answering = async {
         let mut asked = 0;
@@ -122,8 +124,10 @@ async fn a_late_response_to_a_heartbeat_keeps_the_stream() {
             ));
         }
     };
+
     let (asked, ()) = tokio::join!(answering, beating);
     assert_eq!((asked, link.opened.load(Ordering::SeqCst)), (5, 1));
+
     // With too many outstanding responses the stream is replaced.
     for _ in 0..PIPELINE {
         assert!(beat(&mut client, Duration::from_millis(1)).await.is_none());
@@ -145,11 +149,12 @@ async fn a_master_that_refuses_connections_is_not_dialled_without_a_pause() {
         appended: tokio::sync::watch::channel(0).1,
         purging: Arc::default(),
         authorise: Arc::new(masters(9, 1)),
-        response_limit: PATIENCE,
+        response_timeout: PATIENCE,
     };
     let mut client = factory
         .new_client(node(2).0, &MasterNode::from(info(2)))
         .await;
+
     let began = time::timer_now();
     for _ in 0..20 {
         assert!(matches!(
@@ -173,11 +178,12 @@ async fn append_slowly(pause: Duration) -> (bool, u64) {
         appended: tokio::sync::watch::channel(0).1,
         purging: Arc::default(),
         authorise: Arc::new(masters(9, 1)),
-        response_limit: Duration::from_secs(1),
+        response_timeout: Duration::from_secs(1),
     };
     let mut client = factory
         .new_client(node(2).0, &MasterNode::from(info(2)))
         .await;
+
     let entries = (1..=16).map(|index| {
         let payload = EntryPayload::Normal(LoggedEntry(vec![0; 64 << 10].into()));
         EntryOf {
@@ -189,6 +195,7 @@ async fn append_slowly(pause: Duration) -> (bool, u64) {
         entries: entries.collect(),
         ..heartbeat()
     };
+
     let following = async {
         let mut stream = streams.recv().await.unwrap();
         let mut received = 0;
@@ -201,9 +208,11 @@ async fn append_slowly(pause: Duration) -> (bool, u64) {
             .unwrap();
         std::future::pending().await
     };
+
     let began = time::timer_now();
+    let option = RPCOption::new(Duration::from_millis(100));
     let appended = tokio::select! {
-        appended = client.append_entries(request, RPCOption::new(Duration::from_millis(100))) => appended,
+        appended = client.append_entries(request, option) => appended,
         never = following => never,
     };
     (appended.is_ok(), (time::timer_now() - began).as_secs())
@@ -233,16 +242,18 @@ async fn a_response_does_not_confirm_a_later_append_with_the_same_log_id() {
             appended: tokio::sync::watch::channel(0).1,
             purging: Arc::default(),
             authorise: Arc::new(masters(9, 1)),
-            response_limit: PATIENCE,
+            response_timeout: PATIENCE,
         };
         let mut client = factory
             .new_client(node(2).0, &MasterNode::from(info(2)))
             .await;
+
         let requests = futures::stream::iter([heartbeat(), heartbeat()]);
         let responses = client
             .stream_append(requests, RPCOption::new(PATIENCE))
             .await
             .unwrap();
+
         let mut follower = streams.recv().await.unwrap();
         let second = if deposed {
             Err(StreamAppendError::HigherVote(VoteOf::new_committed(2, 2)))
@@ -254,6 +265,7 @@ async fn a_response_does_not_confirm_a_later_append_with_the_same_log_id() {
                 .await
                 .unwrap();
         }
+
         let confirmed: Vec<bool> = responses
             .map(|response| response.unwrap().is_ok())
             .collect()
@@ -277,6 +289,7 @@ async fn unauthenticated_streams_do_not_block_masters() {
     )
     .await
     .unwrap();
+
     // Four times the limit of one unauthenticated peer, without a hello.
     let mut silent = Vec::new();
     for _ in 0..256 {
@@ -288,6 +301,7 @@ async fn unauthenticated_streams_do_not_block_masters() {
                 .unwrap(),
         );
     }
+
     let stream = network
         .link(peer(2))
         .open(info(1), StreamKind::Snapshot)
@@ -301,6 +315,7 @@ async fn unauthenticated_streams_do_not_block_masters() {
     };
     frame::write(&mut writer, &hello).await.unwrap();
     frame::write(&mut writer, &"no snapshot").await.unwrap();
+
     let answer = timeout(PATIENCE, frame::read(&mut reader, MAX_FRAME_BYTES))
         .await
         .unwrap();

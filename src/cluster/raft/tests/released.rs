@@ -42,6 +42,7 @@ async fn everything_the_first_release_wrote_is_read_and_written_alike() {
         // tests/integration/released.rs reports it.
         return;
     }
+
     let mut hashes = Vec::new();
     for master in masters {
         let path = dir.path().join(master);
@@ -54,6 +55,7 @@ async fn everything_the_first_release_wrote_is_read_and_written_alike() {
         same_bytes::<VoteOf>(&recovered.vote.unwrap());
         same_bytes::<LogIdOf>(&recovered.committed.unwrap());
         same_bytes::<LogIdOf>(&recovered.purged.unwrap().1);
+
         let first = recovered.first.unwrap();
         let last = recovered.last.unwrap();
         let mut next = first;
@@ -73,6 +75,7 @@ async fn everything_the_first_release_wrote_is_read_and_written_alike() {
             }
         }
         assert!(last - first > 500, "entries {first} to {last}");
+
         let applied: Applied = same_bytes(&kv.get(RAFT_TABLE, APPLIED).unwrap().unwrap());
         let mut rows = 0;
         let each = &mut |table: &str, _: &[u8], row: &[u8]| {
@@ -82,11 +85,13 @@ async fn everything_the_first_release_wrote_is_read_and_written_alike() {
         };
         kv.dump(&STATE_TABLES, each).unwrap();
         assert!(rows > 6_000, "{rows} rows");
+
         check_snapshot(&path.join("raft/snapshots/current.snapshot")).unwrap();
         let state = StateReader::new(KvTables(kv));
         assert_eq!(state.level().unwrap(), 0);
         hashes.push((applied.last, state.state_hash().unwrap()));
     }
+
     // The master that was killed may lag.
     assert!(
         hashes

@@ -24,6 +24,7 @@ async fn a_leader_without_a_majority_lets_its_last_follower_elect_another() {
     masters
         .network
         .partition(&[peer(leader)], &[one, other].map(peer));
+
     masters.leader(&[bridge, one, other]).await;
     masters.write("during", "1").await;
     masters.network.heal();
@@ -40,6 +41,7 @@ async fn a_leader_that_restarts_during_its_own_removal_completes_it() {
     let mut masters = Masters::timed(2, SnapshotPolicy::default(), Timing::WAN).await;
     masters.raft(1).change_halfway([node(2)]).await;
     masters.agree().await;
+
     masters.network.partition(&[peer(1)], &[peer(2)]);
     let raft = &masters.raft(1).inner.raft;
     let alone = Membership::new(
@@ -48,15 +50,19 @@ async fn a_leader_that_restarts_during_its_own_removal_completes_it() {
     )
     .unwrap();
     tokio::select! {
-        ended = raft.append_membership(alone, EntryPayload::Blank, []) => panic!("without the other master: {ended:?}"),
+        ended = raft.append_membership(alone, EntryPayload::Blank, []) => {
+            panic!("without the other master: {ended:?}")
+        }
         _ = masters.until(1, |status| status.voters.len() == 1) => {}
     }
+
     masters.stop(1).await;
     masters.start(1).await;
     masters.network.heal();
     masters
         .until(2, |status| status.is_leader && status.voters.len() == 1)
         .await;
+
     masters.write("afterwards", "1").await;
     assert!(
         masters
@@ -79,12 +85,14 @@ async fn a_removal_without_a_majority_loses_no_acknowledged_write() {
         &[removed, behind].map(peer),
     );
     let revision = masters.write("known to three", "1").await;
+
     masters
         .network
         .partition(&[peer(leader)], &[one, other].map(peer));
     for n in [one, other] {
         masters.stop(n).await;
     }
+
     for n in [leader, behind] {
         let removal = timeout(
             Duration::from_secs(2),
@@ -96,10 +104,12 @@ async fn a_removal_without_a_majority_loses_no_acknowledged_write() {
             "a minority has changed the membership"
         );
     }
+
     for n in [leader, removed] {
         masters.stop(n).await;
     }
     masters.network.heal();
+
     // The only one with the removal in its log returns last.
     for returning in [&[one, other][..], &[leader]] {
         for n in returning {

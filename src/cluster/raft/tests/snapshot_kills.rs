@@ -71,10 +71,12 @@ async fn masters_killed_at_each_step_of_a_snapshot_lose_nothing() {
         )
         .await;
     }
+
     for step in 0..50 {
         let dir = tempfile::tempdir().unwrap();
         let network = TestNetwork::default();
         let tasks = Tasks::new();
+
         let mut child = Command::new(env::current_exe().unwrap());
         child
             .args(["--ignored", "--exact", NAME])
@@ -86,6 +88,7 @@ async fn masters_killed_at_each_step_of_a_snapshot_lose_nothing() {
         }
         assert_eq!(ended.status.signal(), Some(9), "{ended:?}");
         println!("killed at step {step}");
+
         let leader = start(
             &dir.path().join("one"),
             1,
@@ -104,5 +107,6 @@ async fn masters_killed_at_each_step_of_a_snapshot_lose_nothing() {
         assert_eq!(leader.state().tasks(None, None, 999).unwrap().len(), 110);
         catch_up(dir.path(), &leader, &network, &tasks).await;
     }
-    panic!("the snapshot's steps come to no end");
+
+    panic!("the snapshot did not finish within 50 steps");
 }

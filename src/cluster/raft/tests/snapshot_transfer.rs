@@ -103,6 +103,7 @@ impl Link for ResumableLink {
                 .get(&to.peer)
                 .cloned()
                 .ok_or("no listener")?;
+
             let (near, a) = io::duplex(64 * 1024);
             let (b, far) = io::duplex(64 * 1024);
             let pumped = network.clone();
@@ -129,6 +130,7 @@ impl Link for ResumableLink {
                     _ = io::copy(&mut replies, &mut back) => {}
                 }
             });
+
             let stream: BoxDuplex = Box::new(far.compat());
             listener
                 .send(InboundStream { peer: me, stream })
@@ -165,6 +167,7 @@ async fn a_broken_transfer_resumes_although_there_are_newer_snapshots() {
         .unwrap()
         .len();
     assert!(bytes > 2 << 20, "{bytes}");
+
     network.limit.store(bytes * 3 / 4, Ordering::SeqCst);
     let joined = network.start(two.path(), 2, policy, &tasks).await;
     leader.add_learner(node(2), info(2)).await.unwrap();
@@ -174,6 +177,7 @@ async fn a_broken_transfer_resumes_although_there_are_newer_snapshots() {
     })
     .await;
     assert_eq!(found, Ok(true), "the link does not break");
+
     // Meanwhile the leader builds two more snapshots.
     let before = leader.status();
     for _ in 0..2 {
@@ -187,6 +191,7 @@ async fn a_broken_transfer_resumes_although_there_are_newer_snapshots() {
         }
         until(&leader, |s| s.snapshot > snapshot).await;
     }
+
     network.limit.store(u64::MAX, Ordering::SeqCst);
     network.broken.send_replace(false);
     let applied = leader.status().applied;
@@ -200,6 +205,7 @@ async fn a_broken_transfer_resumes_although_there_are_newer_snapshots() {
         passed < bytes * 5 / 4,
         "{passed} bytes passed of a snapshot of {bytes}"
     );
+
     // The log that was kept for the follower is purged after the transfer.
     until(&leader, |s| s.purged > before.snapshot).await;
     assert!(tasks.shutdown(PATIENCE).await);
@@ -224,6 +230,7 @@ fn the_messages_have_the_bytes_of_version_1_1() {
         SnapshotReply::Installed(vote),
         SnapshotReply::Refused("no".into()),
     ];
+
     let found = [
         vec![cbor::to_vec(&offer)],
         replies.iter().map(cbor::to_vec).collect(),
@@ -236,6 +243,7 @@ fn the_messages_have_the_bytes_of_version_1_1() {
         "a169496e7374616c6c6564a2696c65616465725f6964a2647465726d07676e6f64655f69641b000100000000000569636f6d6d6974746564f5",
         "a16752656675736564626e6f",
     ];
+
     assert_eq!(
         found
             .iter()

@@ -39,6 +39,7 @@ pub(super) async fn fill(raft: &Raft, count: u64) {
     raft.propose(vec![Request::once(Command::Found { cluster, founder })])
         .await
         .unwrap();
+
     let submit = |n: u64| {
         let spec = TaskSpec {
             cluster,
@@ -55,6 +56,7 @@ pub(super) async fn fill(raft: &Raft, count: u64) {
             spec,
         })
     };
+
     for _ in 0..count {
         let replies = raft.propose((0..10).map(submit).collect()).await.unwrap();
         assert!(
@@ -103,6 +105,7 @@ async fn a_damaged_snapshot_is_rebuilt_before_it_is_sent() {
     let network = TestNetwork::default();
     let tasks = Tasks::new();
     let leader = leader(one.path(), &network, &tasks).await;
+
     damage(one.path());
     let joined = start(two.path(), 2, &network, BY_HAND, Timing::LAN, &tasks)
         .await
@@ -118,6 +121,7 @@ async fn a_damaged_snapshot_is_rebuilt_before_it_is_sent() {
         leader.state().state_hash().unwrap(),
         joined.state().state_hash().unwrap()
     );
+
     // The same for a missing file.
     std::fs::remove_file(current(one.path())).unwrap();
     let three = tempfile::tempdir().unwrap();
@@ -154,6 +158,7 @@ async fn a_damaged_snapshot_is_refused_and_a_valid_one_installed() {
         .unwrap()
         .meta;
     let sound = std::fs::read(current(one.path())).unwrap();
+
     let send = async |bytes: &[u8]| {
         let stream = network
             .link(peer(1))
@@ -189,6 +194,7 @@ async fn a_damaged_snapshot_is_refused_and_a_valid_one_installed() {
         .unwrap()
         .unwrap()
     };
+
     for at in [12, sound.len() / 2, sound.len() - 3] {
         let mut damaged = sound.clone();
         damaged[at] ^= 1;
@@ -199,6 +205,7 @@ async fn a_damaged_snapshot_is_refused_and_a_valid_one_installed() {
             (None, 0)
         );
     }
+
     // Of a transfer that an earlier leader has begun.
     std::fs::write(two.path().join("raft/snapshots/part-earlier"), b"half").unwrap();
     let answer = send(&sound).await;
@@ -207,6 +214,7 @@ async fn a_damaged_snapshot_is_refused_and_a_valid_one_installed() {
         leader.state().state_hash().unwrap(),
         receiver.state().state_hash().unwrap()
     );
+
     // No other file remains.
     let files = std::fs::read_dir(two.path().join("raft/snapshots"))
         .unwrap()
@@ -235,6 +243,7 @@ async fn a_slow_master_does_not_keep_the_log_beyond_its_limit() {
         .unwrap();
     leader.initialize(info(1)).await.unwrap();
     until(&leader, |s| s.is_leader).await;
+
     network.slow_down(peer(2));
     let slow = start(two.path(), 2, &network, policy, Timing::LAN, &tasks)
         .await
@@ -242,10 +251,12 @@ async fn a_slow_master_does_not_keep_the_log_beyond_its_limit() {
     leader.add_learner(node(2), info(2)).await.unwrap();
     let applied = leader.status().applied;
     until(&slow, |s| s.applied >= applied).await;
+
     // These take it minutes.
     fill(&leader, 80).await;
     until(&leader, |s| s.snapshot > 70).await;
     assert!(leader.status().purged < 40, "the log is kept for it");
+
     // The limit of a full disk, which is far lower than the usual one.
     std::fs::rename(
         one.path().join("raft/snapshots"),
@@ -316,6 +327,7 @@ async fn a_snapshot_that_cannot_be_written_is_retried() {
         authorise,
     };
     let raft = start_on(disk, options, &tasks).await.unwrap();
+
     // Without the folder no snapshot can be written.
     let folder = dir.path().join("raft/snapshots");
     let aside = dir.path().join("raft/aside");
@@ -325,6 +337,7 @@ async fn a_snapshot_that_cannot_be_written_is_retried() {
     fill(&raft, 25).await;
     until(&raft, |s| s.applied >= 25).await;
     assert_eq!((raft.status().stopped, raft.status().snapshot), (None, 0));
+
     // The state is still synced, which limits the entries to apply after a crash.
     while raft.postponed_snapshot().is_none() {
         noops(&raft, 1).await;
@@ -335,6 +348,7 @@ async fn a_snapshot_that_cannot_be_written_is_retried() {
         .await
         .expect("no sync")
         .unwrap();
+
     std::fs::rename(&aside, &folder).unwrap();
     until(&raft, |s| s.snapshot >= 25 && s.purged > 0).await;
     assert!(current(dir.path()).exists());
@@ -350,6 +364,7 @@ async fn a_master_starts_despite_a_damaged_snapshot_that_it_does_not_need() {
     let applied = raft.status().applied;
     assert!(tasks.shutdown(PATIENCE).await);
     drop(raft);
+
     let sound = std::fs::read(current(dir.path())).unwrap();
     // Truncated, without a version, and with damaged metadata.
     for bytes in [
@@ -383,10 +398,12 @@ async fn a_large_state_gets_snapshots_at_longer_intervals() {
     )
     .await;
     let raft = masters.raft(1);
+
     // Over 16 MiB.
     fill(raft, 235).await;
     raft.snapshot_now().await.unwrap();
     let first = raft.status().snapshot;
+
     while raft.status().applied < first + 3 * EVERY {
         masters.write_at(1, "key", "value").await.unwrap();
         let snapshot = raft.status().snapshot;

@@ -33,10 +33,12 @@ async fn a_leader_that_one_follower_cannot_reach_stays() {
     let leader = masters.leader(&[1, 2, 3]).await;
     let term = masters.raft(leader).status().term;
     let lonely = leader % 3 + 1;
+
     masters.network.partition(&[peer(leader)], &[peer(lonely)]);
     // One attempt to reach it, then one with each pre-vote.
     masters.network.refused(peer(lonely), 6).await;
     masters.write("meanwhile", "1").await;
+
     masters.network.heal();
     masters.agree().await;
     let status = masters.raft(leader).status();
@@ -49,6 +51,7 @@ async fn the_leadership_is_not_transferred_to_a_master_that_has_just_died() {
     let mut masters = Masters::timed(3, SnapshotPolicy::default(), PATIENT).await;
     masters.agree().await;
     masters.stop(2).await;
+
     let writing = async {
         for _ in 0..20 {
             masters.write_at(1, "meanwhile", "1").await.unwrap();
@@ -59,6 +62,7 @@ async fn the_leadership_is_not_transferred_to_a_master_that_has_just_died() {
         ended = masters.raft(1).transfer_leader(node(2)) => panic!("{ended:?}"),
         () = writing => {}
     }
+
     let both = [node(2), node(3)];
     tokio::time::timeout(PATIENCE, masters.raft(1).transfer_to_any(&both))
         .await

@@ -66,6 +66,7 @@ impl TestNetwork {
         for a in from {
             inner.partitioned.extend(to.iter().map(|b| (*a, *b)));
         }
+
         let Inner {
             partitioned, open, ..
         } = &mut *inner;
@@ -137,6 +138,7 @@ impl Link for TestLink {
                     .cloned()
                     .ok_or("no listener")?
             };
+
             let (near, mut a) = io::duplex(64 * 1024);
             let (mut b, far) = io::duplex(64 * 1024);
             let slow = network.inner().slow.contains(&to.peer);
@@ -153,6 +155,7 @@ impl Link for TestLink {
                     () = token.cancelled() => {}
                 }
             });
+
             let stream: BoxDuplex = Box::new(far.compat());
             listener
                 .send(InboundStream { peer: me, stream })

@@ -94,6 +94,7 @@ impl Simulation {
                 if !masters.running().contains(&n) {
                     continue;
                 }
+
                 let known = self
                     .known
                     .lock()
@@ -117,6 +118,7 @@ impl Simulation {
                         })
                         .await;
                 }
+
                 if let Ok(Ok(revision)) =
                     timeout(CALL_TIMEOUT, masters.write_at(n, &key, &value)).await
                 {
@@ -132,6 +134,7 @@ impl Simulation {
                         })
                         .await;
                 }
+
                 drop(masters);
                 tokio::task::yield_now().await;
             }
@@ -154,6 +157,7 @@ impl Simulation {
             .into_iter()
             .filter(|n| !failing.contains(n))
             .collect();
+
         for n in failing {
             let others: Vec<PeerId> = MASTERS
                 .into_iter()
@@ -174,6 +178,7 @@ impl Simulation {
                 _ => network.partition(&[peer(n)], &others),
             }
         }
+
         let masters = self.masters.read().await;
         // These may fail while the others elect a leader.
         let one = *rest.choose(rng).unwrap();
@@ -218,6 +223,7 @@ async fn five_masters_keep_their_promises_under_random_faults() {
     let faults = number("SIMULATION_FAULTS").unwrap_or(8);
     println!("SIMULATION_SEED={seed} SIMULATION_FAULTS={faults}");
     let mut rng = StdRng::seed_from_u64(seed);
+
     let masters = Masters::new(
         5,
         SnapshotPolicy {
@@ -235,6 +241,7 @@ async fn five_masters_keep_their_promises_under_random_faults() {
         tasks,
     };
     let simulation = Arc::new(simulation);
+
     let (stop, stopped) = watch::channel(false);
     for n in MASTERS {
         simulation.watch(n).await;
@@ -243,12 +250,14 @@ async fn five_masters_keep_their_promises_under_random_faults() {
     for client in 0..CLIENTS {
         clients.spawn("client", simulation.clone().client(client, stopped.clone()));
     }
+
     let mut invariants: [Box<dyn Invariant + Send>; 4] = [
         Box::<one_history::OneHistory>::default(),
         Box::<equal_logs::EqualLogs>::default(),
         Box::<nothing_lost::NothingLost>::default(),
         Box::<current_reads::CurrentReads>::default(),
     ];
+
     for _ in 0..faults {
         simulation.fail(&mut rng).await;
         // Those from before the fault do not show that the others continue.
@@ -270,8 +279,10 @@ async fn five_masters_keep_their_promises_under_random_faults() {
         }
         simulation.heal().await;
     }
+
     stop.send_replace(true);
     assert!(clients.shutdown(PATIENCE).await);
+
     let masters = simulation.masters.read().await;
     masters.agree().await;
     while let Ok(next) = seen.try_recv() {
@@ -283,6 +294,7 @@ async fn five_masters_keep_their_promises_under_random_faults() {
     invariants
         .iter_mut()
         .for_each(|invariant| invariant.end(masters.raft(leader).state()));
+
     drop(masters);
     assert!(simulation.tasks.shutdown(PATIENCE).await);
     Arc::into_inner(simulation)

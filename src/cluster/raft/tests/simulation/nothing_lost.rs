@@ -44,6 +44,7 @@ impl Invariant for NothingLost {
                 "{key} has changed its value"
             );
         }
+
         println!(
             "{} acknowledged writes of {} keys are there",
             self.count,
