@@ -116,10 +116,11 @@ impl PushOptions {
         self
     }
 
-    /// Sets a folder that is used only to cache the CIDs of pushed files. The default is the
-    /// command's: `ipfs_kit/files` in `$XDG_CACHE_HOME` or `~/.cache`.
+    /// Sets the folder in whose subfolder `ipfs_kit/files` the CIDs of pushed files are cached. The
+    /// default is `$XDG_CACHE_HOME` or `~/.cache`, as for the command.
     pub fn cache_folder(mut self, folder: impl Into<PathBuf>) -> Self {
-        self.cache_folder = Some(folder.into());
+        // The cache deletes old files, so it must not share a folder with the caller's.
+        self.cache_folder = Some(folder.into().join("ipfs_kit/files"));
         self
     }
 

@@ -1,4 +1,4 @@
-//! Assembles a node: starts all services in the order of the layers, and stops them together.
+//! The embedded [`Node`]: starts all services in the order of the layers, and stops them together.
 //!
 //! Used by the HTTP API, the command line and programs that embed a node. Invariants: a [`Node`] is
 //! complete once built (an offline one returns an error for the network), and [`Node::stop`] ends
@@ -88,8 +88,10 @@ pub struct Online {
     /// The network.
     pub net: Net,
     /// Provider search and announcements.
+    #[doc(hidden)]
     pub routing: Routing,
     /// Bitswap.
+    #[doc(hidden)]
     pub exchange: Exchange,
     /// The cluster.
     pub cluster: Cluster,

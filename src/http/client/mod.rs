@@ -211,12 +211,14 @@ impl Client {
     }
 
     /// The same client, whose requests have this name: [`Client::waits`] lists only theirs.
+    #[doc(hidden)]
     pub fn for_request(mut self, name: &str) -> Self {
         self.common_query.push((REQUEST, name.to_owned()));
         self
     }
 
     /// The blocks that the node waits for from the network.
+    #[doc(hidden)]
     pub async fn waits(&self) -> Result<WaitsReply, ClientError> {
         self.clone()
             .with_timeout(Some(PROBE_TIMEOUT))
