@@ -1,26 +1,31 @@
-//! Sans-IO: problems of the cluster that its operator has to look at, and since when there are any.
+//! Sans-IO: alerts, the problems of a cluster that need its operator.
+//!
+//! Each message states the problem, then the remedy. [`Alerts`] tracks when each alert opened.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterId,
+    ClusterId, MemberState,
     resources::{MemberResources, Resources},
-    view::MemberStatus,
+    view::{MemberStatus, ShownState},
 };
-use crate::base::{PeerId, Role};
+use crate::base::{
+    PeerId, Role,
+    units::{format_size, plural},
+};
 
 /// A problem, with its remedy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Alert {
     /// The kind of problem, such as `member-lost`.
     pub name: String,
-    /// The member that has it.
+    /// The affected member; `None` for a problem of the whole cluster.
     pub peer: Option<PeerId>,
     /// The problem and its remedy, as a sentence.
     pub message: String,
-    /// Since when the leader knows it, in milliseconds since 1970.
+    /// When the leader first saw the problem, in milliseconds since 1970.
     pub since_ms: u64,
 }
 
@@ -47,12 +52,13 @@ pub(in crate::cluster) const ALL: [&str; 18] = [
     "members-stranded",
     "privacy-gap",
 ];
-/// Those that [`problems`] does not find.
+/// The names of the alerts that only the leader can detect; [`problems`] finds the others.
 pub const OF_THE_LEADER: &[&str] = ALL.split_at(4).1;
-/// A disk is nearly full with less than this share free, and less than these bytes.
+/// A disk is nearly full when its free space is below both this percentage and [`LOW_BYTES`].
 const LOW_PERCENT: u64 = 5;
 const LOW_BYTES: u64 = 10 << 30;
-/// Longer than a member takes to dial a master that has started again, and to report that.
+/// How long a master must stay unreached before an alert opens. A member needs less time to dial a
+/// restarted master and to report the connection.
 const UNREACHED_MS: u64 = 45_000;
 
 fn alert(name: &'static str, peer: Option<PeerId>, message: String) -> Alert {
@@ -66,149 +72,163 @@ fn alert(name: &'static str, peer: Option<PeerId>, message: String) -> Alert {
 
 /// The problems that the cluster's status shows.
 pub fn problems(has_leader: bool, members: &[MemberStatus]) -> Vec<Alert> {
-    let mut out = Vec::new();
+    let mut alerts = Vec::new();
     if !has_leader {
-        let message = "there is no leader: start the masters that are down, a majority of them has to run; masters \
-                       over 150 ms apart need '--timing wan', see 'ipfs-kit cluster recover --help'";
-        out.push(alert("no-leader", None, message.into()));
+        let message = "there is no leader: start the masters that are down, because a majority \
+         must be running. Masters that are more than 150 ms apart need `--timing wan`; see \
+         `ipfs-kit cluster recover --help`";
+        alerts.push(alert("no-leader", None, message.into()));
     }
-    for MemberStatus {
-        peer, role, state, ..
-    } in members
-    {
-        let (name, remedy) = match (state.as_str(), role) {
-            ("lost", Role::Master) => (
-                "member-lost",
-                "start it again, or remove it ('ipfs-kit cluster remove') and let another master join",
-            ),
-            ("lost", _) => (
-                "member-lost",
-                "start it again, or remove it ('ipfs-kit cluster remove'); keep its repo while it may have the only copy of a pin",
-            ),
-            ("suspect", _) => (
-                "member-silent",
-                "it has been silent for some seconds; check its machine and network",
-            ),
-            _ => continue,
-        };
-        out.push(alert(
-            name,
-            Some(*peer),
-            format!("the {role} {peer} is {state}: {remedy}"),
-        ));
+
+    alerts.extend(members.iter().filter_map(unresponsive));
+
+    let masters = members.iter().filter(|member| member.role == Role::Master);
+    if masters.count() == 2 {
+        let message = "there are two masters and only one of them votes, so the cluster accepts \
+     no changes while that one is down: add a third master";
+        alerts.push(alert("two-masters", None, message.into()));
     }
-    if members
-        .iter()
-        .filter(|member| member.role == Role::Master)
-        .count()
-        == 2
-    {
-        let message = "there are two masters, and without the voting one nothing can change: let a third join";
-        out.push(alert("two-masters", None, message.into()));
-    }
-    out
+    alerts
 }
 
-/// The problem of a member whose sessions keep replacing each other.
+/// The alert for a member that is lost or suspect; `None` for any other.
+fn unresponsive(member: &MemberStatus) -> Option<Alert> {
+    let MemberStatus { peer, role, .. } = *member;
+    let state = member.shown_state()?;
+
+    let (name, remedy) = match state {
+        ShownState::Logged(MemberState::Lost) if role == Role::Master => (
+            "member-lost",
+            "restart it, or remove it with `ipfs-kit cluster remove` and add another master",
+        ),
+        ShownState::Logged(MemberState::Lost) => (
+            "member-lost",
+            "restart it, or remove it with `ipfs-kit cluster remove`; keep its repo as long as \
+ it may hold the only copy of a pin",
+        ),
+        ShownState::Suspect => (
+            "member-silent",
+            "it has not responded for several seconds; check its machine and network",
+        ),
+        ShownState::Logged(_) => return None,
+    };
+
+    let message = format!("the {role} {peer} is {state}: {remedy}");
+    Some(alert(name, Some(peer), message))
+}
+
+/// The alert for a member whose sessions keep replacing each other.
 pub(in crate::cluster) fn duplicated(peer: PeerId) -> Alert {
     let message = format!(
-        "two daemons seem to run as {peer}, as after a machine was cloned with its repo: stop one, and let it join with a new repo"
+        "two daemons appear to be running as {peer}, for example because a machine was cloned \
+         with its repo: stop one of them, and join it again with a new repo"
     );
     alert("member-duplicated", Some(peer), message)
 }
 
-/// The problems of a cluster without a leader, in which empty repos wait to join in the places of
-/// the `wiped` masters.
+/// The alerts of a cluster without a leader, whose `wiped` masters have restarted with empty repos
+/// and wait to join. `wiped` maps their former peer ids to their names.
 pub(in crate::cluster) fn problems_with_wiped(
     members: &[MemberStatus],
     wiped: &BTreeMap<PeerId, String>,
 ) -> Vec<Alert> {
     let is_wiped = |member: &&MemberStatus| {
-        wiped.contains_key(&member.peer) && matches!(member.state.as_str(), "suspect" | "lost")
+        wiped.contains_key(&member.peer)
+            && member
+                .shown_state()
+                .is_some_and(ShownState::is_unresponsive)
     };
-    let (gone, others): (Vec<&MemberStatus>, Vec<_>) = members.iter().partition(is_wiped);
-    if gone.is_empty() {
+    let (emptied, others): (Vec<&MemberStatus>, Vec<_>) = members.iter().partition(is_wiped);
+    if emptied.is_empty() {
         return problems(false, members);
     }
 
     let votes = |members: &[&MemberStatus]| members.iter().filter(|member| member.voter).count();
-    let remedy = if votes(&others) > votes(&gone) {
-        "start the other masters that are down, and they join by themselves"
+    let remedy = if votes(&others) > votes(&emptied) {
+        "start the other masters that are down; the empty ones then join automatically"
     } else {
-        "the others are no majority. Bring the old repos back, or stop a master that has its repo, run \
-         'ipfs-kit cluster recover --confirm' there and start it again"
+        "the remaining masters are not a majority. Restore the old repos, or stop a master that \
+         still has its repo, run `ipfs-kit cluster recover --confirm` there and restart it"
     };
-    let mut names: Vec<&str> = gone
+    let mut names: Vec<&str> = emptied
         .iter()
         .map(|member| wiped[&member.peer].as_str())
         .collect();
     names.sort_unstable();
     let message = format!(
-        "there is no leader, and masters are back with empty repos ({}): {remedy}",
+        "there is no leader, and masters have restarted with empty repos ({}): {remedy}",
         names.join(", ")
     );
 
-    let mut out = problems(true, members);
-    out.retain(|problem| gone.iter().all(|member| problem.peer != Some(member.peer)));
-    out.insert(0, alert("no-leader", None, message));
-    out
+    let mut alerts = problems(true, members);
+    alerts.retain(|problem| {
+        emptied
+            .iter()
+            .all(|member| problem.peer != Some(member.peer))
+    });
+    alerts.insert(0, alert("no-leader", None, message));
+    alerts
 }
 
-/// The problem of members that neither their names nor the paths of their repos tell apart, if
-/// there are several.
+/// The alert for `peers` that share a name and a repo path; `None` for fewer than two.
 pub(in crate::cluster) fn duplicate_name(name: &str, peers: &[PeerId]) -> Option<Alert> {
     let [first, second, ..] = peers else {
         return None;
     };
+
     let message = format!(
-        "{} members are called {name}, among them {first} and {second}: give each its own node.name, and remove those \
-         that are gone ('ipfs-kit cluster remove')",
+        "{} members are called {name}, including {first} and {second}: give each a unique \
+         `node.name`, and remove those that no longer exist with `ipfs-kit cluster remove`",
         peers.len()
     );
     Some(alert("name-duplicated", Some(*first), message))
 }
 
-/// The problem of so many members of another cluster that look for their masters in this one.
+/// The alert for `count` members of another cluster that look for their masters in this one.
 pub(in crate::cluster) fn stranded(count: usize, example: PeerId, cluster: ClusterId) -> Alert {
     let message = format!(
-        "members of the earlier cluster {cluster} look for their masters here ({count}, such as {example}), and this \
-         cluster lacks their pins: restore its backup ('ipfs-kit cluster restore'), or on each run \
-         'ipfs-kit cluster leave --force', restart it and pass its pins to 'ipfs-kit cluster pin import'"
+        "members of the earlier cluster {cluster} are trying to reach their masters here \
+         ({count}, such as {example}), and this cluster does not have their pins: restore that \
+         cluster's backup with `ipfs-kit cluster restore`, or run \
+         `ipfs-kit cluster leave --force` on each member, restart it, and pass its pins to \
+         `ipfs-kit cluster pin import`"
     );
     alert("members-stranded", None, message)
 }
 
-/// The problem of a worker whose build cannot copy pins.
+/// The alert for a worker whose build cannot copy pins.
 pub(in crate::cluster) fn outdated(peer: PeerId) -> Alert {
     let message = format!(
-        "the worker {peer} runs an earlier ipfs-kit, which keeps no copies of pins: upgrade it"
+        "the worker {peer} runs an earlier ipfs-kit that cannot hold copies of pins: upgrade it"
     );
     alert("member-outdated", Some(peer), message)
 }
 
-/// The problem of a cluster that has its maximum of task records, many of them of `author`.
+/// The alert for a cluster at its limit of task records, many of which belong to `author`.
 pub(in crate::cluster) fn tasks_full(author: Option<PeerId>) -> Alert {
     let refused = author
-        .map(|peer| format!(", and refuses tasks of {peer}, which has many of them"))
+        .map(|peer| format!(" and refuses tasks from {peer}, which owns many of them"))
         .unwrap_or_default();
     let message = format!(
-        "the cluster has its maximum of task records{refused}: each goes an hour after its task's deadline; submit large \
-         numbers of tasks as jobs or with wait_ms, whose records go sooner"
+        "the cluster has reached its limit of task records{refused}: a record is deleted an hour \
+         after its task's deadline; submit large numbers of tasks as jobs or with `wait_ms`, so \
+         that their records are deleted sooner"
     );
     alert("tasks-full", None, message)
 }
 
-/// The problem of a member that has suspended kinds of tasks.
+/// The alert for a member that has suspended kinds of tasks.
 pub(in crate::cluster) fn suspended(peer: PeerId, kinds: &[&str]) -> Alert {
     let message = format!(
-        "{peer} has suspended its tasks of kind {}, because its last attempts failed: see 'ipfs-kit doctor' and the log there",
+        "{peer} has suspended its tasks of kind {} after repeated failures: run \
+         `ipfs-kit doctor` on that member and check its log",
         kinds.join(", ")
     );
     alert("kind-suspended", Some(peer), message)
 }
 
-/// Since when members have no connection to masters that the leader hears from, by master and
-/// member.
+/// Tracks the members that cannot connect to a running master. Maps each pair of master and member
+/// to the time at which it was first reported.
 #[derive(Debug, Default)]
 pub(in crate::cluster) struct UnreachedMasters(BTreeMap<(PeerId, PeerId), u64>);
 
@@ -224,15 +244,18 @@ impl UnreachedMasters {
             .into_iter()
             .map(|pair| (pair, self.0.get(&pair).copied().unwrap_or(now_ms)))
             .collect();
+
         let lasting = self
             .0
             .iter()
             .filter(|(_, since_ms)| now_ms.saturating_sub(**since_ms) >= UNREACHED_MS);
         let by_master: BTreeMap<PeerId, PeerId> = lasting.map(|(pair, _)| *pair).collect();
+
         let problem = |(master, member)| {
             let message = format!(
-                "the master {master} runs, but {member} cannot connect to it, which matters when the leader changes: open \
-                 that master's swarm port to all members, and name a forwarded port in its setting swarm.announce"
+                "the master {master} is running, but {member} cannot connect to it and may be \
+                 cut off when the leader changes: open the master's swarm port to all members; \
+                 if the port is forwarded, add the public address to `swarm.announce`"
             );
             alert("master-unreachable", Some(master), message)
         };
@@ -240,103 +263,120 @@ impl UnreachedMasters {
     }
 }
 
-/// The problem of a member that cannot copy pins.
+/// The alert for a member that cannot copy `count` pins; `reason` is the error of one of them.
 pub fn failed_copies(peer: PeerId, count: usize, reason: &str) -> Alert {
     let message = format!(
-        "{peer} cannot copy {count} pins, one of them because: {reason}; 'ipfs-kit cluster pin ls --state failed' lists them, and \
-         'cluster pin recover' tries again at once"
+        "{peer} cannot copy {} (for example: {reason}); list them with \
+         `ipfs-kit cluster pin ls --state failed`, and retry with `ipfs-kit cluster pin recover`",
+        plural(count, "pin")
     );
     alert("copies-failed", Some(peer), message)
 }
 
 /// Says how many pins are below their target, if any, and how many of them have no copy.
 pub(in crate::cluster) fn lacking_copies(pins: u64, unavailable: u64) -> Option<String> {
-    let without = if unavailable > 0 {
-        format!(" ({unavailable} without any)")
-    } else {
-        String::new()
-    };
-    let are = if pins == 1 { "pin is" } else { "pins are" };
-    (pins > 0).then(|| format!("{pins} {are} below the target of copies{without}"))
+    if pins == 0 {
+        return None;
+    }
+
+    let subject = if pins == 1 { "pin is" } else { "pins are" };
+    let mut text = format!("{pins} {subject} under-replicated");
+    if unavailable > 0 {
+        text.push_str(&format!(" ({unavailable} without any copy)"));
+    }
+    Some(text)
 }
 
-/// The problem of pins below their target, in a cluster that may have too few members for it.
+/// The alert for pins with fewer copies than their target. `few_members` says that the cluster has
+/// too few holders to reach it.
 pub(in crate::cluster) fn under_replicated(
     pins: u64,
     unavailable: u64,
     few_members: bool,
 ) -> Option<Alert> {
-    let remedy = match few_members {
-        true => "too few members can hold copies, so let another join or lower pins.target_copies",
-        false => "'cluster pin status CID' says why",
-    };
     let counts = lacking_copies(pins, unavailable)?;
+    let remedy = if few_members {
+        "too few members can hold copies, so add a worker or lower `pins.target_copies`"
+    } else {
+        "`ipfs-kit cluster pin status CID` shows the cause"
+    };
+
     let message =
-        format!("{counts}: see 'ipfs-kit cluster pin ls --state under-replicated'; {remedy}");
+        format!("{counts}: see `ipfs-kit cluster pin ls --state under-replicated`; {remedy}");
     Some(alert("pins-under-replicated", None, message))
 }
 
 /// Whether an alert of the leader adds to the [`problems`] that make the cluster unhealthy. A full
 /// worker does not: others make its copies, or another alert opens.
 pub(crate) fn affects_health(alert: &Alert, members: &[MemberStatus]) -> bool {
-    let of_worker = || {
+    let is_about_worker = || {
         members
             .iter()
             .any(|member| Some(member.peer) == alert.peer && member.role == Role::Worker)
     };
-    OF_THE_LEADER.contains(&alert.name.as_str()) && !(alert.name == "disk-low" && of_worker())
+    OF_THE_LEADER.contains(&alert.name.as_str()) && !(alert.name == "disk-low" && is_about_worker())
 }
 
-/// The problem of a drained member while it holds groups of pins.
+/// The alert for a draining member that still holds placement groups.
 pub fn draining(peer: PeerId, groups: usize) -> Option<Alert> {
-    let message = || {
-        format!(
-            "the drained {peer} still holds {groups} groups of pins: keep it running until others have them"
-        )
-    };
-    (groups > 0).then(|| alert("draining", Some(peer), message()))
+    if groups == 0 {
+        return None;
+    }
+
+    let message = format!(
+        "{peer} is draining and still holds {} of pins: keep it running until other members \
+     have copied them",
+        plural(groups, "group")
+    );
+    Some(alert("draining", Some(peer), message))
 }
 
-/// The problem of a cluster with fewer members that can hold copies than a pin needs.
+/// The alert for a cluster with fewer possible holders than the `min` copies that a pin needs.
 pub fn few_holders(holders: usize, min: usize) -> Option<Alert> {
-    let message = || {
-        format!(
-            "pins need {min} copies, but {holders} members can hold them: let a worker join, or undrain one"
-        )
-    };
-    (holders < min).then(|| alert("few-holders", None, message()))
+    if holders >= min {
+        return None;
+    }
+
+    let copies = if min == 1 { "copy" } else { "copies" };
+    let message = format!(
+        "pins need {min} {copies}, but {} can hold them: add a worker, or run \
+     `ipfs-kit cluster undrain` for a drained member",
+        plural(holders, "member")
+    );
+    Some(alert("few-holders", None, message))
 }
 
-/// The problem of a member whose disk is nearly full, if it is.
+/// The alert for a member whose disk is nearly full; `None` if it has enough space.
 pub fn low_disk(member: &MemberResources) -> Option<Alert> {
-    let MemberResources {
-        peer,
-        resources:
-            Resources {
-                disk_free,
-                disk_total,
-                ..
-            },
-        disk_trend,
+    let Resources {
+        disk_free,
+        disk_total,
         ..
-    } = *member;
-    let low = disk_total > 0 && disk_free < LOW_BYTES && disk_free < disk_total / 100 * LOW_PERCENT;
-    let soon = disk_trend
-        .filter(|trend| *trend < 0)
-        .map(|trend| disk_free / trend.unsigned_abs());
-    let soon = soon
-        .map(|hours| format!(", and is full in about {hours} hours if this continues"))
-        .unwrap_or_default();
-    let message = || {
-        format!(
-            "the disk of {peer} has {} MiB left{soon}: free some space there, raise its storage.max, or let another worker join and drain this one",
-            disk_free >> 20
-        )
+    } = member.resources;
+    let is_low =
+        disk_total > 0 && disk_free < LOW_BYTES && disk_free < disk_total / 100 * LOW_PERCENT;
+    if !is_low {
+        return None;
+    }
+
+    let forecast = match member.disk_trend {
+        Some(bytes_per_hour) if bytes_per_hour < 0 => {
+            let hours = plural(disk_free / bytes_per_hour.unsigned_abs(), "hour");
+            format!(" and will be full in about {hours} at the current rate")
+        }
+        _ => String::new(),
     };
-    low.then(|| alert("disk-low", Some(peer), message()))
+
+    let message = format!(
+        "the disk of {} has {} left{forecast}: free up space, raise the member's `storage.max`, \
+     or add a worker and drain this member",
+        member.peer,
+        format_size(disk_free)
+    );
+    Some(alert("disk-low", Some(member.peer), message))
 }
 
-/// Open alerts.
+/// The open alerts, by name and member.
 #[derive(Clone, Debug, Default)]
 pub struct Alerts {
     open: BTreeMap<(String, Option<PeerId>), Alert>,
@@ -347,30 +387,30 @@ impl Alerts {
     pub fn update(&mut self, problems: Vec<Alert>, now_ms: u64) -> (Vec<Alert>, Vec<Alert>) {
         let mut opened = Vec::new();
         let mut before = std::mem::take(&mut self.open);
+
         for mut problem in problems {
             let key = (problem.name.clone(), problem.peer);
             match before.remove(&key) {
                 Some(known) => problem.since_ms = known.since_ms,
                 None => {
-                    // One that comes from the leader has its time.
-                    problem.since_ms = if problem.since_ms == 0 {
-                        now_ms
-                    } else {
-                        problem.since_ms
-                    };
+                    // An alert that was received from the leader already has its time.
+                    if problem.since_ms == 0 {
+                        problem.since_ms = now_ms;
+                    }
                     opened.push(problem.clone());
                 }
             }
             self.open.insert(key, problem);
         }
+
         (opened, before.into_values().collect())
     }
 
     /// The open alerts, the oldest first.
     pub fn open(&self) -> Vec<Alert> {
-        let mut out: Vec<Alert> = self.open.values().cloned().collect();
-        out.sort_by_key(|alert| alert.since_ms);
-        out
+        let mut alerts: Vec<Alert> = self.open.values().cloned().collect();
+        alerts.sort_by_key(|alert| alert.since_ms);
+        alerts
     }
 }
 
@@ -395,16 +435,18 @@ mod tests {
                 disk_trend,
             }
         };
+
         assert!(
             [(20, 1_000), (5, 20), (0, 0)]
                 .into_iter()
                 .all(|(free, total)| low_disk(&member(free, total, None)).is_none())
         );
+
         let alert = low_disk(&member(4, 100, Some(-(1 << 30)))).unwrap();
         assert!(
             alert
                 .message
-                .contains("4096 MiB left, and is full in about 4 hours"),
+                .contains("4.0 GiB left and will be full in about 4 hours"),
             "{}",
             alert.message
         );
@@ -416,6 +458,7 @@ mod tests {
         let mut unreached = UnreachedMasters::default();
         assert_eq!(unreached.update(vec![(master, first)], 0), []);
         assert_eq!(unreached.update(vec![(master, second)], UNREACHED_MS), []);
+
         let both = vec![(master, first), (master, second)];
         let [alert] = &unreached.update(both.clone(), 2 * UNREACHED_MS)[..] else {
             panic!("not one alert")
@@ -454,11 +497,13 @@ mod tests {
                 .map(|alert| alert.name.clone())
                 .collect::<Vec<_>>()
         };
+
         let (opened, closed) = alerts.update(problems(true, &members), 5);
         assert_eq!(
             (names(&opened), closed.len()),
             (vec!["member-lost".into(), "two-masters".into()], 0)
         );
+
         members[2].state = "suspect".into();
         let (opened, closed) = alerts.update(problems(true, &members), 9);
         assert_eq!(
@@ -473,6 +518,7 @@ mod tests {
                 .collect::<Vec<_>>(),
             [5, 9]
         );
+
         let (opened, closed) = alerts.update(problems(false, &members[..1]), 10);
         assert_eq!(
             (names(&opened), closed.len()),

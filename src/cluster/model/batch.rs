@@ -15,15 +15,16 @@ use super::{
 };
 use crate::base::{Keypair, Role};
 
-/// The most items of a batch.
+/// The maximum number of items in a batch.
 pub const MAX_ITEMS: usize = 64;
 /// The size at which a batch is closed, so that it fits a pipelined call and a gossip message.
 const MAX_BYTES: usize = 30 * 1024;
-/// An encoded item is smaller than this without its texts.
+/// An upper bound of an item's encoded size, not counting its strings.
 const ITEM_BYTES: usize = 400;
 
 const ROOT_TAG: &[u8] = b"ipfs-kit batch v1\0";
 const PROOF_TAG: &[u8] = b"ipfs-kit proof v1\0";
+/// The byte that prefixes the input of an inner node's hash.
 const NODE: u8 = 1;
 /// A step of a path is the side of the sibling, then its hash.
 const STEP_BYTES: usize = 33;
@@ -34,9 +35,9 @@ type Hash = [u8; 32];
 
 /// A spec or the body of a receipt.
 pub trait Item {
-    /// The hash of the bytes that a signature of its own would cover.
+    /// The item's Merkle leaf: the hash of the bytes that an individual signature would cover.
     fn leaf(&self) -> Hash;
-    /// An upper bound of its encoded size.
+    /// An upper bound of the item's encoded size.
     fn max_bytes(&self) -> usize;
 }
 
@@ -46,7 +47,7 @@ impl Item for TaskSpec {
     }
 
     fn max_bytes(&self) -> usize {
-        // A name and a value have a head of three bytes at most.
+        // Each name and each value has a CBOR header of at most three bytes.
         ITEM_BYTES + self.kind.len() + self.param_bytes() + 6 * self.params.len()
     }
 }
@@ -84,13 +85,13 @@ pub fn divide<T>(items: Vec<T>, max_bytes: impl Fn(&T) -> usize) -> Vec<Vec<T>> 
     groups
 }
 
-/// Fails unless a batch may have so many items.
+/// Checks that `count` is a valid number of items for a batch.
 pub fn check_count(count: usize) -> Result<(), SpecError> {
     if (1..=MAX_ITEMS).contains(&count) {
         return Ok(());
     }
     Err(SpecError::Malformed {
-        why: format!("a batch has 1 to {MAX_ITEMS} items, not {count}"),
+        why: format!("a batch must have 1 to {MAX_ITEMS} items, not {count}"),
     })
 }
 
@@ -153,10 +154,10 @@ impl Batch<TaskSpec> {
         }
         let tree = self.verify(cluster, now_ms)?;
 
-        let proven = |(at, spec): (usize, TaskSpec)| {
-            let signature = tree.proof(at, &self.signature);
+        let proven = |(index, spec): (usize, TaskSpec)| {
+            let signature = tree.proof(index, &self.signature);
             (
-                TaskId(tree.leaf(at)),
+                TaskId(tree.leaf(index)),
                 SignedSpec {
                     spec,
                     certificate: self.certificate.clone(),
@@ -178,15 +179,16 @@ impl Batch<ReceiptBody> {
         self.certificate.require(Role::Master)?;
         let tree = self.verify(cluster, now_ms)?;
 
-        let proven = |(at, body): (usize, ReceiptBody)| Receipt {
+        let proven = |(index, body): (usize, ReceiptBody)| Receipt {
             body,
             certificate: self.certificate.clone(),
-            signature: tree.proof(at, &self.signature),
+            signature: tree.proof(index, &self.signature),
         };
         Ok(self.items.into_iter().enumerate().map(proven).collect())
     }
 }
 
+/// The Merkle tree of a batch.
 struct Tree {
     /// The hashes below the root, the leaves first. A hash without a sibling moves up unchanged.
     levels: Vec<Vec<Hash>>,
@@ -200,7 +202,10 @@ impl Tree {
         let mut levels = Vec::new();
         let mut level: Vec<Hash> = items.iter().map(Item::leaf).collect();
         while level.len() > 1 {
-            let parent = |pair: &[Hash]| pair.get(1).map_or(pair[0], |right| node(&pair[0], right));
+            let parent = |pair: &[Hash]| match pair {
+                [left, right] => node(left, right),
+                _ => pair[0],
+            };
             let parents = level.chunks(2).map(parent).collect();
             levels.push(std::mem::replace(&mut level, parents));
         }
@@ -210,20 +215,23 @@ impl Tree {
         })
     }
 
-    fn leaf(&self, at: usize) -> Hash {
-        self.levels.first().map_or(self.root, |leaves| leaves[at])
+    fn leaf(&self, index: usize) -> Hash {
+        self.levels
+            .first()
+            .map_or(self.root, |leaves| leaves[index])
     }
 
-    /// The tag, the number of steps, the steps from the leaf `at` upwards, and the signature.
-    fn proof(&self, mut at: usize, signature: &[u8]) -> Vec<u8> {
+    /// Encodes the proof of leaf `index`: the tag, the number of steps, the steps up to the root,
+    /// and the batch's signature.
+    fn proof(&self, mut index: usize, signature: &[u8]) -> Vec<u8> {
         let mut path = Vec::with_capacity(self.levels.len() * STEP_BYTES);
         for level in &self.levels {
-            let sibling = at ^ 1;
+            let sibling = index ^ 1;
             if let Some(hash) = level.get(sibling) {
-                path.push(if sibling < at { LEFT } else { RIGHT });
+                path.push(if sibling < index { LEFT } else { RIGHT });
                 path.extend_from_slice(hash);
             }
-            at /= 2;
+            index /= 2;
         }
 
         let steps = (path.len() / STEP_BYTES) as u8;
@@ -231,6 +239,7 @@ impl Tree {
     }
 }
 
+/// The hash of an inner node.
 fn node(left: &[u8], right: &[u8]) -> Hash {
     Sha256::new()
         .chain_update([NODE])
@@ -258,7 +267,7 @@ pub(super) fn signed_or_proven(public_key: &[u8], message: &[u8], signature: &[u
         .is_some_and(|(root, signature)| signed_by(public_key, &root_message(&root), signature))
 }
 
-/// The root to which a proof leads from a leaf, and the signature behind the path.
+/// Follows a proof from `leaf`. Returns the resulting root, and the signature after the path.
 fn follow(leaf: Hash, proof: &[u8]) -> Option<(Hash, &[u8])> {
     let (steps, rest) = proof
         .split_first()

@@ -14,15 +14,17 @@ pub(crate) const MANIFEST: &str = "manifest.json";
 pub(crate) const FILES: &str = "program";
 /// Arguments and variables reach the supervisor as single strings, which Linux limits to 128 KiB.
 pub(crate) const MAX_MANIFEST_BYTES: usize = 64 * 1024;
-/// Each is one of a task's needs.
+/// The limit of environments in a bundle, since each takes up one of a task's needs.
 const MAX_ENVIRONMENTS: usize = 8;
 
 /// The feature of a worker that runs bundles.
 pub(crate) const RUNS_BUNDLES: &str = "ipfs-kit.bundle";
 /// The feature of a worker that has a Python.
 const ANY_PYTHON: &str = "ipfs-kit.python";
-/// The prefix of the features that say which. Of a task's needs with this prefix, one is enough.
+/// The prefix of the features that name a specific Python. A worker has to meet only one of a
+/// task's needs with this prefix.
 pub(super) const ONE_PYTHON: &str = "ipfs-kit.python-";
+/// The prefix of the names of a bundle's environments.
 const ENVIRONMENT: &str = "python-";
 
 /// How a bundle's program is started.
@@ -32,11 +34,11 @@ const ENVIRONMENT: &str = "python-";
 pub(crate) struct Manifest {
     /// The file to run, by its path among the program's files.
     pub entry: String,
-    /// Whether the worker's Python runs it, whatever its first line says.
+    /// Whether to run the file with the worker's Python, ignoring its `#!` line.
     pub python: bool,
-    /// Its arguments.
+    /// The program's arguments.
     pub args: Vec<String>,
-    /// Its environment variables.
+    /// The program's environment variables.
     pub env: BTreeMap<String, String>,
 }
 
@@ -44,7 +46,8 @@ impl Manifest {
     pub fn parse(json: &[u8]) -> Result<Self, String> {
         let manifest: Manifest =
             serde_json::from_slice(json).map_err(|error| format!("{MANIFEST}: {error}"))?;
-        manifest.check().map(|()| manifest)
+        manifest.check()?;
+        Ok(manifest)
     }
 
     pub fn to_json(&self) -> String {
@@ -54,10 +57,11 @@ impl Manifest {
     pub fn check(&self) -> Result<(), String> {
         if self.to_json().len() > MAX_MANIFEST_BYTES {
             return Err(
-                "a program's arguments and variables have at most 64 KiB; pass more by --with"
+                "the program's arguments and variables exceed 64 KiB; pass large data with `--with`"
                     .into(),
             );
         }
+
         if self.entry.contains(char::is_control)
             || self
                 .entry
@@ -69,6 +73,7 @@ impl Manifest {
                 self.entry
             ));
         }
+
         if self
             .args
             .iter()
@@ -87,13 +92,13 @@ impl Manifest {
                     .all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
             {
                 return Err(format!(
-                    "{name:?} is not a variable's name; use letters, digits and '_'"
+                    "invalid variable name {name:?}: expected letters, digits and `_`"
                 ));
             }
-            // The worker finds an attempt's processes by the first two.
+            // The worker identifies an attempt's processes by `HOME` and `TMPDIR`.
             if name == "HOME" || name == "TMPDIR" || name.starts_with("IPFS_KIT_") {
                 return Err(format!(
-                    "the variable {name} is set by the worker; choose another name"
+                    "the variable `{name}` is set by the worker; choose another name"
                 ));
             }
         }
@@ -112,13 +117,14 @@ impl Manifest {
                 || name.contains('=')
                 || need.parse::<Feature>().is_err()
             {
-                return Err(format!("{name:?} is not the name of an environment"));
+                return Err(format!("invalid environment name {name:?}"));
             }
             needs.push(need);
         }
+
         if needs.len() > MAX_ENVIRONMENTS {
             return Err(format!(
-                "a bundle has libraries for at most {MAX_ENVIRONMENTS} kinds of Python"
+                "a bundle can have libraries for at most {MAX_ENVIRONMENTS} kinds of Python"
             ));
         }
 
@@ -130,7 +136,7 @@ impl Manifest {
     }
 }
 
-/// A worker's CPython, as far as it decides which wheels fit.
+/// The properties of a worker's CPython that determine which wheels it can use.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "WorkerPython")]
 pub(crate) struct Python {
@@ -141,13 +147,13 @@ pub(crate) struct Python {
 }
 
 impl Python {
-    /// The name of its environment in a bundle. Patch releases share one.
+    /// The name of this Python's environment in a bundle. Patch releases share one.
     pub fn environment(&self) -> String {
         let [major, minor, _] = self.version;
         format!("{ENVIRONMENT}{major}.{minor}-{}", self.platform)
     }
 
-    /// The features of a worker that has it.
+    /// The features that a worker with this Python advertises.
     pub fn features(&self) -> [String; 2] {
         [ANY_PYTHON.into(), feature(&self.environment())]
     }
@@ -168,7 +174,7 @@ impl fmt::Display for Python {
     }
 }
 
-/// Whether a list of needs has one of a bundle.
+/// Whether a list of needs includes one that comes from a bundle.
 pub(crate) fn is_named_in(needs: &str) -> bool {
     needs.contains(ANY_PYTHON) || needs.contains(RUNS_BUNDLES)
 }

@@ -16,11 +16,11 @@ const TAG: &[u8] = b"ipfs-kit certificate v1\0";
 /// expire.
 pub const CERTIFICATE_MS: u64 = 30 * 24 * 3600 * 1000;
 
-/// Room for the most members that a cluster can have, and for leechers.
+/// The capacity of [`VERIFIED`]: enough for the largest cluster and its leechers.
 const MAX_VERIFIED: NonZeroUsize = NonZeroUsize::new(16_384).expect("it is not zero");
 
-/// Certificates with a valid signature, by their peers: every call, spec and receipt of a member
-/// shows the same one.
+/// A cache of certificates whose signature has been verified. A member presents the same
+/// certificate with every call, spec and receipt.
 static VERIFIED: LazyLock<Mutex<LruCache<PeerId, Certificate>>> =
     LazyLock::new(|| Mutex::new(LruCache::sparse(MAX_VERIFIED)));
 
@@ -109,6 +109,7 @@ impl ClusterKey {
             expires_ms,
             signature: Vec::new(),
         };
+
         let message = certificate.message();
         certificate.signature = self.0.sign(&message).expect("Ed25519 signing cannot fail");
         certificate
@@ -120,9 +121,9 @@ impl ClusterKey {
 pub struct Subject {
     /// The member's own public key; its hash is the peer id.
     pub peer_key: libp2p::identity::PublicKey,
-    /// Its node number; leechers have none.
+    /// The member's node number; leechers have none.
     pub node: Option<NodeId>,
-    /// Its role.
+    /// The member's role.
     pub role: Role,
     /// The cluster's epoch.
     pub epoch: u16,
@@ -145,9 +146,9 @@ pub struct Certificate {
     pub role: Role,
     /// The cluster's epoch at admission.
     pub epoch: u16,
-    /// When it was signed, in milliseconds since 1970.
+    /// When the certificate was signed, in milliseconds since 1970.
     pub issued_ms: u64,
-    /// When it expires, in milliseconds since 1970; `None` for masters.
+    /// When the certificate expires, in milliseconds since 1970; `None` for masters.
     pub expires_ms: Option<u64>,
     /// The cluster key's signature over all of the above.
     #[serde(with = "serde_bytes")]
@@ -163,12 +164,12 @@ impl Certificate {
         message(TAG, &unsigned)
     }
 
-    /// The cluster that it claims to be from; see [`Certificate::verify`].
+    /// The cluster that the certificate claims as its issuer; see [`Certificate::verify`].
     pub fn cluster(&self) -> ClusterId {
         ClusterId::of_key(&self.cluster_key)
     }
 
-    /// Checks that `cluster` issued it and that it is valid at `now_ms`.
+    /// Checks that `cluster` issued the certificate and that it is valid at `now_ms`.
     pub fn verify(&self, cluster: &ClusterId, now_ms: u64) -> Result<(), CertError> {
         let found = self.cluster();
         if found != *cluster {
@@ -177,30 +178,32 @@ impl Certificate {
                 found,
             });
         }
+
         let forged = |why| CertError::Forged {
             peer: self.peer,
             why,
         };
-        let verified = || VERIFIED.lock();
-        if verified().get(&self.peer) != Some(self) {
+        let is_cached = VERIFIED.lock().get(&self.peer) == Some(self);
+        if !is_cached {
             if !signed_by(&self.cluster_key, &self.message(), &self.signature) {
-                return Err(forged("the signature is not by the cluster's key"));
+                return Err(forged("it is not signed by the cluster's key"));
             }
             let key = libp2p::identity::PublicKey::try_decode_protobuf(&self.peer_key)
-                .map_err(|_| forged("it holds no public key"))?;
+                .map_err(|_| forged("its public key is invalid"))?;
             if key.to_peer_id() != self.peer {
-                return Err(forged("its public key is another peer's"));
+                return Err(forged("its public key belongs to another peer"));
             }
-            verified().put(self.peer, self.clone());
+            VERIFIED.lock().put(self.peer, self.clone());
         }
+
         match self.expires_ms {
             Some(expires_ms) if expires_ms <= now_ms => Err(CertError::Expired {
                 peer: self.peer,
                 expires_ms,
             }),
-            None if self.role != Role::Master => {
-                Err(forged("only masters' certificates have no end"))
-            }
+            None if self.role != Role::Master => Err(forged(
+                "it has no expiry, which is allowed only for masters",
+            )),
             _ => Ok(()),
         }
     }
@@ -222,7 +225,7 @@ impl Certificate {
         Ok(())
     }
 
-    /// Checks that it certifies `role`.
+    /// Checks that the certificate is for `role`.
     pub fn require(&self, role: Role) -> Result<(), CertError> {
         if self.role != role {
             return Err(CertError::WrongRole {
@@ -262,6 +265,7 @@ mod tests {
         certificate
             .verify_shown_by(key(1).public().to_peer_id(), &cluster.id(), 2_000)
             .unwrap();
+
         let shown = certificate.verify_shown_by(key(2).public().to_peer_id(), &cluster.id(), 2_000);
         assert!(matches!(shown, Err(CertError::WrongPeer { .. })));
         let late = certificate.verify(&cluster.id(), 1_000 + CERTIFICATE_MS);
@@ -271,11 +275,13 @@ mod tests {
             certificate.verify(&other, 1_000),
             Err(CertError::Foreign { .. })
         ));
+
         assert!(certificate.require(Role::Worker).is_ok());
         assert!(matches!(
             certificate.require(Role::Master),
             Err(CertError::WrongRole { .. })
         ));
+
         let (cluster, master) = sample(Role::Master);
         master.verify(&cluster.id(), u64::MAX).unwrap();
     }
@@ -298,11 +304,13 @@ mod tests {
             |c, _| c.signature[3] ^= 1,
             |c, _| c.signature.clear(),
         ];
+
         for (i, change) in changes.iter().enumerate() {
             let mut bad = good.clone();
             change(&mut bad, &other);
             assert!(bad.verify(&cluster.id(), 2_000).is_err(), "change {i}");
         }
+
         // Even the cluster's own key cannot make a worker's certificate that never ends.
         let subject = Subject {
             peer_key: key(1).public(),

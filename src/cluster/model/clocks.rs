@@ -27,24 +27,30 @@ pub struct LocalTime {
 /// The clocks that a master reports, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClockReading {
-    /// Its wall clock.
+    /// The master's wall clock.
     pub clock_ms: u64,
-    /// The cluster's clock as it computes it.
+    /// The cluster's clock, as the master computes it.
     pub cluster_ms: u64,
-    /// The time of its log.
+    /// The time of the master's log.
     pub log_ms: u64,
 }
 
 /// Another master's clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum MasterClock {
-    /// It has not answered yet.
+    /// The master has not answered yet.
     Unheard,
-    /// Its version reports no clocks.
+    /// The master's version reports no clocks.
     Unsupported,
-    /// Its clocks at the boot of this machine, so that setting the local wall clock does not change
-    /// them.
-    Heard { clock: i64, log: i64 },
+    Heard(Offsets),
+}
+
+/// A master's clocks as offsets from this machine's boot clock, in milliseconds. Setting the
+/// local wall clock does not change them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Offsets {
+    clock: i64,
+    log: i64,
 }
 
 /// The masters' clocks as one member knows them.
@@ -53,24 +59,27 @@ pub struct Clocks {
     /// Whether this node is a master, so that its own clock counts.
     own: bool,
     masters: BTreeMap<PeerId, MasterClock>,
-    /// The latest known time of the log, and the boot time at which it was seen.
-    log: (u64, u64),
+    /// The latest known time of the log.
+    last_log_ms: u64,
+    /// When `last_log_ms` was seen, in milliseconds since boot.
+    last_log_seen_ms: u64,
 }
 
-/// The time that a majority of `clocks` has reached, which is the earlier of two.
-fn reached(mut clocks: Vec<u64>) -> Option<u64> {
+/// The latest time that a majority of `clocks` has reached. Of two clocks, that is the earlier.
+fn lower_median(mut clocks: Vec<u64>) -> Option<u64> {
     clocks.sort_unstable();
     clocks.get(clocks.len().saturating_sub(1) / 2).copied()
 }
 
 /// Describes a clock's offset to users: `3 h 5 min ahead of`.
 pub fn describe_offset(ahead_ms: i64) -> String {
-    let way = if ahead_ms < 0 { "behind" } else { "ahead of" };
-    format!("{} {way}", time::span(ahead_ms.unsigned_abs()))
+    let direction = if ahead_ms < 0 { "behind" } else { "ahead of" };
+    format!("{} {direction}", time::span(ahead_ms.unsigned_abs()))
 }
 
-fn at(base: i64, boot_ms: u64) -> u64 {
-    boot_ms.saturating_add_signed(base)
+/// The time that a clock with this offset shows at `boot_ms`.
+fn time_at(offset: i64, boot_ms: u64) -> u64 {
+    boot_ms.saturating_add_signed(offset)
 }
 
 fn difference(a_ms: u64, b_ms: u64) -> i64 {
@@ -99,10 +108,10 @@ impl Clocks {
             *master = match reading {
                 Some(ClockReading {
                     clock_ms, log_ms, ..
-                }) => MasterClock::Heard {
+                }) => MasterClock::Heard(Offsets {
                     clock: difference(clock_ms, boot_ms),
                     log: difference(log_ms, boot_ms),
-                },
+                }),
                 None => MasterClock::Unsupported,
             };
         }
@@ -118,18 +127,24 @@ impl Clocks {
         2 * (heard + usize::from(self.own)) > self.masters.len() + usize::from(self.own)
     }
 
-    fn heard(&self) -> impl Iterator<Item = (PeerId, i64, i64)> {
+    fn heard(&self) -> impl Iterator<Item = (PeerId, Offsets)> {
         self.masters
             .iter()
             .filter_map(|(peer, master)| match master {
-                MasterClock::Heard { clock, log } => Some((*peer, *clock, *log)),
+                MasterClock::Heard(offsets) => Some((*peer, *offsets)),
                 _ => None,
             })
     }
 
     fn majority_ms(&self, now: LocalTime) -> u64 {
-        let others = self.heard().map(|(_, clock, _)| at(clock, now.boot_ms));
-        reached(others.chain(self.own.then_some(now.unix_ms)).collect()).unwrap_or(now.unix_ms)
+        let mut clocks: Vec<u64> = self
+            .heard()
+            .map(|(_, offsets)| time_at(offsets.clock, now.boot_ms))
+            .collect();
+        if self.own {
+            clocks.push(now.unix_ms);
+        }
+        lower_median(clocks).unwrap_or(now.unix_ms)
     }
 
     /// The cluster's clock: this node's own unless it is off by more than [`MAX_SKEW_MS`].
@@ -151,30 +166,34 @@ impl Clocks {
     pub fn masters_ahead_ms(&self, now: LocalTime) -> Vec<(PeerId, i64)> {
         let majority = self.majority_ms(now);
         self.heard()
-            .map(|(peer, clock, _)| (peer, difference(at(clock, now.boot_ms), majority)))
+            .map(|(peer, offsets)| {
+                let clock_ms = time_at(offsets.clock, now.boot_ms);
+                (peer, difference(clock_ms, majority))
+            })
             .collect()
     }
 
     /// The log's time as the masters report it, for members without a log.
     pub fn reported_log_ms(&self, now: LocalTime) -> u64 {
-        reached(
-            self.heard()
-                .map(|(_, _, log)| at(log, now.boot_ms))
-                .collect(),
-        )
-        .unwrap_or(0)
-        .max(self.clock_ms(now))
+        let logs = self
+            .heard()
+            .map(|(_, offsets)| time_at(offsets.log, now.boot_ms))
+            .collect();
+        lower_median(logs).unwrap_or(0).max(self.clock_ms(now))
     }
 
     /// The log's time, which the next entry carries; `applied_ms` is the time of the last applied
     /// entry.
     pub fn log_ms(&mut self, now: LocalTime, applied_ms: u64) -> u64 {
-        let (from_ms, from_boot_ms) = self.log;
-        let mut slow = from_ms.saturating_add(now.boot_ms.saturating_sub(from_boot_ms) / 2);
-        if applied_ms > slow {
-            (slow, self.log) = (applied_ms, (applied_ms, now.boot_ms));
+        let elapsed_ms = now.boot_ms.saturating_sub(self.last_log_seen_ms);
+        let mut half_speed_ms = self.last_log_ms.saturating_add(elapsed_ms / 2);
+        if applied_ms > half_speed_ms {
+            half_speed_ms = applied_ms;
+            self.last_log_ms = applied_ms;
+            self.last_log_seen_ms = now.boot_ms;
         }
-        self.clock_ms(now).max(slow)
+
+        self.clock_ms(now).max(half_speed_ms)
     }
 }
 
@@ -245,6 +264,7 @@ mod tests {
                 );
             }
         }
+
         // Of two, the one that is ahead moves nothing either.
         assert_eq!(
             [master(5 * HOUR, &[0]), master(0, &[5 * HOUR])]
@@ -257,12 +277,14 @@ mod tests {
     fn a_small_offset_and_a_single_master_keep_the_own_clock() {
         let (clocks, now) = master(20_000, &[0, 0]);
         assert_eq!(clocks.clock_ms(now), T + 20_000);
+
         let (clocks, now) = master(5 * HOUR, &[]);
         assert!(clocks.settled());
         assert_eq!(
             (clocks.clock_ms(now), clocks.ahead_ms(now)),
             (now.unix_ms, 0)
         );
+
         let clocks = Clocks::default();
         assert_eq!(
             (clocks.clock_ms(now), clocks.reported_log_ms(now)),
@@ -276,6 +298,7 @@ mod tests {
         let peers = peers();
         clocks.watch(true, peers[..2].iter().copied());
         assert!(!clocks.settled());
+
         clocks.record_reading(peers[0], None, 0);
         assert!(clocks.settled());
         assert_eq!(
@@ -283,6 +306,7 @@ mod tests {
             now(0, HOUR).unix_ms,
             "no other master reports a clock"
         );
+
         // A new master has not answered yet; the clocks of the others stay known.
         clocks.watch(true, peers.iter().copied());
         assert!(!clocks.settled());
@@ -321,6 +345,7 @@ mod tests {
             clocks.log_ms(now(HOUR as u64, 0), ahead),
             ahead + HOUR as u64 / 2
         );
+
         // Two hours later the clock has caught up, and after days without entries the log's time is
         // the clock's.
         let later = now(3 * HOUR as u64, 0);
@@ -349,6 +374,7 @@ mod tests {
                 5_000,
             );
         }
+
         let wrong = now(1_000, -3 * HOUR);
         assert_eq!(
             (clocks.clock_ms(wrong), clocks.ahead_ms(wrong)),

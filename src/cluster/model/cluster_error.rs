@@ -14,17 +14,19 @@ use crate::net::NetError;
 pub enum ClusterError {
     /// The node is in no cluster.
     #[error(
-        "this node is not in a cluster; use `ipfs-kit cluster init`, or `daemon --join ADDR --token T --role R`"
+        "this node is not in a cluster; create one with `ipfs-kit cluster init`, or join one with \
+         `ipfs-kit daemon --join ADDR --token T --role R`"
     )]
     NotMember,
     /// The node is in a cluster already.
     #[error(
-        "this node is already a {role} of cluster {cluster}; use another repo to join another cluster"
+        "this node is already a {role} of cluster {cluster}; use another repo to join another \
+         cluster"
     )]
     AlreadyMember {
-        /// Its cluster.
+        /// The node's cluster.
         cluster: ClusterId,
-        /// Its role there.
+        /// The node's role in that cluster.
         role: Role,
     },
     /// Only a master can do this.
@@ -52,11 +54,12 @@ pub enum ClusterError {
     Token(#[from] TokenError),
     /// This node's clock is so wrong that it misjudges the expiry of its join token or certificate.
     #[error(
-        "this node's clock is {} the cluster's, by which {what}; set the clock, for example by NTP, and join again",
+        "this node's clock is {} the cluster's (by the cluster's clock, {what}); set the clock, \
+         for example with NTP, and join again",
         describe_offset(*.ahead_ms)
     )]
     Clock {
-        /// How far it is ahead, in milliseconds; behind when negative.
+        /// How far the node's clock is ahead, in milliseconds; behind when negative.
         ahead_ms: i64,
         /// The true state by the cluster's clock.
         what: &'static str,
@@ -69,16 +72,17 @@ pub enum ClusterError {
     Spec(#[from] SpecError),
     /// The task is not known.
     #[error(
-        "no task {task} is known to the cluster: check the id; the records of ended tasks are deleted after a time"
+        "no task {task} is known to the cluster: check the id; the records of finished tasks are \
+         eventually deleted"
     )]
     NoTask {
-        /// Its id.
+        /// The task's id.
         task: TaskId,
     },
     /// An operation timed out.
-    #[error("{what} did not happen within {limit:?}")]
+    #[error("timed out after {limit:?} waiting for {what}")]
     Timeout {
-        /// The event that did not happen.
+        /// The awaited event, as a noun phrase.
         what: String,
         /// The timeout.
         limit: Duration,
@@ -86,13 +90,13 @@ pub enum ClusterError {
     /// Another member refused the request.
     #[error("{message}")]
     Refused {
-        /// The kind of its error.
+        /// The kind of the member's error.
         kind: Kind,
-        /// Its message.
+        /// The member's error message.
         message: String,
     },
     /// A peer violated the protocol.
-    #[error("peer {peer} broke the cluster protocol: {why}")]
+    #[error("peer {peer} violated the cluster protocol: {why}")]
     Protocol {
         /// The peer.
         peer: PeerId,
@@ -101,8 +105,8 @@ pub enum ClusterError {
     },
     /// A master's build is too old for the cluster.
     #[error(
-        "the cluster is at feature level {needed}, and this node's ipfs-kit supports {supported} at most; upgrade it to \
-         be a master here"
+        "the cluster is at feature level {needed}, but this ipfs-kit supports at most level \
+         {supported}; upgrade it to run a master in this cluster"
     )]
     Level {
         /// The cluster's level.
@@ -111,7 +115,9 @@ pub enum ClusterError {
         supported: u32,
     },
     /// A member's build does not know the request.
-    #[error("the member {peer} runs an earlier ipfs-kit, which cannot do this; upgrade it first")]
+    #[error(
+        "the member {peer} runs an earlier ipfs-kit that does not support this; upgrade it first"
+    )]
     Outdated {
         /// The member.
         peer: PeerId,
@@ -140,11 +146,11 @@ pub enum ClusterError {
         reason: String,
     },
     /// Storage failed or is damaged.
-    #[error("the cluster's storage: {message}")]
+    #[error("cluster storage error: {message}")]
     Storage {
         /// The kind of the store's error.
         kind: Kind,
-        /// Its message.
+        /// The store's error message.
         message: String,
     },
     /// Raft stopped after a fatal error.
@@ -165,7 +171,7 @@ pub enum ClusterError {
     /// The cluster part of the node is stopping.
     #[error("the node is stopping")]
     Stopped,
-    /// The node's membership has ended against its will, or has yet to begin.
+    /// The node has lost its membership, or is still waiting to join.
     #[error("this node is not in a cluster: {why}")]
     Absent {
         /// The reason and its remedy.
@@ -179,7 +185,7 @@ impl From<NetError> for ClusterError {
     }
 }
 
-/// An error of the state or of a store.
+/// Wraps an error of the replicated state or of a store.
 pub(crate) fn storage(e: impl HasKind) -> ClusterError {
     ClusterError::Storage {
         kind: e.kind(),
@@ -218,32 +224,37 @@ impl HasKind for ClusterError {
     }
 }
 
-/// The end of the message by which a master refuses a removed member. Released versions have no
-/// other sign of it.
-const REMOVED: &str = " was removed from the cluster";
+/// The suffix of the message with which a master refuses a removed member. Released versions have
+/// no other signal for a removal, so the text must not change.
+pub(crate) const REMOVED: &str = " was removed from the cluster";
 
 impl ClusterError {
-    /// Whether a master refused this node because it was removed from the cluster.
-    pub(crate) fn is_member_removed(&self) -> bool {
-        matches!(self, ClusterError::Refused { kind: Kind::Denied, message } if message.ends_with(REMOVED))
+    /// The member that a refusal names as removed: a peer id, or `member` and a node number.
+    fn removed_member(&self) -> Option<&str> {
+        match self {
+            ClusterError::Refused {
+                kind: Kind::Denied,
+                message,
+            } => message.strip_suffix(REMOVED),
+            _ => None,
+        }
     }
 
-    /// Whether the removed member that a refusal names is this one.
+    /// Whether a master refused this node because it was removed from the cluster.
+    pub(crate) fn is_member_removed(&self) -> bool {
+        self.removed_member().is_some()
+    }
+
+    /// Whether this error reports the removal of the member with this peer id or node number.
     pub(crate) fn is_removal_of(&self, peer: PeerId, node: Option<NodeId>) -> bool {
-        let ClusterError::Refused {
-            kind: Kind::Denied,
-            message,
-        } = self
-        else {
-            return false;
-        };
-        let Some(named) = message.strip_suffix(REMOVED) else {
+        let Some(named) = self.removed_member() else {
             return false;
         };
         named == peer.to_string() || node.is_some_and(|node| named == format!("member {node}"))
     }
 
     /// The error as it is sent to the caller.
+    #[doc(hidden)]
     pub fn to_wire(&self) -> WireError {
         WireError {
             kind: self.kind(),
@@ -255,9 +266,9 @@ impl ClusterError {
 /// An error in the RPC protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WireError {
-    /// Its kind.
+    /// The kind of error.
     pub kind: Kind,
-    /// Its text.
+    /// The error message.
     pub message: String,
 }
 

@@ -6,7 +6,7 @@ use super::ClusterId;
 
 /// A string is not a cluster or task id.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("'{text}' is not {what}: expected 'b' and 52 lower-case base32 characters")]
+#[error("`{text}` is not {what}: expected `b` followed by 52 lower-case base32 characters")]
 pub struct IdError {
     /// The string, shortened.
     pub text: String,
@@ -24,42 +24,45 @@ impl HasKind for IdError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CertError {
-    /// It was issued by another cluster.
+    /// The certificate was issued by another cluster.
     #[error("the certificate belongs to cluster {found}, not to {expected}")]
     Foreign {
         /// The expected cluster.
         expected: ClusterId,
-        /// The cluster that issued it.
+        /// The issuing cluster.
         found: ClusterId,
     },
     /// A signature or key does not match.
     #[error("the certificate of {peer} is forged: {why}")]
     Forged {
-        /// The peer that it certifies.
+        /// The certified peer.
         peer: PeerId,
         /// The mismatch.
         why: &'static str,
     },
-    /// It has expired.
-    #[error("the certificate of {peer} expired at {}; join again with a new token", utc(*.expires_ms))]
+    /// The certificate has expired.
+    #[error(
+        "the certificate of {peer} expired at {}; join again with a new token",
+        utc(*.expires_ms)
+    )]
     Expired {
-        /// The peer that it certifies.
+        /// The certified peer.
         peer: PeerId,
-        /// When it expired.
+        /// The expiry, in milliseconds since 1970.
         expires_ms: u64,
     },
-    /// It is genuine, but another peer presented it.
-    #[error("{shown_by} shows the certificate of {peer}")]
+    /// The certificate is genuine, but another peer presented it.
+    #[error("{shown_by} presented the certificate of {peer}")]
     WrongPeer {
-        /// The peer that it certifies.
+        /// The certified peer.
         peer: PeerId,
-        /// The peer that presented it.
+        /// The peer that presented the certificate.
         shown_by: Box<PeerId>,
     },
-    /// It is genuine, but its role lacks the permission.
-    #[error("{peer} is a {role} and this needs a {needed}")]
+    /// The certificate is genuine, but its role lacks the permission.
+    #[error("{peer} is a {role}, but this operation needs a {needed}")]
     WrongRole {
-        /// The peer that it certifies.
+        /// The certified peer.
         peer: PeerId,
         /// The certified role.
         role: Role,
@@ -79,20 +82,21 @@ impl HasKind for CertError {
 #[non_exhaustive]
 pub enum TokenError {
     /// The string is not a token.
-    #[error("not a join token ({why}); make one on a master with `ipfs-kit cluster token create`")]
+    #[error("not a join token ({why}); run `ipfs-kit cluster token create` on a master to get one")]
     Malformed {
         /// The reason.
         why: &'static str,
     },
-    /// It has expired.
+    /// The token has expired.
     #[error(
-        "the join token expired at {}; make a new one with `ipfs-kit cluster token create`", utc(*.expires_ms)
+        "the join token expired at {}; create a new one with `ipfs-kit cluster token create`",
+        utc(*.expires_ms)
     )]
     Expired {
-        /// When it expired.
+        /// The expiry, in milliseconds since 1970.
         expires_ms: u64,
     },
-    /// It belongs to another cluster.
+    /// The token belongs to another cluster.
     #[error("the join token is for cluster {token}, not for {cluster}")]
     Foreign {
         /// The token's cluster.
@@ -100,17 +104,19 @@ pub enum TokenError {
         /// The cluster that was to be joined.
         cluster: ClusterId,
     },
-    /// It was not made by a master of this cluster, or its proof is wrong.
+    /// The token was not issued by a master of this cluster, or its proof is wrong.
     #[error(
-        "the join token was not made by this cluster, or was altered; copy it whole from the master"
+        "the join token was not issued by this cluster, or was altered; copy the whole token from \
+         the master"
     )]
     Forged,
-    /// It does not admit the requested role.
+    /// The token does not admit the requested role.
     #[error(
-        "the join token admits a {ceiling} at most, not a {wanted}; make one with `--role {wanted}`"
+        "the join token admits a {ceiling} at most, not a {wanted}; create one with \
+         `--role {wanted}`"
     )]
     Role {
-        /// The highest role it admits.
+        /// The highest role that the token admits.
         ceiling: Role,
         /// The requested role.
         wanted: Role,
@@ -136,7 +142,7 @@ pub enum SpecError {
         /// The reason.
         why: String,
     },
-    /// It is meant for another cluster.
+    /// The spec is meant for another cluster.
     #[error("the task spec is for cluster {found}, not for {expected}")]
     Foreign {
         /// This cluster.
@@ -148,15 +154,15 @@ pub enum SpecError {
     #[error(transparent)]
     Certificate(#[from] CertError),
     /// The signature is not by the certified peer, or the content was altered.
-    #[error("the signature is not by {signer}, or something was altered")]
+    #[error("invalid signature: the content was not signed by {signer}, or was altered")]
     Forged {
         /// The certified peer.
         signer: PeerId,
     },
-    /// It has expired.
+    /// The spec's deadline has passed.
     #[error(
-        "the task spec was valid until {} and by the cluster's clock it is {}; submit it anew, and if the author's clock \
-         says otherwise set it, for example by NTP",
+        "the task spec was valid until {}, but the cluster's time is {}; submit it again, and if \
+         the author's clock is wrong, set it, for example with NTP",
         utc(*.not_after_ms), utc(*.now_ms)
     )]
     Expired {
@@ -165,10 +171,10 @@ pub enum SpecError {
         /// The receiver's time.
         now_ms: u64,
     },
-    /// Its deadline is more than 24 hours ahead.
+    /// The spec's deadline is more than 24 hours ahead.
     #[error(
-        "the task spec is valid until {}, more than 24 hours ahead; shorten that, and if the author's clock is ahead set \
-         it, for example by NTP",
+        "the task spec is valid until {}, more than 24 hours ahead; choose an earlier deadline, \
+         and if the author's clock is wrong, set it, for example with NTP",
         utc(*.not_after_ms)
     )]
     TooLong {

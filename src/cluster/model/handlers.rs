@@ -1,5 +1,5 @@
-//! Sans-IO: what members say about their handlers, and how a task asks for a version, a mode or a
-//! sent program.
+//! Sans-IO: how members advertise their handlers, and how a task requests a handler version, a mode
+//! or a sent program.
 //!
 //! Each request is a [need](super::needs) that begins with `ipfs-kit.`, so no leader assigns the
 //! task to a worker that would ignore it. The worker checks it again, and hides it from the
@@ -20,28 +20,33 @@ use crate::base::{Cid, PeerId, id_text};
 
 type Params = BTreeMap<String, String>;
 
-/// The kind of tasks that bring their program.
+/// The kind of the tasks whose author sends the program to run.
 pub const SENT_KIND: &str = "ipfs-kit.program";
-/// The parameter with the CID of that program.
+/// The parameter with the CID of a sent program.
 pub const PROGRAM: &str = "ipfs-kit.program";
 /// The parameter with the size of the input, in bytes.
 pub const BYTES: &str = "ipfs-kit.bytes";
 /// The need and the parameter of a task whose program runs once for each file. The value has the
 /// entries to skip, with `/` between them.
 pub const EACH: &str = "ipfs-kit.each";
-/// The parameter with the entries that all tasks of a stage have, written in the same way. A worker
+/// The parameter with the input entries that all tasks of a stage share, separated by `/`. A worker
 /// may cache them.
 pub(crate) const SHARED: &str = "ipfs-kit.shared";
-/// Part of the error of a task whose version is not installed.
+/// Part of the error of a task whose handler version is not installed. Released members match this
+/// text.
 pub const OTHER_VERSION: &str = "the handler has changed since the task was submitted";
 /// The feature of a worker that runs the programs of all authors.
 pub const ANY_AUTHOR: &str = "ipfs-kit.author.any";
 
+/// The prefix of an [`author_feature`].
 pub(super) const AUTHOR: &str = "ipfs-kit.author.";
+/// The prefix of a [`version_feature`].
 const VERSION: &str = "ipfs-kit.version.";
+/// The prefix of a [`slots_entry`].
 const SLOTS: &str = "#ipfs-kit.slots ";
-/// The parameters, and their bytes, that a job adds to those of a stage for scheduling.
+/// The number of parameters that a job adds to those of a stage for scheduling.
 const SCHEDULING_PARAMS: usize = 5;
+/// The bytes that are reserved for a job's scheduling parameters.
 const SCHEDULING_BYTES: usize = 512;
 
 /// A handler of one member, or of all members that have the same version.
@@ -49,19 +54,20 @@ const SCHEDULING_BYTES: usize = 512;
 #[serde(default)]
 #[non_exhaustive]
 pub struct HandlerInfo {
-    /// A hash of all that decides its results; without one they cannot be reused.
+    /// A hash of everything that determines the handler's results. Without it, results cannot be
+    /// reused.
     pub version: Option<String>,
-    /// Whether its operator has declared that equal inputs give equal results.
+    /// Whether the operator has declared that equal inputs give equal results.
     pub deterministic: bool,
-    /// Whether it can run once for each file.
+    /// Whether the handler can run once for each file.
     pub each: bool,
-    /// How many of its tasks run at once.
+    /// How many of the handler's tasks run at once.
     pub slots: u32,
     /// Whether all of the members know the parameter [`SHARED`].
     pub(crate) caches: bool,
-    /// Whether one of them runs bundles.
+    /// Whether any of the members runs bundles.
     pub(crate) bundles: bool,
-    /// Their Pythons for bundles.
+    /// The Pythons with which the members run bundles.
     pub(crate) pythons: BTreeSet<Python>,
 }
 
@@ -95,7 +101,8 @@ pub fn has(kinds: &[String], feature: &str) -> bool {
 /// The error of a task whose program may not run.
 pub fn not_allowed(author: PeerId) -> String {
     format!(
-        "programs sent by {author} are not allowed; a worker allows them in its setting tasks.program_authors"
+        "programs sent by {author} are not allowed; add that peer to `tasks.program_authors` on \
+         a worker"
     )
 }
 
@@ -117,12 +124,12 @@ pub(crate) fn add_need(params: &mut Params, need: &str) {
         .or_insert_with(|| need.into());
 }
 
-/// Lets the task complete only by this version of its handler.
+/// Restricts the task to this version of its handler.
 pub fn require_version(params: &mut Params, version: &str) {
     add_need(params, &version_feature(version));
 }
 
-/// The version of [`require_version`].
+/// The version that [`require_version`] has set, if any.
 pub fn required_version(params: &Params) -> Option<&str> {
     params
         .get(NEEDS)?
@@ -130,7 +137,7 @@ pub fn required_version(params: &Params) -> Option<&str> {
         .find_map(|need| need.strip_prefix(VERSION))
 }
 
-/// Lets the program run once for each file of the input, except in the entries `shared`.
+/// Makes the program run once for each file of the input, except in the entries `shared`.
 pub fn run_for_each_file(params: &mut Params, shared: &[&str]) {
     add_need(params, EACH);
     params.insert(EACH.into(), shared.join("/"));
@@ -168,7 +175,7 @@ pub fn own_needs(params: &Params) -> Vec<String> {
         .collect()
 }
 
-/// What a task asks of its worker.
+/// How a task asks its worker to run the handler.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Invocation {
     pub version: Option<String>,
@@ -181,7 +188,8 @@ pub struct Invocation {
 }
 
 impl Invocation {
-    /// Takes it out of a task's parameters, so that the result cannot depend on its form.
+    /// Removes the invocation from a task's parameters, so that the handler cannot see it and its
+    /// result cannot depend on it.
     pub fn take(params: &mut Params) -> Self {
         let version = required_version(params).map(str::to_owned);
         let own = own_needs(params);
@@ -225,6 +233,7 @@ mod tests {
         require_version(&mut params, &version);
         run_for_each_file(&mut params, &["a", "b"]);
         send_program(&mut params, cid("program"), author);
+
         let fits = |allowed: &str| {
             let features =
                 ["gpu", EACH, &version_feature(&version), allowed].map(|name| format!("#{name}"));
@@ -235,6 +244,7 @@ mod tests {
                 && fits(&author_feature(author))
                 && !fits(&author_feature(PeerId::random()))
         );
+
         let each = Some(vec!["a".into(), "b".into()]);
         let program = Some(cid("program"));
         assert_eq!(

@@ -8,6 +8,11 @@ use sha2::{Digest, Sha256};
 
 use super::IdError;
 
+/// The length of 32 bytes in base32, without the multibase prefix.
+const BASE32_CHARS: usize = 52;
+/// How much of an invalid id its error quotes.
+const MAX_QUOTED_CHARS: usize = 60;
+
 fn write_text(bytes: &[u8; 32]) -> String {
     let mut text = BASE32_NOPAD.encode(bytes);
     text.make_ascii_lowercase();
@@ -16,18 +21,20 @@ fn write_text(bytes: &[u8; 32]) -> String {
 }
 
 fn read_text(text: &str, what: &'static str) -> Result<[u8; 32], IdError> {
-    let refuse = || IdError {
-        text: text.chars().take(60).collect(),
+    let invalid = || IdError {
+        text: text.chars().take(MAX_QUOTED_CHARS).collect(),
         what,
     };
-    let body = text.strip_prefix('b').ok_or_else(refuse)?;
-    if body.len() != 52 || body.bytes().any(|b| b.is_ascii_uppercase()) {
-        return Err(refuse());
+
+    let body = text.strip_prefix('b').ok_or_else(invalid)?;
+    if body.len() != BASE32_CHARS || body.bytes().any(|b| b.is_ascii_uppercase()) {
+        return Err(invalid());
     }
+
     let bytes = BASE32_NOPAD
         .decode(body.to_ascii_uppercase().as_bytes())
-        .map_err(|_| refuse())?;
-    bytes.try_into().map_err(|_| refuse())
+        .map_err(|_| invalid())?;
+    bytes.try_into().map_err(|_| invalid())
 }
 
 macro_rules! id {
@@ -88,6 +95,7 @@ mod tests {
         let text = id.to_string();
         assert_eq!(text.len(), 53);
         assert_eq!(text.parse::<TaskId>().unwrap(), id);
+
         for bad in [
             "",
             "b",
@@ -99,6 +107,7 @@ mod tests {
         ] {
             assert!(bad == text || bad.parse::<TaskId>().is_err(), "{bad}");
         }
+
         let error = "Qm".parse::<ClusterId>().unwrap_err().to_string();
         assert!(error.contains("a cluster id"), "{error}");
     }

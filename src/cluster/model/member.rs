@@ -9,9 +9,9 @@ use crate::base::{Multiaddr, NodeId, PeerId, Role};
 /// A master in the Raft membership.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterInfo {
-    /// Its peer id.
+    /// The master's peer id.
     pub peer: PeerId,
-    /// Its listen addresses, without `/p2p/`.
+    /// The master's listen addresses, without `/p2p/`.
     pub addrs: Vec<Multiaddr>,
 }
 
@@ -19,14 +19,14 @@ pub struct MasterInfo {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MemberInfo {
-    /// Its peer id.
+    /// The node's peer id.
     pub peer: PeerId,
-    /// The random id of its repo, which tells a wiped disk from the original.
+    /// The random id of the node's repo, which distinguishes a wiped disk from the original.
     #[serde(with = "serde_bytes")]
     pub storage_id: [u8; 16],
-    /// Its role.
+    /// The requested role.
     pub role: Role,
-    /// Its listen addresses; stored for masters only.
+    /// The node's listen addresses; stored for masters only.
     pub addrs: Vec<Multiaddr>,
 }
 
@@ -34,13 +34,13 @@ pub struct MemberInfo {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberState {
-    /// It sends heartbeats.
+    /// The member sends heartbeats.
     Alive,
-    /// It is silent; its tasks were assigned again.
+    /// The member is silent, and its tasks were reassigned.
     Lost,
-    /// It gets no new tasks.
+    /// The member gets no new tasks.
     Draining,
-    /// It is no longer a member; its number is never used again.
+    /// The node is no longer a member; its number is never reused.
     Removed,
 }
 
@@ -59,16 +59,16 @@ impl fmt::Display for MemberState {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Member {
-    /// Its node number, from its admission.
+    /// The node number that the member got at its admission.
     pub node: NodeId,
-    /// Its peer id.
+    /// The member's peer id.
     pub peer: PeerId,
-    /// The random id of its repo.
+    /// The random id of the member's repo.
     #[serde(with = "serde_bytes")]
     pub storage_id: [u8; 16],
-    /// Its role.
+    /// The member's role.
     pub role: Role,
-    /// Its state.
+    /// The member's state.
     pub state: MemberState,
     /// The entry time of the last change of state, in milliseconds since 1970.
     pub since_ms: u64,

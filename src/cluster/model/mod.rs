@@ -5,29 +5,42 @@
 //! the cluster id. Signatures cover a tag of the type and the CBOR of the parsed value, so that
 //! none is valid for another type. Start with [`cert`].
 
+#[doc(hidden)]
 pub mod alerts;
 pub(crate) mod batch;
 pub(crate) mod bundle;
+#[doc(hidden)]
 pub mod cert;
+#[doc(hidden)]
 pub mod clocks;
+#[doc(hidden)]
 pub mod cluster_error;
+#[doc(hidden)]
 pub mod error;
 pub(crate) mod handlers;
+#[doc(hidden)]
 pub mod id;
+#[doc(hidden)]
 pub mod member;
 pub mod needs;
+#[doc(hidden)]
 pub mod pin;
 pub(crate) mod progress;
+#[doc(hidden)]
 pub mod receipt;
 pub(crate) mod refusal;
+#[doc(hidden)]
 pub mod reports;
 pub mod resources;
 pub(crate) mod secret;
 pub(crate) mod setting;
+#[doc(hidden)]
 pub mod spec;
+#[doc(hidden)]
 pub mod task;
 pub(crate) mod timing;
 pub mod token;
+#[doc(hidden)]
 pub mod view;
 
 pub use cert::{Certificate, ClusterKey, Subject};

@@ -16,8 +16,9 @@ use super::{
 pub const NEEDS: &str = "ipfs-kit.needs";
 /// The first character of a feature among a member's kinds. No kind of a task begins with it.
 pub const FEATURE: char = '#';
-/// The most needs of a task.
+/// The maximum number of needs of a task.
 const MAX_NEEDS: usize = 16;
+const MAX_NAME_BYTES: usize = 64;
 
 /// Something that a machine has, with a number if it can be counted: a GPU, 8 cores.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,19 +36,20 @@ impl Feature {
         }
     }
 
-    /// Whether a member has it, or at least as much of it.
+    /// Whether a member with these kinds has this feature, in at least this amount.
     fn is_met_by(&self, kinds: &[String]) -> bool {
         if self.name.starts_with(AUTHOR) && handlers::has(kinds, ANY_AUTHOR) {
             return true;
         }
-        let named = kinds
+
+        kinds
             .iter()
             .filter_map(|kind| kind.strip_prefix(FEATURE))
-            .filter(|has| has.starts_with(&self.name));
-        let features = named.filter_map(|has| has.parse::<Feature>().ok());
-        features
-            .into_iter()
-            .any(|has| has.name == self.name && has.number.unwrap_or(1) >= self.number.unwrap_or(0))
+            .filter(|offered| offered.starts_with(&self.name))
+            .filter_map(|offered| offered.parse::<Feature>().ok())
+            .any(|offered| {
+                offered.name == self.name && offered.number.unwrap_or(1) >= self.number.unwrap_or(0)
+            })
     }
 }
 
@@ -61,15 +63,19 @@ impl FromStr for Feature {
         };
         let allowed =
             |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.');
+
         match number.transpose() {
-            Ok(number) if (1..=64).contains(&name.len()) && name.bytes().all(allowed) => {
+            Ok(number)
+                if (1..=MAX_NAME_BYTES).contains(&name.len()) && name.bytes().all(allowed) =>
+            {
                 Ok(Feature {
                     name: name.into(),
                     number,
                 })
             }
             _ => Err(format!(
-                "'{text}' is no NAME or NAME=NUMBER, with lower-case letters, digits, '-', '_' and '.'"
+                "invalid label `{text}`: expected NAME or NAME=NUMBER, where NAME consists of \
+                 lower-case letters, digits, `-`, `_` and `.`"
             )),
         }
     }
@@ -89,7 +95,7 @@ impl fmt::Display for Feature {
 pub struct Needs(Vec<Feature>);
 
 impl Needs {
-    /// Reads them from a task's parameters.
+    /// Reads the needs from a task's parameters.
     ///
     /// # Errors
     /// Says which need is malformed, or that there are too many.
@@ -97,13 +103,16 @@ impl Needs {
         let Some(text) = params.get(NEEDS) else {
             return Ok(Self::default());
         };
+
         let needs = text
             .split_whitespace()
             .map(str::parse)
             .collect::<Result<Vec<_>, _>>()?;
         match needs.len() {
             0..=MAX_NEEDS => Ok(Needs(needs)),
-            count => Err(format!("{count} needs, at most {MAX_NEEDS} are allowed")),
+            count => Err(format!(
+                "found {count} needs, but at most {MAX_NEEDS} are allowed"
+            )),
         }
     }
 
@@ -119,12 +128,13 @@ impl Needs {
         self.0.is_empty()
     }
 
-    /// Whether a member with these kinds and features has everything.
+    /// Whether a member with these kinds and features meets all needs.
     pub fn are_met_by(&self, kinds: &[String]) -> bool {
         self.0.iter().all(|need| self.is_met(need, kinds))
     }
 
-    /// A bundle has libraries for several Pythons, of which a member needs one.
+    /// Whether a member meets one need. A bundle has libraries for several Pythons, and any one of
+    /// them meets the needs for all.
     fn is_met(&self, need: &Feature, kinds: &[String]) -> bool {
         let is_python = |need: &Feature| need.name.starts_with(ONE_PYTHON);
         need.is_met_by(kinds)

@@ -12,9 +12,9 @@ use super::TaskId;
 pub struct PinRecord {
     /// The root of the DAG.
     pub cid: Cid,
-    /// The members that hold it, in ascending order.
+    /// The members that hold the DAG, in ascending order.
     pub holders: Vec<NodeId>,
-    /// The task whose result it is.
+    /// The task that produced the DAG, if any.
     pub task: Option<TaskId>,
     /// The log index that wrote this record.
     pub index: u64,

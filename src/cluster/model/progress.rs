@@ -6,7 +6,7 @@ use super::{Fence, TaskId, TaskRecord, TaskSpec, TaskState};
 use crate::base::{Cid, NodeId, PeerId};
 
 /// A log index and the time of its entry.
-type Moment = (u64, u64);
+type LogPosition = (u64, u64);
 /// The fields `attempts`, `fence`, `node`, `worker` and `not_before_ms`.
 type Attempt = (u32, Option<(u16, u64)>, Option<NodeId>, Option<PeerId>, u64);
 /// The fields `result`, `result_bytes` and `error`.
@@ -15,7 +15,7 @@ type Ending = (Option<Cid>, u64, Option<String>);
 /// A [`TaskRecord`] without id and spec. It is encoded as arrays, since the names would be most of
 /// its bytes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Progress(TaskState, Moment, Moment, Attempt, Ending);
+pub struct Progress(TaskState, LogPosition, LogPosition, Attempt, Ending);
 
 impl Progress {
     pub(crate) fn of(record: &TaskRecord) -> Self {

@@ -31,13 +31,13 @@ pub enum ReceiptBody {
     Outcome {
         /// The task.
         task: TaskId,
-        /// Its final state.
+        /// The task's final state.
         state: TaskState,
-        /// The root of its result.
+        /// The root of the task's result.
         result: Option<Cid>,
-        /// The member that ran it.
+        /// The member that ran the task.
         worker: Option<PeerId>,
-        /// Why it failed.
+        /// Why the task failed.
         error: Option<String>,
         /// The log index.
         log_index: u64,
@@ -76,7 +76,7 @@ impl ReceiptBody {
         }
     }
 
-    /// Signs it with a master's key.
+    /// Signs the receipt with a master's key.
     pub fn sign(self, certificate: Certificate, master: &Keypair) -> Result<Receipt, SpecError> {
         let signer = master.public().to_peer_id();
         let signature = master
@@ -104,10 +104,11 @@ pub struct Receipt {
 }
 
 impl Receipt {
-    /// Checks that a master of `cluster` signed it.
+    /// Checks that a master of `cluster` signed the receipt.
     pub fn verify(&self, cluster: &ClusterId, now_ms: u64) -> Result<(), SpecError> {
         self.certificate.verify(cluster, now_ms)?;
         self.certificate.require(Role::Master)?;
+
         if !signed_or_proven(
             &self.certificate.peer_key,
             &message(TAG, &self.body),
@@ -141,6 +142,7 @@ mod tests {
             },
             0,
         );
+
         let body = ReceiptBody::Outcome {
             task: TaskId([4; 32]),
             state: TaskState::Completed,
@@ -156,6 +158,7 @@ mod tests {
     fn only_a_masters_receipt_verifies() {
         let (cluster, receipt) = sample(Role::Master);
         receipt.verify(&cluster.id(), 5).unwrap();
+
         let back: Receipt = cbor::from_slice(&cbor::to_vec(&receipt), MAX_RECEIPT_BYTES).unwrap();
         assert_eq!(back, receipt);
         assert!(
@@ -163,6 +166,7 @@ mod tests {
                 .verify(&ClusterKey::from_seed([8; 32]).id(), 5)
                 .is_err()
         );
+
         let (cluster, workers) = sample(Role::Worker);
         assert!(workers.verify(&cluster.id(), 5).is_err());
     }
@@ -195,6 +199,7 @@ mod tests {
                 ..good.clone()
             }
         };
+
         let bad = [
             make(
                 TaskId([5; 32]),
@@ -232,6 +237,7 @@ mod tests {
                 ..good.clone()
             },
         ];
+
         for (i, receipt) in bad.iter().enumerate() {
             assert!(receipt.verify(&cluster.id(), 5).is_err(), "change {i}");
         }

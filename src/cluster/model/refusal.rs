@@ -20,7 +20,7 @@ pub struct RefusalBody {
 }
 
 impl RefusalBody {
-    /// Signs it with a master's key.
+    /// Signs the refusal with a master's key.
     pub fn sign(self, certificate: Certificate, master: &Keypair) -> Result<Refusal, SpecError> {
         let signature = master
             .sign(&message(TAG, &self))
@@ -45,10 +45,11 @@ pub struct Refusal {
 }
 
 impl Refusal {
-    /// Checks that a master of `cluster` signed it.
+    /// Checks that a master of `cluster` signed the refusal.
     pub fn verify(&self, cluster: &ClusterId, now_ms: u64) -> Result<(), SpecError> {
         self.certificate.verify(cluster, now_ms)?;
         self.certificate.require(Role::Master)?;
+
         let is_signed = signed_by(
             &self.certificate.peer_key,
             &message(TAG, &self.body),
@@ -92,6 +93,7 @@ mod tests {
                 body.sign(certificate, &key).unwrap()
             });
         changed.body.kind = Kind::Denied;
+
         assert_eq!(
             [good, of_worker, changed].map(|one| one.verify(&cluster.id(), 5).is_ok()),
             [true, false, false]

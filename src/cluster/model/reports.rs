@@ -6,15 +6,15 @@ use serde::{Deserialize, Serialize};
 use super::{Fence, TaskState, task::FailedAttempt};
 use crate::base::{PeerId, Role};
 
-/// A part of what the last attempt at a task has printed.
+/// A part of the output of a task's last attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskOutput {
     /// The attempt; none before the first.
     pub fence: Option<Fence>,
-    /// The member that runs or ran it.
+    /// The member that runs or ran the attempt.
     pub worker: Option<PeerId>,
-    /// How many bytes were printed before `data`: more than asked for when the worker has dropped
-    /// the start.
+    /// The position of `data` in the output. It exceeds the requested offset when the worker has
+    /// dropped the start.
     pub offset: u64,
     /// The bytes.
     #[serde(with = "serde_bytes")]
@@ -25,16 +25,16 @@ pub struct TaskOutput {
     pub running: bool,
 }
 
-/// Why a task runs where it does, or why nowhere.
+/// Why a task was assigned to its worker, or why it is not assigned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskExplanation {
     /// The task's state.
     pub state: TaskState,
     /// The reason, as a sentence.
     pub reason: String,
-    /// For a pending task, what speaks for and against each member.
+    /// For a pending task, whether each member could take it.
     pub members: Vec<MemberFit>,
-    /// Its failed attempts, oldest first.
+    /// The task's failed attempts, oldest first.
     #[serde(default)]
     pub failures: Vec<FailedAttempt>,
 }
@@ -44,8 +44,8 @@ pub struct TaskExplanation {
 pub struct MemberFit {
     /// The member.
     pub peer: PeerId,
-    /// Its role.
+    /// The member's role.
     pub role: Role,
-    /// Whether it can, or why not.
+    /// A note for users: that the member can take the task, or why it cannot.
     pub note: String,
 }

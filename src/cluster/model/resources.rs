@@ -7,11 +7,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::{NodeId, PeerId, Role};
 
-/// How far apart the samples of a trend are, in milliseconds, and how many are kept: a day's.
-const SAMPLE_MS: u64 = 5 * 60_000;
+/// The interval between the samples of a trend, in milliseconds.
+const SAMPLE_INTERVAL_MS: u64 = 5 * 60_000;
+/// One day of samples.
 const MAX_SAMPLES: usize = 288;
 /// The shortest time over which a trend is reported, in milliseconds.
-const SHORTEST_MS: u64 = 10 * 60_000;
+const MIN_TREND_SPAN_MS: u64 = 10 * 60_000;
+const HOUR_MS: i128 = 3_600_000;
 
 /// The resources of a member's machine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,13 +21,13 @@ const SHORTEST_MS: u64 = 10 * 60_000;
 pub struct Resources {
     /// Free bytes of the disk with the repo.
     pub disk_free: u64,
-    /// All bytes of that disk.
+    /// The size of the disk with the repo, in bytes.
     pub disk_total: u64,
-    /// Bytes of memory that programs can still have.
+    /// Available memory, in bytes.
     pub memory_free: u64,
-    /// All bytes of memory.
+    /// Total memory, in bytes.
     pub memory_total: u64,
-    /// The processes that want a processor, on average over a minute, in hundredths.
+    /// The one-minute load average, multiplied by 100.
     pub load_percent: u32,
     /// The number of processors.
     pub cores: u32,
@@ -36,31 +38,32 @@ pub struct Resources {
 /// A member with its resources.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberResources {
-    /// Its peer id.
+    /// The member's peer id.
     pub peer: PeerId,
-    /// Its number.
+    /// The member's node number.
     pub node: NodeId,
-    /// Its role.
+    /// The member's role.
     pub role: Role,
-    /// Its last report.
+    /// The member's last report.
     pub resources: Resources,
-    /// By how many bytes an hour the free disk space changes; `None` until that is known.
+    /// The change of the free disk space, in bytes per hour; `None` until it is known.
     pub disk_trend: Option<i64>,
 }
 
 /// The free disk space of a member over time.
 #[derive(Clone, Debug, Default)]
 pub struct DiskHistory {
+    /// Pairs of time in milliseconds and free bytes, oldest first.
     samples: VecDeque<(u64, u64)>,
 }
 
 impl DiskHistory {
-    /// Takes in a report.
+    /// Records the free bytes at `now_ms`, unless the last sample is recent.
     pub fn add(&mut self, free: u64, now_ms: u64) {
         if self
             .samples
             .back()
-            .is_none_or(|(at, _)| now_ms.saturating_sub(*at) >= SAMPLE_MS)
+            .is_none_or(|(at, _)| now_ms.saturating_sub(*at) >= SAMPLE_INTERVAL_MS)
         {
             self.samples.push_back((now_ms, free));
         }
@@ -69,13 +72,13 @@ impl DiskHistory {
         }
     }
 
-    /// The change in bytes an hour.
+    /// The change in bytes per hour; `None` while the samples span too short a time.
     pub fn per_hour(&self) -> Option<i64> {
         let (first, before) = self.samples.front()?;
         let (last, after) = self.samples.back()?;
         let span = last.saturating_sub(*first);
         let change = i128::from(*after) - i128::from(*before);
-        (span >= SHORTEST_MS).then(|| (change * 3_600_000 / i128::from(span)) as i64)
+        (span >= MIN_TREND_SPAN_MS).then(|| (change * HOUR_MS / i128::from(span)) as i64)
     }
 }
 
@@ -90,8 +93,10 @@ mod tests {
         history.add(1_000, 0);
         history.add(5, 1);
         assert_eq!(history.per_hour(), None);
+
         history.add(900, 10 * minute);
         assert_eq!(history.per_hour(), Some(-600));
+
         for n in 0..1_000 {
             history.add(2_000 + n, (20 + 5 * n) * minute);
         }

@@ -19,12 +19,12 @@ const CHECKSUM_BYTES: usize = 4;
 /// The most secrets that are valid at once.
 pub const MAX_SECRETS: usize = 8;
 
-/// Admits its holder in its role and in lesser ones.
+/// A cluster secret, which admits its holder in the secret's role and in lesser ones.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
     pub role: Role,
     key: [u8; 32],
-    /// Verifies the masters' signatures.
+    /// The public key that verifies the masters' signatures.
     public: [u8; 32],
 }
 
@@ -47,7 +47,8 @@ fn signing_key(key: &[u8; 32]) -> ed25519::Keypair {
         .into()
 }
 
-/// The connection authenticates both peers, so a proof that names them is useless to a third.
+/// The bytes that both proofs cover. The connection authenticates both peers, so a proof that names
+/// them is useless to a third.
 fn statement(caller: &PeerId, master: &PeerId) -> Vec<u8> {
     [
         &b"ipfs-kit founding v1"[..],
@@ -109,7 +110,8 @@ impl Secret {
             .is_ok_and(|key| key.verify(&statement(caller, master), signature))
     }
 
-    /// Its line in a file. It is no `Display`, so that it cannot get into a log by accident.
+    /// The secret as a line of a file. Deliberately not `Display`, so that it cannot be logged by
+    /// accident.
     pub fn reveal(&self) -> String {
         let body = [self.key, self.public].concat();
         let checksum = Sha256::new_with_prefix(self.role.as_str())
@@ -119,34 +121,38 @@ impl Secret {
         format!("{PREFIX}{}_{}", self.role, BASE64URL_NOPAD.encode(&bytes))
     }
 
-    /// Reads a secret from each line that is neither empty nor a comment. Errors quote nothing.
+    /// Reads a secret from each line that is neither empty nor a comment. Errors never quote the
+    /// file.
     pub fn parse_all(file: &[u8]) -> Result<Vec<Secret>, String> {
-        // Secrets are ASCII. Without its mark and its zeros, so is the UTF-16 that PowerShell
-        // writes.
-        let marks: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
-        let text = String::from_utf8_lossy(
-            marks
-                .iter()
-                .find_map(|mark| file.strip_prefix(*mark))
-                .unwrap_or(file),
-        );
-        let text = text.replace(['\0', '\u{feff}'], "").replace("\r\n", "\n");
-        let lines = text.split(['\n', '\r']).map(str::trim).zip(1..);
-        let secrets: Vec<Secret> = lines
-            .filter(|(line, _)| !line.is_empty() && !line.starts_with('#'))
-            .flat_map(|(line, number)| {
-                split_joined(line)
-                    .into_iter()
-                    .map(move |text| (text, number))
-            })
-            .map(|(text, number)| text.parse().map_err(|why| format!("line {number} {why}")))
-            .collect::<Result<_, _>>()?;
-        match secrets.len() {
-            ..=MAX_SECRETS => Ok(secrets),
-            _ => Err(format!(
-                "it has more than {MAX_SECRETS} secrets; delete the old ones"
-            )),
+        // Secrets are ASCII. So is the UTF-16 that PowerShell writes, once its byte order mark and
+        // its zero bytes are removed.
+        let boms: [&[u8]; 3] = [b"\xef\xbb\xbf", b"\xff\xfe", b"\xfe\xff"];
+        let body = boms
+            .iter()
+            .find_map(|bom| file.strip_prefix(*bom))
+            .unwrap_or(file);
+        let text = String::from_utf8_lossy(body)
+            .replace(['\0', '\u{feff}'], "")
+            .replace("\r\n", "\n");
+
+        let mut secrets = Vec::new();
+        for (line, number) in text.split(['\n', '\r']).map(str::trim).zip(1..) {
+            if line.is_empty() || line.starts_with('#') {
+                continue;
+            }
+            for text in split_joined(line) {
+                let secret =
+                    Secret::from_str(text).map_err(|why| format!("line {number} {why}"))?;
+                secrets.push(secret);
+            }
         }
+
+        if secrets.len() > MAX_SECRETS {
+            return Err(format!(
+                "the file has more than {MAX_SECRETS} secrets; delete the old ones"
+            ));
+        }
+        Ok(secrets)
     }
 }
 
@@ -162,6 +168,7 @@ fn split_joined(mut line: &str) -> Vec<&str> {
         texts.push(&line[start..]);
         line = line[..start].trim_end();
     }
+
     texts.push(line);
     texts.reverse();
     texts
@@ -173,7 +180,8 @@ impl FromStr for Secret {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let rest = text
             .strip_prefix(PREFIX)
-            .ok_or("is no cluster secret; 'ipfs-kit cluster secret' makes one")?;
+            .ok_or("is not a cluster secret; create one with `ipfs-kit cluster secret`")?;
+
         let read = || {
             let (role, body) = rest.split_once('_')?;
             let bytes = BASE64URL_NOPAD.decode(body.as_bytes()).ok()?;
@@ -184,6 +192,8 @@ impl FromStr for Secret {
                 public: *rest.first_chunk()?,
             })
         };
+
+        // Encoding the secret again verifies its checksum.
         read()
             .filter(|secret| secret.reveal() == text)
             .ok_or("is cut off or mistyped")
@@ -208,6 +218,7 @@ mod tests {
                     root.countersign(role, &held.prove(&caller, &master), &caller, &master);
                 assert_eq!(signed.is_some(), role == held.role);
             }
+
             let proof = held.prove(&caller, &master);
             assert_eq!(root.countersign(held.role, &proof, &third, &master), None);
             assert_eq!(
@@ -216,6 +227,7 @@ mod tests {
             );
             let posed = held.countersign(held.role, &proof, &caller, &master);
             assert_eq!(posed.is_some(), held.role == Role::Master);
+
             let signature = root
                 .countersign(held.role, &proof, &caller, &master)
                 .unwrap();
@@ -237,6 +249,7 @@ mod tests {
         );
         let utf16 =
             |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+
         for file in [
             text.clone().into_bytes(),
             utf16(u16::to_le_bytes),
@@ -244,6 +257,7 @@ mod tests {
         ] {
             assert_eq!(Secret::parse_all(&file).unwrap(), both);
         }
+
         for damaged in [
             &text[..text.len() - 1],
             &text.replace("_worker_", "_master_"),
@@ -253,6 +267,7 @@ mod tests {
                 "line 4 is cut off or mistyped"
             );
         }
+
         assert!(
             Secret::parse_all(format!("{text}\n").repeat(5).as_bytes())
                 .unwrap_err()

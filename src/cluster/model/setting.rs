@@ -3,25 +3,25 @@
 /// The allowed values of a setting.
 #[derive(Clone, Copy, Debug)]
 pub enum Allowed {
-    /// A whole number from the first to the second.
+    /// An integer in this inclusive range.
     Range(u64, u64),
-    /// The texts that this function reads as numbers: it gets the setting's name and a text, and
-    /// its error says what is allowed.
+    /// The texts that this parser accepts. It takes the setting's name and a text, and its error
+    /// says what is allowed.
     Read(fn(&str, &str) -> Result<u64, String>),
 }
 
-/// A setting of the cluster, or one of its members' that it can set for all; the values are whole
-/// numbers.
+/// A setting of the cluster, or a member setting that the cluster can set for all members. Values
+/// are integers.
 #[derive(Clone, Debug)]
 pub struct ClusterKey {
-    /// Its name.
+    /// The setting's name.
     pub name: &'static str,
-    /// Its value unless it is set.
+    /// The value while the setting is unset.
     pub default: u64,
-    /// Its allowed values.
+    /// The allowed values.
     pub allowed: Allowed,
     /// Whether a majority of the masters has to agree to a change.
     pub guarded: bool,
-    /// Its description.
+    /// The description that users see.
     pub about: &'static str,
 }

@@ -48,9 +48,9 @@ pub(in crate::cluster) const RETRY: &str = "ipfs-kit.retry";
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TaskSpec {
-    /// The cluster it is meant for.
+    /// The cluster that the task is meant for.
     pub cluster: ClusterId,
-    /// The peer that submits and signs it.
+    /// The peer that submits and signs the task.
     pub author: PeerId,
     /// Random, so that two equal tasks have different ids. See [`TaskSpec::transient_since`] for
     /// its first half.
@@ -112,7 +112,7 @@ impl TaskSpec {
         Needs::of(&self.params)
             .map(drop)
             .map_err(|why| SpecError::Malformed {
-                why: format!("its needs: {why}"),
+                why: format!("invalid needs: {why}"),
             })
     }
 
@@ -122,6 +122,7 @@ impl TaskSpec {
         let malformed = |why: String| Err(SpecError::Malformed { why });
         let kind_char =
             |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || matches!(b, b'-' | b'_' | b'.');
+
         if self.kind.is_empty()
             || self.kind.len() > MAX_KIND_BYTES
             || !self.kind.bytes().all(kind_char)
@@ -130,12 +131,14 @@ impl TaskSpec {
                 "the kind must be 1 to {MAX_KIND_BYTES} lower-case letters, digits, '-', '_' or '.'"
             ));
         }
+
         if self.params.len() > MAX_PARAMS {
             return malformed(format!(
                 "{} parameters, at most {MAX_PARAMS} are allowed",
                 self.params.len()
             ));
         }
+
         let bytes = self.param_bytes();
         if bytes > MAX_PARAM_BYTES {
             return malformed(format!(
@@ -158,6 +161,7 @@ impl TaskSpec {
                 found: self.cluster,
             });
         }
+
         let not_after_ms = self.not_after_ms;
         if not_after_ms <= now_ms {
             return Err(SpecError::Expired {
@@ -171,9 +175,10 @@ impl TaskSpec {
         Ok(())
     }
 
-    /// Signs it with the author's key.
+    /// Signs the spec with the author's key.
     pub fn sign(self, certificate: Certificate, author: &Keypair) -> Result<SignedSpec, SpecError> {
         self.check_shape()?;
+
         let signer = author.public().to_peer_id();
         let signature = author
             .sign(&message(TAG, &self))
@@ -207,6 +212,7 @@ impl SignedSpec {
         spec.check(cluster, now_ms)?;
         self.certificate
             .verify_shown_by(spec.author, cluster, now_ms)?;
+
         if !signed_or_proven(
             &self.certificate.peer_key,
             &message(TAG, spec),
@@ -224,7 +230,8 @@ impl SignedSpec {
 pub(crate) fn check_author(role: Role, kind: &str) -> Result<(), &'static str> {
     if role == Role::Leecher && kind == PIN_KIND {
         return Err(
-            "leechers cannot pin on other members; submit it on a master or a worker, or use the kind 'fetch'",
+            "leechers cannot pin on other members; submit the task on a master or a worker, or \
+             use the kind `fetch`",
         );
     }
     Ok(())
@@ -258,6 +265,7 @@ pub(super) mod tests {
             epoch: 1,
         };
         let certificate = cluster.certify(subject, 0);
+
         let spec = TaskSpec {
             cluster: cluster.id(),
             author: key.public().to_peer_id(),
@@ -313,6 +321,7 @@ pub(super) mod tests {
                 s.certificate = mallory.certify(subject, 0);
             }),
         ];
+
         for (i, change) in changes.iter().enumerate() {
             let mut bad = good.clone();
             change(&mut bad);
@@ -341,6 +350,7 @@ pub(super) mod tests {
             good.verify(&cluster.id(), 5_000),
             Err(SpecError::Expired { .. })
         ));
+
         let key = Keypair::ed25519_from_bytes([1; 32]).unwrap();
         let sign = |change: &dyn Fn(&mut TaskSpec)| {
             let mut spec = good.spec.clone();
@@ -352,6 +362,7 @@ pub(super) mod tests {
             long.verify(&cluster.id(), 1_000),
             Err(SpecError::TooLong { .. })
         ));
+
         assert!(sign(&|s| s.kind = String::new()).is_err());
         assert!(sign(&|s| s.kind = "Word Count".into()).is_err());
         assert!(sign(&|s| s.kind = "x".repeat(65)).is_err());
@@ -365,6 +376,7 @@ pub(super) mod tests {
             })
             .is_err()
         );
+
         let other = ClusterKey::from_seed([8; 32]).id();
         assert!(matches!(
             good.verify(&other, 1_000),

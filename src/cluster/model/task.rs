@@ -24,7 +24,7 @@ pub enum TaskState {
     Failed,
     /// Cancelled by its author or an operator.
     Cancelled,
-    /// Its deadline passed before it completed.
+    /// The deadline passed before the task completed.
     TimedOut,
 }
 
@@ -91,14 +91,14 @@ impl fmt::Display for Fence {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Outcome {
-    /// It succeeded.
+    /// The attempt succeeded.
     Success {
-        /// The root of its output, which the worker has synced to disk and pinned.
+        /// The root of the output, which the worker has synced to disk and pinned.
         result: Option<Cid>,
         /// The output's size.
         bytes: u64,
     },
-    /// It failed.
+    /// The attempt failed.
     Failure {
         /// The error, for users; at most 1 KiB is kept.
         message: String,
@@ -111,11 +111,11 @@ pub enum Outcome {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FailedAttempt {
-    /// The member that ran it.
+    /// The member that ran the attempt.
     pub worker: PeerId,
-    /// The entry time of its assignment, in milliseconds since 1970.
+    /// The log time of the assignment, in milliseconds since 1970.
     pub assigned_ms: u64,
-    /// The entry time of its end.
+    /// The log time of the failure, in milliseconds since 1970.
     pub ended_ms: u64,
     /// The error.
     pub error: String,
@@ -130,23 +130,23 @@ pub const MAX_MESSAGE_BYTES: usize = 1024;
 pub struct TaskRecord {
     /// The task's id.
     pub id: TaskId,
-    /// Its spec.
+    /// The task's spec.
     pub spec: TaskSpec,
-    /// Its state.
+    /// The task's state.
     pub state: TaskState,
-    /// The log index of its acceptance.
+    /// The log index at which the task was accepted.
     pub accepted_index: u64,
-    /// The entry time of its acceptance, in milliseconds since 1970.
+    /// The log time at which the task was accepted, in milliseconds since 1970.
     pub accepted_ms: u64,
-    /// How many times it was assigned.
+    /// How many times the task was assigned.
     pub attempts: u32,
     /// The fence of the current or last attempt.
     pub fence: Option<Fence>,
-    /// The member that runs or ran it.
+    /// The member that runs or ran the task.
     pub node: Option<NodeId>,
-    /// That member's peer id.
+    /// The peer id of `node`.
     pub worker: Option<PeerId>,
-    /// Not assigned again before this time, in milliseconds since 1970.
+    /// The earliest time of the next assignment, in milliseconds since 1970.
     pub not_before_ms: u64,
     /// The result's root.
     pub result: Option<Cid>,
@@ -154,8 +154,8 @@ pub struct TaskRecord {
     pub result_bytes: u64,
     /// The last error.
     pub error: Option<String>,
-    /// The log index of its last change.
+    /// The log index of the record's last change.
     pub changed_index: u64,
-    /// The entry time of its last change, in milliseconds since 1970.
+    /// The log time of the record's last change, in milliseconds since 1970.
     pub changed_ms: u64,
 }

@@ -13,11 +13,12 @@ use crate::base::{PeerId, Role, cbor};
 use super::{ClusterId, ClusterKey, TokenError};
 
 const PREFIX: &str = "ipk1_";
-const MAX_TEXT: usize = 512;
+const MAX_TOKEN_BYTES: usize = 512;
 
 /// Default lifetime of a token, in milliseconds (24 hours).
 pub const TOKEN_MS: u64 = 24 * 3600 * 1000;
 
+/// The HMAC-SHA256 of a list of byte strings.
 pub(super) fn mac(key: &[u8], parts: &[&[u8]]) -> Hmac<Sha256> {
     let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes a key of any length");
     for part in parts {
@@ -36,9 +37,9 @@ pub struct Token {
     /// Random id that identifies the token in the log.
     #[serde(with = "serde_bytes")]
     pub id: [u8; 16],
-    /// The highest role it admits: a master's token admits workers and leechers too.
+    /// The highest role that the token admits: a master's token admits workers and leechers too.
     pub role: Role,
-    /// When it expires, in milliseconds since 1970.
+    /// When the token expires, in milliseconds since 1970.
     pub expires_ms: u64,
     #[serde(with = "serde_bytes")]
     secret: [u8; 32],
@@ -54,6 +55,7 @@ impl fmt::Debug for Token {
     }
 }
 
+/// Derives a token's secret from the cluster's key and the token's public fields.
 fn secret(key: &ClusterKey, id: &[u8; 16], role: Role, expires_ms: u64) -> [u8; 32] {
     let derived = mac(&key.to_bytes(), &[b"ipfs-kit token key v1"])
         .finalize()
@@ -107,7 +109,7 @@ impl Token {
         }
     }
 
-    /// Creates the proof for the member that sent `nonce` that `peer` holds this token.
+    /// Proves that `peer` holds this token, to the member that sent `nonce`.
     pub fn prove(&self, peer: &PeerId, storage_id: &[u8; 16], nonce: &[u8; 32]) -> TokenProof {
         let proof = proof_mac(&self.secret, peer, storage_id, nonce)
             .finalize()
@@ -169,16 +171,18 @@ impl FromStr for Token {
     fn from_str(text: &str) -> Result<Self, TokenError> {
         let text = text.trim();
         let malformed = |why| TokenError::Malformed { why };
-        if text.len() > MAX_TEXT {
+        if text.len() > MAX_TOKEN_BYTES {
             return Err(malformed("too long"));
         }
+
         let body = text
             .strip_prefix(PREFIX)
-            .ok_or_else(|| malformed("it does not begin with ipk1_"))?;
+            .ok_or_else(|| malformed("it does not begin with `ipk1_`"))?;
         let bytes = BASE64URL_NOPAD
             .decode(body.as_bytes())
             .map_err(|_| malformed("it is cut off or mistyped"))?;
-        cbor::from_slice(&bytes, MAX_TEXT).map_err(|_| malformed("it is cut off or mistyped"))
+        cbor::from_slice(&bytes, MAX_TOKEN_BYTES)
+            .map_err(|_| malformed("it is cut off or mistyped"))
     }
 }
 
@@ -198,6 +202,7 @@ mod tests {
         let text = token.to_string();
         assert_eq!(text.parse::<Token>().unwrap(), token);
         assert_eq!(format!(" {text}\n").parse::<Token>().unwrap(), token);
+
         for end in 0..text.len() {
             assert!(text[..end].parse::<Token>().is_err(), "{end}");
         }
@@ -221,6 +226,7 @@ mod tests {
         proof
             .verify(&key, &peer, &storage, &nonce, Role::Leecher, 0)
             .unwrap();
+
         let forged = Err(TokenError::Forged);
         assert_eq!(
             proof.verify(&key, &PeerId::random(), &storage, &nonce, Role::Worker, 0),
@@ -239,6 +245,7 @@ mod tests {
             proof.verify(&other, &peer, &storage, &nonce, Role::Worker, 0),
             forged
         );
+
         let changes: [fn(&mut TokenProof); 4] = [
             |p| p.id[0] ^= 1,
             |p| p.ceiling = Role::Master,
@@ -260,6 +267,7 @@ mod tests {
         let (key, token, peer) = sample();
         let proof = token.prove(&peer, &[1; 16], &[2; 32]);
         let verify = |role, now| proof.verify(&key, &peer, &[1; 16], &[2; 32], role, now);
+
         assert!(matches!(
             verify(Role::Worker, 10_000),
             Err(TokenError::Expired { .. })

@@ -1,8 +1,10 @@
 //! Sans-IO: status types of the cluster's public API.
 
+use std::fmt;
+
 use serde::{Deserialize, Serialize};
 
-use super::{Certificate, ClusterId, Receipt, TaskId};
+use super::{Certificate, ClusterId, MemberState, Receipt, TaskId};
 use crate::base::{Multiaddr, NodeId, PeerId, Role};
 
 /// This node's membership in its cluster.
@@ -38,29 +40,81 @@ pub struct ClusterStatus {
 /// The node that reports the cluster's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MeStatus {
-    /// Its peer id.
+    /// The node's peer id.
     pub peer: PeerId,
-    /// Its role.
+    /// The node's role.
     pub role: Role,
-    /// Its node number; leechers have none.
+    /// The node's number; leechers have none.
     pub node: Option<NodeId>,
 }
 
 /// A member's status.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberStatus {
-    /// Its peer id.
+    /// The member's peer id.
     pub peer: PeerId,
-    /// Its node number.
+    /// The member's node number.
     pub node: NodeId,
-    /// Its role.
+    /// The member's role.
     pub role: Role,
     /// `alive`, `suspect`, `lost` or `draining`.
     pub state: String,
-    /// Whether it is a Raft voter.
+    /// Whether the member is a Raft voter.
     pub voter: bool,
-    /// Its known listen addresses.
+    /// The member's known listen addresses.
     pub addresses: Vec<Multiaddr>,
+}
+
+impl MemberStatus {
+    /// The typed form of `state`, which is text on the wire; `None` if this build does not know it.
+    pub(crate) fn shown_state(&self) -> Option<ShownState> {
+        ShownState::parse(&self.state)
+    }
+}
+
+/// A member's state as the status shows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ShownState {
+    /// The state in the Raft log.
+    Logged(MemberState),
+    /// The member is not responding, but has not been declared lost.
+    Suspect,
+}
+
+impl ShownState {
+    pub(crate) fn new(logged: MemberState, is_silent: bool) -> Self {
+        if logged == MemberState::Alive && is_silent {
+            Self::Suspect
+        } else {
+            Self::Logged(logged)
+        }
+    }
+
+    /// Parses the text that `Display` writes.
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        match text {
+            "alive" => Some(Self::Logged(MemberState::Alive)),
+            "lost" => Some(Self::Logged(MemberState::Lost)),
+            "draining" => Some(Self::Logged(MemberState::Draining)),
+            "removed" => Some(Self::Logged(MemberState::Removed)),
+            "suspect" => Some(Self::Suspect),
+            _ => None,
+        }
+    }
+
+    /// Whether the member is suspect or lost.
+    pub(crate) fn is_unresponsive(self) -> bool {
+        matches!(self, Self::Suspect | Self::Logged(MemberState::Lost))
+    }
+}
+
+impl fmt::Display for ShownState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Logged(state) => fmt::Display::fmt(state, f),
+            Self::Suspect => f.write_str("suspect"),
+        }
+    }
 }
 
 /// How a task is submitted.
@@ -77,7 +131,7 @@ pub enum Via {
 /// An accepted task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Submitted {
-    /// Its id.
+    /// The task's id.
     pub id: TaskId,
     /// The verified receipt of a master that the task is in the log.
     pub accepted: Receipt,
