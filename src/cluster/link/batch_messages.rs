@@ -15,12 +15,12 @@ pub enum BatchRequest {
     /// Submits tasks; the response comes as soon as one of them is refused or has ended, or after
     /// `wait_ms`.
     Run { specs: Vec<TaskSpec>, wait_ms: u32 },
-    /// Waits in the same way for accepted tasks.
+    /// Waits for accepted tasks, until one of them has ended or for `wait_ms`.
     Wait { tasks: Vec<TaskId>, wait_ms: u32 },
 }
 
 impl BatchRequest {
-    /// The number of its tasks.
+    /// The number of tasks in the request.
     pub(crate) fn count(&self) -> usize {
         match self {
             BatchRequest::Submit(specs) | BatchRequest::Run { specs, .. } => specs.len(),
@@ -40,7 +40,7 @@ impl BatchRequest {
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct BatchResponse {
-    /// One for each task of the request, in its order.
+    /// One answer for each task of the request, in the same order.
     pub tasks: Vec<TaskAnswer>,
     pub receipts: Option<Box<Batch<ReceiptBody>>>,
 }
@@ -49,7 +49,7 @@ pub struct BatchResponse {
 #[serde(rename_all = "snake_case")]
 pub enum TaskAnswer {
     Accepted,
-    /// The task has ended, or the time to wait is over.
+    /// The task has ended, or the wait has timed out.
     Progress(Box<Progress>),
     Error(WireError),
 }

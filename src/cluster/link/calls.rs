@@ -1,4 +1,4 @@
-//! Calls and proposals of a member: chooses the master to call, follows redirects and tries again.
+//! Calls and proposals of a member: chooses the master to call, follows redirects and retries.
 
 use std::time::Duration;
 
@@ -12,16 +12,19 @@ use super::{
     rpc::{self, Call},
     server,
 };
-use crate::base::{HasKind, Kind, NodeId, PeerId, random, time};
+use crate::base::{
+    HasKind, Kind, NodeId, PeerId, random,
+    retry::{self, Retry},
+    time,
+};
 use crate::cluster::model::ClusterError;
 use crate::cluster::raft::{ProposeError, RaftStatus};
 use crate::cluster::state::{Command, FEATURE_LEVEL, Reply, Request};
 use crate::net::NetError;
 
-/// Time limit of a call to one master, after which the next one is called.
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// The least time that is worth another call to the leader.
+/// The timeout of a call to one master, after which the next one is called.
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The minimum remaining time for which another call to the leader is attempted.
 pub(crate) const LAST_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// One pass over the masters. Their order is decided anew before each call, because a call to a
@@ -42,14 +45,16 @@ impl Round {
     /// The first candidate that has not been called. A named leader that has failed gets a second
     /// call.
     fn next(&mut self, candidates: Vec<PeerId>) -> Option<PeerId> {
-        let again = self
+        let retried_leader = self
             .named
             .take()
             .filter(|leader| self.failed.contains(leader));
-        let calls = |peer: &PeerId| self.called.iter().filter(|called| *called == peer).count();
-        let peer = candidates
-            .into_iter()
-            .find(|peer| calls(peer) <= usize::from(again == Some(*peer)))?;
+        let may_call = |peer: &PeerId| {
+            let max_calls = if retried_leader == Some(*peer) { 2 } else { 1 };
+            self.called.iter().filter(|called| *called == peer).count() < max_calls
+        };
+
+        let peer = candidates.into_iter().find(may_call)?;
         self.called.push(peer);
         Some(peer)
     }
@@ -66,6 +71,7 @@ impl Link {
         let mut peers: Vec<PeerId> = self.masters().iter().map(|m| m.peer).collect();
         let leader = self.leader();
         let former = *self.former_leader.lock();
+
         // A leader without a connection is most likely down: reachable masters know its successor.
         peers.sort_by_key(|p| {
             (
@@ -79,40 +85,41 @@ impl Link {
         peers
     }
 
-    /// Calls a peer that need not be a master, and is therefore not believed if it says that this
+    /// Calls a peer that need not be a master. Unlike [`Link::call`], ignores its claim that this
     /// node was removed.
-    pub fn call_member(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> PendingCall<'_> {
+    pub fn call_member(
+        &self,
+        peer: PeerId,
+        request: RpcRequest,
+        timeout: Duration,
+    ) -> PendingCall<'_> {
         Box::pin(async move {
-            rpc::call(
-                &self.net,
-                peer,
-                &Call {
-                    certificate: Some(self.certificate()),
-                    ask,
-                },
-                limit,
-            )
-            .await
+            let call = Call {
+                certificate: Some(self.certificate()),
+                ask: request,
+            };
+            rpc::call(&self.net, peer, &call, timeout).await
         })
     }
 
     /// Calls one master. A repeatable call ends with a redirect when another master is elected
     /// meanwhile.
-    pub fn call(&self, peer: PeerId, ask: RpcRequest, limit: Duration) -> PendingCall<'_> {
-        Box::pin(self.call_ignoring(&[], peer, ask, limit))
+    pub fn call(&self, peer: PeerId, request: RpcRequest, timeout: Duration) -> PendingCall<'_> {
+        Box::pin(self.call_ignoring(&[], peer, request, timeout))
     }
 
-    /// As [`Link::call`], but the election of a `silent` master does not end it.
+    /// As [`Link::call`], but the election of a `silent` master does not end the call.
     async fn call_ignoring(
         &self,
         silent: &[PeerId],
         peer: PeerId,
-        ask: RpcRequest,
-        limit: Duration,
+        request: RpcRequest,
+        timeout: Duration,
     ) -> Response {
-        let repeatable = ask.is_repeatable();
-        let wait_ms = ask.wait_ms();
+        let repeatable = request.is_repeatable();
+        let wait_ms = request.wait_ms();
         let mut elections = self.elections();
+
         let successor = async {
             loop {
                 let leader = elections.successor(peer).await;
@@ -122,20 +129,21 @@ impl Link {
             }
         };
         let calling = async {
-            if pipeline::carries(&ask)
-                && let Some(answer) = self
+            if pipeline::carries(&request)
+                && let Some(response) = self
                     .pipelines
-                    .call(self, peer, ask.clone(), limit)
+                    .call(self, peer, request.clone(), timeout)
                     .await
                     .transpose()
             {
-                return answer;
+                return response;
             }
-            self.call_member(peer, ask, limit).await
+            self.call_member(peer, request, timeout).await
         };
+
         tokio::select! {
             biased;
-            answer = calling => answer.inspect_err(|e| self.note_removal(e)),
+            response = calling => response.inspect_err(|e| self.note_removal(e)),
             leader = successor, if repeatable => {
                 Ok(RpcResponse::Elsewhere { leader: Some(leader), masters: self.masters() })
             }
@@ -145,78 +153,78 @@ impl Link {
 
     /// Calls the first candidate once, if it has pipelined calls; `None` after any failure, and
     /// when another master is elected.
-    pub async fn try_pipelined(&self, ask: RpcRequest, limit: Duration) -> Option<RpcResponse> {
-        self.try_pipelined_at(*self.candidates(None).first()?, ask, limit)
+    pub async fn try_pipelined(
+        &self,
+        request: RpcRequest,
+        timeout: Duration,
+    ) -> Option<RpcResponse> {
+        self.try_pipelined_at(*self.candidates(None).first()?, request, timeout)
             .await
     }
 
-    /// As [`Link::try_pipelined`], for this master.
+    /// As [`Link::try_pipelined`], but calls the master `peer`.
     pub async fn try_pipelined_at(
         &self,
         peer: PeerId,
-        ask: RpcRequest,
-        limit: Duration,
+        request: RpcRequest,
+        timeout: Duration,
     ) -> Option<RpcResponse> {
-        let wait_ms = ask.wait_ms();
-        let patience =
-            limit.min(ASK_TIMEOUT) + Duration::from_millis(u64::from(wait_ms.unwrap_or(0)));
+        let wait_ms = request.wait_ms();
+        let call_timeout =
+            timeout.min(CALL_TIMEOUT) + Duration::from_millis(u64::from(wait_ms.unwrap_or(0)));
         let mut elections = self.elections();
+
         tokio::select! {
             biased;
-            answer = self.pipelines.call(self, peer, ask, patience) => answer.ok()?,
+            response = self.pipelines.call(self, peer, request, call_timeout) => response.ok()?,
             _ = elections.successor(peer) => None,
             never = report_overdue(self, peer, wait_ms) => never,
         }
     }
 
-    /// Waits until this master's state has every change that was acknowledged before. That of a
-    /// master that has just joined or started may have none.
-    pub async fn catch_up(&self, limit: Duration) -> Result<(), ClusterError> {
-        let side = self.master("read the log")?;
-        let asking = async {
-            let mut turn = 0;
+    /// Waits until this master has applied every change that was acknowledged before the call. A
+    /// master that has just joined or started may have applied none.
+    pub async fn catch_up(&self, timeout: Duration) -> Result<(), ClusterError> {
+        let master = self.master("read the log")?;
+
+        let calling = async {
+            let mut retry = Retry::new(retry::REQUEST);
+            let mut attempt = 0;
             loop {
                 let RaftStatus {
                     stopped, is_leader, ..
-                } = side.raft.status();
+                } = master.raft.status();
                 if let Some(reason) = stopped {
                     return Err(ClusterError::Raft { reason });
                 }
-                if is_leader && side.raft.read_barrier().await.is_ok() {
+                if is_leader && master.raft.read_barrier().await.is_ok() {
                     // The barrier has waited for the state.
                     return Ok(0);
                 }
-                // A new master may not have heard of the leader; any other passes the call on,
-                // unless it is paused.
-                let asked = self.leader().map(|leader| (leader, limit)).or_else(|| {
-                    let mut others = self.candidates(None);
-                    others.retain(|peer| self.net.peers().is_connected(peer));
-                    Some((
-                        *others.get(turn % others.len().max(1))?,
-                        server::status_limit(self),
-                    ))
-                });
-                if let Some((peer, limit)) = asked.filter(|(peer, _)| *peer != self.peer)
-                    && let Ok(RpcResponse::Status(now)) =
-                        self.call(peer, RpcRequest::Status, limit).await
-                    && now.leader.is_some()
+
+                if let Some((peer, timeout)) = self.status_source(attempt, timeout)
+                    && peer != self.peer
+                    && let Ok(RpcResponse::Status(status)) =
+                        self.call(peer, RpcRequest::Status, timeout).await
+                    && status.leader.is_some()
                 {
-                    return Ok(now.committed);
+                    return Ok(status.committed);
                 }
-                turn += 1;
-                tokio::time::sleep(RETRY_PAUSE).await;
+
+                attempt += 1;
+                retry.wait().await;
             }
         };
-        let reason =
-            "without one, this master cannot tell whether it has the latest changes".into();
-        let committed = tokio::time::timeout(limit, asking)
+        let reason = "this master cannot confirm that it has the latest changes".into();
+        let committed = tokio::time::timeout(timeout, calling)
             .await
             .map_err(|_| ClusterError::NoLeader { reason })??;
-        let mut status = side.raft.watch();
+
+        let mut status = master.raft.watch();
         let applied =
-            tokio::time::timeout(limit, status.wait_for(|own| own.applied >= committed)).await;
+            tokio::time::timeout(timeout, status.wait_for(|own| own.applied >= committed)).await;
         let behind = ClusterError::Busy {
-            what: "a master that has yet to catch up with the log",
+            what: "a master is still catching up with the log",
         };
         applied
             .map_err(|_| behind)?
@@ -224,37 +232,56 @@ impl Link {
             .map_err(|_| ClusterError::Stopped)
     }
 
-    /// Calls masters in turn until one answers; on a master, answers locally. A submission that a
-    /// master has no capacity for fails at once: the leader has decided so, or this member has too
-    /// many calls.
-    pub async fn call_any_master(&self, ask: RpcRequest, limit: Duration) -> Response {
+    /// The master to ask for the commit index, and the timeout of that call.
+    fn status_source(&self, attempt: usize, timeout: Duration) -> Option<(PeerId, Duration)> {
+        if let Some(leader) = self.leader() {
+            return Some((leader, timeout));
+        }
+
+        // A new master may not know the leader yet. Any other master forwards the call, unless it
+        // is paused, so they are tried in rotation.
+        let mut others = self.candidates(None);
+        others.retain(|peer| self.net.peers().is_connected(peer));
+        let peer = *others.get(attempt % others.len().max(1))?;
+        Some((peer, server::status_limit(self)))
+    }
+
+    /// Calls masters in turn until one answers; on a master, answers locally. A submission that is
+    /// refused as busy fails at once, since either the leader has refused it or this member has too
+    /// many open calls.
+    pub async fn call_any_master(&self, request: RpcRequest, timeout: Duration) -> Response {
         if self.master.is_some() {
             let own = self.certificate();
             let handler = self.handler()?;
-            return match tokio::time::timeout(limit, handler.answer(&own, FEATURE_LEVEL, ask)).await
+            return match tokio::time::timeout(timeout, handler.answer(&own, FEATURE_LEVEL, request))
+                .await
             {
-                Ok(answer) => answer,
+                Ok(response) => response,
                 Err(_) => Err(ClusterError::Timeout {
-                    what: "an answer of the cluster".into(),
-                    limit,
+                    what: "a response from the cluster".into(),
+                    limit: timeout,
                 }),
             };
         }
-        let calling: PendingCall<'_> = Box::pin(self.call_in_turn(ask, limit));
+
+        let calling: PendingCall<'_> = Box::pin(self.call_in_turn(request, timeout));
         calling.await
     }
 
-    async fn call_in_turn(&self, ask: RpcRequest, limit: Duration) -> Response {
-        let patience = ASK_TIMEOUT + Duration::from_millis(u64::from(ask.wait_ms().unwrap_or(0)));
-        let tried = Mutex::new("no master is known".to_owned());
-        let asking = async {
+    async fn call_in_turn(&self, request: RpcRequest, timeout: Duration) -> Response {
+        let call_timeout =
+            CALL_TIMEOUT + Duration::from_millis(u64::from(request.wait_ms().unwrap_or(0)));
+        let last_error = Mutex::new("no master is known".to_owned());
+
+        let calling = async {
+            let mut retry = Retry::new(retry::REQUEST);
             'rounds: loop {
                 let mut round = Round::default();
                 let mut outdated = Vec::new();
                 while let Some(peer) = round.next(self.candidates(round.named)) {
                     let elections = self.elections();
                     match self
-                        .call_ignoring(&round.silent, peer, ask.clone(), patience)
+                        .call_ignoring(&round.silent, peer, request.clone(), call_timeout)
                         .await
                     {
                         // The announcement is newer than a redirect, and masters that have failed
@@ -265,17 +292,17 @@ impl Link {
                             self.set_leader(leader);
                             round.named = leader;
                         }
-                        Ok(answer) => return Ok(answer),
+                        Ok(response) => return Ok(response),
                         Err(e @ ClusterError::Outdated { .. }) => {
                             outdated.push(peer);
-                            *tried.lock() = e.to_string();
+                            *last_error.lock() = e.to_string();
                         }
                         Err(e) if is_final(&e) => return Err(e),
                         Err(
                             e @ ClusterError::Refused {
                                 kind: Kind::Busy, ..
                             },
-                        ) if matches!(ask, RpcRequest::Submit(_)) => {
+                        ) if matches!(request, RpcRequest::Submit(_)) => {
                             return Err(e);
                         }
                         Err(e) => {
@@ -284,40 +311,44 @@ impl Link {
                                 Kind::Timeout => round.silent.push(peer),
                                 _ => round.failed.push(peer),
                             }
-                            *tried.lock() = e.to_string();
+                            *last_error.lock() = e.to_string();
                         }
                     }
                 }
-                // Waiting does not help against a leader that does not know the request.
-                let all = outdated.len() == round.called.len();
+
+                // Retrying is pointless if the leader does not know the request.
+                let all_outdated = outdated.len() == round.called.len();
                 if let Some(peer) = outdated
                     .into_iter()
-                    .find(|peer| all || self.leader() == Some(*peer))
+                    .find(|peer| all_outdated || self.leader() == Some(*peer))
                 {
                     return Err(ClusterError::Outdated { peer });
                 }
-                tokio::time::sleep(RETRY_PAUSE).await;
+                retry.wait().await;
             }
         };
-        match tokio::time::timeout(limit, asking).await {
-            Ok(answer) => answer,
+
+        match tokio::time::timeout(timeout, calling).await {
+            Ok(response) => response,
             Err(_) => Err(ClusterError::NoLeader {
-                reason: self.stranding().unwrap_or_else(|| tried.lock().clone()),
+                reason: self
+                    .stranding()
+                    .unwrap_or_else(|| last_error.lock().clone()),
             }),
         }
     }
 
     /// Calls the leader, whose address any master knows.
-    pub async fn call_leader(&self, request: RpcRequest, limit: Duration) -> Response {
-        let reason = match self.call_any_master(request.clone(), limit).await? {
+    pub async fn call_leader(&self, request: RpcRequest, timeout: Duration) -> Response {
+        let reason = match self.call_any_master(request.clone(), timeout).await? {
             RpcResponse::Elsewhere {
                 leader: Some(leader),
                 ..
             } if leader != self.peer => {
-                match self.call(leader, request, limit).await {
+                match self.call(leader, request, timeout).await {
                     Ok(RpcResponse::Elsewhere { .. }) => "the leader has changed",
-                    // Callers must not take this for an earlier release, and skip what that cannot
-                    // do.
+                    // Callers must not mistake this for an earlier release, and skip the steps that
+                    // such a release does not support.
                     Err(ClusterError::Net(error))
                         if matches!(*error, NetError::Unsupported { .. }) =>
                     {
@@ -329,6 +360,7 @@ impl Link {
             RpcResponse::Elsewhere { .. } => "no leader is elected yet",
             response => return Ok(response),
         };
+
         Err(ClusterError::NoLeader {
             reason: reason.into(),
         })
@@ -336,31 +368,34 @@ impl Link {
 
     /// As [`Link::call_leader`], but waits for the successor of a leader that has failed. For
     /// idempotent requests.
-    pub async fn wait_for_leader(&self, request: RpcRequest, limit: Duration) -> Response {
-        let deadline = time::timer_now() + limit;
-        let mut left = limit;
+    pub async fn wait_for_leader(&self, request: RpcRequest, timeout: Duration) -> Response {
+        let deadline = time::timer_now() + timeout;
+        let mut remaining = timeout;
+        let mut retry = Retry::new(retry::REQUEST);
+
         loop {
-            let error = match self.call_leader(request.clone(), left).await {
+            let error = match self.call_leader(request.clone(), remaining).await {
                 Err(error) if error.kind() == Kind::Offline => error,
                 response => return response,
             };
-            tokio::time::sleep(RETRY_PAUSE).await;
-            left = deadline.saturating_duration_since(time::timer_now());
+
+            retry.wait().await;
+            remaining = deadline.saturating_duration_since(time::timer_now());
             // A shorter attempt would hide this error behind a timeout.
-            if left < LAST_ATTEMPT {
+            if remaining < LAST_ATTEMPT {
                 return Err(error);
             }
         }
     }
 
-    /// Proposes commands to the current leader, and again after errors, until `limit`. All of them
-    /// must be idempotent.
+    /// Proposes commands to the current leader, retrying until `timeout`. All of them must be
+    /// idempotent.
     pub async fn propose(
         &self,
         commands: Vec<Command>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Vec<Reply>, ClusterError> {
-        self.propose_requests(commands.into_iter().map(Request::once).collect(), limit)
+        self.propose_requests(commands.into_iter().map(Request::once).collect(), timeout)
             .await
     }
 
@@ -368,36 +403,38 @@ impl Link {
     pub async fn propose_once(
         &self,
         command: Command,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Reply, ClusterError> {
-        self.propose_as(random::bytes(), command, limit).await
+        self.propose_as(random::bytes(), command, timeout).await
     }
 
-    /// [`Link::propose_one`] under an id, which the log applies once, whichever masters propose it;
-    /// zeros are no id.
+    /// As [`Link::propose_one`], with a request id. The log applies each id once, whichever master
+    /// proposes it; an all-zero id turns that off.
     pub async fn propose_as(
         &self,
         id: [u8; 16],
         command: Command,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Reply, ClusterError> {
         let request = Request {
             client: id,
             sequence: 1,
             command,
         };
-        only(self.propose_requests(vec![request], limit).await?)
+        single_reply(self.propose_requests(vec![request], timeout).await?)
     }
 
     async fn propose_requests(
         &self,
         requests: Vec<Request>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Vec<Reply>, ClusterError> {
-        let side = self.master("change the cluster")?;
+        let master = self.master("change the cluster")?;
         let reason = Mutex::new("no leader is elected yet".to_owned());
-        let mut status = side.raft.watch();
+        let mut status = master.raft.watch();
+
         let proposing = async {
+            let mut retry = Retry::new(retry::REQUEST);
             loop {
                 let seen = term_and_leader(&status.borrow_and_update());
                 match self.handler()?.propose(requests.clone()).await {
@@ -419,10 +456,15 @@ impl Link {
                         let mut changes = status.clone();
                         let replaced =
                             changes.wait_for(|now| now.leader.is_some_and(|other| other != node));
+                        let forwarded = RpcRequest::Propose(requests.clone());
                         let answer = tokio::select! {
-                            answer = self.call(info.peer, RpcRequest::Propose(requests.clone()), ASK_TIMEOUT) => answer,
-                            _ = replaced => Ok(RpcResponse::Elsewhere { leader: None, masters: Vec::new() }),
+                            answer = self.call(info.peer, forwarded, CALL_TIMEOUT) => answer,
+                            _ = replaced => Ok(RpcResponse::Elsewhere {
+                                leader: None,
+                                masters: Vec::new(),
+                            }),
                         };
+
                         match answer {
                             Ok(RpcResponse::Replies(replies))
                                 if replies.len() == requests.len() =>
@@ -437,14 +479,14 @@ impl Link {
                     }
                     Err(e) => *reason.lock() = e.to_string(),
                 }
-                let _ = tokio::time::timeout(
-                    RETRY_PAUSE,
-                    status.wait_for(|now| term_and_leader(now) != seen),
-                )
-                .await;
+
+                // An election ends the wait early.
+                let election = status.wait_for(|now| term_and_leader(now) != seen);
+                let _ = tokio::time::timeout(retry.next_delay(), election).await;
             }
         };
-        match tokio::time::timeout(limit, proposing).await {
+
+        match tokio::time::timeout(timeout, proposing).await {
             Ok(replies) => replies,
             Err(_) => Err(ClusterError::NoLeader {
                 reason: reason.lock().clone(),
@@ -456,14 +498,14 @@ impl Link {
     pub async fn propose_one(
         &self,
         command: Command,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Reply, ClusterError> {
-        only(self.propose(vec![command], limit).await?)
+        single_reply(self.propose(vec![command], timeout).await?)
     }
 }
 
 /// The reply to the only command; a refusal is an error.
-fn only(replies: Vec<Reply>) -> Result<Reply, ClusterError> {
+fn single_reply(replies: Vec<Reply>) -> Result<Reply, ClusterError> {
     match replies.into_iter().next() {
         Some(Reply::Refused { kind, message }) => Err(ClusterError::Refused { kind, message }),
         Some(reply) => Ok(reply),
@@ -481,9 +523,7 @@ fn term_and_leader(status: &RaftStatus) -> (u64, Option<NodeId>) {
 /// Whether every other master would return the same error.
 fn is_final(e: &ClusterError) -> bool {
     match e {
-        ClusterError::Refused { kind, .. } => {
-            !matches!(kind, Kind::Offline | Kind::Busy | Kind::Timeout | Kind::Bug)
-        }
+        ClusterError::Refused { kind, .. } => !kind.is_transient() && *kind != Kind::Bug,
         ClusterError::Net(_)
         | ClusterError::Frame(_)
         | ClusterError::Timeout { .. }

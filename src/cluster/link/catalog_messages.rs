@@ -11,7 +11,7 @@ use crate::base::{Cid, Multiaddr};
 use crate::cluster::state::HOLDS_LEVEL;
 use crate::cluster::state::catalog::{Change, Entry, EntryId, Filter, RequestPage, RequestQuery};
 
-/// The leader answers, unless a variant says otherwise.
+/// A request about the catalog. It goes to the leader, unless the variant says otherwise.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[allow(clippy::large_enum_variant, reason = "its message boxes it")]
@@ -36,7 +36,7 @@ pub enum CatalogRequest {
 }
 
 impl CatalogRequest {
-    /// Whether members of feature level 5 cannot read it.
+    /// Whether the request needs [`HOLDS_LEVEL`]; members of feature level 5 cannot decode it.
     pub fn needs_holds(&self) -> bool {
         matches!(self, CatalogRequest::Change { change, .. } if change.level() >= HOLDS_LEVEL)
     }
@@ -56,7 +56,7 @@ pub enum CatalogResponse {
 }
 
 impl CatalogResponse {
-    /// Makes it readable for a member of feature level 5.
+    /// Makes the response readable for a member of feature level 5.
     pub fn downgrade(&mut self) {
         match self {
             CatalogResponse::Get(Some(entry)) => entry.downgrade(),
@@ -72,15 +72,16 @@ impl CatalogResponse {
     }
 }
 
-/// What placement knows of a member.
+/// A member's zone and capacity, which the placement of pins uses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Site {
     pub zone: Option<String>,
-    /// The disk space that its blocks may take, in bytes.
+    /// The disk space that the member's blocks may use, in bytes.
     pub capacity: u64,
 }
 
-/// Selects a page of pins. Without a filter it has each CID once, and with one each matching entry.
+/// Selects a page of pins. Without a filter the page lists each CID once; with one, each matching
+/// entry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct PinQuery {
     pub filter: Filter,
@@ -115,7 +116,7 @@ pub struct PinDetails {
     /// Whether any member has an S3 tier.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_tiers: bool,
-    /// `None` if members keep it whole.
+    /// The pin's parts; `None` if it is stored whole.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parts: Option<PartsSummary>,
 }

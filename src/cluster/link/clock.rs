@@ -22,17 +22,26 @@ use crate::net::{Class, Inbound, Net, NetError};
 pub const PROTOCOL: &str = "/ipfs-kit/clock/1.0.0";
 
 /// Inbound streams that may wait to be served.
-const BOUND: usize = 64;
-const MAX_BYTES: usize = 128;
-/// Time limit for one exchange.
-const LIMIT: Duration = Duration::from_secs(2);
-/// The interval of [`compare`] until most clocks are known, for [`EAGER_ROUNDS`] at most, and
-/// afterwards.
-const INTERVALS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+const ACCEPT_BACKLOG: usize = 64;
+const MAX_FRAME_BYTES: usize = 128;
+/// The timeout of one exchange.
+const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The interval between rounds of [`compare`].
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between rounds until a majority of the clocks is known, for at most
+/// [`EAGER_ROUNDS`].
+const EAGER_ROUND_INTERVAL: Duration = Duration::from_millis(100);
 const EAGER_ROUNDS: u64 = 50;
-/// Milliseconds between requests to one master: by masters, by other members, by those while a
-/// clock is wrong, and after a failure.
-const REPEAT_MS: (u64, u64, u64, u64) = (10_000, 600_000, 60_000, 5_000);
+
+/// How often a master polls each other master.
+const MASTER_POLL_INTERVAL_MS: u64 = 10_000;
+/// How often a worker or leecher polls each master.
+const MEMBER_POLL_INTERVAL_MS: u64 = 600_000;
+/// How often a worker or leecher polls each master while a clock is wrong.
+const SKEWED_POLL_INTERVAL_MS: u64 = 60_000;
+/// How often a master that does not answer is polled, once a majority of the clocks is known.
+const UNANSWERED_POLL_INTERVAL_MS: u64 = 5_000;
 
 /// One sentence for each wrong clock of this node and of the masters.
 pub fn warnings(link: &Link) -> Vec<String> {
@@ -42,29 +51,32 @@ pub fn warnings(link: &Link) -> Vec<String> {
         let clocks = clock.clocks();
         (clocks.ahead_ms(now), clocks.masters_ahead_ms(now))
     };
-    let wrong = |ms: &i64| ms.unsigned_abs() > MAX_SKEW_MS;
-    let mut out = Vec::new();
-    if wrong(&own) {
-        out.push(format!(
-            "this node's clock is {} the cluster's; set it, for example by NTP",
+    let is_skewed = |ms: &i64| ms.unsigned_abs() > MAX_SKEW_MS;
+
+    let mut warnings = Vec::new();
+    if is_skewed(&own) {
+        warnings.push(format!(
+            "this node's clock is {} the cluster's; set it, for example with NTP",
             describe_offset(own)
         ));
     }
-    for (peer, ahead) in masters.iter().filter(|(_, ms)| wrong(ms)) {
-        out.push(format!(
-            "the clock of master {peer} is {} the cluster's; set it, for example by NTP",
+    for (peer, ahead) in masters.iter().filter(|(_, ms)| is_skewed(ms)) {
+        warnings.push(format!(
+            "the clock of master {peer} is {} the cluster's; set it, for example with NTP",
             describe_offset(*ahead)
         ));
     }
-    let log = link.log_ms().saturating_sub(clock.now_ms());
-    if log > MAX_SKEW_MS {
-        let span = time::span(log);
-        out.push(format!(
-            "the log's time is {span} ahead of the masters' clocks, because one of them was; it runs at half speed until \
-             they have caught up, and tasks are accepted all the same"
+
+    let log_ahead_ms = link.log_ms().saturating_sub(clock.now_ms());
+    if log_ahead_ms > MAX_SKEW_MS {
+        let span = time::span(log_ahead_ms);
+        warnings.push(format!(
+            "the log's time is {span} ahead of the masters' clocks, because a master's clock was \
+             ahead earlier; it runs at half speed until the clocks catch up, and tasks are still \
+             accepted"
         ));
     }
-    out
+    warnings
 }
 
 /// Requests a master's time. `None` if the peer is no master or its version does not serve the
@@ -73,7 +85,7 @@ pub(crate) async fn request_time(
     net: &Net,
     peer: PeerId,
 ) -> Result<Option<ClockReading>, ClusterError> {
-    let asked = async {
+    let request = async {
         let (protocol, mut stream) = net
             .streams()
             .open(peer, &[PROTOCOL, rpc::PROTOCOL], Class::Control)
@@ -81,22 +93,26 @@ pub(crate) async fn request_time(
         if protocol != PROTOCOL {
             return Ok(None);
         }
-        let reading = frame::read(&mut stream, MAX_BYTES).await?;
+        let reading = frame::read(&mut stream, MAX_FRAME_BYTES).await?;
         reading
             .map(Some)
             .ok_or_else(|| NetError::Closed { peer }.into())
     };
-    let late = |_| ClusterError::Timeout {
-        what: format!("the time by the clock of {peer}"),
-        limit: LIMIT,
+
+    let timed_out = |_| ClusterError::Timeout {
+        what: format!("the time from {peer}"),
+        limit: EXCHANGE_TIMEOUT,
     };
-    tokio::time::timeout(LIMIT, asked).await.map_err(late)?
+    tokio::time::timeout(EXCHANGE_TIMEOUT, request)
+        .await
+        .map_err(timed_out)?
 }
 
 /// Accepts requests for the time, before any other service of this master starts: other members
 /// wait for the response.
 pub fn accept(net: &Net) -> mpsc::Receiver<Inbound> {
-    net.streams().accept(&[PROTOCOL], Class::Control, BOUND)
+    net.streams()
+        .accept(&[PROTOCOL], Class::Control, ACCEPT_BACKLOG)
 }
 
 /// Serves this master's time.
@@ -110,6 +126,7 @@ pub async fn serve(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
         let Some(permit) = limits.try_acquire(peer, link.is_member(&peer)) else {
             continue;
         };
+
         let own = link.clone();
         link.tasks.spawn("clock", async move {
             let _permit = permit;
@@ -119,11 +136,15 @@ pub async fn serve(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
                 cluster_ms: clock.now_ms(),
                 log_ms: own.log_ms(),
             };
-            let telling = async {
+
+            let sending = async {
                 frame::write(&mut stream, &reading).await?;
                 stream.close().await.map_err(frame::FrameError::Io)
             };
-            if !matches!(tokio::time::timeout(LIMIT, telling).await, Ok(Ok(()))) {
+            if !matches!(
+                tokio::time::timeout(EXCHANGE_TIMEOUT, sending).await,
+                Ok(Ok(()))
+            ) {
                 tracing::debug!(%peer, "the peer did not read the time it had requested");
             }
         });
@@ -132,10 +153,11 @@ pub async fn serve(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
 
 /// Compares this node's clock with the masters' and logs a warning when one of them is wrong.
 pub async fn compare(link: Arc<Link>) {
-    let own = link.role == Role::Master;
+    let is_master = link.role == Role::Master;
     let mut due: HashMap<PeerId, u64> = HashMap::new();
     let mut reported = Vec::new();
     let mut rounds = 0u64;
+
     loop {
         let masters: Vec<PeerId> = link
             .masters()
@@ -144,54 +166,64 @@ pub async fn compare(link: Arc<Link>) {
             .filter(|peer| *peer != link.peer)
             .collect();
         due.retain(|peer, _| masters.contains(peer));
-        link.clock.clocks().watch(own, masters.iter().copied());
+        link.clock
+            .clocks()
+            .watch(is_master, masters.iter().copied());
+
         let now = boot_ms();
         // `connections` dials masters that are not connected.
         let net = &link.net;
         let ready = |peer: &PeerId| {
             due.get(peer).is_none_or(|at| *at <= now) && net.peers().is_connected(peer)
         };
-        let asked = masters
+        let requests = masters
             .into_iter()
             .filter(ready)
             .map(|peer| async move { (peer, request_time(net, peer).await) });
-        let answers = futures::future::join_all(asked).await;
+        let answers = futures::future::join_all(requests).await;
+
         for (peer, answer) in answers {
-            let again = match answer {
+            let delay_ms = match answer {
                 Ok(reading) => {
                     link.clock.record(peer, reading);
-                    match (own, reported.is_empty()) {
-                        (true, _) => REPEAT_MS.0,
-                        (false, true) => REPEAT_MS.1,
-                        (false, false) => REPEAT_MS.2,
+                    if is_master {
+                        MASTER_POLL_INTERVAL_MS
+                    } else if reported.is_empty() {
+                        MEMBER_POLL_INTERVAL_MS
+                    } else {
+                        SKEWED_POLL_INTERVAL_MS
                     }
                 }
                 Err(e) => {
-                    tracing::debug!(%peer, "a master did not send its time: {e}");
+                    tracing::debug!(%peer, "failed to get a master's time: {e}");
                     if link.clock.clocks().settled() {
-                        REPEAT_MS.3
+                        UNANSWERED_POLL_INTERVAL_MS
                     } else {
                         0
                     }
                 }
             };
-            due.insert(peer, boot_ms() + again);
+            due.insert(peer, boot_ms() + delay_ms);
         }
-        let wrong = warnings(&link);
+
+        let current = warnings(&link);
         // Logged when the number of wrong clocks changes, not with every second by which they
         // differ.
-        if reported.len() != wrong.len() {
-            wrong.iter().for_each(|warning| tracing::warn!("{warning}"));
-            if wrong.is_empty() {
+        if reported.len() != current.len() {
+            for warning in &current {
+                tracing::warn!("{warning}");
+            }
+            if current.is_empty() {
                 tracing::info!("the clocks of this node and of the masters agree again");
             }
-            reported = wrong;
+            reported = current;
         }
+
         rounds += 1;
         let wait = if rounds > EAGER_ROUNDS || link.clock.clocks().settled() {
-            INTERVALS.1
+            ROUND_INTERVAL
         } else {
-            INTERVALS.0
+            EAGER_ROUND_INTERVAL
         };
         tokio::time::sleep(wait).await;
     }

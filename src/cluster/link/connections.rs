@@ -14,75 +14,86 @@ use crate::cluster::model::{ClusterError, MasterInfo};
 
 /// How often connections are checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Between attempts to dial the same master.
+/// The backoff between dials of one master. Its ceiling is high, because every member keeps dialing
+/// a master that may never return.
 const REDIAL: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: Duration::from_secs(15),
 };
 /// The interval of a master's heartbeats.
-const HEARTBEAT: Duration = Duration::from_secs(1);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(1);
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// A heartbeat that takes longer comes after its sender counts as lost.
-const LATE_HEARTBEAT: Duration = Duration::from_secs(10);
+/// When a slow heartbeat is abandoned: by then its sender counts as lost anyway.
+const SLOW_HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often other members refresh the masters' addresses and their certificate while all masters
 /// are connected.
-const REFRESH_MS: u64 = 600_000;
-/// The same while a master is unreachable: it may have a new address, or never return.
+const REFRESH_INTERVAL_MS: u64 = 600_000;
+/// The schedule of refreshes while a master is unreachable: it may have a new address, or never
+/// return.
 const REFRESH_BACKOFF: Backoff = Backoff {
     base: Duration::from_secs(3),
-    max: Duration::from_millis(REFRESH_MS),
+    max: Duration::from_millis(REFRESH_INTERVAL_MS),
 };
 /// The shortest interval between updates of the masters' addresses from the log.
-const UPDATE_PAUSE: Duration = Duration::from_millis(100);
+const UPDATE_COOLDOWN: Duration = Duration::from_millis(100);
 
+/// The state of the dials to one master.
 #[derive(Default)]
 struct Dial {
     failures: u32,
     next_ms: u64,
-    under_way: bool,
+    in_flight: bool,
 }
 
 /// Dials every master that is not connected.
 pub async fn dial_masters(link: Arc<Link>) {
     let dials: Arc<Mutex<HashMap<PeerId, Dial>>> = Arc::default();
     let mut changed = link.watch_masters();
-    let mut look = tokio::time::interval(CHECK_INTERVAL);
+    let mut ticker = tokio::time::interval(CHECK_INTERVAL);
+
     loop {
         tokio::select! {
-            _ = look.tick() => {}
+            _ = ticker.tick() => {}
             change = changed.changed() => {
                 if change.is_err() {
                     return;
                 }
                 // New addresses are tried at once.
-                let mut dials = dials.lock();
-                dials.values_mut().for_each(|d| (d.failures, d.next_ms) = (0, 0));
+                for dial in dials.lock().values_mut() {
+                    dial.failures = 0;
+                    dial.next_ms = 0;
+                }
             }
         }
+
         let now = boot_ms();
         let masters = link.masters();
         dials
             .lock()
             .retain(|peer, _| masters.iter().any(|m| m.peer == *peer));
+
         for MasterInfo { peer, .. } in masters {
             if peer == link.peer || link.net.peers().is_connected(&peer) {
                 continue;
             }
+
             {
                 let mut dials = dials.lock();
                 let dial = dials.entry(peer).or_default();
-                if dial.under_way || dial.next_ms > now {
+                if dial.in_flight || dial.next_ms > now {
                     continue;
                 }
-                dial.under_way = true;
+                dial.in_flight = true;
             }
+
             let own = link.clone();
             let dials = dials.clone();
             link.tasks.spawn("dial master", async move {
                 let reached = own.net.peers().connect_peer(peer, Vec::new()).await;
+
                 let mut dials = dials.lock();
                 let dial = dials.entry(peer).or_default();
-                dial.under_way = false;
+                dial.in_flight = false;
                 dial.failures = if reached.is_ok() {
                     0
                 } else {
@@ -95,6 +106,7 @@ pub async fn dial_masters(link: Arc<Link>) {
     }
 }
 
+/// This member's heartbeat request.
 pub(crate) fn hello(link: &Link) -> RpcRequest {
     RpcRequest::Hello {
         addrs: link.own_addrs(),
@@ -107,17 +119,19 @@ pub(crate) fn hello(link: &Link) -> RpcRequest {
 struct Refresh {
     last_ms: u64,
     next_ms: u64,
-    /// The unreachable masters, and the number of refreshes since that list changed.
-    away: Vec<PeerId>,
-    asked: u32,
+    /// The masters that were unreachable at the last check.
+    unreachable: Vec<PeerId>,
+    /// The number of refreshes since `unreachable` changed.
+    refreshes: u32,
 }
 
 impl Refresh {
-    /// Whether a refresh is due while the masters `away` are unreachable.
-    fn due(&mut self, away: Vec<PeerId>, now_ms: u64) -> bool {
-        if self.away != away {
-            (self.away, self.asked) = (away, 0);
-            if !self.away.is_empty() {
+    /// Whether a refresh is due, given the masters that are unreachable now.
+    fn due(&mut self, unreachable: Vec<PeerId>, now_ms: u64) -> bool {
+        if self.unreachable != unreachable {
+            self.unreachable = unreachable;
+            self.refreshes = 0;
+            if !self.unreachable.is_empty() {
                 self.next_ms = self
                     .next_ms
                     .min(self.last_ms + REFRESH_BACKOFF.base.as_millis() as u64);
@@ -128,31 +142,32 @@ impl Refresh {
 
     /// Schedules the next refresh after a successful one.
     fn done(&mut self, now_ms: u64, jitter: f64) {
-        self.asked = self.asked.saturating_add(1);
-        let wait = if self.away.is_empty() {
+        self.refreshes = self.refreshes.saturating_add(1);
+        let wait = if self.unreachable.is_empty() {
             REFRESH_BACKOFF.max
         } else {
-            REFRESH_BACKOFF.wait(self.asked, jitter)
+            REFRESH_BACKOFF.wait(self.refreshes, jitter)
         };
-        (self.last_ms, self.next_ms) = (now_ms, now_ms + wait.as_millis() as u64);
+        self.last_ms = now_ms;
+        self.next_ms = now_ms + wait.as_millis() as u64;
     }
 }
 
 /// Refreshes the masters' addresses and the member's certificate, on workers and leechers.
 pub async fn refresh(link: Arc<Link>) {
-    let mut look = tokio::time::interval(CHECK_INTERVAL);
+    let mut ticker = tokio::time::interval(CHECK_INTERVAL);
     let mut refresh = Refresh::default();
+
     loop {
-        look.tick().await;
+        ticker.tick().await;
         let masters = link.masters().into_iter().map(|m| m.peer);
-        if !refresh.due(
-            masters
-                .filter(|peer| !link.net.peers().is_connected(peer))
-                .collect(),
-            boot_ms(),
-        ) {
+        let unreachable = masters
+            .filter(|peer| !link.net.peers().is_connected(peer))
+            .collect();
+        if !refresh.due(unreachable, boot_ms()) {
             continue;
         }
+
         // Connected masters only: `dial_masters` dials the others.
         for peer in link
             .candidates(None)
@@ -167,8 +182,10 @@ pub async fn refresh(link: Arc<Link>) {
                 }) => {
                     link.learn_masters(peer, masters);
                     link.set_leader(leader);
-                    if let Some(Err(e)) = certificate.map(|c| link.renew(*c)) {
-                        tracing::warn!("the renewed certificate cannot be used: {e}");
+                    if let Some(certificate) = certificate
+                        && let Err(e) = link.renew(*certificate)
+                    {
+                        tracing::warn!("failed to install the renewed certificate: {e}");
                     }
                     refresh.done(boot_ms(), random::fraction());
                     break;
@@ -180,8 +197,8 @@ pub async fn refresh(link: Arc<Link>) {
     }
 }
 
-/// Greets the known masters until one accepts it. A refusal may end the membership, see
-/// [`Link::note_removal`].
+/// Sends a heartbeat to all known masters, and returns when one accepts it. A refusal may end the
+/// membership, see [`Link::note_removal`].
 pub async fn call_all_masters(link: &Link) {
     let calls = link
         .candidates(None)
@@ -206,7 +223,7 @@ impl Unreachable {
             .is_none_or(|(_, next_ms)| *next_ms <= now_ms)
     }
 
-    fn tried(&mut self, peer: PeerId, reached: bool, now_ms: u64, jitter: f64) {
+    fn record_attempt(&mut self, peer: PeerId, reached: bool, now_ms: u64, jitter: f64) {
         if reached {
             self.peers.remove(&peer);
             return;
@@ -216,52 +233,57 @@ impl Unreachable {
         *next_ms = now_ms + REDIAL.wait(*failures, jitter).as_millis() as u64;
     }
 
-    /// Sends a heartbeat to a master, unless it is backing off after a failure. One that takes too
-    /// long continues beside the next ones: behind bulk data on a slow link, every call takes
+    /// Sends a heartbeat to a master, unless it is backing off after a failure. A heartbeat that
+    /// times out continues in the background: behind bulk data on a slow link, every call takes
     /// seconds.
     async fn send_heartbeat(&mut self, link: &Arc<Link>, peer: PeerId) -> Option<Response> {
         // A new connection ends the backoff.
         if !link.net.peers().is_connected(&peer) && !self.may_try(&peer, boot_ms()) {
             return None;
         }
+
         let own = link.clone();
         let (respond, response) = oneshot::channel();
         link.tasks.spawn("heartbeat", async move {
-            let _ = respond.send(own.call(peer, hello(&own), LATE_HEARTBEAT).await);
+            let _ = respond.send(own.call(peer, hello(&own), SLOW_HEARTBEAT_TIMEOUT).await);
         });
         let answer = match tokio::time::timeout(HEARTBEAT_TIMEOUT, response).await {
             Ok(answer) => answer.ok()?,
             Err(_) => Err(ClusterError::Timeout {
-                what: format!("an answer of {peer}"),
+                what: format!("a response from {peer}"),
                 limit: HEARTBEAT_TIMEOUT,
             }),
         };
+
         let reached = !matches!(
             answer,
             Err(ClusterError::Net(_) | ClusterError::Timeout { .. })
         );
-        self.tried(peer, reached, boot_ms(), random::fraction());
+        self.record_attempt(peer, reached, boot_ms(), random::fraction());
         Some(answer)
     }
 }
 
 /// Sends heartbeats with this master's addresses to the leader.
 pub async fn heartbeats(link: Arc<Link>) {
-    let Some(side) = &link.master else { return };
-    let status = side.raft.watch();
-    let mut beat = tokio::time::interval(HEARTBEAT);
+    let Some(master) = &link.master else { return };
+    let status = master.raft.watch();
+    let mut beat = tokio::time::interval(HEARTBEAT_INTERVAL);
     beat.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut leader_hint: Option<PeerId> = None;
     let mut unreachable = Unreachable::default();
+
     loop {
         beat.tick().await;
-        link.masters()
-            .iter()
-            .for_each(|master| link.learn_own_addr(&master.peer));
+        for info in link.masters() {
+            link.learn_own_addr(&info.peer);
+        }
+
         // A master whose Raft has stopped must not count as alive.
         if status.borrow().is_leader || status.borrow().stopped.is_some() {
             continue;
         }
+
         let candidates = link.candidates(None);
         // Removed masters need no backoff.
         unreachable
@@ -273,6 +295,7 @@ pub async fn heartbeats(link: Arc<Link>) {
             .chain(candidates)
             .collect::<Vec<_>>();
         next.dedup();
+
         for peer in next {
             let Some(answer) = unreachable.send_heartbeat(&link, peer).await else {
                 continue;
@@ -287,7 +310,7 @@ pub async fn heartbeats(link: Arc<Link>) {
                     leader: Some(leader),
                     masters,
                 }) if leader != link.peer => {
-                    // Later this node's own log has the address.
+                    // This node's log may not have the leader's address yet.
                     if let Some(info) = masters.into_iter().find(|m| m.peer == leader) {
                         link.net.peers().add_address(leader, info.addrs);
                     }
@@ -307,9 +330,10 @@ pub async fn heartbeats(link: Arc<Link>) {
 
 /// Copies the masters' addresses from the log into the membership file, on masters.
 pub async fn save_addresses(link: Arc<Link>) {
-    let Some(side) = &link.master else { return };
-    let mut status = side.raft.watch();
+    let Some(master) = &link.master else { return };
+    let mut status = master.raft.watch();
     let mut has_joined = false;
+
     loop {
         let group: Vec<(NodeId, MasterInfo)> = {
             let status = status.borrow_and_update();
@@ -321,10 +345,10 @@ pub async fn save_addresses(link: Arc<Link>) {
                 .collect()
         };
         // A removed master may stay in the Raft membership for a while.
-        let removed = |node: &NodeId| side.raft.state().is_removed(*node).unwrap_or(false);
+        let removed = |node: &NodeId| master.raft.state().is_removed(*node).unwrap_or(false);
 
-        // A membership from before this master's own is older than the list that it got with its
-        // admission.
+        // A Raft membership that does not include this master yet is older than the list that came
+        // with its admission.
         has_joined |= group.iter().any(|(node, _)| Some(*node) == link.node);
         if has_joined {
             link.update_masters(
@@ -337,7 +361,7 @@ pub async fn save_addresses(link: Arc<Link>) {
         }
 
         // The status changes with every entry.
-        tokio::time::sleep(UPDATE_PAUSE).await;
+        tokio::time::sleep(UPDATE_COOLDOWN).await;
         if status.changed().await.is_err() {
             return;
         }
@@ -363,7 +387,7 @@ mod tests {
         let mut refresh = Refresh::default();
         let gone = PeerId::random();
         let other = PeerId::random();
-        let mut asked = |hour: u64, away: &[PeerId]| {
+        let mut refreshes = |hour: u64, away: &[PeerId]| {
             in_hour(hour, |now| {
                 let due = refresh.due(away.to_vec(), now);
                 if due {
@@ -372,32 +396,36 @@ mod tests {
                 due
             })
         };
-        assert_eq!(asked(1, &[]), 6);
-        let while_gone = asked(2, &[gone]);
+
+        assert_eq!(refreshes(1, &[]), 6);
+        let while_gone = refreshes(2, &[gone]);
         assert!(
             (8..=16).contains(&while_gone),
             "{while_gone} times in an hour"
         );
-        assert!(asked(3, &[gone]) <= 7);
+        assert!(refreshes(3, &[gone]) <= 7);
+
         // Another unreachable master resets the backoff; without any, the interval is the normal
         // one.
-        assert!(asked(4, &[gone, other]) > 8);
-        assert!(asked(5, &[]) <= 7);
+        assert!(refreshes(4, &[gone, other]) > 8);
+        assert!(refreshes(5, &[]) <= 7);
     }
 
     #[test]
     fn heartbeats_to_an_unreachable_master_back_off() {
         let mut unreachable = Unreachable::default();
         let peer = PeerId::random();
+
         let sent = in_hour(0, |now| {
             let may = unreachable.may_try(&peer, now);
             if may {
-                unreachable.tried(peer, false, now, 0.0);
+                unreachable.record_attempt(peer, false, now, 0.0);
             }
             may
         });
         assert!((200..=250).contains(&sent), "{sent} times in an hour");
-        unreachable.tried(peer, true, 0, 0.0);
+
+        unreachable.record_attempt(peer, true, 0, 0.0);
         assert!(unreachable.may_try(&peer, 0));
     }
 }

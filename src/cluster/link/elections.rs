@@ -1,30 +1,36 @@
-//! Tells members of a new leader, so that they stop waiting for the former one. A vanished machine
-//! ends no stream, and over QUIC neither does a killed process; a dial to either lasts until its
-//! timeout. A member that may have missed the announcement asks for it.
+//! Announces a new leader to the members, so that they stop waiting for the former one.
+//!
+//! A machine that vanishes closes no stream, and over QUIC neither does a killed process, so calls
+//! and dials to it last until their timeout. A member that may have missed the announcement asks
+//! the other masters.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::{
     StreamExt,
-    future::OptionFuture,
     stream::{self, FuturesUnordered},
 };
 use tokio::sync::watch;
 
 use super::{Link, RpcRequest, RpcResponse, connections::hello, rpc::PROTOCOL_1_1};
-use crate::base::PeerId;
+use crate::base::{PeerId, backoff::Backoff};
 
-/// Members that are notified at once, and the time that each has to answer.
-const PARALLEL: usize = 256;
+/// The number of members that are notified at once.
+const MAX_CONCURRENT_CALLS: usize = 256;
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A master's answer is overdue after this time.
-const OVERDUE: Duration = Duration::from_millis(400);
+const OVERDUE_TIMEOUT: Duration = Duration::from_millis(400);
+/// The pauses between reports of one overdue call. They need no ceiling: the call times out.
+const REPORT_BACKOFF: Backoff = Backoff {
+    base: OVERDUE_TIMEOUT,
+    max: Duration::MAX,
+};
 
-/// The leaders that are elected from now on.
+/// A subscription to the results of elections.
 pub struct Elections(pub(crate) watch::Receiver<Option<PeerId>>);
 
 impl Elections {
-    /// Whether there has been one.
+    /// Whether there was an election that this subscription has not seen.
     pub fn any(&self) -> bool {
         self.0.has_changed().unwrap_or(false)
     }
@@ -47,12 +53,14 @@ impl Elections {
 /// Reports to [`inquire`] that a call to `master`, which may hold it for `wait_ms`, is overdue, at
 /// longer and longer intervals. Never returns.
 pub(crate) async fn report_overdue<T>(link: &Link, master: PeerId, wait_ms: Option<u32>) -> T {
-    let mut pause = OVERDUE;
-    tokio::time::sleep(pause + Duration::from_millis(wait_ms.unwrap_or(0).into())).await;
+    let long_poll = Duration::from_millis(wait_ms.unwrap_or(0).into());
+    tokio::time::sleep(OVERDUE_TIMEOUT + long_poll).await;
+
+    let mut reports = 0;
     loop {
         link.overdue.send_replace(Some(master));
-        tokio::time::sleep(pause).await;
-        pause = pause.saturating_mul(2);
+        reports += 1;
+        tokio::time::sleep(REPORT_BACKOFF.wait(reports, 0.0)).await;
     }
 }
 
@@ -65,12 +73,14 @@ pub async fn inquire(link: Arc<Link>) {
             continue;
         };
         let mut elections = link.elections();
-        let pause = tokio::time::sleep(OVERDUE);
+
+        let cooldown = tokio::time::sleep(OVERDUE_TIMEOUT);
         let inquiry = async {
             let (from, leader) = other_leader(&link, silent).await?;
-            // A master that is alive answers its calls itself, and may know better than one that is
-            // cut off.
-            let of_silent = link.call_member(silent, hello(&link), OVERDUE);
+
+            // If the silent master is alive, it will answer the call itself, and may know better
+            // than a master that is cut off.
+            let probe = link.call_member(silent, hello(&link), OVERDUE_TIMEOUT);
             // A master without a majority keeps naming the dead leader, which would restart every
             // call for ever.
             let leader_answers = async {
@@ -80,9 +90,10 @@ pub async fn inquire(link: Arc<Link>) {
                         .await
                         .is_ok()
             };
-            let (of_silent, leader_answers) = tokio::join!(of_silent, leader_answers);
-            (of_silent.is_err() && leader_answers).then_some((from, leader))
+            let (probe, leader_answers) = tokio::join!(probe, leader_answers);
+            (probe.is_err() && leader_answers).then_some((from, leader))
         };
+
         tokio::select! {
             biased;
             _ = elections.successor(silent) => {}
@@ -90,8 +101,9 @@ pub async fn inquire(link: Arc<Link>) {
                 link.note_election(from, leader);
             },
         }
+
         // One inquiry serves all overdue calls.
-        pause.await;
+        cooldown.await;
     }
 }
 
@@ -107,6 +119,7 @@ async fn other_leader(link: &Link, silent: PeerId) -> Option<(PeerId, PeerId)> {
         .candidates(None)
         .into_iter()
         .filter(|master| *master != silent);
+
     let mut responses: FuturesUnordered<_> = others.map(ask).collect();
     while let Some((master, response)) = responses.next().await {
         match response {
@@ -127,32 +140,36 @@ pub async fn announce(link: Arc<Link>) {
     let mut change = leaders.changed().await;
     while change.is_ok() {
         let leader = *leaders.borrow_and_update();
-        let telling = async {
-            OptionFuture::from(leader.map(|leader| notify_members(&link, leader))).await;
+        let notifying = async {
+            if let Some(leader) = leader {
+                notify_members(&link, leader).await;
+            }
             std::future::pending().await
         };
         change = tokio::select! {
             change = leaders.changed() => change,
-            never = telling => never,
+            never = notifying => never,
         };
     }
 }
 
 async fn notify_members(link: &Link, leader: PeerId) {
-    // Leechers are in no list, and masters learn it from Raft.
+    // The log does not list leechers, so all connected peers are candidates. Masters learn the
+    // leader from Raft.
     let mut members = link.net.peers().connected();
     let masters = link.masters();
     members.retain(|member| member.protocols.iter().any(|name| name == PROTOCOL_1_1));
     members.retain(|member| masters.iter().all(|master| master.peer != member.peer));
-    let tell = |peer| async move {
+
+    let notify = |peer| async move {
         if let Err(error) = link
             .call_member(peer, RpcRequest::Elected(leader), CALL_TIMEOUT)
             .await
         {
-            tracing::debug!(%peer, %error, "a member was not notified of the new leader");
+            tracing::debug!(%peer, %error, "failed to notify a member of the new leader");
         }
     };
     stream::iter(members)
-        .for_each_concurrent(PARALLEL, |member| tell(member.peer))
+        .for_each_concurrent(MAX_CONCURRENT_CALLS, |member| notify(member.peer))
         .await;
 }

@@ -1,4 +1,4 @@
-//! Sans-IO: messages about what keeps a root, and the space that it takes.
+//! Sans-IO: messages about the holds that protect a root, and about the space that roots use.
 
 use std::collections::BTreeMap;
 
@@ -40,9 +40,9 @@ pub enum HoldsRequest {
     CopyBuckets(Cid, Vec<PeerId>),
     /// From a master to a holder: the buckets on which its copy depends.
     OwnBuckets(Cid),
-    /// To the leader: the caller's gateway has shown these links of a block.
+    /// To the leader: the caller's gateway has served a block with these links.
     Shown(Cid, Vec<Cid>),
-    /// To the leader: the blocks by which gateways have led to this one.
+    /// To the leader: the ancestors through which gateways have reached this block.
     ShownAbove(Cid),
     /// To the leader: reserves the pin requests of this name for the caller's own token, or frees
     /// them.
@@ -52,7 +52,7 @@ pub enum HoldsRequest {
 }
 
 impl HoldsRequest {
-    /// Whether its answer may take [`WAIT_MS`].
+    /// Whether the answer needs a walk of DAGs, and so may take [`WAIT_MS`].
     pub(super) fn walks(&self) -> bool {
         !matches!(
             self,
@@ -83,11 +83,11 @@ pub enum HoldsResponse {
     RootsAbove(Vec<Cid>),
     Sizes(Vec<Option<u64>>),
     Expiring(Vec<ExpiringPin>),
-    /// The other member that has the name.
+    /// The other member that has reserved the name, if any.
     Account(Option<PeerId>),
     ArchivesTo,
     SharedBuckets(BTreeMap<String, Vec<PeerId>>),
-    /// Without the members that did not tell.
+    /// The buckets by member; members that did not answer are left out.
     CopyBuckets(BTreeMap<PeerId, Vec<String>>),
     OwnBuckets(Vec<String>),
     Shown,
@@ -107,11 +107,11 @@ pub struct ExpiringPin {
 pub struct StrongerPin {
     pub cid: Cid,
     pub copies: usize,
-    /// Its name, if that keeps the add from lowering its copies.
+    /// The pin's name, if it prevents the add from lowering the number of copies.
     pub protected_as: Option<String>,
 }
 
-/// What keeps a CID in the cluster.
+/// The pins and task results that keep a CID in the cluster.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClusterHolds {
     pub pins: Vec<PinDetails>,
@@ -133,14 +133,15 @@ pub struct HeldResult {
     pub holders: Vec<PeerId>,
 }
 
+/// A held root's size, owners and holders.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RootUsage {
-    /// Each once. The result of a task has none.
+    /// The distinct owners. The result of a task has none.
     pub owners: Vec<String>,
     /// The members that have a complete copy and can be reached.
     pub holders: Vec<PeerId>,
-    /// `None` if no holder could measure it.
+    /// The DAG's size; `None` if no holder could measure it.
     pub bytes: Option<u64>,
-    /// Whether it is only a part of the owners' roots.
+    /// Whether this root is a part of a spread pin.
     pub is_part: bool,
 }

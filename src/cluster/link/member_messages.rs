@@ -16,7 +16,7 @@ pub enum MembersRequest {
     Describe(Box<Facts>),
     /// To the leader: drains the calling worker, if enough other members can hold its copies.
     Drain { has_copies: bool },
-    /// To the leader: reverts that.
+    /// To the leader: reverts [`MembersRequest::Drain`].
     Undrain,
     /// To any master, from a removed member: a [`Readmission`], unless an operator has removed it.
     Readmit,
@@ -24,7 +24,7 @@ pub enum MembersRequest {
     Outsider(PeerId, Outsider),
     /// To any master: the facts of the masters in whose places other nodes wait to join.
     Wiped,
-    /// To the leader: what endangers the privacy of the caller's content.
+    /// To the leader: a problem that may expose the caller's private content.
     PrivacyGap(String),
 }
 
@@ -45,12 +45,12 @@ pub struct Readmission {
     pub token: Token,
 }
 
-/// What a node with the cluster's secret, but without a membership, says about itself.
+/// The self-description of a node that has the cluster's secret but is not a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outsider {
-    /// It is a master or worker of this other cluster.
+    /// The node is a master or worker of this other cluster.
     MemberOf(ClusterId),
-    /// It wants to join as a master, and has this [`Facts::place`].
+    /// The node wants to join as a master, and has this [`Facts::place`].
     MasterAt(u64),
 }

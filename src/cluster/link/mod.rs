@@ -50,7 +50,7 @@ use crate::base::{Multiaddr, NodeId, PeerId, Role, Tasks};
 use crate::net::{HUB, Net, Stream, is_loopback};
 use crate::store::Repo;
 use elections::Elections;
-use own_addresses::OuterAddresses;
+use own_addresses::NatAddresses;
 use pipeline::Pipelines;
 use rpc::{JoinRequest, MAX_ADDRS};
 
@@ -59,7 +59,7 @@ pub(crate) use rpc::{RpcRequest, RpcResponse, payload, unexpected};
 /// The most masters whose addresses are kept.
 const MAX_MASTERS: usize = 64;
 
-/// Time limit for a proposal.
+/// The timeout of a proposal.
 pub(crate) const LOG_TIMEOUT: Duration = Duration::from_secs(6);
 /// Timeout of a request for which the caller gives none.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -67,8 +67,8 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// The result of a call.
 pub type Response = Result<RpcResponse, ClusterError>;
 
-/// Answers the calls to this member, its own too. `level` is the highest feature level of the
-/// caller's build.
+/// Answers the calls to this member, including those it makes to itself. `level` is the highest
+/// feature level of the caller's build.
 pub trait Handler: Send + Sync {
     /// Answers a member whose certificate was verified.
     fn answer<'a>(
@@ -83,7 +83,7 @@ pub trait Handler: Send + Sync {
         peer: PeerId,
         level: u32,
         join: JoinRequest,
-        on: &'a mut Stream,
+        stream: &'a mut Stream,
     ) -> BoxFuture<'a, Response>;
     /// Proposes requests, if this member leads.
     fn propose(&self, requests: Vec<Request>) -> BoxFuture<'_, Result<Vec<Reply>, ProposeError>>;
@@ -130,9 +130,9 @@ pub struct Link {
     pub(crate) foreign_master: Mutex<Option<(PeerId, ClusterId)>>,
     pub(crate) leechers: SeenLeechers,
     pub(crate) pipelines: Pipelines,
-    /// Set once the features exist.
+    /// The handler of inbound calls, set once the membership's services have started.
     pub handler: OnceLock<Weak<dyn Handler>>,
-    outer: Mutex<OuterAddresses>,
+    nat_addrs: Mutex<NatAddresses>,
     file: Mutex<MemberFile>,
     leader: Mutex<Option<PeerId>>,
     /// The leader that the last election has replaced. It may be dead although it seems connected.
@@ -177,7 +177,7 @@ impl Link {
             foreign_master: Mutex::default(),
             leechers: SeenLeechers::default(),
             pipelines: Pipelines::default(),
-            outer: Mutex::default(),
+            nat_addrs: Mutex::default(),
             file: Mutex::new(file),
             leader: Mutex::new(None),
             former_leader: Mutex::new(None),
@@ -185,6 +185,7 @@ impl Link {
             overdue: watch::Sender::new(None),
             masters_changed: watch::Sender::new(0),
         };
+
         for info in link.masters() {
             link.protect_connection(&info);
         }
@@ -214,19 +215,21 @@ impl Link {
     pub fn is_member(&self, peer: &PeerId) -> bool {
         self.master
             .as_ref()
-            .is_some_and(|side| side.raft.state().is_member(peer))
+            .is_some_and(|master| master.raft.state().is_member(peer))
     }
 
     /// On a master, records the holder of a verified certificate for the roster.
     pub fn note_member(&self, certificate: &Certificate) {
-        if let (Some(_), Role::Leecher, Some(expires_ms)) =
-            (&self.master, certificate.role, certificate.expires_ms)
+        if self.master.is_some()
+            && certificate.role == Role::Leecher
+            && let Some(expires_ms) = certificate.expires_ms
         {
             self.leechers.note(certificate.peer, expires_ms);
         }
     }
 
-    /// The connected daemons, of any cluster, whose release knows no privacy. Sorted.
+    /// The connected daemons, of any cluster, whose release does not support private clusters.
+    /// Sorted.
     pub fn outdated_peers(&self) -> Vec<PeerId> {
         let mut peers = self.net.peers().speaking(rpc::PROTOCOL);
         peers.retain(|peer| self.is_outdated(peer));
@@ -236,7 +239,7 @@ impl Link {
 
     /// Whether a peer is one of [`Link::outdated_peers`].
     pub fn is_outdated(&self, peer: &PeerId) -> bool {
-        // Twice, since the peer may connect or disconnect between two questions.
+        // Checked twice, since the peer may connect or disconnect between two lookups.
         let lacks_privacy = || !self.net.peers().speaks(peer, rpc::PROTOCOL_1_4);
         lacks_privacy() && self.net.peers().speaks(peer, rpc::PROTOCOL) && lacks_privacy()
     }
@@ -244,7 +247,7 @@ impl Link {
     /// The log's time, which decides whether tasks have expired.
     pub fn log_ms(&self) -> u64 {
         match &self.master {
-            Some(side) => side.raft.now_ms(),
+            Some(master) => master.raft.now_ms(),
             None => self.clock.masters_log_ms(),
         }
     }
@@ -257,19 +260,20 @@ impl Link {
         }
     }
 
-    /// Says so, with the remedy, if this member's join addresses lead to another cluster.
+    /// The problem and its remedy, if this member's join addresses lead to another cluster.
     pub(crate) fn stranding(&self) -> Option<String> {
         let (_, other) = (*self.foreign_master.lock())?;
         let remedy = match self.role {
-            Role::Master => "stop and wipe those masters, and run 'ipfs-kit cluster recover' here",
+            Role::Master => "stop and wipe those masters, and run `ipfs-kit cluster recover` here",
             _ => {
-                "restore a backup there with 'ipfs-kit cluster restore', or run 'ipfs-kit cluster leave --force' here, \
-                 which keeps this node's copies as its own pins"
+                "restore a backup there with `ipfs-kit cluster restore`, or run \
+                 `ipfs-kit cluster leave --force` here, which keeps this node's copies as local pins"
             }
         };
+
         Some(format!(
-            "this node belongs to cluster {}, but its join addresses lead to another cluster, {other}, as after the \
-             masters were wiped: {remedy}",
+            "this node belongs to cluster {}, but its join addresses lead to another cluster, \
+             {other}, possibly because the masters were wiped: {remedy}",
             self.cluster
         ))
     }
@@ -286,16 +290,18 @@ impl Link {
         member_file::save(self.repo.dir(), &file)
     }
 
-    /// Whether this member has yet to see the cluster with all its copies.
+    /// Whether this member has not yet seen the cluster fully replicated since it joined.
     pub fn is_new(&self) -> bool {
         self.file.lock().is_new
     }
 
+    /// Clears [`Link::is_new`] in the membership file.
     pub fn mark_settled(&self) -> Result<(), ClusterError> {
         let mut file = self.file.lock();
         if self.removed.is_cancelled() {
             return Err(ClusterError::Stopped);
         }
+
         file.is_new = false;
         member_file::save(self.repo.dir(), &file)
     }
@@ -337,7 +343,7 @@ impl Link {
         let members = self
             .master
             .as_ref()
-            .and_then(|side| side.raft.state().meta().ok())
+            .and_then(|master| master.raft.state().meta().ok())
             .map_or(0, |m| m.members);
         members >= MAX_MEMBERS
     }
@@ -350,6 +356,7 @@ impl Link {
     /// Verifies and saves a renewed certificate.
     pub fn renew(&self, certificate: Certificate) -> Result<(), ClusterError> {
         certificate.verify_shown_by(self.peer, &self.cluster, self.clock.now_ms())?;
+
         let mut file = self.file.lock();
         if !self.removed.is_cancelled()
             && certificate.role == self.role
@@ -363,14 +370,16 @@ impl Link {
 
     /// The addresses that this node announces.
     pub fn own_addrs(&self) -> Vec<Multiaddr> {
-        self.outer.lock().with(self.net.peers().announce_addrs())
+        self.nat_addrs
+            .lock()
+            .with(self.net.peers().announce_addrs())
     }
 
     /// On masters: adds the address at which a master or worker sees this node to
     /// [`Link::own_addrs`].
     pub fn learn_own_addr(&self, member: &PeerId) {
         if let Some(seen) = self.net.peers().observed_by(member) {
-            self.outer
+            self.nat_addrs
                 .lock()
                 .add(seen, &self.net.peers().announce_addrs());
         }
@@ -381,14 +390,14 @@ impl Link {
         self.file.lock().masters.clone()
     }
 
-    /// Changes with the masters and their addresses.
+    /// A receiver that is notified when the masters or their addresses change.
     pub fn watch_masters(&self) -> watch::Receiver<u64> {
         self.masters_changed.subscribe()
     }
 
-    /// Takes the list of masters that a member sent. One that lacks its sender only adds to the
-    /// other known masters: the sender is no master, or is replaying an old part of the log, whose
-    /// masters may all be gone.
+    /// Adopts the list of masters that a member sent. A list that lacks its sender is merged with
+    /// the known masters instead: the sender is not a master, or is replaying an old part of the
+    /// log, whose masters may all be gone.
     pub fn learn_masters(&self, sender: PeerId, mut masters: Vec<MasterInfo>) {
         if !masters.iter().any(|master| master.peer == sender) {
             let mut known = self.masters();
@@ -408,13 +417,15 @@ impl Link {
             info.addrs.truncate(MAX_ADDRS);
         }
         masters.sort_by_key(|m| m.peer);
-        let gone: Vec<PeerId>;
+
+        let removed: Vec<PeerId>;
         {
             let mut file = self.file.lock();
             if masters.is_empty() || file.masters == masters || self.removed.is_cancelled() {
                 return;
             }
-            gone = file
+
+            removed = file
                 .masters
                 .iter()
                 .map(|m| m.peer)
@@ -422,14 +433,16 @@ impl Link {
                 .collect();
             file.masters = masters.clone();
             if let Err(e) = member_file::save(self.repo.dir(), &file) {
-                tracing::warn!("the masters' addresses cannot be saved: {e}");
+                tracing::warn!("failed to save the masters' addresses: {e}");
             }
         }
+
         for info in &masters {
             self.protect_connection(info);
         }
-        gone.iter()
-            .for_each(|peer| self.net.peers().unprotect(*peer, HUB));
+        for peer in removed {
+            self.net.peers().unprotect(peer, HUB);
+        }
         self.masters_changed.send_modify(|n| *n += 1);
     }
 
@@ -450,31 +463,28 @@ impl Link {
         self.leader.lock().take_if(|leader| *leader == peer);
     }
 
-    /// Takes the word of `from` that `leader` was elected, if both are known masters.
+    /// Records the report of `from` that `leader` was elected, if both are known masters.
     pub fn note_election(&self, from: PeerId, leader: PeerId) {
         let masters = self.masters();
-        if [from, leader]
-            .iter()
-            .all(|peer| masters.iter().any(|master| master.peer == *peer))
-        {
-            if let Some(former) = self
-                .leader
-                .lock()
-                .replace(leader)
-                .filter(|former| *former != leader)
-            {
-                *self.former_leader.lock() = Some(former);
-            }
-            self.elected.send_replace(Some(leader));
+        let is_master = |peer| masters.iter().any(|master| master.peer == peer);
+        if !is_master(from) || !is_master(leader) {
+            return;
         }
+
+        if let Some(former) = self.leader.lock().replace(leader)
+            && former != leader
+        {
+            *self.former_leader.lock() = Some(former);
+        }
+        self.elected.send_replace(Some(leader));
     }
 
     /// Watches the elections from now on.
     pub fn elections(&self) -> Elections {
-        let mut leader = self
-            .master
-            .as_ref()
-            .map_or_else(|| self.elected.subscribe(), |side| side.raft.watch_leader());
+        let mut leader = match &self.master {
+            Some(master) => master.raft.watch_leader(),
+            None => self.elected.subscribe(),
+        };
         leader.mark_unchanged();
         Elections(leader)
     }
@@ -482,7 +492,7 @@ impl Link {
     /// The leader, as far as this node knows.
     pub fn leader(&self) -> Option<PeerId> {
         match &self.master {
-            Some(side) => side
+            Some(master) => master
                 .raft
                 .watch()
                 .borrow()
@@ -517,6 +527,7 @@ mod tests {
                 addrs: addrs.iter().map(|a| a.parse().unwrap()).collect(),
             })
         };
+
         assert_eq!(named(&[loopback, other]), format!("{other}/p2p/{peer}"));
         assert_eq!(named(&[loopback]), format!("{loopback}/p2p/{peer}"));
         assert_eq!(named(&[]), peer.to_string());

@@ -1,7 +1,7 @@
 //! Sans-IO: the addresses that a master publishes in the log.
 //!
-//! Most machines of a cloud, and containers, have only a private address; others reach them at that
-//! of a NAT. The master learns it from the members that see it there.
+//! Most cloud machines and containers have only a private address, and are reached through a NAT. A
+//! master learns the NAT's address from the members that observe it.
 
 use std::net::IpAddr;
 
@@ -9,21 +9,22 @@ use super::rpc::MAX_ADDRS;
 use crate::base::Multiaddr;
 use crate::net::translated;
 
-/// The most addresses of NATs: members in different networks may see different ones.
-const MAX_OUTER: usize = 3;
+/// The maximum number of NAT addresses: members in different networks may see different ones.
+const MAX_NAT_ADDRS: usize = 3;
 
-/// The addresses of the NATs before this node, the oldest first.
+/// The addresses of the NATs in front of this node, oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct OuterAddresses(Vec<IpAddr>);
+pub(crate) struct NatAddresses(Vec<IpAddr>);
 
-impl OuterAddresses {
-    /// Takes the IP address at which a member sees this node. A known one changes nothing, since
-    /// every change is logged.
+impl NatAddresses {
+    /// Records the IP address at which a member sees this node. A known address keeps its position,
+    /// since every change of the list is written to the Raft log.
     pub(crate) fn add(&mut self, seen: IpAddr, own: &[Multiaddr]) {
         if self.0.contains(&seen) || translated(own, seen).is_empty() {
             return;
         }
-        if self.0.len() == MAX_OUTER {
+
+        if self.0.len() == MAX_NAT_ADDRS {
             self.0.remove(0);
         }
         self.0.push(seen);
@@ -51,15 +52,17 @@ mod tests {
     fn only_the_address_of_a_nat_is_added_and_the_list_is_stable() {
         let at = |ip: &str| format!("/ip4/{ip}/tcp/4001").parse::<Multiaddr>().unwrap();
         let own = vec![at("127.0.0.1"), at("10.0.0.2")];
-        let mut outer = OuterAddresses::default();
+        let mut outer = NatAddresses::default();
         let mut seen = |ip: &str| {
             outer.add(ip.parse().unwrap(), &own);
             let all = outer.with(own.clone());
             all.strip_suffix(&own[..]).unwrap().to_vec()
         };
+
         for ip in ["10.0.0.2", "127.0.0.2", "2001:db8::1"] {
             assert_eq!(seen(ip), [], "{ip}");
         }
+
         let [first, second, third, fourth] = [
             "198.51.100.1",
             "192.168.0.1",

@@ -21,34 +21,34 @@ pub enum PartsRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PartsResponse {
-    /// `None` while the cluster cannot keep parts.
+    /// The pool's limits; `None` while the cluster does not support parts.
     Limits(Option<PartLimits>),
     Plan(Box<CopyPlan>),
-    /// With addresses of the members that it names.
+    /// The root's location, and the addresses of the members in it.
     Locate(Location, BTreeMap<PeerId, Vec<Multiaddr>>),
-    /// `None` if the root is not spread.
+    /// The stored size; `None` if the root is not spread.
     Size(Option<SpreadSize>),
 }
 
-/// What the capacities of the members allow in one pool, in bytes.
+/// The size limits of one pool, in bytes, which follow from the members' capacities.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PartLimits {
-    /// The bound for cutting.
+    /// The size bound that is used when a DAG is cut into parts.
     pub part_bytes: u64,
     /// The largest DAG whose copies fit on the members, if they keep nothing else.
     pub room: u64,
-    /// Whether more members without a tier take copies than a pin has. If not, parts would relieve
-    /// none of them.
+    /// Whether there are more holders without a tier than copies of a pin. If not, parts would save
+    /// none of them any space.
     pub can_share: bool,
 }
 
 impl PartLimits {
-    /// A larger part is cut again.
+    /// The size above which a part is cut again.
     pub fn whole_part(&self) -> u64 {
         self.part_bytes.saturating_mul(2)
     }
 
-    /// A larger pin is spread.
+    /// The size above which a pin is spread.
     pub fn whole_pin(&self) -> u64 {
         self.part_bytes.saturating_mul(8)
     }
@@ -60,18 +60,18 @@ pub struct CopyPlan {
     /// The size up to which the pin is within the quota of one of its owners.
     pub quota: Option<u64>,
     pub cut: Option<CutPlan>,
-    /// Whether it has been cut already.
+    /// Whether the pin has already been cut into parts.
     pub is_spread: bool,
     /// For a manifest: the node from which it can be built.
     pub part_of: Option<(Cid, Part)>,
 }
 
-/// When a holder cuts a pin in place of copying it.
+/// The conditions under which a holder cuts a pin into parts instead of copying it.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct CutPlan {
-    /// Only a larger pin is cut.
+    /// The size above which the pin is cut.
     pub above: u64,
-    /// Whether it stays whole as long as the holder has the space.
+    /// Whether the pin stays whole as long as the holder has the space.
     pub prefers_whole: bool,
     pub limits: PartLimits,
 }
@@ -79,9 +79,9 @@ pub struct CutPlan {
 /// Where a root of the cluster is. All lists are empty for a CID without a record.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Location {
-    /// The members that have its block, or else the one that it probably comes from.
+    /// The members that have the root block, or else the member that probably added it.
     pub peers: Vec<PeerId>,
-    /// The spread roots above it, the nearest first. Their providers may have it.
+    /// The spread roots that contain this root, nearest first. Their providers may have it.
     pub above: Vec<Cid>,
     pub parts: Vec<LocatedPart>,
 }
@@ -97,7 +97,7 @@ pub struct LocatedPart {
 /// How much of a spread pin is stored.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct SpreadSize {
-    /// Of the parts that have a complete copy; `None` if a holder did not tell.
+    /// The size of the parts that have a complete copy; `None` if a holder did not answer.
     pub bytes: Option<u64>,
     /// Holders that lack a part, each with one of those parts.
     pub waiting: BTreeMap<PeerId, Cid>,
@@ -111,7 +111,7 @@ pub struct PartsSummary {
     pub members: u64,
     /// The parts below the pin's target of copies.
     pub lacking: u64,
-    /// Some of those, the ones with the fewest copies first.
+    /// A sample of the under-replicated parts, fewest copies first.
     pub at_risk: Vec<PartAtRisk>,
 }
 

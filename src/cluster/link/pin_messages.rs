@@ -10,7 +10,7 @@ use crate::cluster::state::{PinId, group::Group};
 
 /// The most pins in [`ReplicaReport::missing`] and [`ReplicaReport::failed`] together.
 pub const MAX_LISTED: usize = 1_000;
-/// The most of them in [`ReplicaReport::failed`].
+/// The most pins in [`ReplicaReport::failed`].
 pub const MAX_FAILED: usize = MAX_LISTED / 2;
 /// The most records that one [`PinsPage`] is made from.
 pub const PAGE: usize = 2_000;
@@ -26,42 +26,64 @@ pub struct GroupVersion {
     pub version: u64,
 }
 
-/// The end of the reason for a failed copy that was complete once. Released leaders refuse a report
-/// with a new field.
+/// The suffix of the reason for a failed copy that was once complete. It is text because released
+/// leaders refuse a report with a new field.
 pub(crate) const KEEPS_REST: &str = "; the member keeps the rest of its copy";
+
+/// The setting that members of every release name when a copy fails for lack of space.
+const STORAGE_LIMIT_SETTING: &str = "storage.max";
+
+/// The facts in the reason for a failed copy. Released members send the reason only as text.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CopyFailure {
+    /// The copy was complete once, and the member keeps the blocks that it has not lost.
+    pub keeps_partial_copy: bool,
+    /// The member has reached its storage limit.
+    pub is_out_of_space: bool,
+}
+
+impl CopyFailure {
+    pub fn from_reason(reason: &str) -> Self {
+        CopyFailure {
+            keeps_partial_copy: reason.ends_with(KEEPS_REST),
+            is_out_of_space: reason.contains(STORAGE_LIMIT_SETTING),
+        }
+    }
+}
 
 /// A member's report of its copies.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ReplicaReport {
-    /// The groups whose pins it has read.
+    /// The groups whose pins the member has read.
     pub groups: Vec<GroupVersion>,
     /// Pins that are not copied yet, the first [`MAX_LISTED`].
     pub missing: Vec<PinId>,
     /// Pins that could not be copied, with the reason; they are tried again.
     pub failed: Vec<(PinId, String)>,
-    /// How many pins are missing or failed, beyond those listed too.
+    /// The number of missing or failed pins, including those that are not listed.
     pub open: u64,
-    /// If only `failed` is cut off: the groups of the pins that it leaves out, in their order, each
-    /// with a version after which none of those has changed. Also the groups whose copies are being
+    /// If only `failed` is truncated: the groups of the omitted pins, sorted, each with a version
+    /// after which none of those pins has changed. Also lists the groups whose copies are being
     /// checked after a loss.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unlisted: Vec<GroupVersion>,
     /// Whether a copy has failed for lack of space.
     #[serde(default, skip_serializing_if = "is_default")]
     pub full: bool,
-    /// Groups of which it has copies from before its start or a restore, and that are not assigned
-    /// to it.
+    /// Groups that are not assigned to the member, but of which it has copies from before its start
+    /// or a restore.
     pub orphans: BTreeSet<Group>,
     /// The free resources of the member's machine.
     pub resources: Resources,
-    /// The masters that it is not connected to.
+    /// The masters that the member is not connected to.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unreached: Vec<PeerId>,
-    /// The latest [`HeldGroups::retries`] that it has seen.
+    /// The latest [`HeldGroups::retries`] that the member has seen.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retries: u64,
-    /// The latest [`HeldGroups::log`] that it has seen, whose entries the versions count.
+    /// The latest [`HeldGroups::log`] that the member has seen. The versions are indexes of that
+    /// log.
     #[serde(default, skip_serializing_if = "is_default")]
     pub log: u64,
 }
@@ -71,13 +93,14 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl ReplicaReport {
-    /// The highest log index that a pin of this group may have which is missing or failed, but not
-    /// listed; `None` if all are listed.
+    /// An upper bound of the log index of the group's missing or failed pins that the report does
+    /// not list; `None` if it lists them all.
     pub(crate) fn unlisted_until(&self, group: Group) -> Option<u64> {
         if self.unlisted.is_empty() && (self.missing.len() + self.failed.len()) as u64 != self.open
         {
             return Some(u64::MAX);
         }
+
         let at = self
             .unlisted
             .binary_search_by_key(&group, |unlisted| unlisted.group)
@@ -91,18 +114,18 @@ impl ReplicaReport {
 pub struct HeldGroups {
     /// The groups.
     pub groups: Vec<GroupVersion>,
-    /// Rises when failed copies are to be tried again at once.
+    /// A counter that the leader increments to make the member retry failed copies at once.
     pub retries: u64,
     /// How many bytes a second the member may fetch for its copies; 0 is no limit.
     pub copy_rate: u64,
-    /// Those of its [`ReplicaReport::orphans`] that are complete elsewhere.
+    /// The member's [`ReplicaReport::orphans`] that are complete elsewhere.
     pub covered: BTreeSet<Group>,
     /// The id of the cluster's log. A restored one may place the groups as they were long ago.
     #[serde(default)]
     pub log: u64,
 }
 
-/// A part of the cluster's pins.
+/// A page of the cluster's pins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PinsPage {
     /// Ids and roots.
@@ -124,33 +147,33 @@ pub struct PinsPage {
 pub struct PinStatus {
     /// The root of the pinned DAG.
     pub cid: Cid,
-    /// When it was pinned, in milliseconds since 1970.
+    /// When the DAG was pinned, in milliseconds since 1970.
     pub time_ms: u64,
-    /// The minimum of copies.
+    /// The minimum number of copies.
     pub min: u32,
-    /// The target of copies.
+    /// The target number of copies.
     pub target: u32,
-    /// The members that hold it or are to hold it. For a pin that is kept in parts, those of its
-    /// weakest part.
+    /// The current and intended holders. For a pin that is kept in parts, those of its least
+    /// replicated part.
     pub replicas: Vec<ReplicaStatus>,
 }
 
 impl PinStatus {
-    /// Whether the root that this one replaces can go: it has its target of copies, as far as
-    /// holders can be reached.
+    /// Whether this pin is replicated well enough to unpin the root that it replaces: it has its
+    /// target number of copies, as far as holders are reachable.
     pub(crate) fn can_replace(&self) -> bool {
         let reachable = self
             .replicas
             .iter()
-            .filter(|replica| replica.state != "away")
+            .filter(|replica| !replica.is_away())
             .count();
         self.complete() >= reachable.min(self.target as usize).max(self.min as usize)
     }
 
-    /// A cluster may have fewer members than the target.
+    /// Whether the pin has its target number of copies, or as many as a smaller cluster can hold.
     pub(crate) fn has_all_copies(&self) -> bool {
-        // Copies with a reason are left from other numbers, and the holders for the new ones may
-        // not be chosen yet.
+        // Copies with a reason remain from an earlier target, and the holders for the new target
+        // may not be chosen yet.
         let is_placed = self.replicas.iter().any(|copy| copy.reason.is_none());
         let possible = if is_placed {
             self.replicas.len()
@@ -161,10 +184,10 @@ impl PinStatus {
     }
 
     pub(crate) fn is_being_copied(&self) -> bool {
-        self.replicas.iter().any(|copy| match copy.state.as_str() {
-            "pinned" | "failed" => false,
+        self.replicas.iter().any(|copy| match copy.state() {
+            ReplicaState::Pinned | ReplicaState::Failed => false,
             // A holder that is away with a reason has yet to report to a new leader.
-            "away" => copy.reason.is_some(),
+            ReplicaState::Away => copy.reason.is_some(),
             _ => true,
         })
     }
@@ -173,7 +196,7 @@ impl PinStatus {
     pub(crate) fn holders(&self) -> Vec<PeerId> {
         self.replicas
             .iter()
-            .filter(|replica| replica.state == "pinned")
+            .filter(|replica| replica.is_pinned())
             .map(|replica| replica.peer)
             .collect()
     }
@@ -182,7 +205,7 @@ impl PinStatus {
     pub fn complete(&self) -> usize {
         self.replicas
             .iter()
-            .filter(|replica| replica.state == "pinned")
+            .filter(|replica| replica.is_pinned())
             .count()
     }
 }
@@ -192,12 +215,71 @@ impl PinStatus {
 pub struct ReplicaStatus {
     /// The member.
     pub peer: PeerId,
-    /// Its number.
+    /// The member's node number.
     pub node: NodeId,
     /// `pinned`, `queued`, `copying`, `failed` or `away`.
     pub state: String,
-    /// Why it is missing, or will be dropped.
+    /// Why the copy is missing, or will be dropped.
     pub reason: Option<String>,
+}
+
+impl ReplicaStatus {
+    pub(crate) fn state(&self) -> ReplicaState {
+        ReplicaState::from_name(&self.state)
+    }
+
+    pub(crate) fn is_pinned(&self) -> bool {
+        self.state() == ReplicaState::Pinned
+    }
+
+    pub(crate) fn is_failed(&self) -> bool {
+        self.state() == ReplicaState::Failed
+    }
+
+    pub(crate) fn is_away(&self) -> bool {
+        self.state() == ReplicaState::Away
+    }
+}
+
+/// The state of one member's copy of a pin. Released messages carry it by name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReplicaState {
+    /// The copy is complete.
+    Pinned,
+    /// The member has not started to fetch the content.
+    Queued,
+    /// The member is fetching the content, or has not yet reported that it has finished.
+    Copying,
+    /// The last attempt failed. The member will retry.
+    Failed,
+    /// The member is unreachable, or has not yet reported to this leader.
+    Away,
+    /// A state that a later release has added.
+    Unknown,
+}
+
+impl ReplicaState {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Pinned => "pinned",
+            Self::Queued => "queued",
+            Self::Copying => "copying",
+            Self::Failed => "failed",
+            Self::Away => "away",
+            Self::Unknown => "unknown",
+        }
+    }
+
+    pub fn from_name(name: &str) -> Self {
+        match name {
+            "pinned" => Self::Pinned,
+            "queued" => Self::Queued,
+            "copying" => Self::Copying,
+            "failed" => Self::Failed,
+            "away" => Self::Away,
+            _ => Self::Unknown,
+        }
+    }
 }
 
 /// A condition on the copies of a pin.
@@ -205,9 +287,9 @@ pub struct ReplicaStatus {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum PinState {
-    /// It has its target of copies.
+    /// The pin has its target number of copies.
     Pinned,
-    /// It has fewer.
+    /// The pin has fewer copies than its target.
     UnderReplicated,
     /// No member that can be reached has a copy.
     Unavailable,
@@ -230,15 +312,26 @@ impl PinState {
         "failed",
     ];
 
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            PinState::Pinned => "pinned",
+            PinState::UnderReplicated => "under-replicated",
+            PinState::Unavailable => "unavailable",
+            PinState::Queued => "queued",
+            PinState::Copying => "copying",
+            PinState::Failed => "failed",
+        }
+    }
+
     pub(crate) fn matches(self, status: &PinStatus) -> bool {
-        let any = |state| status.replicas.iter().any(|copy| copy.state == state);
+        let any = |state| status.replicas.iter().any(|copy| copy.state() == state);
         match self {
             PinState::Pinned => status.complete() >= status.target as usize,
             PinState::UnderReplicated => status.complete() < status.target as usize,
             PinState::Unavailable => status.complete() == 0,
-            PinState::Queued => any("queued"),
-            PinState::Copying => any("copying"),
-            PinState::Failed => any("failed"),
+            PinState::Queued => any(ReplicaState::Queued),
+            PinState::Copying => any(ReplicaState::Copying),
+            PinState::Failed => any(ReplicaState::Failed),
         }
     }
 }

@@ -17,28 +17,32 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::{Link, RpcRequest, RpcResponse, rpc::MAX_ANSWER_BYTES};
+use super::{Link, RpcRequest, RpcResponse, rpc::MAX_ANSWER_BYTES, server::too_many_calls};
 use crate::base::{Kind, PeerId, frame};
 use crate::cluster::local::peer_limits::{PeerLimits, Permit};
-use crate::cluster::model::{Certificate, ClusterError, spec::MAX_SPEC_BYTES};
+use crate::cluster::model::{Certificate, ClusterError, refused, spec::MAX_SPEC_BYTES};
 use crate::cluster::state::{Command, FEATURE_LEVEL, Request};
 use crate::net::{Class, Inbound, Net, NetError, Stream};
 
 pub const PROTOCOL: &str = "/ipfs-kit/cluster/1.2.0";
 /// The largest frame of a caller, in bytes.
 pub const MAX_FRAME_BYTES: usize = MAX_SPEC_BYTES + 1024;
-/// Frames that wait for the stream, and streams that wait to be served.
-const QUEUE: usize = 256;
-/// Open streams of one leecher and of all leechers; more are reset.
-const MAX_STREAMS: (usize, usize) = (8, 4_096);
-/// Concurrent calls of one leecher and of all leechers, a batch counting for each task; more are
-/// refused as busy.
-const MAX_CALLS: (usize, usize) = (2_048, 8_192);
-/// Time limit for the first frame.
+/// The capacity of the queues of outbound frames and of inbound streams.
+const QUEUE_CAPACITY: usize = 256;
+/// The limit of open streams of one leecher; more are reset.
+const MAX_STREAMS_PER_LEECHER: usize = 8;
+/// The limit of open streams of all leechers together.
+const MAX_STREAMS: usize = 4_096;
+/// The limit of concurrent calls of one leecher; more are refused as busy. Each task of a batch
+/// counts as a call.
+const MAX_CALLS_PER_LEECHER: usize = 2_048;
+/// The limit of concurrent calls of all leechers together.
+const MAX_CALLS: usize = 8_192;
+/// The timeout of the first frame.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(5);
 /// The caller closes a stream after this time without a request, which is longer than any call; the
 /// master after twice that.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The first frame.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +97,7 @@ impl Pipelines {
             queue.send((request, responder)).await.ok()?;
             response.await.ok()
         };
+
         match timeout(limit, calling).await {
             Ok(Some(Some(RpcResponse::Error(error)))) => Err(error.into()),
             Ok(Some(response)) => Ok(response),
@@ -101,20 +106,22 @@ impl Pipelines {
                 // The connection may be dead: later calls open another stream.
                 self.0.lock().retain(|_, open| !open.same_channel(&queue));
                 Err(ClusterError::Timeout {
-                    what: format!("an answer of {peer}"),
+                    what: format!("a response from {peer}"),
                     limit,
                 })
             }
         }
     }
 
+    /// The queue of the stream to `peer`. Opens a stream if there is none on the current route.
     fn queue(&self, link: &Link, peer: PeerId) -> mpsc::Sender<Queued> {
         let mut open = self.0.lock();
         let route = (peer, link.net.streams().latest(&peer, Class::Control));
         // A stream on a former route ends with its last call.
         open.retain(|known, queue| !queue.is_closed() && (known.0 != peer || *known == route));
+
         let start = || {
-            let (queue, calls) = mpsc::channel(QUEUE);
+            let (queue, calls) = mpsc::channel(QUEUE_CAPACITY);
             let net = link.net.clone();
             let opening = Opening {
                 level: FEATURE_LEVEL,
@@ -145,23 +152,25 @@ async fn drive(
                     let _ = responder.send(None);
                 }
             };
-            // The master may have been upgraded by then.
-            let _ = timeout(IDLE, declining).await;
+            // Only for a while, since the master may be upgraded.
+            let _ = timeout(IDLE_TIMEOUT, declining).await;
             return Ok(());
         }
         opened => opened?.1,
     };
     frame::write(&mut stream, &opening).await?;
+
     let (reader, mut writer) = stream.split();
     let waiting = Mutex::new(HashMap::<u64, Responder>::new());
     let mut next = 0u64;
-    let calls = tokio_stream::StreamExt::timeout(ReceiverStream::new(calls), IDLE);
+    let calls = tokio_stream::StreamExt::timeout(ReceiverStream::new(calls), IDLE_TIMEOUT);
     let requests =
         tokio_stream::StreamExt::map_while(calls, Result::ok).map(|(request, responder)| {
             next += 1;
             waiting.lock().insert(next, responder);
             (next, request)
         });
+
     let receiving = frame::read_all(reader, MAX_ANSWER_BYTES).try_for_each(
         |(number, response): (u64, RpcResponse)| {
             if let Some(responder) = waiting.lock().remove(&number) {
@@ -171,6 +180,7 @@ async fn drive(
             std::future::ready(Ok(()))
         },
     );
+
     tokio::select! {
         sent = frame::write_all(&mut writer, requests) => Ok(sent?),
         received = receiving => Ok(received?),
@@ -182,15 +192,17 @@ pub async fn serve(link: Arc<Link>) {
     let mut inbound = link
         .net
         .streams()
-        .accept(&[PROTOCOL], Class::Control, QUEUE);
+        .accept(&[PROTOCOL], Class::Control, QUEUE_CAPACITY);
     let unauthenticated = PeerLimits::unauthenticated();
-    let streams = PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1);
-    let calls = PeerLimits::new(MAX_CALLS.0, MAX_CALLS.1);
+    let streams = PeerLimits::new(MAX_STREAMS_PER_LEECHER, MAX_STREAMS);
+    let calls = PeerLimits::new(MAX_CALLS_PER_LEECHER, MAX_CALLS);
+
     while let Some(Inbound { peer, stream, .. }) = inbound.recv().await {
         // Dropping the stream resets it.
         let Some(permit) = unauthenticated.try_acquire(peer, link.is_member(&peer)) else {
             continue;
         };
+
         let own = link.clone();
         let streams = streams.clone();
         let calls = calls.clone();
@@ -217,8 +229,9 @@ async fn serve_stream(
     let Some(Opening { level, certificate }) = opening? else {
         return Ok(());
     };
+
     if let Err(error) = certificate.verify_shown_by(peer, &link.cluster, link.clock.now_ms()) {
-        // The first request learns the reason.
+        // The error is sent as the response to the first request.
         let refusal = (
             1u64,
             RpcResponse::Error(ClusterError::from(error).to_wire()),
@@ -229,20 +242,16 @@ async fn serve_stream(
         };
         return Ok(timeout(OPENING_TIMEOUT, refusing).await.unwrap_or(Ok(()))?);
     }
+
     let is_member = link.is_member(&peer);
     let from = &certificate;
     let Some(_stream) = streams.try_acquire(peer, is_member) else {
         return Ok(());
     };
     drop(unauthenticated);
+
     let answer = |(number, request): (u64, RpcRequest)| async move {
         link.metrics.called(request.name());
-        let refused = |kind, message: &str| {
-            Err(ClusterError::Refused {
-                kind,
-                message: message.into(),
-            })
-        };
         let count = if let RpcRequest::Batch(batch) = &request {
             batch.count()
         } else {
@@ -251,11 +260,12 @@ async fn serve_stream(
         let permits: Option<Vec<Permit>> = (0..count)
             .map(|_| calls.try_acquire(peer, is_member))
             .collect();
+
         let response = match permits {
             _ if !carries(&request) => {
-                refused(Kind::Invalid, "this request needs a stream of its own")
+                Err(refused(Kind::Invalid, "this request cannot be pipelined"))
             }
-            None => refused(Kind::Busy, "too many callers wait here; ask again"),
+            None => Err(too_many_calls()),
             Some(_call) => async { link.handler()?.answer(from, level, request).await }.await,
         };
         (
@@ -263,17 +273,23 @@ async fn serve_stream(
             response.unwrap_or_else(|error| RpcResponse::Error(error.to_wire())),
         )
     };
+
     let (reader, mut writer) = stream.split();
-    let (respond, responses) = mpsc::channel(QUEUE);
+    let (respond, responses) = mpsc::channel(QUEUE_CAPACITY);
     let answering = async {
         let mut requests = std::pin::pin!(frame::read_all(reader, MAX_FRAME_BYTES));
         let mut running = FuturesUnordered::new();
-        // After its expiry the caller opens a stream with the renewed certificate.
+        // The stream ends when the certificate expires. The caller then opens another with the
+        // renewed one.
         while from.expires_ms.is_none_or(|end| link.clock.now_ms() < end) {
             tokio::select! {
                 biased;
-                Some(response) = running.next() => if respond.send_timeout(response, IDLE).await.is_err() { break },
-                request = timeout(2 * IDLE, requests.next()) => match request {
+                Some(response) = running.next() => {
+                    if respond.send_timeout(response, IDLE_TIMEOUT).await.is_err() {
+                        break;
+                    }
+                }
+                request = timeout(2 * IDLE_TIMEOUT, requests.next()) => match request {
                     Ok(Some(request)) => running.push(answer(request?)),
                     Ok(None) | Err(_) => break,
                 },
@@ -281,6 +297,7 @@ async fn serve_stream(
         }
         Ok(())
     };
+
     tokio::select! {
         biased;
         answered = answering => answered,

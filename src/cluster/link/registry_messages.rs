@@ -6,7 +6,7 @@ use crate::cluster::state::registry::{Append, NumberedRow, Position};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum RegistryRequest {
-    /// The rows that follow this one.
+    /// Reads the rows after this position.
     Read(Position),
     Append(Box<Append>),
 }

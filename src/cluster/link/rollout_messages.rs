@@ -13,10 +13,10 @@ pub const WAIT_MS: u32 = 15_000;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum RolloutRequest {
-    /// From a new member: whether the cluster is whole again. The pins up to `after` were seen with
-    /// their copies before.
+    /// From a new member: whether all voters and copies are back. Earlier calls have checked the
+    /// pins up to `after`.
     Settle { after: Option<PinId> },
-    /// What speaks against stopping these members together, or against destroying their disks.
+    /// Asks for the reasons not to stop these members together, or not to destroy their disks.
     Stop { members: Vec<PeerId>, destroy: bool },
 }
 
@@ -27,6 +27,7 @@ pub enum RolloutResponse {
     Objections(Vec<String>),
 }
 
+/// The condition that a new member is still waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Settling {

@@ -1,5 +1,5 @@
-//! RPC messages of members (`/ipfs-kit/cluster/1.0.0` to `1.4.0`): one request and one response a
-//! stream, two to join.
+//! RPC messages of members (`/ipfs-kit/cluster/1.0.0` to `1.4.0`). A stream carries one request and
+//! one response; a join takes two round trips.
 //!
 //! Every call but a join carries the caller's certificate, which must name the authenticated peer
 //! of the stream.
@@ -108,7 +108,7 @@ pub enum RpcRequest {
     Outcome {
         /// The task.
         task: TaskId,
-        /// In milliseconds, at most 20,000.
+        /// The longest wait, in milliseconds; at most 20,000.
         wait_ms: u32,
     },
     /// The cluster's feature level.
@@ -126,14 +126,14 @@ pub enum RpcRequest {
     SwitchRole {
         /// The new role.
         role: Role,
-        /// Admits to it.
+        /// A join token for the new role.
         token: Box<Token>,
     },
     /// Adds or removes pins of the cluster.
     ChangePins {
         /// The roots, at most [`MAX_PIN_CHANGES`](crate::cluster::state::command::MAX_PIN_CHANGES).
         cids: Vec<Cid>,
-        /// Whether they are added.
+        /// Whether to add the pins or to remove them.
         add: bool,
         /// The pool that they are added to.
         #[serde(default)]
@@ -144,19 +144,19 @@ pub enum RpcRequest {
     },
     /// A page of the cluster's pins.
     Pins {
-        /// Only those of this placement group.
+        /// Selects the pins of this placement group.
         group: Option<Group>,
-        /// Only those that changed after this log index.
+        /// Selects the pins that changed after this log index.
         since: u64,
-        /// The end of the page before.
+        /// The end of the previous page.
         after: Option<PinId>,
     },
     /// To the leader: the caller's copies. The response has the groups that it has to hold, and
     /// waits until they change.
     Replicas {
-        /// What the caller has read and what is missing.
+        /// The groups that the caller has read, and the copies that it lacks.
         report: Box<ReplicaReport>,
-        /// In milliseconds, at most 20,000.
+        /// The longest wait, in milliseconds; at most 20,000.
         wait_ms: u32,
     },
     /// To the leader: where the copies of a pin are.
@@ -169,31 +169,31 @@ pub enum RpcRequest {
     Rollout(RolloutRequest),
     /// About the names, labels and owners of pins.
     Catalog(Box<CatalogRequest>),
-    /// About what keeps a root, and the space that it takes.
+    /// About the holds that protect a root, and the space that it uses.
     Holds(Box<HoldsRequest>),
     /// To the leader: refused if this member has the only copy of a pin.
     CopiesElsewhere(NodeId),
     /// To the leader: the strings that held settings, tokens and removed leechers before there were
     /// tables.
     Settings,
-    /// To the leader: the values for settings of members, once their revision is another than the
-    /// caller's.
+    /// To the leader: the cluster's values for member settings. The response waits until their
+    /// revision differs from the caller's.
     MemberValues {
         /// The revision that the caller knows.
         known: Option<u64>,
-        /// In milliseconds, at most 20,000.
+        /// The longest wait, in milliseconds; at most 20,000.
         wait_ms: u32,
     },
     /// To the leader: the open alerts.
     Alerts,
-    /// To the leader: what the members' machines have left.
+    /// To the leader: the members' free disk space, memory and load.
     Resources,
     /// A page of the tasks in one state, in the order of their acceptance.
     Tasks {
         /// The state.
         state: TaskState,
-        /// The last task of the page before, behind the log index that accepted it: its record may
-        /// be deleted by now.
+        /// The acceptance index and id of the last task of the previous page. The index is needed
+        /// because that task's record may have been deleted.
         after: Option<(u64, TaskId)>,
     },
     /// Cancels a task, for its author or a master.
@@ -205,7 +205,7 @@ pub enum RpcRequest {
         /// How long its answer may wait, in milliseconds.
         wait_ms: u32,
     },
-    /// To the leader: why a task runs where it does, or why nowhere.
+    /// To the leader: why a task was assigned to its worker, or why it is not assigned.
     Explain(TaskId),
     /// A task's record, as soon as it has changed.
     TaskChange {
@@ -213,7 +213,7 @@ pub enum RpcRequest {
         task: TaskId,
         /// The log index of the last change that the caller knows.
         after: u64,
-        /// In milliseconds, at most 20,000.
+        /// The longest wait, in milliseconds; at most 20,000.
         wait_ms: u32,
     },
     /// The log of a task's last attempt. A master passes it on to the member that runs or ran the
@@ -233,7 +233,7 @@ pub enum RpcRequest {
     Run {
         /// The task.
         spec: Box<TaskSpec>,
-        /// In milliseconds, at most 20,000.
+        /// The longest wait, in milliseconds; at most 20,000.
         wait_ms: u32,
     },
     /// To the leader: the caller stops and has closed its session; its attempts are to run
@@ -248,12 +248,12 @@ pub enum RpcRequest {
     },
     /// From a master: a member wants a connection to the called one.
     Meet {
-        /// That member.
+        /// The member that wants the connection.
         peer: PeerId,
-        /// Its addresses.
+        /// That member's addresses.
         addrs: Vec<Multiaddr>,
     },
-    /// From a master: this one has just become the leader.
+    /// From a master: the named master has just become the leader.
     Elected(PeerId),
     /// About the copies of many pins.
     Copies(CopiesRequest),
@@ -263,7 +263,7 @@ pub enum RpcRequest {
     Worker(WorkerRequest),
     /// To the leader: a page of the rows of typed tables.
     Rows {
-        /// The start of their paths.
+        /// The prefix of the rows' paths.
         prefix: String,
         /// The lowest path.
         from: String,
@@ -401,20 +401,20 @@ impl RpcRequest {
 pub struct JoinRequest {
     /// The requested role.
     pub role: Role,
-    /// The id of its repo.
+    /// The id of the node's repo.
     #[serde(with = "serde_bytes")]
     pub storage_id: [u8; 16],
-    /// Its public key (protobuf encoding); must hash to the authenticated peer.
+    /// The node's public key (protobuf encoding); must hash to the authenticated peer.
     #[serde(with = "serde_bytes")]
     pub peer_key: Vec<u8>,
-    /// Its addresses.
+    /// The node's addresses.
     pub addrs: Vec<Multiaddr>,
 }
 
 /// The credentials of a node that has joined.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Admission {
-    /// Its certificate.
+    /// The new member's certificate.
     pub certificate: Certificate,
     /// The known masters.
     pub masters: Vec<MasterInfo>,
@@ -440,7 +440,7 @@ impl std::fmt::Debug for Admission {
 /// The cluster's status, as one master sees it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusResponse {
-    /// The leader it knows.
+    /// The leader, if the master knows one.
     pub leader: Option<PeerId>,
     /// Raft's term.
     pub term: u64,
@@ -518,7 +518,7 @@ pub enum RpcResponse {
     Resources(Vec<MemberResources>),
     /// Tasks; none at the end of the list.
     Tasks(Vec<TaskRecord>),
-    /// Why a task runs where it does, or why nowhere.
+    /// Answers [`RpcRequest::Explain`].
     Explanation(Box<TaskExplanation>),
     /// The log of an attempt.
     Output(Box<TaskOutput>),
@@ -526,9 +526,9 @@ pub enum RpcResponse {
     Error(WireError),
     /// Answers [`RpcRequest::Introduce`] and [`RpcRequest::Meet`].
     Introduced {
-        /// That of the member which the caller wants to reach.
+        /// The certificate of the member that the caller wants to reach.
         certificate: Box<Certificate>,
-        /// Its addresses.
+        /// That member's addresses.
         addrs: Vec<Multiaddr>,
     },
     /// Answers [`RpcRequest::Copies`].
@@ -549,10 +549,10 @@ pub enum RpcResponse {
     Rows(Vec<Write>),
     /// The names and labels of the members.
     Members(std::collections::BTreeMap<PeerId, crate::cluster::state::facts::Facts>),
-    /// Lets a member return that the leader has removed by itself.
+    /// Lets a member rejoin after the leader has removed it automatically.
     Readmission(Box<super::member_messages::Readmission>),
-    /// As [`RpcResponse::Admitted`], to a private cluster: the new member closes before it gets any
-    /// content.
+    /// As [`RpcResponse::Admitted`], to a private cluster: the new member must stop serving
+    /// non-members before it gets any content.
     AdmittedPrivately(Box<Admission>),
 }
 
@@ -560,7 +560,7 @@ pub enum RpcResponse {
 pub fn unexpected(peer: PeerId) -> ClusterError {
     ClusterError::Protocol {
         peer,
-        why: "the answer does not fit the question".into(),
+        why: "the response does not match the request".into(),
     }
 }
 

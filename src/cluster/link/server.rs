@@ -14,14 +14,16 @@ use crate::cluster::model::{Certificate, ClusterError, refused};
 use crate::net::{Class, Inbound, Stream};
 
 /// Inbound streams that may wait to be served; more are reset.
-const BOUND: usize = 64;
+const ACCEPT_BACKLOG: usize = 64;
 /// Concurrent calls of members; more wait.
 const MAX_CALLS: usize = 256;
-/// Concurrent waits for outcomes, of one leecher and of all leechers; more are refused as busy.
-const MAX_WAITS: (usize, usize) = (512, 2_048);
-/// Time limit for reading a call.
+/// The limit of concurrent long polls of one leecher; more are refused as busy.
+const MAX_WAITS_PER_LEECHER: usize = 512;
+/// The limit of concurrent long polls of all leechers together.
+const MAX_WAITS: usize = 2_048;
+/// The timeout for reading a call.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for writing a response.
+/// The timeout for writing a response.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest wait for an outcome, in milliseconds.
 pub const MAX_WAIT_MS: u32 = 20_000;
@@ -37,22 +39,27 @@ struct CallLimits {
 /// Serves calls until the node stops. Calls are accepted before the first poll, so a member answers
 /// once it has joined.
 pub fn run(link: Arc<Link>) -> impl Future<Output = ()> {
-    let inbound = link.net.streams().accept(PROTOCOLS, Class::Control, BOUND);
+    let inbound = link
+        .net
+        .streams()
+        .accept(PROTOCOLS, Class::Control, ACCEPT_BACKLOG);
     serve_all(link, inbound)
 }
 
 async fn serve_all(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
     let limits = Arc::new(CallLimits {
         calls: Semaphore::new(MAX_CALLS),
-        waits: PeerLimits::new(MAX_WAITS.0, MAX_WAITS.1),
+        waits: PeerLimits::new(MAX_WAITS_PER_LEECHER, MAX_WAITS),
     });
     let unauthenticated = PeerLimits::unauthenticated();
+
     while let Some(inbound) = inbound.recv().await {
         let peer = inbound.peer;
         // Dropping the stream resets it at the caller's end.
         let Some(permit) = unauthenticated.try_acquire(peer, link.is_member(&peer)) else {
             continue;
         };
+
         let own = link.clone();
         let limits = limits.clone();
         link.tasks.spawn("cluster call", async move {
@@ -63,6 +70,7 @@ async fn serve_all(link: Arc<Link>, mut inbound: mpsc::Receiver<Inbound>) {
     }
 }
 
+/// Reads one call from a stream, and writes its response.
 async fn serve(
     link: &Arc<Link>,
     inbound: Inbound,
@@ -74,13 +82,14 @@ async fn serve(
         protocol,
         mut stream,
     } = inbound;
-    let asked = match protocol {
+    let call = match protocol {
         PROTOCOL => read(&mut stream, peer)
             .await
             .map(|call| CallWithLevel { level: 0, call }),
         _ => read(&mut stream, peer).await,
     };
-    let answer = match asked {
+
+    let response = match call {
         Ok(CallWithLevel {
             level,
             call: Call { certificate, ask },
@@ -107,7 +116,7 @@ async fn serve(
         // The call of a newer build gets an error that explains it, not a reset.
         Err(ClusterError::Frame(frame::FrameError::Cbor(e))) => {
             let message = format!(
-                "{} cannot read the call ({e}); if its ipfs-kit is older, upgrade it",
+                "{} failed to decode the call ({e}); if it runs an older ipfs-kit, upgrade it",
                 link.peer
             );
             Err(ClusterError::Refused {
@@ -117,16 +126,17 @@ async fn serve(
         }
         Err(e) => return Err(e),
     };
-    let answer = answer.unwrap_or_else(|e| RpcResponse::Error(e.to_wire()));
+    let response = response.unwrap_or_else(|e| RpcResponse::Error(e.to_wire()));
+
     let writing = async {
-        frame::write(&mut stream, &answer).await?;
+        frame::write(&mut stream, &response).await?;
         futures::AsyncWriteExt::close(&mut stream)
             .await
             .map_err(frame::FrameError::Io)
     };
     let written = tokio::time::timeout(WRITE_TIMEOUT, writing).await;
     Ok(written.map_err(|_| ClusterError::Timeout {
-        what: format!("{peer} to take its answer"),
+        what: format!("{peer} to read the response"),
         limit: WRITE_TIMEOUT,
     })??)
 }
@@ -139,34 +149,41 @@ async fn answer_limited(
     link: &Arc<Link>,
     from: &Certificate,
     level: u32,
-    ask: RpcRequest,
+    request: RpcRequest,
 ) -> Response {
-    if ask.wait_ms().is_some() {
+    if request.wait_ms().is_some() {
         let Some(_wait) = limits
             .waits
             .try_acquire(from.peer, link.is_member(&from.peer))
         else {
-            return Err(refused(Kind::Busy, "too many callers wait here; ask again"));
+            return Err(too_many_calls());
         };
         drop(permit);
-        return link.handler()?.answer(from, level, ask).await;
+        return link.handler()?.answer(from, level, request).await;
     }
+
     let _call = limits
         .calls
         .acquire()
         .await
         .map_err(|_| ClusterError::Stopped)?;
     drop(permit);
-    link.handler()?.answer(from, level, ask).await
+    link.handler()?.answer(from, level, request).await
 }
 
+/// The error for a call that exceeds a concurrency limit.
+pub(super) fn too_many_calls() -> ClusterError {
+    refused(Kind::Busy, "too many concurrent calls; try again later")
+}
+
+/// Reads one frame of a call.
 pub(crate) async fn read<T: serde::de::DeserializeOwned>(
     stream: &mut Stream,
     peer: PeerId,
 ) -> Result<T, ClusterError> {
     let frame = tokio::time::timeout(READ_TIMEOUT, frame::read(stream, MAX_CALL_BYTES)).await;
     let frame = frame.map_err(|_| ClusterError::Timeout {
-        what: format!("a call of {peer}"),
+        what: format!("a request from {peer}"),
         limit: READ_TIMEOUT,
     })??;
     frame.ok_or(ClusterError::Protocol {
@@ -175,7 +192,7 @@ pub(crate) async fn read<T: serde::de::DeserializeOwned>(
     })
 }
 
-/// Time limit for a response of the leader, which takes up to four round trips, and for its read
+/// The timeout for a response of the leader, which takes up to four round trips, and for its read
 /// barrier.
 pub(crate) fn status_limit(link: &Link) -> Duration {
     Duration::from_millis(link.timing.unwrap_or_default().election_min_ms.max(1_000))

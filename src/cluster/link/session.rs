@@ -24,23 +24,23 @@ pub enum ToLeader {
     Hello {
         /// The worker's certificate.
         certificate: Box<Certificate>,
-        /// The id of its repo.
+        /// The id of the worker's repo.
         #[serde(with = "serde_bytes")]
         storage_id: [u8; 16],
-        /// The task kinds that it can run.
+        /// The task kinds that the worker can run.
         kinds: Vec<String>,
-        /// How many tasks it runs at once.
+        /// How many tasks the worker runs at once.
         capacity: u32,
-        /// Its addresses.
+        /// The worker's addresses.
         addrs: Vec<Multiaddr>,
-        /// The attempts that it runs or has in its outbox.
+        /// The attempts that the worker runs or has in its outbox.
         running: Vec<(TaskId, Fence)>,
     },
     /// A heartbeat, which renews the leases of the listed attempts.
     Beat {
         /// Counts the heartbeats of this session.
         seq: u64,
-        /// The attempts that it runs or has in its outbox.
+        /// The attempts that the worker runs or has in its outbox.
         running: Vec<(TaskId, Fence)>,
     },
     /// Answers [`ToWorker::HoldsQuery`].
@@ -52,13 +52,13 @@ pub enum ToLeader {
     },
     /// The outcome of an attempt; repeated until [`ToWorker::CompleteAck`].
     Complete {
-        /// Its sequence number in the outbox.
+        /// The outcome's sequence number in the outbox.
         seq: u64,
         /// The task.
         task: TaskId,
         /// The attempt.
         fence: Fence,
-        /// Its outcome.
+        /// The attempt's outcome.
         outcome: Outcome,
     },
 }
@@ -111,7 +111,7 @@ pub enum ToWorker {
     },
     /// The leader's decision on an outcome, which may leave the outbox.
     CompleteAck {
-        /// Its sequence number in the outbox.
+        /// The outcome's sequence number in the outbox.
         seq: u64,
         /// The decision.
         verdict: Verdict,
@@ -129,7 +129,7 @@ pub enum ToWorker {
 pub(crate) enum HelloResponse {
     Welcome {
         masters: Vec<MasterInfo>,
-        /// By how much this leader's leases are longer.
+        /// The extra time that this leader adds to each lease.
         #[serde(default)]
         lease_extension_ms: u64,
     },

@@ -30,17 +30,15 @@ pub(crate) async fn send_call(
         }
         opened => opened?,
     };
+
     match protocol {
         PROTOCOL => frame::write(&mut stream, call).await?,
         _ => {
-            frame::write(
-                &mut stream,
-                &CallWithLevel {
-                    level: FEATURE_LEVEL,
-                    call,
-                },
-            )
-            .await?
+            let call = CallWithLevel {
+                level: FEATURE_LEVEL,
+                call,
+            };
+            frame::write(&mut stream, &call).await?;
         }
     }
     Ok(stream)
@@ -55,28 +53,31 @@ pub async fn call(
     limit: Duration,
 ) -> Result<RpcResponse, ClusterError> {
     let deadline = time::timer_now() + limit;
-    let late = |limit| ClusterError::Timeout {
-        what: format!("an answer of {peer}"),
+    let timed_out = |limit| ClusterError::Timeout {
+        what: format!("a response from {peer}"),
         limit,
     };
+
     let mut stream = match timeout_at(deadline, send_call(net, peer, call))
         .await
-        .map_err(|_| late(limit))?
+        .map_err(|_| timed_out(limit))?
     {
         // A master of a build without levels is in a cluster at level 0.
         Err(ClusterError::Outdated { .. }) if matches!(call.ask, RpcRequest::Level) => {
             return Ok(RpcResponse::Level(0));
         }
-        asked => asked?,
+        sent => sent?,
     };
+
     let length = timeout_at(deadline, frame::read_length(&mut stream, MAX_ANSWER_BYTES));
     let bytes = length
         .await
-        .map_err(|_| late(limit))??
+        .map_err(|_| timed_out(limit))??
         .ok_or(NetError::Closed { peer })?;
+
     let transfer = frame::transfer_time(bytes);
     let body = timeout_at(deadline + transfer, frame::read_body(&mut stream, bytes));
-    let body = body.await.map_err(|_| late(limit + transfer))??;
+    let body = body.await.map_err(|_| timed_out(limit + transfer))??;
     into_result(cbor::from_slice(&body, MAX_ANSWER_BYTES).map_err(frame::FrameError::Cbor)?)
 }
 
@@ -92,6 +93,6 @@ pub async fn read_answer(stream: &mut Stream, peer: PeerId) -> Result<RpcRespons
 fn into_result(response: RpcResponse) -> Result<RpcResponse, ClusterError> {
     match response {
         RpcResponse::Error(e) => Err(e.into()),
-        answer => Ok(answer),
+        response => Ok(response),
     }
 }

@@ -27,6 +27,7 @@ pub enum SpaceResponse {
     Collected(Collected),
 }
 
+/// The replication state of a root, which decides whether the caller may drop its blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
@@ -50,7 +51,7 @@ impl Verdict {
 pub struct Verdicts {
     /// The id of the log that was read.
     pub log: u64,
-    /// In the order of the roots.
+    /// One verdict for each root of the request, in the same order.
     pub each: Vec<Verdict>,
     /// Pins without any complete copy. They may be parts of the roots.
     pub uncopied: Vec<Cid>,

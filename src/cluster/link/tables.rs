@@ -1,5 +1,5 @@
-//! Reads and changes the rows of a [`Table`] through the leader, with every change that was
-//! acknowledged before.
+//! Reads and changes the rows of a [`Table`] through the leader, so that a read sees every change
+//! that was acknowledged before it.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -12,30 +12,31 @@ use crate::cluster::state::{
     rows::{Table, Write},
 };
 
-/// Changes of one row that may come first.
-const MAX_TRIES: usize = 16;
+/// How often [`Link::update`] attempts a change that conflicts with concurrent ones.
+const MAX_ATTEMPTS: usize = 16;
 /// The most rows in one response.
-const PAGE: usize = 200;
+const PAGE_SIZE: usize = 200;
 
-/// Answers [`RpcRequest::Rows`]; with the [`legacy`] strings while the cluster has those.
+/// Answers [`RpcRequest::Rows`], with the [`legacy`] strings if the cluster still uses them.
 pub fn answer(state: &State, prefix: &str, from: &str) -> Result<RpcResponse, StateError> {
-    let strings = (state.level()? < ROWS_LEVEL)
-        .then(|| state.strings())
-        .transpose()?;
-    match strings {
-        // They may have been converted meanwhile.
-        Some(strings) if state.level()? < ROWS_LEVEL => Ok(RpcResponse::Settings(strings)),
-        _ => state.rows(prefix, from, PAGE).map(RpcResponse::Rows),
+    if state.level()? < ROWS_LEVEL {
+        let strings = state.strings()?;
+        // The strings may have been converted to rows during the read.
+        if state.level()? < ROWS_LEVEL {
+            return Ok(RpcResponse::Settings(strings));
+        }
     }
+
+    state.rows(prefix, from, PAGE_SIZE).map(RpcResponse::Rows)
 }
 
 impl Link {
-    /// At least the rows whose paths start with `prefix`. If they come from strings: also the
-    /// revision of the last.
+    /// Fetches the rows whose paths start with `prefix`, and possibly others. If they were decoded
+    /// from [`legacy`] strings, also returns the revision of the last string.
     async fn fetch(
         &self,
         prefix: &str,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(Vec<Write>, Option<u64>), ClusterError> {
         let mut rows: Vec<Write> = Vec::new();
         loop {
@@ -47,20 +48,21 @@ impl Link {
                 prefix: prefix.into(),
                 from,
             };
-            let response = match self.wait_for_leader(request.clone(), limit).await {
+            let response = match self.wait_for_leader(request.clone(), timeout).await {
                 Err(ClusterError::Outdated { .. }) => {
-                    let strings = self.wait_for_leader(RpcRequest::Settings, limit).await?;
+                    let strings = self.wait_for_leader(RpcRequest::Settings, timeout).await?;
 
                     // A newer leader may have answered, whose strings lack the rows.
-                    match self.wait_for_leader(request, limit).await {
+                    match self.wait_for_leader(request, timeout).await {
                         Err(ClusterError::Outdated { .. }) => strings,
                         response => response?,
                     }
                 }
                 response => response?,
             };
+
             match response {
-                RpcResponse::Rows(page) if page.len() < PAGE => {
+                RpcResponse::Rows(page) if page.len() < PAGE_SIZE => {
                     return Ok(([rows, page].concat(), None));
                 }
                 RpcResponse::Rows(page) => rows.extend(page),
@@ -84,41 +86,43 @@ impl Link {
     /// All rows of a table by their keys. Expired ones may be among them.
     pub async fn rows<T: Table>(
         &self,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<BTreeMap<String, T::Row>, ClusterError> {
-        T::decode(&self.fetch(&T::path(""), limit).await?.0).map_err(storage)
+        let (rows, _) = self.fetch(&T::path(""), timeout).await?;
+        T::decode(&rows).map_err(storage)
     }
 
-    /// One row.
+    /// The row of a table with this key.
     pub async fn row<T: Table>(
         &self,
         key: &str,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Option<T::Row>, ClusterError> {
-        Ok(T::decode(&self.fetch(&T::path(key), limit).await?.0)
-            .map_err(storage)?
-            .remove(key))
+        let (rows, _) = self.fetch(&T::path(key), timeout).await?;
+        Ok(T::decode(&rows).map_err(storage)?.remove(key))
     }
 
-    /// Changes a row with `edit`, which may add writes of other rows to the same transaction. It
-    /// runs again when another change of the row came first. On masters only.
+    /// Changes a row with `edit`, which may add writes of other rows to the same transaction.
+    /// `edit` runs again after a conflict with another change of the row. On masters only.
     pub async fn update<T: Table, R>(
         &self,
         key: &str,
-        limit: Duration,
+        timeout: Duration,
         edit: impl Fn(&mut Option<T::Row>, &mut Vec<Write>) -> Result<R, ClusterError>,
     ) -> Result<R, ClusterError> {
         let path = T::path(key);
-        for _ in 0..MAX_TRIES {
-            let (mut rows, of_string) = self.fetch(&path, limit).await?;
+        for _ in 0..MAX_ATTEMPTS {
+            let (mut rows, legacy_revision) = self.fetch(&path, timeout).await?;
             let before = T::decode(&rows).map_err(storage)?.remove(key);
+
             let mut row = before.clone();
             let mut writes = Vec::new();
             let now_ms = self.clock.now_ms();
-            let done = edit(&mut row, &mut writes)?;
+            let output = edit(&mut row, &mut writes)?;
             if row == before && writes.is_empty() {
-                return Ok(done);
+                return Ok(output);
             }
+
             let revision = rows
                 .iter()
                 .find(|row| row.path == path)
@@ -127,11 +131,12 @@ impl Link {
                 revision,
                 ..T::write(key, row.as_ref())
             });
-            let command = if of_string.is_some() {
+
+            let command = if legacy_revision.is_some() {
                 let too_old = || {
                     refused(
                         Kind::Busy,
-                        "the cluster can store this once all its masters are upgraded",
+                        "the cluster cannot store this until all its masters are upgraded",
                     )
                 };
                 rows.retain(|row| {
@@ -144,21 +149,23 @@ impl Link {
                 Command::SetSetting {
                     key,
                     value,
-                    expect: of_string,
+                    expect: legacy_revision,
                 }
             } else {
                 Command::Write { writes, now_ms }
             };
-            match self.propose_once(command, limit).await {
+
+            match self.propose_once(command, timeout).await {
                 Err(ClusterError::Refused {
                     kind: Kind::Conflict,
                     ..
                 }) => {}
-                changed => return changed.map(|_| done),
+                changed => return changed.map(|_| output),
             }
         }
+
         Err(ClusterError::Busy {
-            what: "the cluster's log, which others change at the same time",
+            what: "too many conflicting changes",
         })
     }
 }

@@ -25,7 +25,7 @@ pub enum WorkerRequest {
 #[serde(rename_all = "snake_case")]
 pub enum WorkerResponse {
     Handlers(Vec<HandlerInfo>),
-    /// In bytes, in the order of the request.
+    /// The sizes in bytes, in the order of the request.
     Sizes(Vec<Option<u64>>),
     Holds(bool),
 }
