@@ -8,35 +8,44 @@ type ReadFile<'a> = &'a dyn Fn(&Path) -> String;
 /// The folders of this process's memory group and of its ancestors, as far as they are mounted.
 pub fn groups(cgroup: &str, mountinfo: &str) -> Vec<PathBuf> {
     let has_memory = |list: &str| list.split(',').any(|word| word == "memory");
-    let own = || {
+    // Each line of `/proc/self/cgroup` is `id:controllers:path`; v2 lists no controllers.
+    let entries = || {
         cgroup
             .lines()
             .filter_map(|line| line.split_once(':')?.1.split_once(':'))
     };
-    let v1 = own().find(|(controllers, _)| has_memory(controllers));
-    let Some((_, group)) = v1.or_else(|| own().find(|(controllers, _)| controllers.is_empty()))
+    let v1 = entries().find(|(controllers, _)| has_memory(controllers));
+    let Some((_, group)) = v1.or_else(|| entries().find(|(controllers, _)| controllers.is_empty()))
     else {
         return Vec::new();
     };
+
     let folders = |line: &str| {
-        let (mount, system) = line.split_once(" - ")?;
+        let (mount, filesystem) = line.split_once(" - ")?;
         let is_wanted = match v1 {
-            Some(_) => system.starts_with("cgroup ") && has_memory(system.rsplit(' ').next()?),
-            None => system.starts_with("cgroup2 "),
+            Some(_) => {
+                filesystem.starts_with("cgroup ") && has_memory(filesystem.rsplit(' ').next()?)
+            }
+            None => filesystem.starts_with("cgroup2 "),
         };
+        if !is_wanted {
+            return None;
+        }
+
+        // The fourth and fifth fields are the mount's root and its mount point, with octal escapes.
         let mut paths = mount
             .split(' ')
             .skip(3)
             .map(|path| path.replace("\\040", " ").replace("\\134", "\\"));
         // In a container the mount's root is the container's own group.
-        let root = paths.next().filter(|_| is_wanted)?;
-        let at = PathBuf::from(paths.next()?);
+        let root = paths.next()?;
+        let mount_point = PathBuf::from(paths.next()?);
         Some(
             Path::new(group)
                 .strip_prefix(root)
                 .ok()?
                 .ancestors()
-                .map(|below| at.join(below))
+                .map(|below| mount_point.join(below))
                 .collect(),
         )
     };
@@ -56,13 +65,15 @@ pub fn limit(groups: &[PathBuf], read: ReadFile<'_>, machine: (u64, u64)) -> (u6
                     .ok()
             })
         };
+
         let limits = ["memory.max", "memory.high", "memory.limit_in_bytes"]
             .into_iter()
             .filter_map(number);
         let Some(limit) = limits.chain(stat("hierarchical_memory_limit")).min() else {
             return (total, free);
         };
-        // The kernel gives cached files up before it reaches the limit.
+
+        // The kernel reclaims the page cache before the group reaches its limit.
         let cached = |key: &str| {
             stat(&format!("total_{key}"))
                 .or_else(|| stat(key))
@@ -74,9 +85,11 @@ pub fn limit(groups: &[PathBuf], read: ReadFile<'_>, machine: (u64, u64)) -> (u6
         let used = used
             .saturating_sub(cached("inactive_file"))
             .saturating_sub(cached("active_file"));
-        // So it does with cached names and inodes, which v1 does not tell from its other memory.
-        let names = stat("slab_reclaimable").or_else(|| number("memory.kmem.usage_in_bytes"));
-        let used = used.saturating_sub(names.unwrap_or(0));
+
+        // It also reclaims dentries and inodes, which v1 does not separate from other kernel
+        // memory.
+        let reclaimable = stat("slab_reclaimable").or_else(|| number("memory.kmem.usage_in_bytes"));
+        let used = used.saturating_sub(reclaimable.unwrap_or(0));
         (total.min(limit), free.min(limit.saturating_sub(used)))
     })
 }
@@ -111,6 +124,7 @@ mod tests {
                 "anon 2000\ninactive_file 600\nactive_file 200\nslab_reclaimable 100\n",
             ),
         ];
+
         assert_eq!(memory("0::/a/b\n", V2, &files), (2_000, 1_000));
         assert_eq!(
             memory("0::/\n", V2, &[("/cg/memory.max", "2000\n")]),
@@ -123,7 +137,8 @@ mod tests {
     #[test]
     fn a_container_of_v1_has_its_group_at_the_root_of_the_mount() {
         let mounts = format!(
-            "{V2}1 2 0:3 /docker/x /v1/cpu ro - cgroup cgroup rw,cpu\n1 2 0:4 /docker/x /v1/memory ro - cgroup cgroup rw,memory\n"
+            "{V2}1 2 0:3 /docker/x /v1/cpu ro - cgroup cgroup rw,cpu\n\
+             1 2 0:4 /docker/x /v1/memory ro - cgroup cgroup rw,memory\n"
         );
         let with = |limit, stats| {
             let files = [
@@ -137,6 +152,7 @@ mod tests {
                 &files,
             )
         };
+
         assert_eq!(
             with("2000\n", "inactive_file 1\ntotal_inactive_file 400\n"),
             (2_000, 1_500)

@@ -28,11 +28,10 @@ struct Inner {
 impl Default for Clock {
     /// A clock without masters to compare with: this node's own.
     fn default() -> Self {
-        let (wall, clocks) = Default::default();
         Clock {
             inner: Arc::new(Inner {
-                wall,
-                clocks,
+                wall: time::WallClock::default(),
+                clocks: Mutex::default(),
                 settled: watch::Sender::new(true),
             }),
         }
@@ -41,7 +40,6 @@ impl Default for Clock {
 
 impl Clock {
     pub(crate) fn clocks(&self) -> MutexGuard<'_, Clocks> {
-        // No code panics while it holds this.
         self.inner.clocks.lock()
     }
 
@@ -97,7 +95,7 @@ impl Clock {
                 .is_err()
         {
             tracing::warn!(
-                "no majority of the masters has sent its time; this node uses its own clock"
+                "failed to get the time from a majority of the masters; using this node's own clock"
             );
             self.inner.settled.send_replace(true);
         }

@@ -53,7 +53,7 @@ pub struct MemberFile {
 pub struct NextRole {
     /// The new role.
     pub role: Role,
-    /// The token that admits this node to it.
+    /// The join token for the new role.
     pub token: Token,
     /// Whether the old membership has ended: its Raft log must not be used again.
     pub removed: bool,
@@ -62,14 +62,11 @@ pub struct NextRole {
 impl MemberFile {
     /// Creates the record of a membership.
     pub fn new(certificate: Certificate, masters: Vec<MasterInfo>) -> Self {
-        let cluster = certificate.cluster();
-        let node = certificate.node;
-        let role = certificate.role;
         MemberFile {
             v: VERSION,
-            cluster,
-            node,
-            role,
+            cluster: certificate.cluster(),
+            node: certificate.node,
+            role: certificate.role,
             certificate,
             masters,
             timing: None,
@@ -106,10 +103,10 @@ pub(super) fn storage(path: &Path, e: io::Error) -> ClusterError {
     }
 }
 
-/// Reads a file of at most `most` bytes; `None` when there is none.
-pub fn read(path: &Path, most: u64) -> Result<Option<Vec<u8>>, ClusterError> {
+/// Reads a file of at most `max_bytes`; `None` if it does not exist.
+pub fn read(path: &Path, max_bytes: u64) -> Result<Option<Vec<u8>>, ClusterError> {
     match fs::metadata(path) {
-        Ok(meta) if meta.len() > most => return Err(damaged(path, "it is too large")),
+        Ok(meta) if meta.len() > max_bytes => return Err(damaged(path, "it is too large")),
         Ok(_) => {}
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(storage(path, e)),
@@ -122,6 +119,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<(), ClusterError> {
     let attempt = || -> io::Result<()> {
         let folder = path.parent().unwrap_or(Path::new("."));
         fs::create_dir_all(folder)?;
+
         let new = path.with_extension("new");
         let mut file = fs::OpenOptions::new()
             .write(true)
@@ -131,6 +129,7 @@ pub fn write(path: &Path, bytes: &[u8]) -> Result<(), ClusterError> {
             .open(&new)?;
         file.write_all(bytes)?;
         file.sync_all()?;
+
         fs::rename(&new, path)?;
         fs::File::open(folder)?.sync_all()
     };
@@ -143,18 +142,20 @@ pub fn load(repo: &Path) -> Result<Option<MemberFile>, ClusterError> {
     let Some(bytes) = read(&path, MAX_BYTES as u64)? else {
         return Ok(None);
     };
+
     let file: MemberFile = cbor::from_slice(&bytes, MAX_BYTES).map_err(|e| damaged(&path, e))?;
     if file.v != VERSION {
-        return Err(damaged(
-            &path,
-            format!("version {} is not known to this program", file.v),
-        ));
+        return Err(damaged(&path, format!("unsupported version {}", file.v)));
     }
+
     let certificate = &file.certificate;
     // Other members check whether it has expired; here its fields only have to be consistent.
     match certificate.verify(&file.cluster, certificate.issued_ms) {
         Ok(()) if certificate.role == file.role && certificate.node == file.node => Ok(Some(file)),
-        Ok(()) => Err(damaged(&path, "its parts contradict each other")),
+        Ok(()) => Err(damaged(
+            &path,
+            "its role or node number does not match its certificate",
+        )),
         Err(e) => Err(damaged(&path, e)),
     }
 }
@@ -190,7 +191,7 @@ pub fn is_log_ended(repo: &Path) -> bool {
     ended_path(repo).exists()
 }
 
-/// Ends [`mark_log_ended`], once the log is deleted.
+/// Removes the marker of [`mark_log_ended`], once the log is deleted.
 pub fn unmark_log_ended(repo: &Path) -> Result<(), ClusterError> {
     let path = ended_path(repo);
     fs::remove_file(&path)
@@ -204,7 +205,7 @@ pub fn load_key(repo: &Path) -> Result<Option<ClusterKey>, ClusterError> {
     match read(&path, MAX_BYTES as u64)? {
         Some(bytes) => ClusterKey::from_bytes(&bytes)
             .map(Some)
-            .ok_or_else(|| damaged(&path, "it holds no key")),
+            .ok_or_else(|| damaged(&path, "it does not contain a valid key")),
         None => Ok(None),
     }
 }
@@ -249,10 +250,12 @@ mod tests {
             crate::cluster::Cluster::role_on_disk(dir.path()).unwrap(),
             None
         );
+
         let (key, file) = sample();
         save_key(dir.path(), &key).unwrap();
         save(dir.path(), &file).unwrap();
         save(dir.path(), &file).unwrap();
+
         assert_eq!(load(dir.path()).unwrap(), Some(file));
         assert_eq!(
             crate::cluster::Cluster::role_on_disk(dir.path()).unwrap(),
@@ -274,15 +277,18 @@ mod tests {
         save(dir.path(), &file).unwrap();
         let path = member_path(dir.path());
         let good = fs::read(&path).unwrap();
+
         for bad in [&good[..good.len() / 2], b"", &vec![0u8; MAX_BYTES + 1]] {
             fs::write(&path, bad).unwrap();
             let error = load(dir.path()).unwrap_err();
             assert!(matches!(error, ClusterError::Membership { .. }), "{error}");
         }
+
         let mut promoted = file.clone();
         promoted.role = Role::Master;
         save(dir.path(), &promoted).unwrap();
         assert!(load(dir.path()).is_err());
+
         fs::write(key_path(dir.path()), b"no key").unwrap();
         assert!(load_key(dir.path()).is_err());
     }

@@ -25,7 +25,7 @@ pub struct MemberValues {
 }
 
 impl MemberValues {
-    /// The file in which a member keeps them.
+    /// The file in which a member stores the values.
     pub fn path(repo: &Path) -> PathBuf {
         repo.join("cluster/settings.json")
     }

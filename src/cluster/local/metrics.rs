@@ -17,7 +17,8 @@ use crate::cluster::model::{
     alerts::{ALL, Alert},
 };
 
-type Pair = (&'static str, &'static str);
+/// A label's name and value.
+type Label = (&'static str, &'static str);
 
 const NO_LEADER: &str = "no-leader";
 /// The `topic` label of task specs.
@@ -48,7 +49,7 @@ impl MessageVerdict {
 
 /// Histograms from 10 ms to three hours.
 #[derive(Clone, Debug)]
-struct Durations(Family<[Pair; 1], Histogram>);
+struct Durations(Family<[Label; 1], Histogram>);
 
 impl Default for Durations {
     fn default() -> Self {
@@ -61,80 +62,77 @@ impl Default for Durations {
 /// The metrics. Cheap to clone; clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterMetrics {
-    messages: Family<[Pair; 2], Counter>,
-    calls: Family<[Pair; 1], Counter>,
-    outcomes: Family<[Pair; 1], Counter>,
-    scheduler_rows: Family<[Pair; 1], Counter>,
+    messages: Family<[Label; 2], Counter>,
+    calls: Family<[Label; 1], Counter>,
+    outcomes: Family<[Label; 1], Counter>,
+    scheduler_rows: Family<[Label; 1], Counter>,
     running: Gauge,
     tasks: Durations,
     relayed: Gauge,
     under_replicated: Gauge,
     unavailable: Gauge,
-    alerts: Family<[Pair; 1], Gauge>,
+    alerts: Family<[Label; 1], Gauge>,
 }
 
 impl ClusterMetrics {
     /// Registers the metrics in `registry`.
     pub fn new(registry: &mut Registry) -> Self {
-        let counts = ClusterMetrics::default();
-        let messages = counts.messages.clone();
+        let metrics = ClusterMetrics::default();
+
         registry.register(
             "cluster_messages",
             "Messages of the cluster's topics by verdict",
-            messages,
+            metrics.messages.clone(),
         );
         registry.register(
             "cluster_calls",
             "Calls of other nodes by kind",
-            counts.calls.clone(),
+            metrics.calls.clone(),
         );
-        let outcomes = counts.outcomes.clone();
+
         registry.register(
             "cluster_outcomes",
             "Outcomes that workers reported to this leader, by verdict",
-            outcomes,
+            metrics.outcomes.clone(),
         );
-        let rows = counts.scheduler_rows.clone();
         registry.register(
             "cluster_scheduler_rows",
             "Rows of the state that the scheduler has read, by cause",
-            rows,
+            metrics.scheduler_rows.clone(),
         );
         registry.register(
             "cluster_attempts",
             "Attempts at tasks that run here now",
-            counts.running.clone(),
+            metrics.running.clone(),
         );
-        let tasks = counts.tasks.0.clone();
         registry.register(
             "cluster_task_duration_seconds",
             "From acceptance to the final state, on the leader",
-            tasks,
+            metrics.tasks.0.clone(),
         );
         registry.register(
             "cluster_relayed",
             "Connections between members that pass here now",
-            counts.relayed.clone(),
+            metrics.relayed.clone(),
         );
-        let alerts = counts.alerts.clone();
+
         registry.register(
             "cluster_alerts",
             "Open alerts by name, on the leader; no-leader on every master",
-            alerts,
+            metrics.alerts.clone(),
         );
-        let below = counts.under_replicated.clone();
-        let without = counts.unavailable.clone();
         registry.register(
             "cluster_pins_under_replicated",
             "Pins below their target of copies, on the leader",
-            below,
+            metrics.under_replicated.clone(),
         );
         registry.register(
             "cluster_pins_unavailable",
             "Pins without a reachable copy, on the leader",
-            without,
+            metrics.unavailable.clone(),
         );
-        counts
+
+        metrics
     }
 
     /// Counts a validated message of `topic`.
@@ -164,11 +162,11 @@ impl ClusterMetrics {
     }
 
     /// Records a task that has ended.
-    pub(crate) fn task_ended(&self, state: TaskState, took: Duration) {
+    pub(crate) fn task_ended(&self, state: TaskState, duration: Duration) {
         self.tasks
             .0
             .get_or_create(&[("state", state.as_str())])
-            .observe(took.as_secs_f64());
+            .observe(duration.as_secs_f64());
     }
 
     /// Sets the number of attempts that run here.
@@ -181,7 +179,7 @@ impl ClusterMetrics {
         u32::try_from(self.running.get()).unwrap_or_default()
     }
 
-    /// Counts a relayed connection that begins, 1, or ends, -1.
+    /// Adjusts the number of relayed connections: by 1 when one opens, by -1 when it closes.
     pub fn relayed(&self, change: i64) {
         self.relayed.inc_by(change);
     }
@@ -192,14 +190,14 @@ impl ClusterMetrics {
         self.unavailable.set(unavailable as i64);
     }
 
-    /// Sets the alert that no leader can report.
+    /// Sets the alert `no-leader`, which every master reports, since there is no leader to do it.
     pub(crate) fn no_leader(&self, is_open: bool) {
         self.alerts
             .get_or_create(&[("name", NO_LEADER)])
             .set(is_open.into());
     }
 
-    /// Sets the other open alerts.
+    /// Sets the counts of all open alerts except `no-leader`.
     pub fn alerts(&self, open: &[Alert]) {
         for name in ALL.into_iter().filter(|name| *name != NO_LEADER) {
             let count = open.iter().filter(|alert| alert.name == name).count();

@@ -1,4 +1,4 @@
-//! What a node has of its own: its clock, files, limits, metrics and data side. Raft and all layers
+//! A node's local state: its clock, files, limits, metrics and data plane. Raft and all layers
 //! above use them.
 
 mod cgroup;
@@ -14,7 +14,6 @@ pub mod seen_leechers;
 
 use std::sync::Arc;
 
-use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::model::timing::Timing;

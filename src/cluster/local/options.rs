@@ -66,7 +66,7 @@ pub trait DataPlane: Send + Sync + 'static {
     /// The kinds of tasks this node can run; a kind that it has suspended begins with
     /// [`SUSPENDED`].
     fn kinds(&self) -> Vec<String>;
-    /// How many tasks it runs at once.
+    /// How many tasks this node runs at once.
     fn capacity(&self) -> u32;
     /// Called when a worker starts. Only the attempts in `waiting` still have an outcome to report;
     /// the outputs of all others are unpinned.
@@ -96,8 +96,8 @@ pub trait DataPlane: Send + Sync + 'static {
         })
     }
 
-    /// What this node announces to the leader: its kinds, and the features that describe their
-    /// handlers.
+    /// The entries that this node announces to the leader: its kinds, and the features that
+    /// describe their handlers.
     #[doc(hidden)]
     fn offers(&self) -> Vec<String> {
         self.kinds()
@@ -113,7 +113,7 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { handler })
     }
 
-    /// About how many bytes the stored DAG under `cid` has, if that is cheap to tell.
+    /// The approximate size of the stored DAG under `cid`, if it is cheap to compute.
     fn size(&self, cid: Cid) -> BoxFuture<'static, Option<u64>> {
         let _ = cid;
         Box::pin(async { None })
@@ -161,7 +161,7 @@ pub trait DataPlane: Send + Sync + 'static {
         self.keep(owner, cid)
     }
 
-    /// The least size of a DAG that was refused for its quota.
+    /// A lower bound of the size of a DAG that was refused for exceeding its quota.
     #[doc(hidden)]
     fn size_over_quota(&self, _cid: Cid) -> Option<u64> {
         None
@@ -173,7 +173,8 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { None })
     }
 
-    /// A size above `limit` that a DAG has at least; `None` if it may be smaller.
+    /// A lower bound of a DAG's size that exceeds `limit`; `None` if the DAG may be within the
+    /// limit.
     #[doc(hidden)]
     fn size_above(&self, _cid: Cid, _limit: u64) -> BoxFuture<'static, Option<u64>> {
         Box::pin(async { None })
@@ -185,7 +186,7 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { Err("this node stores no content".into()) })
     }
 
-    /// Stores the manifest of one of those parts, if the node can be fetched.
+    /// Stores the manifest of a part from [`DataPlane::cut`], if the node can be fetched.
     #[doc(hidden)]
     fn build_manifest(&self, _node: Cid, _part: Part) -> BoxFuture<'static, ()> {
         Box::pin(async {})
@@ -197,7 +198,7 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { Ok(false) })
     }
 
-    /// Keeps the stored blocks of these DAGs, also from a garbage collection that is running.
+    /// Protects the stored blocks of these DAGs, even from a garbage collection in progress.
     #[doc(hidden)]
     fn guard(
         &self,
@@ -233,8 +234,8 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async {})
     }
 
-    /// This node holds content for the cluster no more. Its copies and results may be the only
-    /// ones: they stay, until its operator removes them.
+    /// Called when this node stops holding content for the cluster. Its copies and results may be
+    /// the only ones, so they stay until the operator removes them.
     fn membership_ended(&self) -> BoxFuture<'static, ()> {
         Box::pin(async {})
     }
@@ -245,8 +246,8 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { Vec::new() })
     }
 
-    /// Those of [`DataPlane::kept`] whose DAGs lack blocks, with their CIDs. Blocks without links
-    /// need not be read.
+    /// The owners from [`DataPlane::kept`] whose DAGs lack blocks, with their CIDs. Blocks without
+    /// links need not be read.
     fn incomplete(&self, prefix: String) -> BoxFuture<'static, Vec<(String, Cid)>> {
         let _ = prefix;
         Box::pin(async { Vec::new() })
@@ -266,14 +267,14 @@ pub trait DataPlane: Send + Sync + 'static {
         Box::pin(async { Some(Vec::new()) })
     }
 
-    /// The buckets that have blocks of a DAG in place of this member's disk; `None` if they cannot
-    /// be read.
+    /// The buckets to which this member has archived blocks of a DAG; `None` if they cannot be
+    /// read.
     #[doc(hidden)]
     fn buckets_of(&self, _cid: Cid) -> BoxFuture<'static, Option<Vec<String>>> {
         Box::pin(async { Some(Vec::new()) })
     }
 
-    /// Returns when a stored block was found to be damaged since it last returned.
+    /// Completes once a damaged block has been found since the previous call completed.
     fn damaged(&self) -> BoxFuture<'static, ()> {
         Box::pin(std::future::pending())
     }

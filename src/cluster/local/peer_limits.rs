@@ -11,6 +11,11 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::base::PeerId;
 
+/// The limit of one peer's streams that have not presented a certificate yet.
+const MAX_UNAUTHENTICATED_PER_PEER: usize = 64;
+/// The limit of such streams of all peers together.
+const MAX_UNAUTHENTICATED: usize = 256;
+
 /// Counts permits for each peer.
 #[derive(Debug)]
 pub(crate) struct PeerLimits {
@@ -38,7 +43,7 @@ pub(crate) struct Permit {
 impl PeerLimits {
     /// Limits for streams whose peer has not shown its certificate yet.
     pub fn unauthenticated() -> Arc<Self> {
-        Self::new(64, 256)
+        Self::new(MAX_UNAUTHENTICATED_PER_PEER, MAX_UNAUTHENTICATED)
     }
 
     /// `total` permits for all unauthenticated peers, `per_peer` for one of them; each member has
@@ -52,23 +57,23 @@ impl PeerLimits {
     }
 
     fn in_use(&self) -> MutexGuard<'_, InUse> {
-        // No code panics while it holds this.
         self.in_use.lock()
     }
 
     /// A permit for `peer`, unless its limit is reached.
     pub fn try_acquire(self: &Arc<Self>, peer: PeerId, is_member: bool) -> Option<Permit> {
         let mut in_use = self.in_use();
-        let own = in_use.peers.get(&peer).copied().unwrap_or_default();
-        let free = if is_member {
-            own < self.total
+        let held = in_use.peers.get(&peer).copied().unwrap_or_default();
+        let has_capacity = if is_member {
+            held < self.total
         } else {
-            own < self.per_peer && in_use.unauthenticated < self.total
+            held < self.per_peer && in_use.unauthenticated < self.total
         };
-        if !free {
+        if !has_capacity {
             return None;
         }
-        in_use.peers.insert(peer, own + 1);
+
+        in_use.peers.insert(peer, held + 1);
         in_use.unauthenticated += usize::from(!is_member);
         Some(Permit {
             limits: self.clone(),
@@ -82,9 +87,9 @@ impl Drop for Permit {
     fn drop(&mut self) {
         let mut in_use = self.limits.in_use();
         in_use.unauthenticated -= usize::from(self.unauthenticated);
-        if let Some(own) = in_use.peers.get_mut(&self.peer) {
-            *own -= 1;
-            if *own == 0 {
+        if let Some(held) = in_use.peers.get_mut(&self.peer) {
+            *held -= 1;
+            if *held == 0 {
                 in_use.peers.remove(&self.peer);
             }
         }
@@ -103,8 +108,10 @@ mod tests {
             .map(|peer| limits.try_acquire(peer, false).unwrap())
             .into();
         assert!(limits.try_acquire(a, false).is_none() && limits.try_acquire(c, false).is_none());
+
         held.extend((0..3).map(|_| limits.try_acquire(member, true).unwrap()));
         assert!(limits.try_acquire(member, true).is_none());
+
         held.remove(0);
         held.push(limits.try_acquire(c, false).unwrap());
         drop(held);

@@ -1,5 +1,5 @@
-//! The empty files that keep a node closed across restarts. That of a private node outlasts its
-//! membership, as its blocks do.
+//! Empty marker files that preserve a node's privacy level across restarts. The marker of a private
+//! node outlasts its membership, as its blocks do.
 
 use std::{
     fs, io,
@@ -10,7 +10,7 @@ use super::member_file;
 use crate::cluster::model::ClusterError;
 use crate::net::{Net, Privacy};
 
-/// The strictest first.
+/// The marker file of each level, strictest first.
 const MARKS: [(Privacy, &str); 2] = [
     (Privacy::Private, "private"),
     (Privacy::Topics, "private-topics"),
@@ -20,7 +20,7 @@ fn path(repo: &Path, name: &str) -> PathBuf {
     repo.join("cluster").join(name)
 }
 
-/// A mark that cannot be looked up counts as present.
+/// Reads the saved level. A marker that cannot be looked up counts as present.
 pub fn load(repo: &Path) -> Privacy {
     let found = MARKS
         .iter()
@@ -28,6 +28,7 @@ pub fn load(repo: &Path) -> Privacy {
     found.map_or(Privacy::Open, |(privacy, _)| *privacy)
 }
 
+/// Saves the level. The new marker is written first, so that a crash never opens the node.
 pub fn save(repo: &Path, privacy: Privacy) -> Result<(), ClusterError> {
     if load(repo) == privacy {
         return Ok(());
@@ -48,7 +49,7 @@ pub fn save(repo: &Path, privacy: Privacy) -> Result<(), ClusterError> {
     Ok(())
 }
 
-/// Puts `privacy` in force, also if it cannot be saved.
+/// Saves and enforces `privacy`. It is enforced even if saving fails.
 pub fn apply(net: &Net, repo: &Path, privacy: Privacy) -> Result<(), ClusterError> {
     let saved = save(repo, privacy);
     net.filter().set_privacy(privacy);

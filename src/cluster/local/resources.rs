@@ -13,6 +13,7 @@ use crate::base::platform;
 use crate::cluster::model::resources::Resources;
 use crate::store::Repo;
 
+/// The folders of this process's memory cgroup and of its ancestors.
 static GROUPS: LazyLock<Vec<PathBuf>> = LazyLock::new(|| {
     platform::control_groups()
         .map(|(groups, mounts)| cgroup::groups(&groups, &mounts))
@@ -23,7 +24,7 @@ fn read(path: &Path) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
 
-/// The resources of this machine; what cannot be read is 0.
+/// The resources of this machine; values that cannot be read are 0.
 pub(crate) fn measure(repo: &Path, tasks: u32) -> Resources {
     let disk = rustix::fs::statvfs(repo)
         .map(|disk| (disk.f_bavail * disk.f_frsize, disk.f_blocks * disk.f_frsize));
@@ -31,13 +32,14 @@ pub(crate) fn measure(repo: &Path, tasks: u32) -> Resources {
     let memory = platform::memory();
     let (memory_total, memory_free) =
         cgroup::limit(&GROUPS, &read, (memory.total, memory.available));
+
     Resources {
         disk_free,
         disk_total,
         memory_free,
         memory_total,
         load_percent: (platform::load() * 100.0) as u32,
-        // It follows CPU quotas and CPU sets.
+        // This respects CPU quotas and CPU sets.
         cores: available_parallelism().map_or(1, |cores| cores.get() as u32),
         tasks,
     }

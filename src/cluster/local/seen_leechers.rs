@@ -1,5 +1,5 @@
-//! The leechers that have lately shown this master their certificates. The log does not list
-//! leechers.
+//! The leechers that have recently presented their certificates to this master. The log does not
+//! list leechers.
 
 use std::collections::HashMap;
 
@@ -9,15 +9,15 @@ use tokio::sync::watch;
 use super::boot_ms;
 use crate::base::PeerId;
 
-/// A further leecher displaces the one that was not seen for the longest time.
+/// The limit of remembered leechers. Beyond it, the least recently seen one is evicted.
 const MAX_LEECHERS: usize = 20_000;
 /// How long a leecher is remembered without a connection or a call.
-const KEEP_MS: u64 = 600_000;
+const SIGHTING_TTL_MS: u64 = 600_000;
 
 struct Sighting {
-    /// When its certificate expires, by the cluster's clock.
+    /// When the leecher's certificate expires, by the cluster's clock.
     expires_ms: u64,
-    /// When it was last seen, since boot.
+    /// When the leecher was last seen, in milliseconds since boot.
     seen_ms: u64,
 }
 
@@ -47,6 +47,7 @@ impl SeenLeechers {
         {
             sightings.remove(&oldest);
         }
+
         sightings.insert(
             peer,
             Sighting {
@@ -61,13 +62,13 @@ impl SeenLeechers {
         self.sightings.lock().remove(peer);
     }
 
-    /// Changes when a leecher is added.
+    /// A receiver that is notified when a leecher is added.
     pub fn watch(&self) -> watch::Receiver<()> {
         self.added.subscribe()
     }
 
-    /// Forgets those that have gone or expired at `now_ms`; returns the others with the ends of
-    /// their certificates.
+    /// Drops the leechers that are gone or whose certificates have expired at `now_ms`. Returns the
+    /// others, each with its certificate's expiry.
     pub fn current(
         &self,
         now_ms: u64,
@@ -79,8 +80,9 @@ impl SeenLeechers {
             if is_connected(peer) {
                 sighting.seen_ms = boot_ms;
             }
-            now_ms < sighting.expires_ms && boot_ms < sighting.seen_ms + KEEP_MS
+            now_ms < sighting.expires_ms && boot_ms < sighting.seen_ms + SIGHTING_TTL_MS
         });
+
         sightings
             .iter()
             .map(|(peer, sighting)| (*peer, sighting.expires_ms))
