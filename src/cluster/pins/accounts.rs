@@ -9,7 +9,7 @@ use crate::cluster::state::{ROWS_LEVEL, rows::Table};
 
 const MAX_NAME_BYTES: usize = 255;
 
-/// The member that has each name. The row of a former member does not count.
+/// Maps each token name to the member that has claimed it. The claims of former members are void.
 struct Accounts;
 
 impl Table for Accounts {
@@ -17,8 +17,8 @@ impl Table for Accounts {
     type Row = PeerId;
 }
 
-/// Gives a name to the caller, or frees it. If another member has it, returns that one and changes
-/// nothing.
+/// Claims a token name for the caller, or releases it. If another member has claimed the name,
+/// returns that member and changes nothing.
 pub(super) async fn set(
     tracker: &PinTracker,
     from: &Certificate,
@@ -29,7 +29,7 @@ pub(super) async fn set(
     if name.len() > MAX_NAME_BYTES {
         return Err(refused(
             Kind::Invalid,
-            "this is too long for the name of a token",
+            format!("token name is too long: the limit is {MAX_NAME_BYTES} bytes"),
         ));
     }
 

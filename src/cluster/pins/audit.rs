@@ -11,13 +11,13 @@ use crate::cluster::local::options::DataPlane;
 use crate::cluster::state::PinId;
 
 /// The wait after damage was found, because more tends to follow.
-const SETTLE: Duration = Duration::from_secs(1);
-/// Damaged copies are checked again after this pause, or after so many times as long as their last
-/// check took.
+const AUDIT_DELAY: Duration = Duration::from_secs(1);
+/// The shortest interval between two checks of damaged copies.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The interval is at least this multiple of the duration of the last check.
 const PAUSE_FACTOR: u32 = 20;
 
-/// The owners and CIDs of incomplete copies.
+/// A running audit, which resolves to the hold owner and the CID of each incomplete copy.
 pub(super) type Audit = BoxFuture<'static, Vec<(String, Cid)>>;
 
 /// Checks the copies whose owners are `owners` followed by hexadecimal digits.
@@ -25,7 +25,7 @@ pub(super) fn now(data: &Arc<dyn DataPlane>, owners: &'static str) -> Audit {
     let data = data.clone();
     Box::pin(async move {
         let mut found = Vec::new();
-        // In parts, which bounds the memory.
+        // One owner prefix at a time, to bound memory use.
         for byte in 0..=u8::MAX {
             found.extend(data.incomplete(format!("{owners}{byte:02x}")).await);
         }
@@ -37,34 +37,36 @@ pub(super) fn now(data: &Arc<dyn DataPlane>, owners: &'static str) -> Audit {
 pub(super) fn after_damage(data: &Arc<dyn DataPlane>, owners: &'static str) -> Audit {
     let data = data.clone();
     Box::pin(async move {
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(AUDIT_DELAY).await;
         now(&data, owners).await
     })
 }
 
-/// Waits until some of the damaged copies are whole without a fetch: a bucket is back, or a user
-/// has added the content. Returns none when no copy is damaged any more.
+/// Waits until some damaged copies have become complete without a fetch, because a bucket is back
+/// or a user has added the content, and returns their pins. Returns an empty list when no copy is
+/// damaged any more.
 pub(super) async fn restored(member: &Replicator, owner: fn(&PinId) -> String) -> Vec<PinId> {
     let mut pause = RECHECK_INTERVAL;
     loop {
         tokio::time::sleep(pause).await;
-        let began = time::now();
+        let started = time::now();
         let damaged = member.replicas.lock().damaged();
         if damaged.is_empty() {
             return damaged;
         }
 
-        let mut whole = Vec::new();
+        let mut complete = Vec::new();
         for pin in damaged {
             if member.data.incomplete(owner(&pin)).await.is_empty()
                 && !member.data.kept(owner(&pin)).await.is_empty()
             {
-                whole.push(pin);
+                complete.push(pin);
             }
         }
-        if !whole.is_empty() && member.link.repo.blocks().sync().await.is_ok() {
-            return whole;
+        if !complete.is_empty() && member.link.repo.blocks().sync().await.is_ok() {
+            return complete;
         }
-        pause = RECHECK_INTERVAL.max(began.elapsed() * PAUSE_FACTOR);
+
+        pause = RECHECK_INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
     }
 }

@@ -1,5 +1,6 @@
-//! The S3 buckets on which copies depend. Members with tiers repeat their buckets to the leader,
-//! outside the log; only then are holders asked about single copies.
+//! The S3 buckets on which copies depend. Members with tiers report their buckets to the leader
+//! periodically, outside the Raft log. Holders are asked about single copies only if there is such
+//! a report.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,13 +20,13 @@ use crate::cluster::local::boot_ms;
 use crate::cluster::model::{Certificate, ClusterError, refused};
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(3);
-/// A member that does not repeat its buckets within this time has none, or is away.
-const LIFETIME_MS: u64 = 10_000;
+/// A member that has not reported its buckets for this long has none, or is away.
+const REPORT_TTL_MS: u64 = 10_000;
 /// The time in which a holder has to walk its copy and answer.
 const WALK_TIMEOUT: Duration = Duration::from_secs(4);
-/// The most buckets of one member, and the longest name of one.
+/// The maximum number of buckets that are recorded for one member.
 const MAX_BUCKETS: usize = 16;
-const MAX_CHARS: usize = 800;
+const MAX_NAME_CHARS: usize = 800;
 
 #[derive(Debug)]
 struct Report {
@@ -38,19 +39,21 @@ struct Report {
 pub(super) struct MemberBuckets(Mutex<BTreeMap<PeerId, Report>>);
 
 impl MemberBuckets {
-    /// Leechers hold no copies, and their number has no limit.
+    /// Stores a member's report. Leechers are ignored: they hold no copies, and their number has no
+    /// limit.
     pub fn record(&self, from: &Certificate, buckets: &[String]) {
         if from.node.is_some() {
             self.0.lock().insert(
                 from.peer,
                 Report {
                     at_ms: boot_ms(),
-                    buckets: bounded(buckets).collect(),
+                    buckets: sanitized(buckets).collect(),
                 },
             );
         }
     }
 
+    /// Whether any member has a tier.
     pub fn exist(&self) -> bool {
         !self.current().is_empty()
     }
@@ -59,40 +62,42 @@ impl MemberBuckets {
         self.0
             .lock()
             .get(member)
-            .is_some_and(|report| boot_ms() < report.at_ms + LIFETIME_MS)
+            .is_some_and(|report| boot_ms() < report.at_ms + REPORT_TTL_MS)
     }
 
     /// The buckets that several members have, each with these members.
     pub fn shared(&self) -> BTreeMap<String, Vec<PeerId>> {
         let mut members: BTreeMap<String, Vec<PeerId>> = BTreeMap::new();
         for (peer, report) in self.current().iter() {
-            report
-                .buckets
-                .iter()
-                .for_each(|bucket| members.entry(bucket.clone()).or_default().push(*peer));
+            for bucket in &report.buckets {
+                members.entry(bucket.clone()).or_default().push(*peer);
+            }
         }
         members.retain(|_, peers| peers.len() > 1);
         members
     }
 
+    /// Locks the reports, and drops the expired ones.
     fn current(&self) -> MutexGuard<'_, BTreeMap<PeerId, Report>> {
         let now_ms = boot_ms();
         let mut reports = self.0.lock();
-        reports.retain(|_, report| now_ms < report.at_ms + LIFETIME_MS);
+        reports.retain(|_, report| now_ms < report.at_ms + REPORT_TTL_MS);
         reports
     }
 }
 
-fn bounded(buckets: &[String]) -> impl Iterator<Item = String> {
+/// Limits the number and length of bucket names from a peer, and removes control characters.
+fn sanitized(buckets: &[String]) -> impl Iterator<Item = String> {
     buckets.iter().take(MAX_BUCKETS).map(|name| {
         name.chars()
             .filter(|c| !c.is_control())
-            .take(MAX_CHARS)
+            .take(MAX_NAME_CHARS)
             .collect()
     })
 }
 
-/// Runs on every member that can hold copies.
+/// Reports this member's buckets to the leader periodically. Runs on every member that can hold
+/// copies.
 pub async fn report(link: Arc<Link>) {
     loop {
         if let Some(buckets) = link
@@ -101,18 +106,15 @@ pub async fn report(link: Arc<Link>) {
             .archive()
             .map(|archive| archive.buckets())
         {
+            let request = RpcRequest::Holds(Box::new(HoldsRequest::ArchivesTo(buckets)));
             // An older leader does not know the request.
-            let _ = link
-                .call_leader(
-                    RpcRequest::Holds(Box::new(HoldsRequest::ArchivesTo(buckets))),
-                    REPORT_INTERVAL,
-                )
-                .await;
+            let _ = link.call_leader(request, REPORT_INTERVAL).await;
         }
         tokio::time::sleep(REPORT_INTERVAL).await;
     }
 }
 
+/// The buckets on which this member's copy of `root` depends.
 pub(super) async fn of_own_copy(
     member: &Replicator,
     root: Cid,
@@ -121,16 +123,17 @@ pub(super) async fn of_own_copy(
         .await
         .ok()
         .flatten();
-    buckets.ok_or_else(|| refused(Kind::Busy, "this member could not search its copy"))
+    buckets.ok_or_else(|| refused(Kind::Busy, "failed to walk this member's copy of the pin"))
 }
 
-/// Leaves out the holders that do not answer in time, or run an earlier release.
+/// Asks each holder on which buckets its copy of `root` depends. Omits holders that do not answer
+/// in time, or run an earlier release.
 pub(super) async fn of_copies(
     tracker: &PinTracker,
     root: Cid,
     holders: Vec<PeerId>,
 ) -> BTreeMap<PeerId, Vec<String>> {
-    // No holder can tell for all parts.
+    // No single holder knows about all parts of a spread pin.
     if !matches!(tracker.raft.state().catalog().spread(&root), Ok(None)) {
         return BTreeMap::new();
     }
@@ -145,7 +148,7 @@ pub(super) async fn of_copies(
     let mut found = BTreeMap::new();
     for (peer, answer) in ask_members(tracker, requests, WALK_TIMEOUT).await {
         if let HoldsResponse::OwnBuckets(buckets) = answer {
-            found.insert(peer, bounded(&buckets).collect());
+            found.insert(peer, sanitized(&buckets).collect());
         }
     }
     found

@@ -1,4 +1,4 @@
-//! Members' answers to calls about the catalog of pins.
+//! Handles RPCs about the catalog of pins.
 
 use std::time::Duration;
 
@@ -22,8 +22,10 @@ use crate::cluster::state::{
 
 /// How long a change waits for the feature level, which a new cluster reaches moments after its
 /// founding.
-const LEVEL_WAIT: Duration = Duration::from_millis(2_500);
+const LEVEL_TIMEOUT: Duration = Duration::from_millis(2_500);
 
+/// Handles a request from a member whose build has the feature level `level`. `tracker` is `None`
+/// unless this member is a master.
 pub async fn answer(
     member: &Replicator,
     tracker: Option<&PinTracker>,
@@ -37,8 +39,9 @@ pub async fn answer(
             for peer in member.link.net.peers().connect_all(origins).await {
                 member.data.hint(cid, peer);
             }
+
             let unreadable =
-                || refused(Kind::Corrupt, format!("the blocks of {cid} cannot be read"));
+                || refused(Kind::Corrupt, format!("failed to read the blocks of {cid}"));
             let stored = member.data.stored_bytes(cid).await.ok_or_else(unreadable)?;
             CatalogResponse::Measure(stored.max(member.data.size_over_quota(cid).unwrap_or(0)))
         }
@@ -83,6 +86,7 @@ impl PinTracker {
         *self.raft.watch_leads().borrow()
     }
 
+    /// Validates a change of the catalog and commits it. `id` deduplicates retries of the request.
     pub(super) async fn change(
         &self,
         from: &Certificate,
@@ -103,6 +107,7 @@ impl PinTracker {
         {
             check_capacity(self, pool.checked()?)?;
         }
+
         self.require_level(change.level()).await?;
         self.settle_before_removal(&change).await?;
 
@@ -112,6 +117,7 @@ impl PinTracker {
                 .origins()
                 .adding(from.peer, self.raft.applied());
         }
+
         self.link
             .propose_as(
                 id_within_limit(self, id, adds)?,
@@ -122,9 +128,11 @@ impl PinTracker {
         Ok(CatalogResponse::Done)
     }
 
-    /// Removing an updated pin gives the old one back, which is meant for a new root that could not
-    /// be copied. The leader notices copies with a delay, so this ends the updates whose roots have
-    /// theirs.
+    /// Completes the pending updates of the pins that `change` removes, if their new roots are
+    /// copied.
+    ///
+    /// Removing a pin with a pending update restores its old root. That is meant only for a new
+    /// root that could not be copied, but the leader notices complete copies with a delay.
     async fn settle_before_removal(&self, change: &Change) -> Result<(), ClusterError> {
         let (ids, name) = match change {
             Change::Remove(ids) => (ids.clone(), None),
@@ -134,6 +142,7 @@ impl PinTracker {
             ),
             _ => return Ok(()),
         };
+
         if self
             .raft
             .state()
@@ -183,8 +192,9 @@ impl PinTracker {
         Ok(())
     }
 
-    /// Moves the roots whose strongest hold has changed with the cluster's settings. `checked` has
-    /// the settings for which this leader has done so.
+    /// Moves roots to another pool if new default copy counts have changed which of their holds
+    /// asks for the most copies. `checked` remembers the defaults for which this leader has done
+    /// so.
     pub(super) async fn follow_settings(
         &self,
         checked: &mut Option<Copies>,
@@ -220,6 +230,7 @@ impl PinTracker {
         Ok(())
     }
 
+    /// Stores the caller's zone and capacity, unless they are close to the stored ones.
     async fn set_site(
         &self,
         from: &Certificate,
@@ -229,6 +240,7 @@ impl PinTracker {
             from.node
                 .ok_or_else(|| refused(Kind::Denied, "leechers hold no copies"))?,
         );
+
         self.require_level(ROWS_LEVEL).await?;
         let known = self.link.row::<Sites>(&key, LOG_TIMEOUT).await?;
         if !known.is_some_and(|known| known.is_close_to(&site)) {
@@ -241,17 +253,19 @@ impl PinTracker {
         Ok(CatalogResponse::Done)
     }
 
+    /// Fails unless the cluster reaches the feature level `needed` within [`LEVEL_TIMEOUT`].
     pub(super) async fn require_level(&self, needed: u32) -> Result<(), ClusterError> {
         let mut status = self.raft.watch();
         let state = self.raft.state();
         let reached = status.wait_for(|_| state.level().is_ok_and(|level| level >= needed));
+
         let too_old = |_| {
             refused(
                 Kind::Conflict,
                 "the cluster can store this once all its masters are upgraded",
             )
         };
-        tokio::time::timeout(LEVEL_WAIT, reached)
+        tokio::time::timeout(LEVEL_TIMEOUT, reached)
             .await
             .map_err(too_old)?
             .map(drop)

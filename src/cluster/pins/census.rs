@@ -9,7 +9,7 @@ use std::{
 
 use super::{
     PinTracker,
-    status::{groups_for, of_copied, only_pins, page, short_groups, statuses},
+    status::{groups_for, of_copied, only_pins, page, statuses, under_replicated_groups},
 };
 use crate::base::{NodeId, PeerId, time};
 use crate::cluster::link::pin_messages::{CopiesResponse, PAGE, PinState, PinStatus};
@@ -17,18 +17,20 @@ use crate::cluster::model::{ClusterError, storage};
 use crate::cluster::settings;
 use crate::cluster::state::PinId;
 
-/// The pause between two counts: this many times as long as the last took, within these bounds.
+/// The interval between two counts is this multiple of the duration of the last one, within the
+/// bounds below.
 const PAUSE_FACTOR: u32 = 20;
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_INTERVAL: Duration = Duration::from_secs(60);
 /// The time that a new pin gets for its copies, and a new leader for the members' reports.
-const GRACE: Duration = Duration::from_secs(3);
+const GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// The pins that lack copies.
 #[derive(Clone, Debug, Default)]
 pub struct Census {
     /// Pins below their target.
     pub under_replicated: u64,
-    /// Those of them without a copy on a member that can be reached.
+    /// Under-replicated pins without a copy on a reachable member.
     pub unavailable: u64,
     /// By member: how many pins below their target it has failed to copy, and one reason.
     pub failed: BTreeMap<PeerId, (usize, String)>,
@@ -42,12 +44,13 @@ impl Census {
 }
 
 async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
-    let results = settings::copy_results(tracker.raft.state()).map_err(storage)?;
-    let groups = short_groups(tracker, None)?;
+    let copies_results = settings::copy_results(tracker.raft.state()).map_err(storage)?;
+    let groups = under_replicated_groups(tracker, None)?;
     let due_ms = tracker
         .raft
         .now_ms()
-        .saturating_sub(GRACE.as_millis() as u64);
+        .saturating_sub(GRACE_PERIOD.as_millis() as u64);
+
     let mut census = Census::default();
     let mut after = None;
     let has_spreads = tracker
@@ -60,38 +63,38 @@ async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
 
     loop {
         let (mut rows, next) = page(tracker, &groups, after)?;
-        rows.retain(|(_, pin)| pin.time_ms <= due_ms && (pin.task.is_none() || results));
+        rows.retain(|(_, pin)| pin.time_ms <= due_ms && (pin.task.is_none() || copies_results));
         for (pin, status) in of_copied(tracker, rows).await? {
             if !PinState::UnderReplicated.matches(&status) {
                 continue;
             }
+
             if pin.task.is_none() {
-                let mut pins = match has_spreads {
-                    true => tracker
+                let mut pins = if has_spreads {
+                    tracker
                         .raft
                         .state()
                         .catalog()
                         .pins_with(&pin.cid)
-                        .map_err(storage)?,
-                    false => BTreeSet::from([pin.cid]),
+                        .map_err(storage)?
+                } else {
+                    BTreeSet::from([pin.cid])
                 };
                 if pins.remove(&pin.cid) {
                     census.add(&status);
                 }
                 with_short_parts.extend(pins);
             }
-            for copy in status
-                .replicas
-                .into_iter()
-                .filter(|copy| copy.state == "failed")
-            {
-                census
+
+            for copy in status.replicas.into_iter().filter(|copy| copy.is_failed()) {
+                let (count, _) = census
                     .failed
                     .entry(copy.peer)
-                    .or_insert((0, copy.reason.unwrap_or_default()))
-                    .0 += 1;
+                    .or_insert((0, copy.reason.unwrap_or_default()));
+                *count += 1;
             }
         }
+
         after = next;
         if after.is_none() {
             break;
@@ -99,6 +102,7 @@ async fn count(tracker: &PinTracker) -> Result<Census, ClusterError> {
         tokio::task::yield_now().await;
     }
 
+    // A spread pin counts once, however many of its parts lack copies.
     for root in with_short_parts {
         let newest = tracker
             .raft
@@ -123,20 +127,21 @@ pub async fn run(tracker: Arc<PinTracker>) {
             .pins(census.under_replicated, census.unavailable);
         tracker.progress.census.send_replace(census);
     };
+
     while groups.wait_for(|groups| groups.used).await.is_ok()
         && leads.wait_for(|leads| *leads).await.is_ok()
     {
-        let mut pause = GRACE;
+        let mut pause = GRACE_PERIOD;
         while tokio::time::timeout(pause, leads.wait_for(|leads| !leads))
             .await
             .is_err()
         {
-            let began = time::now();
+            let started = time::now();
             match count(&tracker).await {
                 Ok(census) => publish(census),
-                Err(e) => tracing::error!("the copies of pins cannot be counted: {e}"),
+                Err(e) => tracing::error!("failed to count the copies of pins: {e}"),
             }
-            pause = (began.elapsed() * PAUSE_FACTOR).clamp(PAUSE.0, PAUSE.1);
+            pause = (started.elapsed() * PAUSE_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL);
         }
         publish(Census::default());
     }

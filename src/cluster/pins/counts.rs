@@ -8,23 +8,25 @@ use crate::cluster::link::pin_messages::PAGE;
 use crate::cluster::raft::State;
 use crate::cluster::state::{StateError, group::Group, subgroup::Subgroup};
 
-/// The records that a turn reads, on average.
-const RECORDS_PER_TURN: usize = 10_000;
+/// The average number of pin records that one placement round may read.
+const RECORDS_PER_ROUND: usize = 10_000;
 
 struct Count {
     /// [`Groups::pins_version`] before the count.
     version: u64,
+    /// The number of pins at each of the group's 256 positions.
     by_position: Vec<u32>,
 }
 
 #[derive(Default)]
 pub struct PinCounts {
     groups: BTreeMap<Group, Count>,
-    /// The records that were read ahead of the turns.
+    /// The number of records read that the budgets of later rounds still have to cover.
     debt: usize,
 }
 
 impl PinCounts {
+    /// The number of pins in a subgroup at the last count.
     pub fn of(&self, Subgroup { group, first, last }: Subgroup) -> u64 {
         let Some(count) = self.groups.get(&group) else {
             return 0;
@@ -36,6 +38,7 @@ impl PinCounts {
             .sum()
     }
 
+    /// Whether no group has changed since it was counted.
     pub fn is_current(&self, groups: &Groups) -> bool {
         self.outdated(groups).next().is_none()
     }
@@ -56,12 +59,12 @@ impl PinCounts {
     /// Counts some changed groups again, the oldest counts first.
     pub fn update(&mut self, state: &State, groups: &Groups) -> Result<(), StateError> {
         self.groups.retain(|group, _| groups.is_needed(*group));
-        self.debt = self.debt.saturating_sub(RECORDS_PER_TURN);
+        self.debt = self.debt.saturating_sub(RECORDS_PER_ROUND);
 
         let mut outdated = Vec::from_iter(self.outdated(groups));
         outdated.sort_unstable();
         for (_, group) in outdated {
-            if self.debt >= RECORDS_PER_TURN {
+            if self.debt >= RECORDS_PER_ROUND {
                 break;
             }
             let by_position = self.count(state, group, groups.results)?;

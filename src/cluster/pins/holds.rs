@@ -38,10 +38,11 @@ pub(super) const MEMBERS_TIMEOUT: Duration = Duration::from_secs(12);
 const CONCURRENT_CALLS: usize = 64;
 /// The roots in a page of the usage.
 pub(super) const PAGE: usize = 1_000;
-/// The most roots and the most bytes in an answer to `why`.
+/// Limits on the number of roots and on the size of a response to `why`.
 const MAX_ROOTS: usize = 100;
 const MAX_WHY_BYTES: usize = 2 << 20;
 
+/// Handles a request. `tracker` is `None` unless this member is a master.
 pub async fn answer(
     member: &Replicator,
     tracker: Option<&PinTracker>,
@@ -60,7 +61,7 @@ pub async fn answer(
                 .ok()
                 .flatten();
             let mut roots = roots
-                .ok_or_else(|| refused(Kind::Busy, "this member could not search its copies"))?;
+                .ok_or_else(|| refused(Kind::Busy, "failed to search this member's copies"))?;
             roots.truncate(MAX_ROOTS + 1);
             HoldsResponse::RootsAbove(roots)
         }
@@ -108,6 +109,7 @@ pub async fn answer(
     Ok(RpcResponse::Holds(Box::new(response)))
 }
 
+/// Measures this member's copies of up to [`PAGE`] roots.
 async fn sizes(member: &Replicator, roots: Vec<Cid>) -> Vec<Option<u64>> {
     let deadline = time::timer_now() + WALK_TIMEOUT;
 
@@ -123,14 +125,15 @@ async fn sizes(member: &Replicator, roots: Vec<Cid>) -> Vec<Option<u64>> {
     sizes
 }
 
+/// The users' pins of `cids` that have more copies than an add to the pool `requested` would give.
 fn lowered(
     tracker: &PinTracker,
     cids: Vec<Cid>,
-    asked: Pool,
+    requested: Pool,
 ) -> Result<Vec<StrongerPin>, StateError> {
     let state = tracker.raft.state();
     let mut stronger = Vec::new();
-    if asked.is_default() && tracker.progress.groups.borrow().pools().is_empty() {
+    if requested.is_default() && tracker.progress.groups.borrow().pools().is_empty() {
         return Ok(stronger);
     }
 
@@ -151,7 +154,7 @@ fn lowered(
         };
         let pool = pin.pool.unwrap_or(Group::of(&newest).pool);
         let copies = pool.copies(settings).target;
-        if copies > asked.copies(settings).target {
+        if copies > requested.copies(settings).target {
             let is_protected = !pool.is_default() || pin.id != EntryId::new(USER, cid);
             stronger.push(StrongerPin {
                 cid,
@@ -163,6 +166,7 @@ fn lowered(
     Ok(stronger)
 }
 
+/// The pins with these ids that have an expiry time.
 fn expiring(tracker: &PinTracker, ids: &[EntryId]) -> Result<Vec<ExpiringPin>, StateError> {
     let mut found = Vec::new();
     for id in ids.iter().take(PAGE) {
@@ -183,7 +187,7 @@ fn expiring(tracker: &PinTracker, ids: &[EntryId]) -> Result<Vec<ExpiringPin>, S
     Ok(found)
 }
 
-/// The answers of those members that answer in time.
+/// Sends each member its request, and returns the responses that arrive in time.
 pub(super) async fn ask_members(
     tracker: &PinTracker,
     requests: Vec<(PeerId, HoldsRequest)>,
@@ -191,11 +195,7 @@ pub(super) async fn ask_members(
 ) -> BTreeMap<PeerId, HoldsResponse> {
     let calls = stream::iter(requests).map(|(peer, request)| async move {
         let request = RpcRequest::Holds(Box::new(request));
-        let response = match peer == tracker.link.peer {
-            true => tracker.link.call_any_master(request, timeout).await,
-            false => tracker.link.call_member(peer, request, timeout).await,
-        };
-        match response {
+        match tracker.call_holder(peer, request, timeout).await {
             Ok(RpcResponse::Holds(response)) => Some((peer, *response)),
             _ => None,
         }
@@ -230,6 +230,7 @@ pub(super) fn result_holders(
     Ok(holders.into_iter().collect())
 }
 
+/// Finds the pins and task results that keep `cid` in the cluster.
 async fn why(tracker: &PinTracker, cid: Cid) -> Result<ClusterHolds, ClusterError> {
     let state = tracker.raft.state();
     let members = state.members().map_err(storage)?;
@@ -259,7 +260,7 @@ async fn why(tracker: &PinTracker, cid: Cid) -> Result<ClusterHolds, ClusterErro
     );
     roots.push(Cid::new_v1(cid.codec(), *cid.hash()));
 
-    // Users know the pins above a part, and not the part.
+    // Report the pins that contain a part: users never see the part itself.
     let mut nearest_part = BTreeMap::new();
     for root in above.iter().chain(&roots) {
         let pins = state.catalog().pins_with(root).map_err(storage)?;
@@ -326,6 +327,7 @@ fn owners_of(tracker: &PinTracker, root: &Cid) -> Result<(Vec<String>, bool), St
     Ok((owners.into_iter().collect(), !pins.contains(root)))
 }
 
+/// One page of the cluster's roots, each with its owners, holders and size.
 async fn usage(tracker: &PinTracker, after: Option<PinId>) -> Result<HoldsResponse, ClusterError> {
     let state = tracker.raft.state();
     let rows = state.pins(after.as_ref(), PAGE).map_err(storage)?;
@@ -353,6 +355,7 @@ async fn usage(tracker: &PinTracker, after: Option<PinId>) -> Result<HoldsRespon
         };
         roots.push((record.cid, usage));
     }
+
     for (id, record) in results {
         let holders = result_holders(tracker, &id, &record)?;
         roots.push((
@@ -366,6 +369,15 @@ async fn usage(tracker: &PinTracker, after: Option<PinId>) -> Result<HoldsRespon
         ));
     }
 
+    measure_roots(tracker, &mut roots).await;
+    Ok(HoldsResponse::Usage {
+        roots: roots.into_iter().map(|(_, root)| root).collect(),
+        next,
+    })
+}
+
+/// Sets the size of each root to the largest that one of its holders reports.
+async fn measure_roots(tracker: &PinTracker, roots: &mut [(Cid, RootUsage)]) {
     // Every holder is asked, since one may be slow or run an earlier release.
     let mut by_holder: BTreeMap<PeerId, Vec<usize>> = BTreeMap::new();
     for (position, (_, root)) in roots.iter().enumerate() {
@@ -373,6 +385,7 @@ async fn usage(tracker: &PinTracker, after: Option<PinId>) -> Result<HoldsRespon
             by_holder.entry(*holder).or_default().push(position);
         }
     }
+
     let request = |positions: &[usize]| {
         HoldsRequest::Sizes(
             positions
@@ -395,8 +408,4 @@ async fn usage(tracker: &PinTracker, after: Option<PinId>) -> Result<HoldsRespon
             root.bytes = root.bytes.max(size);
         }
     }
-    Ok(HoldsResponse::Usage {
-        roots: roots.into_iter().map(|(_, root)| root).collect(),
-        next,
-    })
 }

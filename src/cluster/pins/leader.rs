@@ -1,4 +1,5 @@
-//! The leader's duty for pins: logs what the [`Planner`] decides, and removes expired pins.
+//! The leader's placement loop: commits the decisions of the [`Planner`] to the Raft log, and
+//! removes expired pins. Start with [`PinTracker::lead`].
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -7,7 +8,7 @@ use super::{
     counts::PinCounts,
     groups::Groups,
     placement::Fitness,
-    planner::{Change, Changes, Conditions, Held, Mode, Planner, Room},
+    planner::{Change, Changes, Conditions, FreeSpace, HeldSubgroup, Mode, Planner},
     reports::Reports,
     sites::{Sites, Topology},
 };
@@ -25,27 +26,27 @@ use crate::cluster::state::{
     subgroup::{Subgroup, Subgroups},
 };
 
-/// The pause between turns: this many times as long as the last one planned, within these bounds.
+/// The interval between two rounds is this multiple of the last planning time, within the bounds
+/// below.
 const PAUSE_FACTOR: u32 = 10;
-const MIN_PAUSE: Duration = Duration::from_millis(500);
-const MAX_PAUSE: Duration = Duration::from_secs(2);
-/// How often former members are forgotten and the placement is planned without news, in
-/// milliseconds.
-const REVIEW_MS: u64 = 10_000;
-/// The most sites of former members that one review deletes.
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
+const MAX_INTERVAL: Duration = Duration::from_secs(2);
+/// How often the leader prunes former members, and plans the placement even if nothing has changed.
+const REVIEW_INTERVAL_MS: u64 = 10_000;
+/// The maximum number of former members' sites that one review deletes.
 const MAX_PRUNED: usize = 500;
 
-/// What one turn leaves for the next.
+/// The state that one placement round passes to the next.
 #[derive(Default)]
-struct Turns {
+struct PlanningState {
     planner: Planner,
     counts: PinCounts,
-    /// The conditions under which the last turn found nothing to do.
+    /// The conditions under which the last round found nothing to do.
     settled: Option<Conditions>,
-    took: Duration,
+    last_duration: Duration,
 }
 
-impl Turns {
+impl PlanningState {
     fn plan(
         &mut self,
         state: &State,
@@ -62,12 +63,12 @@ impl Turns {
         };
         let conditions = Conditions { mode, ..conditions };
 
-        let held = |subgroup| Held {
+        let held = |subgroup| HeldSubgroup {
             subgroup,
             holders: groups.holders(subgroup),
             pins: self.counts.of(subgroup),
         };
-        let needed: Vec<Held> = groups
+        let needed: Vec<HeldSubgroup> = groups
             .all()
             .filter(|subgroup| groups.is_needed(subgroup.group))
             .map(held)
@@ -79,7 +80,7 @@ impl Turns {
     }
 }
 
-/// The commands for these changes, and those that take the holders from groups without pins.
+/// The commands that apply `changes`, and that remove the holders of groups without pins.
 fn commands(
     state: &State,
     groups: &Groups,
@@ -106,6 +107,8 @@ fn commands(
         }
     }
 
+    // The holders of unsplit groups are stored in one setting per first byte, and those of
+    // subgroups in rows.
     let mut settings: BTreeMap<u8, Holders> = BTreeMap::new();
     for (subgroup, change) in changes {
         let byte = subgroup.group.byte;
@@ -143,6 +146,7 @@ fn commands(
         });
     }
 
+    // Changes that were planned from an outdated view are dropped.
     let mut commands = Vec::new();
     for (byte, of_byte) in by_byte {
         if groups.is_current(state, byte)? {
@@ -166,30 +170,31 @@ impl PinTracker {
     /// Proposes new holders for groups whose copies are too few, too many or on the wrong members.
     pub async fn lead(&self) {
         let mut checked_settings = None;
-        let mut turns = Turns::default();
+        let mut planning_state = PlanningState::default();
         let mut groups = self.progress.groups();
         let mut reviewed_ms = boot_ms();
         loop {
             if let Err(error) = self.follow_settings(&mut checked_settings).await {
-                tracing::debug!(%error, "the copies of pins follow the new settings later");
+                tracing::debug!(%error, "failed to apply new copy counts to pins; will retry");
             }
 
-            let is_review = boot_ms() >= reviewed_ms + REVIEW_MS;
+            let is_review = boot_ms() >= reviewed_ms + REVIEW_INTERVAL_MS;
             let has_changed = groups.borrow_and_update().has_changed();
-            if self.progress.take_news() || has_changed || is_review {
-                turns.settled = None;
+            if self.progress.take_reports_changed() || has_changed || is_review {
+                planning_state.settled = None;
             }
+
             let mut commands = self
-                .placement_changes(&mut turns)
+                .placement_changes(&mut planning_state)
                 .await
                 .unwrap_or_else(|e| {
-                    tracing::error!("the placement of pins cannot be read: {e}");
+                    tracing::error!("failed to read the placement of pins: {e}");
                     Vec::new()
                 });
             if !commands.is_empty() {
                 tracing::info!(
                     groups = commands.len(),
-                    "groups of pins split or get other holders"
+                    "splitting or reassigning placement groups"
                 );
             }
 
@@ -199,15 +204,18 @@ impl PinTracker {
             }
             let expiry = self
                 .expiry()
-                .inspect_err(|e| tracing::error!("expired pins cannot be read: {e}"));
+                .inspect_err(|e| tracing::error!("failed to read expired pins: {e}"));
             commands.extend(expiry.unwrap_or_default());
             self.propose_in_entries(commands).await;
 
-            let pause = std::mem::take(&mut turns.took) * PAUSE_FACTOR;
-            self.raft.next_turn(pause.clamp(MIN_PAUSE, MAX_PAUSE)).await;
+            let pause = std::mem::take(&mut planning_state.last_duration) * PAUSE_FACTOR;
+            self.raft
+                .next_turn(pause.clamp(MIN_INTERVAL, MAX_INTERVAL))
+                .await;
         }
     }
 
+    /// Proposes commands in batches that each fit into a log entry. Stops at the first failure.
     async fn propose_in_entries(&self, mut commands: Vec<Command>) {
         while !commands.is_empty() {
             let mut bytes = 0;
@@ -222,14 +230,15 @@ impl PinTracker {
 
             let entry = commands.drain(..count).collect();
             if let Err(e) = self.raft.propose_all(entry).await {
-                return tracing::debug!("the placement of pins was not changed: {e}");
+                return tracing::debug!("failed to change the placement of pins: {e}");
             }
         }
     }
 
-    /// Forgets their reports, and returns the command that deletes their sites.
+    /// Forgets the reports of former members, and returns the command that deletes their sites.
     fn forget_former_members(&self) -> Option<Command> {
-        // Before the members, or the site of a new one could be taken for that of a former one.
+        // Read before the members. Otherwise a member that joins in between would look like a
+        // former one.
         let with_sites: Vec<NodeId> = self.progress.sites().keys().copied().collect();
         let members = self.raft.state().members().ok()?;
         let is_member = |node| {
@@ -259,21 +268,15 @@ impl PinTracker {
         let (copies, delay_ms) = settings::placement(state)?;
         let now_ms = self.raft.now_ms();
         let members = state.members()?;
-        let of = |member: &Member| {
+
+        let with_fitness = |member: &Member| {
             if self.members.is_outdated(member.node) {
                 return (member.node, Fitness::Leaving);
             }
-            (
-                member.node,
-                fitness(
-                    member,
-                    self.members.health(member.node, now),
-                    delay_ms,
-                    now_ms,
-                ),
-            )
+            let health = self.members.health(member.node, now);
+            (member.node, fitness(member, health, delay_ms, now_ms))
         };
-        Ok((copies, members.iter().map(of).collect()))
+        Ok((copies, members.iter().map(with_fitness).collect()))
     }
 
     fn conditions(&self, now: u64) -> Result<Conditions, StateError> {
@@ -281,15 +284,16 @@ impl PinTracker {
         let (copies, members) = self.fitness_of_members(now)?;
         let has_splits = self.progress.groups.borrow().has_splits();
 
-        // An earlier release copies whole groups. The first split waits for its upgrade; later it
-        // holds as little as a master.
-        let is_earlier = |node| self.progress.level(node).map(|level| level < SPLIT_LEVEL);
-        let may_be_earlier = |(node, fitness): (&NodeId, &Fitness)| {
-            matches!(fitness, Fitness::Fit | Fitness::Away) && is_earlier(*node) != Some(false)
+        // A member of an earlier release copies whole groups, so the first split waits for its
+        // upgrade. Once there are splits, it gets as few copies as a master.
+        let runs_old_release = |node| self.progress.level(node).map(|level| level < SPLIT_LEVEL);
+        let may_run_old_release = |(node, fitness): (&NodeId, &Fitness)| {
+            matches!(fitness, Fitness::Fit | Fitness::Away)
+                && runs_old_release(*node) != Some(false)
         };
         let mode = if state.level()? < SPLIT_LEVEL {
             Mode::Hash
-        } else if !has_splits && members.iter().any(may_be_earlier) {
+        } else if !has_splits && members.iter().any(may_run_old_release) {
             Mode::Balance
         } else {
             Mode::Split
@@ -297,39 +301,45 @@ impl PinTracker {
 
         let mut masters = state.members()?;
         masters.retain(|member| {
-            member.role == Role::Master || has_splits && is_earlier(member.node) == Some(true)
+            member.role == Role::Master || has_splits && runs_old_release(member.node) == Some(true)
         });
         let mut sites = self.progress.sites().clone();
         sites.retain(|node, _| members.contains_key(node));
         let topology = Topology::new(masters.iter().map(|master| master.node).collect(), &sites);
 
         // A member's release is known from its first report.
-        let mut rooms = self.progress.rooms(now);
+        let mut free_space = self.progress.free_space(now);
         let unknown = members
             .keys()
-            .filter(|node| has_splits && is_earlier(**node).is_none());
-        rooms.extend(unknown.map(|node| (*node, Room::Scarce)));
+            .filter(|node| has_splits && runs_old_release(**node).is_none());
+        free_space.extend(unknown.map(|node| (*node, FreeSpace::Scarce)));
+
         Ok(Conditions {
             mode,
             copies,
             members,
             topology,
-            rooms,
+            free_space,
         })
     }
 
-    async fn placement_changes(&self, turns: &mut Turns) -> Result<Vec<Command>, ClusterError> {
+    /// Plans one round on a blocking thread, unless nothing has changed since a round without work.
+    async fn placement_changes(
+        &self,
+        planning_state: &mut PlanningState,
+    ) -> Result<Vec<Command>, ClusterError> {
         if !self.progress.groups.borrow().used {
             return Ok(Vec::new());
         }
+
         let now = boot_ms();
         let conditions = self.conditions(now).map_err(storage)?;
-        if turns.settled.as_ref() == Some(&conditions) {
+        if planning_state.settled.as_ref() == Some(&conditions) {
             return Ok(Vec::new());
         }
 
-        // No holder has these, so none can lose them; they must not keep the rest of their groups
-        // from moving.
+        // No holder has these pins, so no move can lose them. They must not keep the rest of their
+        // groups from moving.
         let ignored = self.progress.unavailable(&conditions.members, now);
         let reports = Reports {
             ignored,
@@ -337,20 +347,15 @@ impl PinTracker {
         };
 
         let raft = self.raft.clone();
-        let mut moved = std::mem::take(turns);
+        let mut moved = std::mem::take(planning_state);
         let planning = spawn_blocking(move || {
-            let began = time::now();
+            let started = time::now();
             let commands = moved.plan(raft.state(), conditions, &reports, raft.now_ms());
-            (
-                Turns {
-                    took: began.elapsed(),
-                    ..moved
-                },
-                commands,
-            )
+            moved.last_duration = started.elapsed();
+            (moved, commands)
         });
         let (returned, commands) = planning.await.map_err(|_| ClusterError::Stopped)?;
-        *turns = returned;
+        *planning_state = returned;
         commands.map_err(storage)
     }
 }

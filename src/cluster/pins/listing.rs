@@ -21,7 +21,7 @@ use crate::cluster::state::{
 
 /// A page ends once its entries have this size, so that it fits into a response.
 const PAGE_BYTES: usize = 1 << 20;
-/// The most entries of one CID that are shown.
+/// The maximum number of entries that are shown for one CID.
 pub(super) const MAX_ENTRIES: usize = 100;
 const ADDRS_PER_HOLDER: usize = 4;
 
@@ -33,7 +33,7 @@ struct Page {
 }
 
 impl Page {
-    /// Returns whether there is space for another.
+    /// Adds an entry, and returns whether the page has space for another.
     fn push(&mut self, entry: Entry) -> bool {
         self.bytes += cbor::to_vec(&entry).len();
         self.entries.push(entry);
@@ -54,6 +54,7 @@ pub(super) async fn list(tracker: &PinTracker, query: PinQuery) -> Result<PinLis
     }
 }
 
+/// Lists the entries that match the query's filter, from the catalog's indexes.
 async fn by_index(
     tracker: &PinTracker,
     query: PinQuery,
@@ -67,17 +68,19 @@ async fn by_index(
         .catalog()
         .search(&query.filter, after, limit, &mut take)
         .map_err(storage)?;
+
     let mut rows: Vec<Row> = Vec::new();
     for entry in &page.entries {
         rows.extend(state.records_of(&entry.cid).map_err(storage)?.pop());
     }
     let copies = copies(tracker, &query, rows).await?;
     Ok(PinList {
-        pins: joined(page, &copies),
+        pins: with_copy_counts(page, &copies),
         next: next.map(Into::into),
     })
 }
 
+/// Lists one entry for each pinned CID, in the order of the pin ids.
 async fn by_id(
     tracker: &PinTracker,
     query: PinQuery,
@@ -91,9 +94,10 @@ async fn by_id(
     let after = after.map_err(|_| {
         refused(
             Kind::Invalid,
-            "'after' is no 'next' of an earlier page of this list",
+            "invalid `after`: expected the `next` value of an earlier page of this list",
         )
     })?;
+
     let (rows, mut next) = status::page(
         tracker,
         &status::groups_for(tracker, query.state, None)?,
@@ -104,6 +108,7 @@ async fn by_id(
         rows.truncate(page.limit);
         next = rows.last().map(|(id, _)| *id);
     }
+
     let copies = copies(tracker, &query, rows.clone()).await?;
     let catalog = tracker.raft.state().catalog();
     rows.retain(|(_, pin)| {
@@ -111,6 +116,7 @@ async fn by_id(
             .get(&pin.cid)
             .is_some_and(|copies| copies.index == pin.index)
     });
+
     for (at, (id, pin)) in rows.iter().enumerate() {
         // The root before an update is no longer listed.
         let is_listed = |entry: &Entry| entry.cid == pin.cid && !entry.is_part();
@@ -128,31 +134,32 @@ async fn by_id(
             break;
         }
     }
+
     Ok(PinList {
-        pins: joined(page, &copies),
+        pins: with_copy_counts(page, &copies),
         next: next.map(|id| id.0.to_vec().into()),
     })
 }
 
-struct Copies {
+struct CopyCounts {
     /// The log index of the CID's newest record.
     index: u64,
     complete: usize,
     target: u32,
 }
 
-/// The copies of those records that are in the query's state.
+/// The copy counts of the records that match the query's state filter.
 async fn copies(
     tracker: &PinTracker,
     query: &PinQuery,
     rows: Vec<Row>,
-) -> Result<HashMap<Cid, Copies>, ClusterError> {
+) -> Result<HashMap<Cid, CopyCounts>, ClusterError> {
     let mut statuses = status::statuses(tracker, rows).await?;
     statuses.retain(|(_, status)| query.state.is_none_or(|state| state.matches(status)));
     let counts = statuses.into_iter().map(|(pin, status)| {
         (
             pin.cid,
-            Copies {
+            CopyCounts {
                 index: pin.index,
                 complete: status.complete(),
                 target: status.target,
@@ -162,9 +169,9 @@ async fn copies(
     Ok(counts.collect())
 }
 
-fn joined(page: Page, copies: &HashMap<Cid, Copies>) -> Vec<ListedPin> {
+fn with_copy_counts(page: Page, copies: &HashMap<Cid, CopyCounts>) -> Vec<ListedPin> {
     let listed = |entry: Entry| {
-        let Copies {
+        let CopyCounts {
             complete, target, ..
         } = *copies.get(&entry.cid)?;
         Some(ListedPin {
@@ -176,12 +183,13 @@ fn joined(page: Page, copies: &HashMap<Cid, Copies>) -> Vec<ListedPin> {
     page.entries.into_iter().filter_map(listed).collect()
 }
 
+/// The entries, copies and holder addresses of a CID, or `None` if it is not pinned.
 pub(super) async fn details(
     tracker: &PinTracker,
     cid: Cid,
 ) -> Result<Option<PinDetails>, ClusterError> {
     let state = tracker.raft.state();
-    // The entries first: without them a record that is being removed would look like a plain pin.
+    // Read the entries first. Otherwise a record that is being removed would look like a plain pin.
     let mut entries = state
         .catalog()
         .keeping_jobs_last(&cid, MAX_ENTRIES)
@@ -193,10 +201,12 @@ pub(super) async fn details(
     else {
         return Ok(None);
     };
+
     let parts = Box::pin(survey(tracker, &mut status)).await?;
     if entries.is_empty() {
         entries.push(Entry::plain(&pin));
     }
+
     let mut zones = Vec::new();
     let mut addrs = Vec::new();
     let peers = tracker.link.net.peers();
@@ -207,6 +217,7 @@ pub(super) async fn details(
                 .map_err(storage)?
                 .and_then(|site| site.zone),
         );
+
         let known = if copy.peer == tracker.link.peer {
             peers.announce_addrs()
         } else {
@@ -219,6 +230,7 @@ pub(super) async fn details(
                 .filter_map(|address| address.with_p2p(copy.peer).ok()),
         );
     }
+
     Ok(Some(PinDetails {
         status,
         zones,

@@ -1,16 +1,21 @@
 //! Replication of the cluster's pins: the log says what is pinned and which members hold each group
 //! of pins ([`placement`]); the progress of copies stays outside the log.
 //!
-//! [`replicator`] runs on every member that can hold copies: it asks the leader for its groups,
-//! reads their pins, fetches the content in the order of its [`queue`] and reports what is missing.
-//! [`progress`] collects the reports, from which the [`leader`] decides the next holders of the
-//! [`groups`], and [`status`] and [`census`] tell which pins lack copies. The [`planner`] splits
-//! groups and evens the loads; members read their [`shares`] of split groups. [`superseded`] moves
-//! pins between pools, and [`server`] answers the calls of members. [`catalog`] and [`listing`]
-//! serve names, labels and owners; [`sites`] has the zones and capacities, and [`holds`] answers
-//! `why` and `cluster usage`. [`space`] tells what members may reclaim, [`buckets`] which copies
-//! share an S3 bucket, and [`rollout`] whether members can be stopped or replaced. [`parts`]
-//! spreads large pins over members.
+//! On every member that can hold copies, the [`replicator`] asks the leader for its groups, reads
+//! their pins (only its [`shares`] of split groups), fetches the content in the order of its
+//! [`queue`], and reports what is missing.
+//!
+//! On the leader:
+//!
+//! - [`progress`] collects the reports, and [`server`] handles the members' RPCs.
+//! - [`leader`] chooses the next holders of the [`groups`]. Its [`planner`] splits groups and
+//!   balances load, using the zones and capacities in [`sites`].
+//! - [`superseded`] moves pins between pools, and [`parts`] spreads large pins over members.
+//! - [`status`] and [`census`] find the pins that lack copies.
+//! - [`catalog`] and [`listing`] serve names, labels and owners, and [`holds`] answers `why` and
+//!   `cluster usage`.
+//! - [`space`] decides what members may reclaim, [`buckets`] finds copies that share an S3 bucket,
+//!   and [`rollout`] checks whether members can be stopped or replaced.
 
 mod accounts;
 mod audit;
@@ -42,11 +47,17 @@ pub mod space;
 pub mod status;
 pub mod superseded;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 
-use super::{link::Link, local::options::DataPlane, membership::Members, raft::Raft};
+use super::{
+    link::{Link, Response, RpcRequest},
+    local::options::DataPlane,
+    membership::Members,
+    raft::Raft,
+};
+use crate::base::PeerId;
 
 /// Makes this member's copies.
 pub struct Replicator {
@@ -55,10 +66,21 @@ pub struct Replicator {
     pub replicas: Mutex<replicas::Replicas>,
 }
 
-/// Knows and decides where the copies are, on a master.
+/// A master's record of where the copies are. On the leader it also decides where they go.
 pub struct PinTracker {
     pub link: Arc<Link>,
     pub raft: Raft,
     pub members: Arc<Members>,
     pub progress: Arc<progress::Progress>,
+}
+
+impl PinTracker {
+    /// Sends a request to a member that can hold copies, which may be this master itself.
+    async fn call_holder(&self, peer: PeerId, request: RpcRequest, timeout: Duration) -> Response {
+        if peer == self.link.peer {
+            self.link.call_any_master(request, timeout).await
+        } else {
+            self.link.call_member(peer, request, timeout).await
+        }
+    }
 }

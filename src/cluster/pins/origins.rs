@@ -9,10 +9,10 @@ use std::collections::VecDeque;
 use crate::base::PeerId;
 use crate::cluster::model::PinRecord;
 
-/// Most changes of the adding member that are remembered.
-const MAX_CHANGES: usize = 1_024;
-/// Pins older than this have copies, which share the load of later ones; in milliseconds.
-const RECENT_MS: u64 = 600_000;
+/// The maximum number of entries. Consecutive adds by one member share an entry.
+const MAX_ENTRIES: usize = 1_024;
+/// Older pins have no origin: by then they have copies, which share the load of further fetches.
+const ORIGIN_TTL_MS: u64 = 600_000;
 
 /// The members that have added pins, each with the last applied log index before its first pin;
 /// oldest first.
@@ -20,12 +20,12 @@ const RECENT_MS: u64 = 600_000;
 pub struct Origins(VecDeque<(u64, PeerId)>);
 
 impl Origins {
-    /// `peer` is about to add pins, while the log is applied up to `applied`.
+    /// Records that `peer` is about to add pins, while the log is applied up to `applied`.
     pub fn adding(&mut self, peer: PeerId, applied: u64) {
         if self.0.back().is_some_and(|(_, last)| *last == peer) {
             return;
         }
-        if self.0.len() == MAX_CHANGES {
+        if self.0.len() == MAX_ENTRIES {
             self.0.pop_front();
         }
         self.0.push_back((applied, peer));
@@ -38,7 +38,8 @@ impl Origins {
             .0
             .partition_point(|(applied, _)| *applied < pin.index)
             .checked_sub(1)?;
-        (now_ms.saturating_sub(pin.time_ms) < RECENT_MS).then(|| self.0[last].1)
+        let (_, peer) = self.0[last];
+        (now_ms.saturating_sub(pin.time_ms) < ORIGIN_TTL_MS).then_some(peer)
     }
 }
 
@@ -62,16 +63,17 @@ mod tests {
         for (peer, applied) in [(first, 10), (first, 12), (second, 14)] {
             origins.adding(peer, applied);
         }
+
         let found = [10, 11, 14, 15].map(|index| origins.of(&pin(index), 0));
         assert_eq!(found, [None, Some(first), Some(first), Some(second)]);
-        assert_eq!(origins.of(&pin(15), RECENT_MS), None);
+        assert_eq!(origins.of(&pin(15), ORIGIN_TTL_MS), None);
 
         (20..)
-            .take(MAX_CHANGES)
+            .take(MAX_ENTRIES)
             .for_each(|applied| origins.adding(PeerId::random(), applied));
         assert_eq!(
             (origins.0.len(), origins.of(&pin(15), 0)),
-            (MAX_CHANGES, None)
+            (MAX_ENTRIES, None)
         );
     }
 }

@@ -18,16 +18,18 @@ pub const GROUPS: usize = 256;
 /// Whether a member can hold copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fitness {
-    /// It is there.
+    /// The member is alive and takes copies.
     Fit,
-    /// It is silent, but may come back soon.
+    /// The member is unresponsive, but may come back soon.
     Away,
-    /// It cannot copy what another holder of the group has: it keeps trying, but does not count.
+    /// The member cannot copy what another holder of the group has. It keeps trying, but does not
+    /// count as a copy.
     Failing,
-    /// It is silent for long: its copies are made elsewhere, and it stays a holder until they are.
+    /// The member has been unresponsive for long. It stays a holder until its copies are made
+    /// elsewhere.
     Lost,
-    /// It is drained or cannot copy pins: its copies are made elsewhere, as far as there are
-    /// members for them.
+    /// The member is drained or cannot copy pins. Its copies move to other members, if there are
+    /// enough.
     Leaving,
 }
 
@@ -79,7 +81,8 @@ pub(super) fn next_holders_by<K: Ord>(
     complete: impl Fn(NodeId) -> bool,
     copies: Copies,
 ) -> Vec<NodeId> {
-    let is = |node: &NodeId, fitness| members.get(node) == Some(&fitness);
+    let has_fitness = |node: &NodeId, fitness| members.get(node) == Some(&fitness);
+
     // Removed members hold nothing any more.
     let mut next: Vec<NodeId> = holders
         .iter()
@@ -88,46 +91,60 @@ pub(super) fn next_holders_by<K: Ord>(
         .collect();
     let fit: Vec<NodeId> = members
         .iter()
-        .filter(|(_, is)| **is == Fitness::Fit)
+        .filter(|(_, fitness)| **fitness == Fitness::Fit)
         .map(|(node, _)| *node)
         .collect();
-    let has_min = next.iter().filter(|node| is(node, Fitness::Fit)).count() >= copies.min;
-    let counts = |node: &NodeId| is(node, Fitness::Fit) || has_min && is(node, Fitness::Away);
+
+    // A holder that is away counts only while the minimum of copies is on fit members.
+    let has_min = next
+        .iter()
+        .filter(|node| has_fitness(node, Fitness::Fit))
+        .count()
+        >= copies.min;
+    let counts = |node: &NodeId| {
+        has_fitness(node, Fitness::Fit) || has_min && has_fitness(node, Fitness::Away)
+    };
     let counted: Vec<NodeId> = next.iter().copied().filter(counts).collect();
     let target = copies.target;
-    let spare = additions(topology, order, &counted, &fit, target);
-    let with = |fitness| next.iter().copied().find(|node| is(node, fitness));
+    let added = additions(topology, order, &counted, &fit, target);
+
+    let holder_with = |fitness| next.iter().copied().find(|node| has_fitness(node, fitness));
     // A failing holder does not stand for its zone.
     let ranked = if topology.has_zones() {
         &counted
     } else {
         &next
     };
-    let lowest = topology
+    let surplus = topology
         .best(order, &[], ranked, ranked.len())
         .pop()
         .filter(|_| counted.len() > target);
-    if !spare.is_empty() {
-        next.extend(spare);
-    } else if let Some(dropped) = with(Fitness::Leaving).or(with(Fitness::Lost)).or(lowest) {
-        // Only when enough others have everything. Silent and failing members may recover, so they
-        // count as able.
+
+    if !added.is_empty() {
+        next.extend(added);
+    } else if let Some(dropped) = holder_with(Fitness::Leaving)
+        .or(holder_with(Fitness::Lost))
+        .or(surplus)
+    {
+        // Drop a holder only when enough others have every pin. Unresponsive and failing members
+        // may recover, so they count as able.
         let able = members
             .values()
-            .filter(|is| !matches!(is, Fitness::Lost | Fitness::Leaving))
+            .filter(|fitness| !matches!(fitness, Fitness::Lost | Fitness::Leaving))
             .take(target)
             .count();
         let staying = next
             .iter()
-            .filter(|node| **node != dropped && is(node, Fitness::Fit));
+            .filter(|node| **node != dropped && has_fitness(node, Fitness::Fit));
         let others: Vec<NodeId> = staying
             .clone()
             .copied()
             .filter(|node| complete(*node))
             .collect();
         let keeps_zones = topology.spread(&others) >= topology.spread(staying).min(target);
+
         // No operator waits for a lost member to be empty, and it may come back with the only copy.
-        let needed = if is(&dropped, Fitness::Lost) {
+        let needed = if has_fitness(&dropped, Fitness::Lost) {
             copies.target
         } else {
             able
@@ -138,7 +155,7 @@ pub(super) fn next_holders_by<K: Ord>(
     } else if next.len() < copies.max
         && next
             .iter()
-            .all(|node| is(node, Fitness::Fit) && complete(*node))
+            .all(|node| has_fitness(node, Fitness::Fit) && complete(*node))
     {
         // A member that ranks higher takes a copy; the one that ranks lowest gives it up
         // afterwards.
@@ -149,6 +166,7 @@ pub(super) fn next_holders_by<K: Ord>(
                 .find(|node| !next.contains(node)),
         );
     }
+
     next.sort_unstable();
     next
 }
@@ -167,6 +185,7 @@ fn additions<K: Ord>(
     if workers.len() >= target && (!topology.has_zones() || zones >= target) {
         return Vec::new();
     }
+
     // A worker also takes a copy that a master has, unless that is the only one in its zone.
     let replaceable = masters.len() - (zones - topology.spread(&workers));
     let candidates: Vec<NodeId> = fit
@@ -174,18 +193,16 @@ fn additions<K: Ord>(
         .copied()
         .filter(|node| !counted.contains(node))
         .collect();
+
     let mut holders = counted.to_vec();
     for node in topology.best(order, counted, &candidates, target) {
         let adds_zone = zones < target && topology.spread(holders.iter().chain([&node])) > zones;
-        if !adds_zone
-            && holders.len()
-                >= target
-                    + if topology.is_master(&node) {
-                        0
-                    } else {
-                        replaceable
-                    }
-        {
+        let max_holders = if topology.is_master(&node) {
+            target
+        } else {
+            target + replaceable
+        };
+        if !adds_zone && holders.len() >= max_holders {
             break;
         }
         zones += usize::from(adds_zone);
@@ -244,12 +261,14 @@ mod tests {
                 .filter(|holders| holders.contains(&NodeId(n)))
                 .count()
         };
+
         let ten = place(&members(10), &[]);
         assert!(ten.iter().all(|holders| holders.len() == 2));
         assert!(
             (1..=10).all(|n| (30..=75).contains(&held(&ten, n))),
             "{ten:?}"
         );
+
         // The eleventh takes its share, and nothing else moves.
         let eleven = place(&members(11), &ten);
         let moved = ten
@@ -259,6 +278,7 @@ mod tests {
             .count();
         assert_eq!(moved, held(&eleven, 11));
         assert!((30..=75).contains(&moved), "{moved}");
+
         let mut without = members(11);
         without.remove(&NodeId(11));
         assert_eq!(place(&without, &eleven), ten);
@@ -270,6 +290,7 @@ mod tests {
         let holders = settled(7, Vec::new(), &four, COPIES);
         let first = holders[0];
         let second = holders[1];
+
         // Silence is no loss while enough are there.
         four.insert(first, Fitness::Away);
         assert_eq!(next_holders(7, &holders, &four, |_| true, COPIES), holders);
@@ -279,6 +300,7 @@ mod tests {
             3,
             "below the minimum it is repaired at once"
         );
+
         four.insert(first, Fitness::Leaving);
         let three = next_holders(7, &holders, &four, |_| true, COPIES);
         assert!(three.len() == 3 && three.contains(&first));
@@ -289,6 +311,7 @@ mod tests {
         );
         let two = next_holders(7, &three, &four, |_| true, COPIES);
         assert!(two.len() == 2 && !two.contains(&first));
+
         // The last copy stays, wherever it is.
         let last = BTreeMap::from([(first, Fitness::Leaving)]);
         assert_eq!(next_holders(7, &[first], &last, |_| true, COPIES), [first]);
@@ -311,6 +334,7 @@ mod tests {
             settled(7, vec![fit, drained], &three, COPIES),
             [fit, silent]
         );
+
         // With no member to wait for, the drain ends.
         three.insert(silent, Fitness::Leaving);
         assert_eq!(settled(7, vec![fit, drained], &three, COPIES), [fit]);
@@ -326,6 +350,7 @@ mod tests {
                     .all(|group| settled(group, vec![fit, silent], &two, COPIES) == [fit, silent])
             );
         }
+
         // It does not hold up a drain, and goes when another member has its copy.
         let mut three = BTreeMap::from([
             (fit, Fitness::Fit),
@@ -347,19 +372,30 @@ mod tests {
             group in any::<u8>(), min in 1usize..4, more in 0usize..3, spare in 0usize..3,
         ) {
             let copies = Copies { min, target: min + more, max: min + more + spare };
-            let kinds = [Fitness::Fit, Fitness::Away, Fitness::Failing, Fitness::Lost, Fitness::Leaving];
-            let members: BTreeMap<NodeId, Fitness> =
-                (1..).map(NodeId).zip(fitness.iter().map(|kind| kinds[usize::from(*kind)])).collect();
+            let kinds =
+                [Fitness::Fit, Fitness::Away, Fitness::Failing, Fitness::Lost, Fitness::Leaving];
+            let fitness = fitness.iter().map(|kind| kinds[usize::from(*kind)]);
+            let members: BTreeMap<NodeId, Fitness> = (1..).map(NodeId).zip(fitness).collect();
             let bit = |bits: u16, node: NodeId| bits >> node.0 & 1 == 1;
-            let holders: Vec<NodeId> = members.keys().copied().filter(|node| bit(held, *node)).collect();
+            let holders: Vec<NodeId> =
+                members.keys().copied().filter(|node| bit(held, *node)).collect();
+
             let next = next_holders(group, &holders, &members, |node| bit(done, node), copies);
-            let (before, after): (BTreeSet<_>, BTreeSet<_>) = (holders.iter().collect(), next.iter().collect());
+            let before: BTreeSet<_> = holders.iter().collect();
+            let after: BTreeSet<_> = next.iter().collect();
+
             prop_assert!(after.difference(&before).all(|node| members[node] == Fitness::Fit));
             let dropped: Vec<_> = before.difference(&after).collect();
             prop_assert!(dropped.len() <= 1);
             if !dropped.is_empty() {
-                let safe = next.iter().filter(|node| members[node] == Fitness::Fit && bit(done, **node)).count();
-                let able = members.values().filter(|is| matches!(is, Fitness::Fit | Fitness::Away)).count();
+                let safe = next
+                    .iter()
+                    .filter(|node| members[node] == Fitness::Fit && bit(done, **node))
+                    .count();
+                let able = members
+                    .values()
+                    .filter(|fitness| matches!(fitness, Fitness::Fit | Fitness::Away))
+                    .count();
                 prop_assert!(safe >= min.max(able.min(copies.target)));
                 prop_assert!(members[*dropped[0]] != Fitness::Lost || safe >= copies.target);
             }

@@ -1,5 +1,5 @@
-//! Asks other members in bulk which roots they store, so that those pins pass the ones that no peer
-//! has.
+//! Asks other members in bulk which roots they store, so that those pins are copied before the ones
+//! that no peer has.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -15,9 +15,9 @@ use crate::cluster::link::{
 use crate::cluster::state::PinId;
 use crate::store::Repo;
 
-/// The most members that are asked, and the timeout of each call.
+/// The maximum number of members that one probe asks.
 const MAX_PEERS: usize = 16;
-const TIMEOUT: Duration = Duration::from_secs(3);
+const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// For each block, whether it is stored.
 pub(crate) async fn stored(repo: &Repo, roots: &[Cid]) -> Vec<bool> {
@@ -28,7 +28,8 @@ pub(crate) async fn stored(repo: &Repo, roots: &[Cid]) -> Vec<bool> {
     out
 }
 
-/// Those of the pins whose roots this node, their sources or connected members store.
+/// Finds the pins whose root blocks are on this node, on their sources or on connected members.
+/// Returns a pair for each peer that has one.
 pub(super) async fn find(link: Arc<Link>, pins: Vec<(PinId, Root)>) -> Vec<(PinId, PeerId)> {
     let sources: BTreeSet<PeerId> = pins.iter().filter_map(|(_, root)| root.source).collect();
     let mut others = link.net.peers().connected();
@@ -41,17 +42,19 @@ pub(super) async fn find(link: Arc<Link>, pins: Vec<(PinId, Root)>) -> Vec<(PinI
         .chain(others.into_iter().map(|info| info.peer))
         .filter(|peer| *peer != link.peer);
     let peers: Vec<PeerId> = peers.take(MAX_PEERS).collect();
+
     let roots: Vec<Cid> = pins.iter().map(|(_, root)| root.cid).collect();
     let request = RpcRequest::Copies(CopiesRequest::Stored(roots.clone()));
     let mut answers = join_all(
         peers
             .iter()
-            .map(|peer| link.call_member(*peer, request.clone(), TIMEOUT)),
+            .map(|peer| link.call_member(*peer, request.clone(), CALL_TIMEOUT)),
     )
     .await;
     answers.push(Ok(RpcResponse::Copies(CopiesResponse::Stored(
         stored(&link.repo, &roots).await,
     ))));
+
     let mut found = Vec::new();
     for (peer, answer) in peers.into_iter().chain([link.peer]).zip(answers) {
         if let Ok(RpcResponse::Copies(CopiesResponse::Stored(has))) = answer {

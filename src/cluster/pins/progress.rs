@@ -17,13 +17,13 @@ use super::{
     groups::{Affected, Groups},
     origins::Origins,
     placement::Fitness,
-    planner::Room,
+    planner::FreeSpace,
     reports::{Reports, complete_version},
 };
 use crate::base::NodeId;
 use crate::cluster::link::{
     catalog_messages::Site,
-    pin_messages::{HeldGroups, KEEPS_REST, ReplicaReport},
+    pin_messages::{CopyFailure, HeldGroups, ReplicaReport},
 };
 use crate::cluster::model::{
     Member,
@@ -35,27 +35,28 @@ use crate::cluster::state::{
     subgroup::Subgroup,
 };
 
-/// A report is valid this long, in milliseconds since boot: members repeat it every ten seconds.
-const VALID_MS: u64 = 30_000;
+/// How long a report is valid. Members report at least every ten seconds.
+const REPORT_TTL_MS: u64 = 30_000;
 /// How long a removal may take after its check, in milliseconds: a master first hands over its
 /// vote.
-const DEPARTURE_MS: u64 = 60_000;
-/// How long after it was full a member gets no groups for the sake of even loads, in milliseconds.
-const SCARCE_MS: u64 = 3_600_000;
+const DEPARTURE_TTL_MS: u64 = 60_000;
+/// How long balancing moves no groups to a member after it was full.
+const FULL_COOLDOWN_MS: u64 = 3_600_000;
 
 /// What the leader remembers of a member beyond its last report.
 #[derive(Debug, Default)]
 struct Reporter {
-    /// The feature level of its build.
+    /// The feature level of the member's build.
     level: u32,
-    /// When it last reported being full, in milliseconds since boot.
+    /// When the member last reported being full, in milliseconds since boot.
     full_ms: Option<u64>,
     disk: DiskHistory,
-    /// Wakes its waiting call.
+    /// Wakes the member's long poll for its groups.
     changes: watch::Sender<()>,
 }
 
-/// See the module.
+/// The replication state that a master keeps in memory: the placement groups, and the members'
+/// reports about their copies.
 #[derive(Debug, Default)]
 pub struct Progress {
     pub(in crate::cluster) groups: watch::Sender<Groups>,
@@ -66,9 +67,9 @@ pub struct Progress {
     /// Each member's last report, with its time since boot.
     reports: Mutex<HashMap<NodeId, (u64, Arc<ReplicaReport>)>>,
     reporters: Mutex<HashMap<NodeId, Reporter>>,
-    /// Whether a report has told of other copies than the one before it.
-    has_news: AtomicBool,
-    /// The table of sites.
+    /// Whether a report may have differed from its predecessor since the last placement round.
+    reports_changed: AtomicBool,
+    /// A cache of the replicated table of zones and capacities.
     sites: Mutex<BTreeMap<NodeId, Site>>,
     origins: Mutex<Origins>,
     departures: Mutex<HashMap<NodeId, u64>>,
@@ -88,25 +89,24 @@ impl Progress {
     /// have their removal yet.
     pub(super) fn departures(&self, now_ms: u64) -> MutexGuard<'_, HashMap<NodeId, u64>> {
         let mut departures = self.departures.lock();
-        departures.retain(|_, at| now_ms.saturating_sub(*at) < DEPARTURE_MS);
+        departures.retain(|_, at| now_ms.saturating_sub(*at) < DEPARTURE_TTL_MS);
         departures
     }
 
-    /// Has all members try failed copies again.
+    /// Makes all members retry their failed copies.
     pub fn retry(&self) {
         self.groups.send_modify(|groups| groups.retries += 1);
-        self.reporters
-            .lock()
-            .values()
-            .for_each(|reporter| reporter.changes.send_replace(()));
+        for reporter in self.reporters.lock().values() {
+            reporter.changes.send_replace(());
+        }
     }
 
     pub(super) fn sites(&self) -> MutexGuard<'_, BTreeMap<NodeId, Site>> {
         self.sites.lock()
     }
 
-    /// Waits until a member's groups are as `wanted`. Changes of other members' groups cost it
-    /// nothing.
+    /// Waits until a member's groups satisfy `wanted`. Changes of other members' groups do not wake
+    /// the caller.
     pub(super) async fn wait_for(&self, node: NodeId, wanted: impl Fn(HeldGroups) -> bool) {
         let mut changes = self
             .reporters
@@ -123,12 +123,12 @@ impl Progress {
         }
     }
 
+    /// Wakes the calls of [`Progress::wait_for`] for these members.
     pub(super) fn wake(&self, affected: &Affected) {
         let reporters = self.reporters.lock();
-        affected
-            .iter()
-            .filter_map(|node| reporters.get(node))
-            .for_each(|reporter| reporter.changes.send_replace(()));
+        for reporter in affected.iter().filter_map(|node| reporters.get(node)) {
+            reporter.changes.send_replace(());
+        }
     }
 
     /// Notes the feature level of a member's build.
@@ -136,7 +136,7 @@ impl Progress {
         self.reporters.lock().entry(node).or_default().level = level;
     }
 
-    /// `None` until the member has reported to this master.
+    /// The feature level of a member's build, or `None` until it has reported to this master.
     pub(super) fn level(&self, node: NodeId) -> Option<u32> {
         self.reporters
             .lock()
@@ -145,21 +145,21 @@ impl Progress {
     }
 
     /// Whether the reports have changed since the last call.
-    pub(super) fn take_news(&self) -> bool {
-        self.has_news.swap(false, Ordering::SeqCst)
+    pub(super) fn take_reports_changed(&self) -> bool {
+        self.reports_changed.swap(false, Ordering::SeqCst)
     }
 
-    /// Forgets old reports, and all about former members.
+    /// Drops expired reports, and the history of former members.
     pub(super) fn prune(&self, is_member: impl Fn(NodeId) -> bool, now_ms: u64) {
         self.reports
             .lock()
-            .retain(|_, (at, _)| now_ms.saturating_sub(*at) < VALID_MS);
+            .retain(|_, (at, _)| now_ms.saturating_sub(*at) < REPORT_TTL_MS);
         self.reporters.lock().retain(|node, _| is_member(*node));
     }
 
-    /// Takes a member's report.
+    /// Stores a member's report.
     pub fn report(&self, node: NodeId, mut report: ReplicaReport, now_ms: u64) {
-        // For binary searches.
+        // Readers use binary searches.
         report.missing.sort_unstable();
         report.failed.sort_unstable();
         report.groups.sort_unstable_by_key(|held| held.group);
@@ -177,7 +177,8 @@ impl Progress {
                 last.open == 0 && last.groups == report.groups && last.unlisted == report.unlisted
             });
         self.reports.lock().insert(node, (now_ms, Arc::new(report)));
-        self.has_news.fetch_or(!is_repeated, Ordering::SeqCst);
+        self.reports_changed
+            .fetch_or(!is_repeated, Ordering::SeqCst);
     }
 
     /// A member's last report, if it is recent.
@@ -185,15 +186,15 @@ impl Progress {
         let reports = self.reports.lock();
         reports
             .get(&node)
-            .filter(|(at, _)| now_ms.saturating_sub(*at) < VALID_MS)
+            .filter(|(at, _)| now_ms.saturating_sub(*at) < REPORT_TTL_MS)
             .map(|(_, report)| report.clone())
     }
 
     /// The resources of these members, by their last reports.
     pub fn resources(&self, members: &[Member], now_ms: u64) -> Vec<MemberResources> {
-        let of = |Member {
-                      peer, node, role, ..
-                  }: &Member| {
+        let resources_of = |Member {
+                                peer, node, role, ..
+                            }: &Member| {
             let resources = self.reported(*node, now_ms)?.resources;
             let disk_trend = self
                 .reporters
@@ -208,46 +209,52 @@ impl Progress {
                 disk_trend,
             })
         };
-        members.iter().filter_map(of).collect()
+        members.iter().filter_map(resources_of).collect()
     }
 
-    /// The pins that every holder of their group has failed to copy. A lost holder cannot report:
-    /// it is left out while another holder is leaving, which is dropped before it and has no copy
-    /// to lose.
+    /// The pins that every holder of their group has failed to copy.
+    ///
+    /// A lost holder cannot report. It is ignored while another holder is leaving, because the
+    /// leaving holder is dropped first and has no copy to lose.
     pub fn unavailable(&self, members: &BTreeMap<NodeId, Fitness>, now_ms: u64) -> BTreeSet<PinId> {
         let groups = self.groups.borrow();
         let reports = self.reports.lock();
+
         let mut failed: BTreeMap<PinId, Vec<NodeId>> = BTreeMap::new();
         for (node, (_, report)) in reports
             .iter()
-            .filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS)
+            .filter(|(_, (at, _))| now_ms.saturating_sub(*at) < REPORT_TTL_MS)
         {
             // The rest of a damaged copy may be all that there is, and its lost blocks may come
             // back.
-            let without_copy = report
-                .failed
-                .iter()
-                .filter(|(_, reason)| !reason.ends_with(KEEPS_REST));
-            without_copy.for_each(|(pin, _)| failed.entry(*pin).or_default().push(*node));
+            for (pin, reason) in &report.failed {
+                if !CopyFailure::from_reason(reason).keeps_partial_copy {
+                    failed.entry(*pin).or_default().push(*node);
+                }
+            }
         }
-        let is = |node, fitness| members.get(node) == Some(&fitness);
+
+        let has_fitness = |node, fitness| members.get(node) == Some(&fitness);
         failed.retain(|pin, nodes| {
             let holders = groups.holders_of(pin);
-            let leaving = holders.iter().any(|(node, _)| is(node, Fitness::Leaving));
-            holders
+            let leaving = holders
                 .iter()
-                .all(|(node, _)| nodes.contains(node) || (leaving && is(node, Fitness::Lost)))
+                .any(|(node, _)| has_fitness(node, Fitness::Leaving));
+            holders.iter().all(|(node, _)| {
+                nodes.contains(node) || (leaving && has_fitness(node, Fitness::Lost))
+            })
         });
         failed.into_keys().collect()
     }
 
-    /// Tells for each subgroup which members have every pin of it.
+    /// A snapshot of the groups and the recent reports, which tells the complete holders of each
+    /// subgroup.
     pub fn complete(&self, now_ms: u64) -> Reports {
         let groups = self.groups.borrow().clone();
         let all = self.reports.lock();
         let recent = all
             .iter()
-            .filter(|(_, (at, _))| now_ms.saturating_sub(*at) < VALID_MS);
+            .filter(|(_, (at, _))| now_ms.saturating_sub(*at) < REPORT_TTL_MS);
         let reports = recent
             .map(|(node, (_, report))| (*node, report.clone()))
             .collect();
@@ -258,22 +265,23 @@ impl Progress {
         }
     }
 
-    /// Those of these groups that have their target of complete holders whose report `counts`.
+    /// The `candidates` that are complete on their target number of holders. Only holders for which
+    /// `counts` is true are considered.
     pub fn covered(
         &self,
-        mut of: BTreeSet<Group>,
+        mut candidates: BTreeSet<Group>,
         copies: Copies,
         counts: impl Fn(NodeId) -> bool,
         now_ms: u64,
     ) -> BTreeSet<Group> {
         let groups = self.groups.borrow();
-        of.retain(|group| {
+        candidates.retain(|group| {
             let mut subgroups = groups.subgroups(*group).peekable();
             subgroups.peek().is_some()
                 && subgroups
                     .all(|subgroup| self.is_covered(&groups, subgroup, copies, &counts, now_ms))
         });
-        of
+        candidates
     }
 
     /// As [`Progress::covered`], for one subgroup.
@@ -303,7 +311,7 @@ impl Progress {
             .reports
             .lock()
             .values()
-            .filter(|(at, _)| now_ms.saturating_sub(*at) < VALID_MS)
+            .filter(|(at, _)| now_ms.saturating_sub(*at) < REPORT_TTL_MS)
         {
             open.extend(report.missing.iter().copied());
             open.extend(report.failed.iter().map(|(pin, _)| *pin));
@@ -312,11 +320,11 @@ impl Progress {
     }
 
     /// The members that have no space for a copy, or had none lately.
-    pub(super) fn rooms(&self, now_ms: u64) -> BTreeMap<NodeId, Room> {
+    pub(super) fn free_space(&self, now_ms: u64) -> BTreeMap<NodeId, FreeSpace> {
         let was_full = |reporter: &Reporter| {
             reporter
                 .full_ms
-                .is_some_and(|at| now_ms.saturating_sub(at) < SCARCE_MS)
+                .is_some_and(|at| now_ms.saturating_sub(at) < FULL_COOLDOWN_MS)
         };
         let scarce: Vec<NodeId> = self
             .reporters
@@ -330,19 +338,14 @@ impl Progress {
             self.reported(node, now_ms)
                 .is_some_and(|report| report.full)
         };
-        scarce
-            .into_iter()
-            .map(|node| {
-                (
-                    node,
-                    if is_full(node) {
-                        Room::Full
-                    } else {
-                        Room::Scarce
-                    },
-                )
-            })
-            .collect()
+        let space = |node| {
+            if is_full(node) {
+                FreeSpace::Full
+            } else {
+                FreeSpace::Scarce
+            }
+        };
+        scarce.into_iter().map(|node| (node, space(node))).collect()
     }
 }
 

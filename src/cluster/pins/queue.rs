@@ -8,38 +8,40 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::state::PinId;
 
-/// Pins that are copied at once in each lane, so that small ones share their syncs.
-pub(super) const PARALLEL: usize = 64;
+/// The number of concurrent copies in each lane. Concurrency lets small pins share their disk
+/// syncs.
+pub(super) const SLOTS_PER_LANE: usize = 64;
 /// The time slice in the short lane, in milliseconds.
 pub(super) const SLICE_MS: u64 = 2_000;
 
-/// The highest goes first.
+/// The priority of a pin. The highest rank goes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Rank {
-    /// Whether a member is known to store its root block.
+    /// Whether a member is known to store the pin's root block.
     found: bool,
-    /// Whether it has not failed yet.
+    /// Whether the copy has not failed yet.
     untried: bool,
-    /// Newer pins have a higher one.
+    /// The version of the pin's group when it was queued, so that newer pins go first.
     version: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// It waits for the short lane.
+    /// Waiting for the short lane.
     New,
-    /// It runs in the short lane since this time.
+    /// Running in the short lane since this time.
     Short(u64),
-    /// Its copy is being aborted.
+    /// Being aborted to free its slot.
     Preempted,
-    /// It waits for the long lane.
+    /// Waiting for the long lane.
     Deferred,
+    /// Running in the long lane.
     Long,
-    /// It has failed, and waits until this time.
+    /// Failed, and waiting for a retry at this time.
     Backoff(u64),
 }
 
-/// See the module. Times are milliseconds since boot.
+/// The missing pins, with one sorted index for each [`Stage`]. Times are milliseconds since boot.
 #[derive(Debug, Default)]
 pub(super) struct CopyQueue {
     pins: BTreeMap<PinId, (Rank, Stage)>,
@@ -56,12 +58,13 @@ impl CopyQueue {
     /// Adds a pin to the index of its stage, or removes it.
     fn index(&mut self, pin: PinId, (rank, stage): (Rank, Stage), listed: bool) {
         fn update<T: Ord>(set: &mut BTreeSet<T>, entry: T, listed: bool) {
-            let _ = if listed {
-                set.insert(entry)
+            if listed {
+                set.insert(entry);
             } else {
-                set.remove(&entry)
-            };
+                set.remove(&entry);
+            }
         }
+
         match stage {
             Stage::New => update(&mut self.new, (rank, pin), listed),
             Stage::Short(_) => update(&mut self.short, (rank, pin), listed),
@@ -111,29 +114,27 @@ impl CopyQueue {
         )
     }
 
-    /// A member stores the pin's root block.
+    /// Records that a member stores the pin's root block, which raises the pin's rank.
     pub fn found(&mut self, pin: PinId) {
-        if let Some(&(rank @ Rank { found: false, .. }, stage)) = self.pins.get(&pin) {
-            self.set(
-                pin,
-                Rank {
-                    found: true,
-                    ..rank
-                },
-                if stage == Stage::Deferred {
-                    Stage::New
-                } else {
-                    stage
-                },
-            );
+        if let Some(&(mut rank, stage)) = self.pins.get(&pin)
+            && !rank.found
+        {
+            rank.found = true;
+            let stage = if stage == Stage::Deferred {
+                Stage::New
+            } else {
+                stage
+            };
+            self.set(pin, rank, stage);
         }
     }
 
-    /// A copy was aborted, or has failed and is tried again at `retry_ms`.
+    /// Requeues a copy that has failed and is retried at `retry_ms`, or that was aborted (`None`).
     pub fn ended(&mut self, pin: PinId, retry_ms: Option<u64>) {
         let Some(&(rank, stage)) = self.pins.get(&pin) else {
             return;
         };
+
         match retry_ms {
             Some(at) => self.set(
                 pin,
@@ -144,7 +145,7 @@ impl CopyQueue {
                 },
                 Stage::Backoff(at),
             ),
-            // It may have been found while it was aborted.
+            // The root may have been found while the copy was being aborted.
             None if stage != Stage::Preempted || rank.found && self.is_stalled() => {
                 self.set(pin, rank, Stage::New)
             }
@@ -171,7 +172,7 @@ impl CopyQueue {
         }
     }
 
-    /// Ends all backoffs, and has the roots of waiting pins looked for again.
+    /// Ends all backoffs, and marks the waiting pins for another probe.
     pub fn retry_now(&mut self) {
         self.end_backoffs(u64::MAX);
         self.unprobed
@@ -186,22 +187,24 @@ impl CopyQueue {
     /// Fills both lanes; returns the copies to start.
     pub fn start(&mut self, now_ms: u64) -> Vec<PinId> {
         self.end_backoffs(now_ms);
+
         let short = self
             .new
             .iter()
             .rev()
-            .take(PARALLEL - self.short.len())
+            .take(SLOTS_PER_LANE - self.short.len())
             .map(|new| (*new, Stage::Short(now_ms)));
         let long = self
             .deferred
             .iter()
             .rev()
-            .take(PARALLEL - self.long.len())
+            .take(SLOTS_PER_LANE - self.long.len())
             .map(|old| (*old, Stage::Long));
+
         let starting: Vec<_> = short.chain(long).collect();
-        starting
-            .iter()
-            .for_each(|((rank, pin), stage)| self.set(*pin, *rank, *stage));
+        for &((rank, pin), stage) in &starting {
+            self.set(pin, rank, stage);
+        }
         starting.into_iter().map(|((_, pin), _)| pin).collect()
     }
 
@@ -217,30 +220,34 @@ impl CopyQueue {
     /// Up to `limit` pins to ask other members for; none unless pins wait behind a copy that finds
     /// nothing.
     pub fn take_unprobed(&mut self, limit: usize) -> Vec<PinId> {
-        let limit = if self.is_stalled() && self.new.len() + self.deferred.len() > 0 {
-            limit
-        } else {
-            0
-        };
+        let has_waiting = !self.new.is_empty() || !self.deferred.is_empty();
+        if !self.is_stalled() || !has_waiting {
+            return Vec::new();
+        }
+
         std::iter::from_fn(|| self.unprobed.pop_first())
             .take(limit)
             .collect()
     }
 
-    /// Ends the time slices that are over, as far as new pins wait; returns the copies to abort.
+    /// Ends one expired time slice for each new pin that is waiting. Returns the copies to abort.
     pub fn preempt(&mut self, now_ms: u64) -> Vec<PinId> {
-        let is_over = |pin: &PinId| matches!(self.pins[pin].1, Stage::Short(since) if since + SLICE_MS <= now_ms);
-        let over: Vec<_> = self
+        let is_expired = |pin: &PinId| match self.pins[pin] {
+            (_, Stage::Short(since)) => since + SLICE_MS <= now_ms,
+            _ => false,
+        };
+        let expired: Vec<_> = self
             .short
             .iter()
-            .filter(|(_, pin)| is_over(pin))
+            .filter(|(_, pin)| is_expired(pin))
             .take(self.new.len())
             .copied()
             .collect();
+
         let mut aborted = Vec::new();
-        for (rank, pin) in over.into_iter().rev() {
+        for (rank, pin) in expired.into_iter().rev() {
             let loser = match self.long.first() {
-                _ if self.long.len() < PARALLEL => None,
+                _ if self.long.len() < SLOTS_PER_LANE => None,
                 // A transfer in the long lane is never interrupted.
                 Some(&(lowest, other)) if !lowest.found && lowest < rank => Some((lowest, other)),
                 _ => Some((rank, pin)),
@@ -276,6 +283,7 @@ mod tests {
     fn new_and_found_pins_pass_ten_thousand_that_never_end_and_keep_running() {
         let mut queue = CopyQueue::default();
         (1..=10_000).for_each(|n| queue.push(pin(n), 1));
+
         let mut started = BTreeSet::from_iter(slice(&mut queue, 0));
         assert_eq!(
             queue.take_unprobed(usize::MAX),
@@ -284,6 +292,7 @@ mod tests {
         );
         started.extend(slice(&mut queue, 1));
         assert_eq!(queue.take_unprobed(usize::MAX).len(), 10_000);
+
         queue.push(pin(0), 2);
         queue.found(pin(1));
         for number in 2..200 {
@@ -292,7 +301,7 @@ mod tests {
                 queue.is_running(&pin(0)) && queue.is_running(&pin(1)),
                 "slice {number}"
             );
-            assert!(queue.searching().count() < 2 * PARALLEL);
+            assert!(queue.searching().count() < 2 * SLOTS_PER_LANE);
         }
         assert_eq!(started.len(), 10_001, "each has had a slice");
     }

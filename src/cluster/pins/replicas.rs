@@ -7,15 +7,22 @@ use std::{
 };
 
 use super::queue::CopyQueue;
-use crate::base::{Cid, PeerId};
+use crate::base::{Cid, PeerId, backoff::Backoff};
 use crate::cluster::link::pin_messages::{
     GroupVersion, KEEPS_REST, MAX_FAILED, MAX_LISTED, MAX_REASON_BYTES, PAGE, ReplicaReport,
+    ReplicaState,
 };
 use crate::cluster::local::options::CopyError;
 use crate::cluster::state::{PinId, group::Group};
 
-/// Shortest and longest pause before a failed copy is tried again.
-const RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(600));
+/// The wait before a failed copy is retried. The ceiling is high, because each attempt at content
+/// that no peer has occupies a slot until it times out.
+const COPY_BACKOFF: Backoff = Backoff {
+    base: Duration::from_secs(5),
+    max: Duration::from_secs(600),
+};
+/// The largest fraction by which jitter lengthens that wait.
+const MAX_JITTER: f64 = 0.25;
 
 /// The content of a pin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,12 +41,13 @@ struct Missing {
     error: Option<CopyError>,
     /// The version of its group at which it was last read as changed.
     version: u64,
-    /// It was unpinned while it was being copied: the copy is aborted and dropped.
+    /// Whether the pin was removed while it was being copied. The copy is then aborted and dropped.
     unpinned: bool,
     stored: Stored,
 }
 
 impl Missing {
+    /// The reason for the last failure, in the form that `CopyFailure::from_reason` parses.
     fn reported_reason(&self) -> Option<String> {
         let reason = &self.error.as_ref()?.reason;
         Some(if self.stored == Stored::NoCopy {
@@ -63,21 +71,25 @@ enum Stored {
 /// The member's copies: what it has read of its groups, and what is missing.
 #[derive(Default)]
 pub struct Replicas {
+    /// The version at which each of the member's groups was last read.
     pub groups: BTreeMap<Group, u64>,
     missing: BTreeMap<PinId, Missing>,
     pub(super) queue: CopyQueue,
     /// Whether a copy has failed for lack of space since copies were last dropped.
     lacked_space: bool,
+    /// See [`ReplicaReport::retries`].
     pub retries: u64,
+    /// See [`ReplicaReport::log`].
     pub log: u64,
     /// See [`ReplicaReport::orphans`]. After a switch of roles they may be the only copies.
     pub orphans: BTreeSet<Group>,
-    /// From a loss until the audit has found its copies: the version of each group up to which no
-    /// copy counts.
-    doubted: Option<BTreeMap<Group, u64>>,
+    /// The version of each group up to which no copy counts as complete. Set from a loss of blocks
+    /// until the audit has found the damaged copies.
+    suspect: Option<BTreeMap<Group, u64>>,
 }
 
 impl Replicas {
+    /// Records a pin as missing, and queues its copy.
     pub fn add(&mut self, pin: PinId, root: Root) {
         let version = self.groups.get(&Group::of(&pin)).copied().unwrap_or(0);
         let new = Missing {
@@ -88,24 +100,25 @@ impl Replicas {
             unpinned: false,
             stored: Stored::NoCopy,
         };
+
         if !self.missing.contains_key(&pin) {
             self.queue.push(pin, version);
         }
         self.missing.entry(pin).or_insert(new).unpinned = false;
     }
 
-    /// Blocks are lost, and any copy may lack them. Returns whether that is news.
-    pub fn doubt(&mut self) -> bool {
-        self.doubted.replace(self.groups.clone()) != self.doubted
+    /// Marks all copies as suspect after a loss of blocks. Returns whether that changes the report.
+    pub fn mark_suspect(&mut self) -> bool {
+        self.suspect.replace(self.groups.clone()) != self.suspect
     }
 
-    /// All damaged copies are known. Returns whether any copy was in doubt.
-    pub fn end_doubt(&mut self) -> bool {
-        self.doubted.take().is_some()
+    /// Clears the mark once all damaged copies are known. Returns whether it was set.
+    pub fn clear_suspect(&mut self) -> bool {
+        self.suspect.take().is_some()
     }
 
-    fn doubted_until(&self, group: Group) -> Option<u64> {
-        self.doubted.as_ref()?.get(&group).copied()
+    fn suspect_until(&self, group: Group) -> Option<u64> {
+        self.suspect.as_ref()?.get(&group).copied()
     }
 
     /// Counts a stored copy as missing.
@@ -124,7 +137,7 @@ impl Replicas {
             .collect()
     }
 
-    /// A damaged copy has all its blocks again.
+    /// Records that a damaged copy has all its blocks again.
     pub fn restore(&mut self, pin: &PinId) {
         let Some(missing) = self
             .missing
@@ -133,6 +146,7 @@ impl Replicas {
         else {
             return;
         };
+
         if self.queue.is_running(pin) {
             missing.stored = Stored::Restored;
         } else {
@@ -140,17 +154,20 @@ impl Replicas {
         }
     }
 
-    /// A group was read at `version`, and these pins of it have changed since the last time.
+    /// Records that a group was read at `version`, and requeues its missing pins that have
+    /// `changed`.
     pub fn mark_read(&mut self, group: Group, version: u64, changed: &[PinId]) {
         self.groups.insert(group, version);
         self.orphans.remove(&group);
-        if let Some(doubted) = &mut self.doubted {
-            doubted.entry(group).or_insert(version);
+        if let Some(suspect) = &mut self.suspect {
+            suspect.entry(group).or_insert(version);
         }
+
         for pin in changed {
             if let Some(missing) = self.missing.get_mut(pin) {
                 missing.version = version;
-                // The caller who pinned it again waits for the new attempt.
+                // A caller that has repeated the pin should wait for the new attempt, not see the
+                // old error.
                 missing.error.take_if(|error| error.full);
                 self.queue.push(*pin, version);
             }
@@ -160,12 +177,12 @@ impl Replicas {
     /// Forgets a group that this member does not hold any more.
     pub fn release(&mut self, group: Group) {
         self.groups.remove(&group);
-        self.missing_in(group)
-            .iter()
-            .for_each(|pin| self.remove(pin));
+        for pin in self.missing_in(group) {
+            self.remove(&pin);
+        }
     }
 
-    /// Ends the pauses of failed copies if one lacked space, which dropped copies have made.
+    /// Retries all failed copies if one has lacked space. Call it after dropping copies.
     pub fn retry_full(&mut self) {
         if std::mem::take(&mut self.lacked_space) {
             self.queue.retry_now();
@@ -184,6 +201,7 @@ impl Replicas {
             .is_some_and(|missing| missing.unpinned || missing.stored == Stored::Restored)
     }
 
+    /// Forgets a missing pin. If its copy is running, marks it to be aborted instead.
     pub fn remove(&mut self, pin: &PinId) {
         match self.missing.get_mut(pin) {
             Some(missing) if self.queue.is_running(pin) => {
@@ -198,32 +216,40 @@ impl Replicas {
         }
     }
 
-    /// The state of each copy, with the reason of a failure; a group must have been read at the
-    /// given version.
+    /// Answers `CopiesRequest::States`: the name of each copy's state, and the reason for it.
     pub fn states(&self, pins: &[(PinId, u64)]) -> Vec<(String, Option<String>)> {
-        let state = |(pin, version): &(PinId, u64)| match self.missing.get(pin) {
-            Some(Missing {
-                error: Some(error), ..
-            }) => ("failed".into(), Some(error.reason.clone())),
-            Some(_) if self.queue.is_running(pin) => ("copying".into(), None),
-            None if self.doubted_until(Group::of(pin)) >= Some(*version) => (
-                "queued".into(),
-                Some("the member has lost blocks, and is checking its copies".into()),
-            ),
-            None if self.groups.get(&Group::of(pin)) >= Some(version) => ("pinned".into(), None),
-            _ => ("queued".into(), None),
-        };
-        pins.iter().take(PAGE).map(state).collect()
+        pins.iter()
+            .take(PAGE)
+            .map(|(pin, version)| self.state(pin, *version))
+            .map(|(state, reason)| (state.name().into(), reason))
+            .collect()
     }
 
-    /// These missing pins with their content.
+    /// The state of one copy. It counts as pinned only if its group was read at `version` or later.
+    fn state(&self, pin: &PinId, version: u64) -> (ReplicaState, Option<String>) {
+        let group = Group::of(pin);
+        match self.missing.get(pin) {
+            Some(Missing {
+                error: Some(error), ..
+            }) => (ReplicaState::Failed, Some(error.reason.clone())),
+            Some(_) if self.queue.is_running(pin) => (ReplicaState::Copying, None),
+            None if self.suspect_until(group) >= Some(version) => (
+                ReplicaState::Queued,
+                Some("the member has lost blocks, and is checking its copies".into()),
+            ),
+            None if self.groups.get(&group) >= Some(&version) => (ReplicaState::Pinned, None),
+            _ => (ReplicaState::Queued, None),
+        }
+    }
+
+    /// Pairs each of `pins` that is missing with its root.
     pub fn roots(&self, pins: impl IntoIterator<Item = PinId>) -> Vec<(PinId, Root)> {
         pins.into_iter()
             .filter_map(|pin| Some((pin, self.missing.get(&pin)?.root)))
             .collect()
     }
 
-    /// `peer` stores the root block of a missing pin.
+    /// Records that `peer`, or this member if it is `None`, stores the root block of a missing pin.
     pub fn found(&mut self, pin: PinId, peer: Option<PeerId>) {
         self.missing
             .entry(pin)
@@ -232,8 +258,8 @@ impl Replicas {
     }
 
     /// The pins that are missing in a group.
-    pub fn missing_in(&self, of: Group) -> BTreeSet<PinId> {
-        let (before, last) = of.bounds();
+    pub fn missing_in(&self, group: Group) -> BTreeSet<PinId> {
+        let (before, last) = group.bounds();
         let missing = self
             .missing
             .range(before..=last)
@@ -241,6 +267,7 @@ impl Replicas {
         missing.map(|(pin, _)| *pin).collect()
     }
 
+    /// Builds the report for the leader, except for resources and connectivity.
     pub fn report(&self) -> ReplicaReport {
         let groups = self.groups.iter().map(|(group, version)| GroupVersion {
             group: *group,
@@ -255,30 +282,33 @@ impl Replicas {
         let full = failed
             .iter()
             .any(|(_, missing)| missing.error.as_ref().is_some_and(|error| error.full));
+
         let cut_off = failed.split_off(failed.len().min(MAX_FAILED));
         let failed: Vec<_> = failed
             .into_iter()
             .filter_map(|(pin, missing)| Some((*pin, missing.reported_reason()?)))
             .collect();
-        let rest = MAX_LISTED - failed.len();
+        let max_missing = MAX_LISTED - failed.len();
+
+        // With more missing pins the report is truncated, and no copy counts as complete. Naming
+        // the unlisted groups then would cost a log entry for each group that is completed.
         let mut unlisted = BTreeMap::new();
-        // Not while many are being copied: each group that they complete would cost a log entry.
-        for (pin, missing) in cut_off.into_iter().filter(|_| missing.len() <= rest) {
-            let version = unlisted.entry(Group::of(pin)).or_default();
-            *version = missing.version.max(*version);
-        }
-        // Otherwise the report is cut off, and no copy counts anyway.
-        if missing.len() <= rest {
-            for (group, doubted) in self.doubted.iter().flatten() {
+        if missing.len() <= max_missing {
+            for (pin, missing) in cut_off {
+                let version = unlisted.entry(Group::of(pin)).or_default();
+                *version = missing.version.max(*version);
+            }
+            for (group, suspect) in self.suspect.iter().flatten() {
                 let version = unlisted.entry(*group).or_default();
-                *version = u64::max(*version, *doubted);
+                *version = u64::max(*version, *suspect);
             }
         }
+
         ReplicaReport {
             groups: groups.collect(),
             missing: missing
                 .into_iter()
-                .take(rest)
+                .take(max_missing)
                 .map(|(pin, _)| *pin)
                 .collect(),
             failed,
@@ -295,21 +325,21 @@ impl Replicas {
         }
     }
 
-    /// The copies to start.
+    /// Marks the next copies as running, and returns them for the caller to start.
     pub fn due(&mut self, now_ms: u64) -> Vec<(PinId, Root)> {
         let pins = self.queue.start(now_ms);
         self.roots(pins)
     }
 
     /// The time until a copy can be tried again.
-    pub fn next_try(&self, now_ms: u64) -> Duration {
-        self.queue.next_retry_ms().map_or(RETRY.1, |next| {
+    pub fn next_retry_delay(&self, now_ms: u64) -> Duration {
+        self.queue.next_retry_ms().map_or(COPY_BACKOFF.max, |next| {
             Duration::from_millis(next.saturating_sub(now_ms))
         })
     }
 
-    /// Takes the result of a copy, `None` if it was aborted; returns whether the copy is to be
-    /// dropped.
+    /// Records the result of a copy, which is `None` if it was aborted. Returns whether the caller
+    /// must drop the copy.
     pub fn done(
         &mut self,
         pin: &PinId,
@@ -320,6 +350,7 @@ impl Replicas {
         let Some(missing) = self.missing.get_mut(pin) else {
             return false;
         };
+
         if missing.unpinned || missing.stored == Stored::Restored || result == Some(Ok(())) {
             self.queue.remove(pin);
             return self
@@ -327,29 +358,33 @@ impl Replicas {
                 .remove(pin)
                 .is_some_and(|missing| missing.unpinned);
         }
-        let retry_ms = result
-            .and_then(Result::err)
-            .map(|CopyError { reason, full }| {
-                missing.failures += 1;
-                self.lacked_space |= full;
-                missing.error = Some(CopyError {
-                    reason: shortened(reason),
-                    full,
-                });
-                let pause = RETRY.0 * 2u32.saturating_pow(missing.failures.min(10) - 1);
-                now_ms + pause.min(RETRY.1).mul_f64(1.0 + jitter / 4.0).as_millis() as u64
+
+        let mut retry_ms = None;
+        if let Some(Err(CopyError { reason, full })) = result {
+            missing.failures += 1;
+            self.lacked_space |= full;
+            missing.error = Some(CopyError {
+                reason: shortened(reason),
+                full,
             });
+
+            let delay = COPY_BACKOFF
+                .wait(missing.failures, 0.0)
+                .mul_f64(1.0 + jitter * MAX_JITTER);
+            retry_ms = Some(now_ms + delay.as_millis() as u64);
+        }
         self.queue.ended(*pin, retry_ms);
         false
     }
 }
 
-/// The end of a long reason, where its remedy is.
+/// Truncates a reason to [`MAX_REASON_BYTES`]. Keeps its end, which says what to do.
 fn shortened(reason: String) -> String {
     const CUT: &str = "… ";
     if reason.len() <= MAX_REASON_BYTES {
         return reason;
     }
+
     let end = &reason[reason.ceil_char_boundary(reason.len() - (MAX_REASON_BYTES - CUT.len()))..];
     format!(
         "{CUT}{}",
@@ -378,6 +413,7 @@ mod tests {
         let pin = PinId([7; 32]);
         let mut replicas = Replicas::default();
         replicas.add(pin, root());
+
         let mut now = 0;
         for (nth, pause) in [5_000, 10_000, 20_000].into_iter().enumerate() {
             assert_eq!(replicas.due(now), [(pin, root())]);
@@ -391,8 +427,9 @@ mod tests {
                 now,
                 0.0,
             );
+
             assert_eq!(
-                replicas.next_try(now),
+                replicas.next_retry_delay(now),
                 Duration::from_millis(pause),
                 "failure {nth}"
             );
@@ -403,6 +440,7 @@ mod tests {
             );
             now += pause;
         }
+
         assert!(!replicas.done(&pin, Some(Ok(())), now, 0.0));
         assert_eq!(replicas.report(), ReplicaReport::default());
     }
@@ -412,7 +450,7 @@ mod tests {
         let pin = PinId([7; 32]);
         let group = Group::of(&pin);
         let mut replicas = Replicas::default();
-        replicas.doubt();
+        replicas.mark_suspect();
         replicas.mark_read(group, 5, &[]);
         replicas.mark_read(group, 6, &[]);
 
@@ -427,7 +465,7 @@ mod tests {
         let states = replicas.states(&[(pin, 5), (pin, 6)]);
         assert_eq!([&states[0].0, &states[1].0], ["queued", "pinned"]);
 
-        assert!(replicas.end_doubt());
+        assert!(replicas.clear_suspect());
         assert_eq!(complete_version(&replicas.report(), group), Some(6));
     }
 
@@ -448,6 +486,7 @@ mod tests {
         for (again, dropped) in [(false, true), (true, false)] {
             replicas.add(pin, root());
             assert_eq!(replicas.due(0).len(), 1);
+
             replicas.remove(&pin);
             assert_eq!(
                 (
@@ -456,6 +495,7 @@ mod tests {
                 ),
                 (ReplicaReport::default(), 0)
             );
+
             if again {
                 replicas.add(pin, root());
             }
@@ -471,6 +511,7 @@ mod tests {
         let mut replicas = Replicas::default();
         replicas.add(pin, root());
         replicas.due(0);
+
         replicas.remove(&pin);
         replicas.add(pin, root());
         assert!(!replicas.done(&pin, None, 0, 0.0));

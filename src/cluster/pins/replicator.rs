@@ -13,7 +13,11 @@ use futures::{
 };
 
 use super::{Replicator, audit, probe, replicas::Root, shares, space};
-use crate::base::{Cid, alongside, random, time};
+use crate::base::{
+    Cid, alongside, random,
+    retry::{self, Retry},
+    time,
+};
 use crate::cluster::link::{
     RpcRequest, RpcResponse,
     pin_messages::{GroupVersion, HeldGroups, PAGE, ReplicaReport},
@@ -21,44 +25,43 @@ use crate::cluster::link::{
 };
 use crate::cluster::local::{boot_ms, options::CopyError, resources};
 use crate::cluster::model::ClusterError;
-use crate::cluster::pins::parts::copying::{self, Wanted};
+use crate::cluster::pins::parts::copying::{self, CopyTask};
 use crate::cluster::state::{PinId, group::Group};
 
-/// Copies that are dropped at once, so that they share their syncs.
+/// The number of copies that are dropped concurrently, so that they share their disk syncs.
 const PARALLEL_DROPS: usize = 256;
-/// With fewer missing pins each copy is reported at once.
-pub(super) const FEW: usize = 8;
-/// With more, a member copies for this many times as long as reading its groups took, up to
-/// [`MAX_REST`], before it reads again. Otherwise a stream of new pins keeps it reading, and the
-/// leader scanning.
-const REST_FACTOR: u32 = 20;
-const MAX_REST: Duration = Duration::from_secs(2);
+/// With fewer missing pins than this, each finished copy is reported at once.
+pub(super) const SMALL_BACKLOG: usize = 8;
+/// With a larger backlog, the next report is delayed by this multiple of the time that reading the
+/// groups took, up to [`MAX_REPORT_DELAY`]. Otherwise a stream of new pins would keep the member
+/// reading, and the leader scanning.
+const REPORT_DELAY_FACTOR: u32 = 20;
+const MAX_REPORT_DELAY: Duration = Duration::from_secs(2);
 /// How long a call waits at the leader for a change of the groups.
-const WAIT: Duration = Duration::from_secs(10);
-/// Time limit of a call beyond its wait.
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
+/// The time that a call may take beyond [`LONG_POLL_TIMEOUT`].
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for a page of pins, about 150 kB and twice that with sources, also on a slow link.
+/// The timeout for a page of pins. It allows for 150 kB, or twice that with sources, on a slow
+/// link.
 const PAGE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most groups that are read at once. It begins with one and doubles while the reading takes
-/// less than [`QUICK`]: far from the leader the round trips of 256 groups take a minute, but on a
-/// slow link a page needs all the bandwidth.
+/// The maximum number of groups that are read concurrently. The number starts at one, and doubles
+/// while a batch takes less than [`FAST_READ_THRESHOLD`]: far from the leader 256 round trips take
+/// a minute, but on a slow link one page needs all the bandwidth.
 const MAX_READS: usize = 32;
-const QUICK: Duration = Duration::from_secs(2);
+const FAST_READ_THRESHOLD: Duration = Duration::from_secs(2);
 /// The interval at which time slices are checked.
-const TICK: Duration = Duration::from_millis(250);
-/// Pause after a failed call.
-const PAUSE: Duration = Duration::from_secs(1);
-/// The start of the owners of all copies.
-const OWNERS: &str = crate::store::pins::OwnerKind::ClusterCopy.prefix();
+const PREEMPT_INTERVAL: Duration = Duration::from_millis(250);
+/// The common prefix of the hold owners of all copies.
+const OWNER_PREFIX: &str = crate::store::pins::OwnerKind::ClusterCopy.prefix();
 
 /// The owner of the garbage-collection root of a copy. A group's owners have a common prefix.
 fn owner(pin: &PinId) -> String {
-    format!("{OWNERS}{pin}")
+    format!("{OWNER_PREFIX}{pin}")
 }
 
 fn group_prefix(group: Group) -> String {
     format!(
-        "{OWNERS}{}",
+        "{OWNER_PREFIX}{}",
         data_encoding::HEXLOWER.encode(&group.prefix())
     )
 }
@@ -77,7 +80,7 @@ async fn kept(member: &Replicator, group: Group) -> BTreeSet<PinId> {
 async fn kept_groups(member: &Replicator) -> BTreeSet<Group> {
     member
         .data
-        .kept(OWNERS.into())
+        .kept(OWNER_PREFIX.into())
         .await
         .iter()
         .filter_map(|owner| pin_of(owner))
@@ -85,9 +88,10 @@ async fn kept_groups(member: &Replicator) -> BTreeSet<Group> {
         .collect()
 }
 
+/// The inverse of [`owner`].
 fn pin_of(owner: &str) -> Option<PinId> {
     let bytes = data_encoding::HEXLOWER
-        .decode(owner.strip_prefix(OWNERS)?.as_bytes())
+        .decode(owner.strip_prefix(OWNER_PREFIX)?.as_bytes())
         .ok()?;
     Some(PinId(bytes.try_into().ok()?))
 }
@@ -97,21 +101,21 @@ type EndedCopy = (PinId, Option<Result<(), CopyError>>);
 
 /// The copies that are being made.
 #[derive(Default)]
-struct Copies {
+struct RunningCopies {
     running: FuturesUnordered<BoxFuture<'static, EndedCopy>>,
     aborts: BTreeMap<PinId, AbortHandle>,
-    /// Their pins count as missing until [`Copies::advance`].
+    /// Copies that have ended. Their pins count as missing until [`RunningCopies::advance`].
     ended: Vec<EndedCopy>,
 }
 
-impl Copies {
+impl RunningCopies {
     /// Records the copies that have ended, aborts the needless ones, and starts those that are due.
     async fn advance(&mut self, member: &Replicator) {
         let mut unwanted = Vec::new();
         for (pin, result) in self.ended.drain(..) {
             self.aborts.remove(&pin);
             if let Some(Err(CopyError { reason, .. })) = &result {
-                tracing::debug!(%pin, reason, "a pin could not be copied yet");
+                tracing::debug!(%pin, reason, "failed to copy a pin; will retry");
             }
             if member
                 .replicas
@@ -122,22 +126,24 @@ impl Copies {
             }
         }
         drop_copies(member, &mut unwanted).await;
+
         let mut replicas = member.replicas.lock();
-        self.aborts
-            .iter()
-            .filter(|(pin, _)| replicas.is_needless(pin))
-            .for_each(|(_, copy)| copy.abort());
+        for (pin, copy) in &self.aborts {
+            if replicas.is_needless(pin) {
+                copy.abort();
+            }
+        }
+
         for (pin, Root { cid, source }) in replicas.due(boot_ms()) {
-            let link = member.link.clone();
-            let wanted = Wanted {
-                link,
+            let task = CopyTask {
+                link: member.link.clone(),
                 data: member.data.clone(),
                 pin,
                 owner: owner(&pin),
                 root: cid,
                 source,
             };
-            let (copy, abort) = abortable(copying::copy(wanted));
+            let (copy, abort) = abortable(copying::copy(task));
             self.aborts.insert(pin, abort);
             self.running
                 .push(Box::pin(copy.map(move |result| (pin, result.ok()))));
@@ -155,16 +161,18 @@ impl Copies {
                 .unzip()
         };
         let stored = self.during(probe::stored(&member.link.repo, &roots)).await;
+
         let queue = &mut member.replicas.lock().queue;
-        pins.into_iter()
-            .zip(stored)
-            .filter(|(_, stored)| *stored)
-            .for_each(|(pin, _)| queue.found(pin));
-        queue
-            .preempt(boot_ms())
-            .iter()
-            .filter_map(|pin| self.aborts.get(pin))
-            .for_each(AbortHandle::abort);
+        for (pin, is_stored) in pins.into_iter().zip(stored) {
+            if is_stored {
+                queue.found(pin);
+            }
+        }
+        for pin in queue.preempt(boot_ms()) {
+            if let Some(copy) = self.aborts.get(&pin) {
+                copy.abort();
+            }
+        }
     }
 
     /// Awaits `work` while the running copies continue.
@@ -182,22 +190,24 @@ impl Copies {
 pub async fn run(member: Arc<Replicator>) {
     let replicas = || member.replicas.lock();
     replicas().orphans = kept_groups(&member).await;
-    let mut copies = Copies::default();
+    let mut copies = RunningCopies::default();
     let mut probing = FuturesUnordered::new();
 
     // Blocks may have been lost while the daemon was stopped.
     let has_copies = !replicas().orphans.is_empty();
     if has_copies && member.link.repo.blocks().may_lack_blocks().await {
-        replicas().doubt();
+        replicas().mark_suspect();
     }
-    let mut auditing = audit::now(&member.data, OWNERS).fuse();
+    let mut auditing = audit::now(&member.data, OWNER_PREFIX).fuse();
     let mut is_audit_outdated = false;
     let mut damage = member.data.damaged();
     let mut restoring = Fuse::<BoxFuture<'_, Vec<PinId>>>::terminated();
 
-    let mut asking = ask(&member);
-    let mut tick = tokio::time::interval(TICK);
+    let mut polling = poll_leader(&member);
+    let mut retry = Retry::new(retry::SERVICE);
+    let mut tick = tokio::time::interval(PREEMPT_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     loop {
         copies.advance(&member).await;
         let unprobed = replicas()
@@ -206,81 +216,92 @@ pub async fn run(member: Arc<Replicator>) {
         if !unprobed.is_empty() {
             probing.push(probe::find(member.link.clone(), replicas().roots(unprobed)));
         }
-        let next_try = replicas().next_try(boot_ms());
+
+        let next_retry_delay = replicas().next_retry_delay(boot_ms());
         tokio::select! {
-            answer = &mut asking => {
-                let (began, retries) = (time::now(), replicas().retries);
-                let followed = match answer {
-                    Ok(held) => follow(&member, &mut copies, held).await,
+            answer = &mut polling => {
+                let started = time::now();
+                let retries = replicas().retries;
+                let applied = match answer {
+                    Ok(held) => apply_assignment(&member, &mut copies, held).await,
                     Err(e) => Err(e),
                 };
-                if let Err(e) = followed {
-                    tracing::debug!("the pins to copy cannot be read: {e}");
-                    copies.during(tokio::time::sleep(PAUSE)).await;
-                    copies.advance(&member).await;
+                match applied {
+                    Ok(()) => retry.reset(),
+                    Err(e) => {
+                        tracing::debug!("failed to read the pins to copy: {e}");
+                        copies.during(retry.wait()).await;
+                        copies.advance(&member).await;
+                    }
                 }
-                // After `cluster pin recover`.
+
+                // `cluster pin recover` raises the counter, and also asks for an audit.
                 if replicas().retries != retries {
-                    auditing = audit::now(&member.data, OWNERS).fuse();
+                    auditing = audit::now(&member.data, OWNER_PREFIX).fuse();
                 }
-                asking = ask(&member);
-                if replicas().len() >= FEW {
-                    let rest = tokio::time::sleep(MAX_REST.min(began.elapsed() * REST_FACTOR));
-                    asking = rest.then(|()| asking).boxed();
+
+                polling = poll_leader(&member);
+                if replicas().len() >= SMALL_BACKLOG {
+                    let delay = MAX_REPORT_DELAY.min(started.elapsed() * REPORT_DELAY_FACTOR);
+                    polling = tokio::time::sleep(delay).then(|()| polling).boxed();
                 }
             }
             Some(ended) = copies.running.next() => {
                 copies.ended.push(ended);
                 copies.advance(&member).await;
                 // The leader learns of the last copies at once, and of others in batches.
-                if replicas().len() < FEW {
-                    asking = ask(&member);
+                if replicas().len() < SMALL_BACKLOG {
+                    polling = poll_leader(&member);
                 }
             }
             () = &mut damage => {
                 damage = member.data.damaged();
-                // A running audit goes on, or a series of losses would keep any from ending.
+                // A running audit is not restarted, or repeated losses would keep it from ending.
                 is_audit_outdated = !auditing.is_terminated();
                 if !is_audit_outdated {
-                    auditing = audit::after_damage(&member.data, OWNERS).fuse();
+                    auditing = audit::after_damage(&member.data, OWNER_PREFIX).fuse();
                 }
-                if replicas().doubt() {
-                    asking = ask(&member);
+                if replicas().mark_suspect() {
+                    polling = poll_leader(&member);
                 }
             }
             incomplete = &mut auditing => {
-                let mut has_news = copy_again(&member, incomplete).await;
+                let mut report_changed = copy_again(&member, incomplete).await;
                 if std::mem::take(&mut is_audit_outdated) {
-                    auditing = audit::now(&member.data, OWNERS).fuse();
+                    auditing = audit::now(&member.data, OWNER_PREFIX).fuse();
                 } else {
-                    has_news |= replicas().end_doubt();
+                    report_changed |= replicas().clear_suspect();
                 }
-                if has_news {
+                if report_changed {
                     restoring = audit::restored(&member, owner).boxed().fuse();
-                    asking = ask(&member);
+                    polling = poll_leader(&member);
                 }
             }
-            whole = &mut restoring => {
-                if !whole.is_empty() {
-                    whole.iter().for_each(|pin| replicas().restore(pin));
+            restored = &mut restoring => {
+                if !restored.is_empty() {
+                    for pin in &restored {
+                        replicas().restore(pin);
+                    }
                     restoring = audit::restored(&member, owner).boxed().fuse();
-                    asking = ask(&member);
+                    polling = poll_leader(&member);
                 }
             }
             Some(found) = probing.next() => {
-                found.into_iter().for_each(|(pin, peer)| replicas().found(pin, (peer != member.link.peer).then_some(peer)));
+                for (pin, peer) in found {
+                    replicas().found(pin, (peer != member.link.peer).then_some(peer));
+                }
             }
             _ = tick.tick(), if !copies.aborts.is_empty() => copies.preempt(&member).await,
-            () = tokio::time::sleep(next_try) => {}
+            () = tokio::time::sleep(next_retry_delay) => {}
         }
     }
 }
 
-/// Counts incomplete copies as missing; false if there is none.
+/// Queues incomplete copies to be fetched again. Returns whether there were any.
 async fn copy_again(member: &Replicator, incomplete: Vec<(String, Cid)>) -> bool {
     let mut copies = 0;
     for (owner, cid) in incomplete {
-        // It may have been unpinned since the audit.
+        // The pin may have been removed since the audit.
         if let Some(pin) = pin_of(&owner)
             && !member.data.kept(owner).await.is_empty()
         {
@@ -288,18 +309,22 @@ async fn copy_again(member: &Replicator, incomplete: Vec<(String, Cid)>) -> bool
             copies += 1;
         }
     }
+
     if copies > 0 {
         tracing::warn!(
             copies,
-            "copies of the cluster's pins have lost blocks, which are fetched again; check the disk and the tiers"
+            "copies of the cluster's pins have lost blocks; fetching them again. Check the disk \
+             and the tiers"
         );
     }
     copies > 0
 }
 
 /// Reports to the leader and asks for this member's groups; the answer waits for a change.
-fn ask(member: &Arc<Replicator>) -> BoxFuture<'static, Result<HeldGroups, ClusterError>> {
-    let (member, report) = (member.clone(), member.replicas.lock().report());
+fn poll_leader(member: &Arc<Replicator>) -> BoxFuture<'static, Result<HeldGroups, ClusterError>> {
+    let member = member.clone();
+    let report = member.replicas.lock().report();
+
     Box::pin(async move {
         let resources = resources::usable(&member.link.repo, member.link.metrics.attempts());
         let mut unreached = member.link.candidates(None);
@@ -309,13 +334,14 @@ fn ask(member: &Arc<Replicator>) -> BoxFuture<'static, Result<HeldGroups, Cluste
             unreached,
             ..report
         };
+
         let request = RpcRequest::Replicas {
             report: Box::new(report),
-            wait_ms: WAIT.as_millis() as u32,
+            wait_ms: LONG_POLL_TIMEOUT.as_millis() as u32,
         };
         match member
             .link
-            .call_leader(request, WAIT + CALL_TIMEOUT)
+            .call_leader(request, LONG_POLL_TIMEOUT + CALL_TIMEOUT)
             .await?
         {
             RpcResponse::Replicas(held) => Ok(held),
@@ -324,40 +350,52 @@ fn ask(member: &Arc<Replicator>) -> BoxFuture<'static, Result<HeldGroups, Cluste
     })
 }
 
-/// Takes in the groups that this member has to hold. Far from the leader that takes seconds, so the
-/// copies continue.
-async fn follow(
+/// Applies the leader's list of the groups that this member has to hold. Far from the leader that
+/// takes seconds, so the running copies continue meanwhile.
+async fn apply_assignment(
     member: &Arc<Replicator>,
-    copies: &mut Copies,
+    copies: &mut RunningCopies,
     held: HeldGroups,
 ) -> Result<(), ClusterError> {
     copies
         .during(space::adopt_log(&member.link, held.log))
         .await?;
     member.data.set_copy_rate(held.copy_rate);
-    let replicas = || member.replicas.lock();
-    if std::mem::replace(&mut replicas().retries, held.retries) != held.retries {
-        replicas().queue.retry_now();
+
+    let previous_retries = std::mem::replace(&mut member.replicas.lock().retries, held.retries);
+    if previous_retries != held.retries {
+        member.replicas.lock().queue.retry_now();
     }
+
+    release_groups(member, &held).await;
+    read_changed_groups(member, copies, held.groups).await
+}
+
+/// Forgets the groups that are no longer assigned to this member, and drops their copies.
+/// Orphaned copies stay until the leader confirms that their groups are complete elsewhere.
+async fn release_groups(member: &Replicator, held: &HeldGroups) {
+    let replicas = || member.replicas.lock();
     let wanted: BTreeSet<Group> = held.groups.iter().map(|held| held.group).collect();
-    if ![0, held.log].contains(&std::mem::replace(&mut replicas().log, held.log)) {
-        // The placement of a backup may name members that have long passed their copies on to this
-        // one.
+
+    let previous_log = std::mem::replace(&mut replicas().log, held.log);
+    if previous_log != 0 && previous_log != held.log {
+        // The cluster was restored from a backup, whose placement may name members that have long
+        // passed their copies on to this one.
         let groups = std::mem::take(&mut replicas().groups);
-        groups
-            .into_keys()
-            .filter(|group| !wanted.contains(group))
-            .for_each(|group| replicas().release(group));
+        for group in groups.into_keys().filter(|group| !wanted.contains(group)) {
+            replicas().release(group);
+        }
         replicas().orphans = kept_groups(member).await;
     }
-    let had: BTreeSet<Group> = replicas()
+
+    let previous: BTreeSet<Group> = replicas()
         .groups
         .keys()
         .chain(&held.covered)
         .copied()
         .collect();
     let mut unwanted = Vec::new();
-    for group in had.difference(&wanted) {
+    for group in previous.difference(&wanted) {
         replicas().release(*group);
         if replicas().orphans.contains(group) && !held.covered.contains(group) {
             continue;
@@ -369,56 +407,42 @@ async fn follow(
         }
     }
     drop_copies(member, &mut unwanted).await;
-    let changed = |held: &GroupVersion| {
-        let replicas = replicas();
+}
+
+/// Reads the groups that have a new version or orphaned copies, starts to copy their new pins,
+/// and drops the removed ones.
+async fn read_changed_groups(
+    member: &Arc<Replicator>,
+    copies: &mut RunningCopies,
+    mut groups: Vec<GroupVersion>,
+) -> Result<(), ClusterError> {
+    groups.retain(|held| {
+        let replicas = member.replicas.lock();
         replicas.groups.get(&held.group) != Some(&held.version)
             || replicas.orphans.contains(&held.group)
-    };
-    let mut unread = held
-        .groups
-        .into_iter()
-        .filter(changed)
-        .collect::<Vec<_>>()
-        .into_iter();
-    let mut at_once = 1;
+    });
+
+    let mut unread = groups.into_iter();
+    let mut batch_size = 1;
     while unread.len() > 0 {
-        let began = time::now();
-        let reads =
-            unread
-                .by_ref()
-                .take(at_once)
-                .map(|GroupVersion { group, version }| async move {
-                    read_group(member, group, version)
-                        .await
-                        .map(|changes| (group, version, changes))
-                });
-        // A read takes a pin from the stored copies or the missing ones: none may leave the latter
-        // meanwhile.
-        let read = copies.during(join_all(reads)).await;
-        at_once = if began.elapsed() < QUICK {
-            MAX_READS.min(2 * at_once)
+        let started = time::now();
+        let reads = unread
+            .by_ref()
+            .take(batch_size)
+            .map(|GroupVersion { group, version }| read_group(member, group, version));
+        // A read looks for each pin among the stored copies and then the missing ones, so no pin
+        // may leave the missing set meanwhile: `advance` has to wait.
+        let results = copies.during(join_all(reads)).await;
+        batch_size = if started.elapsed() < FAST_READ_THRESHOLD {
+            MAX_READS.min(2 * batch_size)
         } else {
-            at_once.div_ceil(2)
+            batch_size.div_ceil(2)
         };
-        let applied = read.into_iter().try_for_each(|read| {
-            let (
-                group,
-                version,
-                GroupChanges {
-                    added,
-                    changed,
-                    removed,
-                    has_orphans,
-                },
-            ) = read?;
-            let mut replicas = replicas();
-            removed.iter().for_each(|pin| replicas.remove(pin));
-            unwanted.extend(removed);
-            added
-                .into_iter()
-                .for_each(|(pin, root)| replicas.add(pin, root));
-            replicas.mark_read(group, version, &changed);
-            replicas.orphans.extend(has_orphans.then_some(group));
+
+        // The removals before a failed read are carried out too.
+        let mut unwanted = Vec::new();
+        let applied = results.into_iter().try_for_each(|changes| {
+            unwanted.extend(changes?.apply(member));
             Ok::<_, ClusterError>(())
         });
         drop_copies(member, &mut unwanted).await;
@@ -438,47 +462,81 @@ async fn drop_copies(member: &Replicator, pins: &mut Vec<PinId>) {
 
 /// How the pins of a group differ from this member's copies, complete or missing.
 struct GroupChanges {
+    group: Group,
+    /// The version at which the group was read.
+    version: u64,
     added: BTreeMap<PinId, Root>,
     /// The pins that were logged since the last read, known ones too.
     changed: Vec<PinId>,
     removed: Vec<PinId>,
-    /// Whether it keeps copies from other members' shares of the group, until those are complete.
+    /// Whether this member keeps copies from other members' shares of the group, until those are
+    /// complete.
     has_orphans: bool,
+}
+
+impl GroupChanges {
+    /// Updates the member's missing pins. Returns the pins whose copies the caller must drop.
+    fn apply(self, member: &Replicator) -> Vec<PinId> {
+        let mut replicas = member.replicas.lock();
+        for pin in &self.removed {
+            replicas.remove(pin);
+        }
+        for (pin, root) in self.added {
+            replicas.add(pin, root);
+        }
+
+        replicas.mark_read(self.group, self.version, &self.changed);
+        if self.has_orphans {
+            replicas.orphans.insert(self.group);
+        }
+        self.removed
+    }
 }
 
 /// Compares a group's pins at `version` or later with this member's copies. Only pins that changed
 /// since the last time are read, unless some were removed.
 async fn read_group(
     member: &Arc<Replicator>,
-    of: Group,
+    group: Group,
     version: u64,
 ) -> Result<GroupChanges, ClusterError> {
-    let kept = kept(member, of).await;
-    let since = member.replicas.lock().groups.get(&of).copied().unwrap_or(0);
-    let (mut pins, scanned) = read_pins(member, of, since, version).await?;
+    let kept = kept(member, group).await;
+    let since = member
+        .replicas
+        .lock()
+        .groups
+        .get(&group)
+        .copied()
+        .unwrap_or(0);
+    let (mut pins, scanned) = read_pins(member, group, since, version).await?;
     let known: BTreeSet<PinId> = kept
-        .union(&member.replicas.lock().missing_in(of))
+        .union(&member.replicas.lock().missing_in(group))
         .copied()
         .collect();
     let new = pins.keys().filter(|pin| !known.contains(pin)).count();
     let changed = pins.keys().copied().collect();
+
+    // If the counts differ, pins were removed. Only the full list shows which.
     let mut removed = Vec::new();
     if known.len() + new != scanned {
         if since > 0 {
-            pins = read_pins(member, of, 0, version).await?.0;
+            pins = read_pins(member, group, 0, version).await?.0;
         }
         removed.extend(known.iter().filter(|pin| !pins.contains_key(pin)));
     }
     pins.retain(|pin, _| !known.contains(pin));
 
-    let may_have_orphans = member.replicas.lock().orphans.contains(&of);
+    let may_have_orphans = member.replicas.lock().orphans.contains(&group);
     let needed = if may_have_orphans {
         shares::needed(&member.link, &removed).await?
     } else {
         BTreeSet::new()
     };
     removed.retain(|pin| !needed.contains(pin) || !kept.contains(pin));
+
     Ok(GroupChanges {
+        group,
+        version,
         added: pins,
         changed,
         removed,
@@ -486,8 +544,8 @@ async fn read_group(
     })
 }
 
-/// The pins of a group that changed after `since`, and the number of all, from a master that has
-/// applied `version`.
+/// Reads the pins of a group that changed after `since`, and the group's total number of pins, from
+/// a master that has applied `version`.
 async fn read_pins(
     member: &Arc<Replicator>,
     group: Group,
@@ -508,19 +566,15 @@ async fn read_pins(
         };
         if page.applied < version {
             return Err(ClusterError::Busy {
-                what: "a master that has yet to apply the newest pins",
+                what: "the leader has not applied the newest pins yet",
             });
         }
+
         let sources = BTreeMap::from_iter(page.sources);
-        pins.extend(page.pins.into_iter().map(|(pin, cid)| {
-            (
-                pin,
-                Root {
-                    cid,
-                    source: sources.get(&pin).copied(),
-                },
-            )
-        }));
+        for (pin, cid) in page.pins {
+            let source = sources.get(&pin).copied();
+            pins.insert(pin, Root { cid, source });
+        }
         scanned += page.scanned as usize;
         after = page.next;
         if after.is_none() {

@@ -15,17 +15,21 @@ fn within<T>(sorted: &[T], subgroup: Subgroup, id: impl Fn(&T) -> PinId) -> &[T]
     if sorted.is_empty() {
         return sorted;
     }
+
     let (before, last) = subgroup.bounds();
-    &sorted[sorted.partition_point(|entry| id(entry) <= before)
-        ..sorted.partition_point(|entry| id(entry) <= last)]
+    let start = sorted.partition_point(|entry| id(entry) <= before);
+    let end = sorted.partition_point(|entry| id(entry) <= last);
+    &sorted[start..end]
 }
 
+/// Whether the report lists a failed pin of the subgroup that is not `ignored`.
 fn lists_failure(report: &ReplicaReport, subgroup: Subgroup, ignored: &BTreeSet<PinId>) -> bool {
     within(&report.failed, subgroup, |(pin, _)| *pin)
         .iter()
         .any(|(pin, _)| !ignored.contains(pin))
 }
 
+/// As [`lists_failure`], but also true if the report's truncated list may omit such a pin.
 fn may_have_failed(report: &ReplicaReport, subgroup: Subgroup, ignored: &BTreeSet<PinId>) -> bool {
     let is_cut_off = report.failed.len() == MAX_FAILED
         && report.unlisted_until(subgroup.group).is_some()
@@ -33,6 +37,7 @@ fn may_have_failed(report: &ReplicaReport, subgroup: Subgroup, ignored: &BTreeSe
     is_cut_off || lists_failure(report, subgroup, ignored)
 }
 
+/// The version at which the reporting member has read the subgroup's group.
 fn version_read(report: &ReplicaReport, subgroup: Subgroup) -> Option<u64> {
     let at = report
         .groups
@@ -54,7 +59,7 @@ pub fn complete_version(
     version_read(report, subgroup).filter(|_| !is_open)
 }
 
-/// The groups and the recent reports at one moment.
+/// A snapshot of the groups and the recent reports.
 pub struct Reports {
     pub groups: Groups,
     pub(super) reports: HashMap<NodeId, Arc<ReplicaReport>>,

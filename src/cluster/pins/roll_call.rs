@@ -1,5 +1,5 @@
-//! Which members answer the leader now. Their reports and their state in the log outlast a crash by
-//! seconds, in which a replacement can start.
+//! Finds out which members respond to the leader right now. A crashed member looks alive for some
+//! seconds in its report and in the log, which is long enough for its replacement to start.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -17,7 +17,7 @@ use crate::cluster::settings;
 use crate::cluster::state::subgroup::Subgroup;
 
 const CONCURRENT_CALLS: usize = 64;
-const TIMEOUT: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Masters and workers that have just answered.
 pub(super) struct RollCall<'a> {
@@ -26,11 +26,13 @@ pub(super) struct RollCall<'a> {
 }
 
 impl<'a> RollCall<'a> {
+    /// Calls all masters and workers.
     pub async fn take(tracker: &'a PinTracker) -> Result<Self, ClusterError> {
         let members = tracker.raft.state().members().map_err(storage)?;
         Ok(RollCall::among(tracker, members).await)
     }
 
+    /// Calls `members`, and keeps those that respond.
     pub async fn among(tracker: &'a PinTracker, mut members: Vec<Member>) -> Self {
         members.retain(|member| !is_away(tracker, member));
         let expected = RollCall { tracker, members };
@@ -66,6 +68,7 @@ impl<'a> RollCall<'a> {
             .retain(|member| member.state != MemberState::Draining);
     }
 
+    /// The number of responding masters that are not being drained.
     pub fn masters(&self) -> usize {
         self.members
             .iter()
@@ -90,19 +93,20 @@ impl<'a> RollCall<'a> {
         status
             .replicas
             .iter()
-            .filter(|copy| copy.state == "pinned" && self.has(copy.node))
+            .filter(|copy| copy.is_pinned() && self.has(copy.node))
             .count()
     }
 
-    /// The groups that are complete on fewer of these members than their target, and than `enough`.
-    pub fn short_groups(&self, enough: usize) -> Result<Vec<Subgroup>, ClusterError> {
+    /// The subgroups that are complete on fewer of these members than their target, capped at
+    /// `enough`.
+    pub fn under_replicated_groups(&self, enough: usize) -> Result<Vec<Subgroup>, ClusterError> {
         let state = self.tracker.raft.state();
         let (copies, _) = settings::placement(state).map_err(storage)?;
         let groups = self.tracker.progress.groups.borrow().clone();
         for byte in 0..=u8::MAX {
             if !groups.is_current(state, byte).map_err(storage)? {
                 return Err(ClusterError::NoLeader {
-                    reason: "the leader has yet to read the placement of pins".into(),
+                    reason: "the leader has not read the placement of pins yet".into(),
                 });
             }
         }
@@ -119,7 +123,8 @@ impl<'a> RollCall<'a> {
         Ok(groups.all().filter(is_short).collect())
     }
 
-    /// Those of the roots that one of these members stores, or may store because it does not tell.
+    /// The roots that one of these members stores. A member that fails to respond is assumed to
+    /// store all.
     pub async fn stored(&self, roots: Vec<Cid>) -> BTreeSet<Cid> {
         let mut stored = BTreeSet::new();
         if roots.is_empty() {
@@ -128,7 +133,7 @@ impl<'a> RollCall<'a> {
 
         let blocks: Vec<Cid> = roots
             .iter()
-            .map(|root| self.tracker.telling_block(*root))
+            .map(|root| self.tracker.indicator_block(*root))
             .collect();
         for answer in self.ask(&blocks).await {
             match answer {
@@ -149,15 +154,11 @@ impl<'a> RollCall<'a> {
 
     /// Asks each member which of these roots it stores.
     async fn ask(&self, roots: &[Cid]) -> Vec<Response> {
-        let link = &self.tracker.link;
         let peers: Vec<PeerId> = self.members.iter().map(|member| member.peer).collect();
 
         let calls = stream::iter(peers).map(|peer| async move {
             let request = RpcRequest::Copies(CopiesRequest::Stored(roots.to_vec()));
-            match peer == link.peer {
-                true => link.call_any_master(request, TIMEOUT).await,
-                false => link.call_member(peer, request, TIMEOUT).await,
-            }
+            self.tracker.call_holder(peer, request, CALL_TIMEOUT).await
         });
         calls.buffered(CONCURRENT_CALLS).collect().await
     }

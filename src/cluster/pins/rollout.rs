@@ -5,7 +5,7 @@ use super::{
     PinTracker,
     placement::Fitness,
     roll_call::RollCall,
-    status::{Row, of_copied, page, pin_with, short_groups},
+    status::{Row, of_copied, page, pin_with, under_replicated_groups},
 };
 use crate::base::{Cid, Kind, NodeId, PeerId, Role};
 use crate::cluster::link::{
@@ -19,10 +19,10 @@ use crate::cluster::model::{Certificate, ClusterError, refused, storage};
 use crate::cluster::settings;
 use crate::cluster::state::PinId;
 
-/// The most pins that one answer names.
+/// The maximum number of pins that one response names.
 const MAX_NAMED: usize = 5;
 
-/// Answers after a read barrier.
+/// Handles a request. The caller must have passed a Raft read barrier.
 pub async fn answer(tracker: &PinTracker, from: &Certificate, request: RolloutRequest) -> Response {
     let response = match request {
         RolloutRequest::Settle { after } => {
@@ -35,8 +35,9 @@ pub async fn answer(tracker: &PinTracker, from: &Certificate, request: RolloutRe
     Ok(RpcResponse::Rollout(response))
 }
 
-/// Each call continues where the last one had to wait, because in a busy cluster some new pin
-/// always lacks copies.
+/// Tells a new member whether it still has to wait for voters or for copies. Each call resumes
+/// `after` the pins that the last one found complete, because in a busy cluster some new pin always
+/// lacks copies.
 async fn settling(
     tracker: &PinTracker,
     from: &Certificate,
@@ -49,7 +50,7 @@ async fn settling(
 
     let expected = expected_back(tracker, &present)?;
     let possible = present.possible_holders() + expected.len();
-    let groups = present.short_groups(possible)?;
+    let groups = present.under_replicated_groups(possible)?;
     loop {
         let (rows, next) = page(tracker, &groups, after)?;
         let mut short = copied_pins(tracker, rows.clone()).await?;
@@ -81,6 +82,7 @@ async fn settling(
                 after: last_whole.map(|(id, _)| *id).or(after),
             });
         }
+
         if next.is_none() {
             return Ok(Settling::Done);
         }
@@ -121,7 +123,7 @@ fn has_failed(pin: &PinStatus, present: &RollCall<'_>) -> bool {
         .iter()
         .filter(|copy| present.has(copy.node))
         .peekable();
-    copies.peek().is_some() && copies.all(|copy| copy.state == "failed")
+    copies.peek().is_some() && copies.all(|copy| copy.is_failed())
 }
 
 /// The status of these records, without the results of tasks unless the cluster copies them.
@@ -144,7 +146,7 @@ pub async fn check_not_only_source(tracker: &PinTracker, node: NodeId) -> Result
     let Some(member) = tracker.raft.state().member(node).map_err(storage)? else {
         return Ok(());
     };
-    let groups = short_groups(tracker, None)?;
+    let groups = under_replicated_groups(tracker, None)?;
     let mut after = None;
 
     loop {
@@ -172,27 +174,28 @@ pub async fn check_not_only_source(tracker: &PinTracker, node: NodeId) -> Result
     }
 }
 
+/// The error for removing `member` while it is the only source of `cid`.
 fn only_source(member: PeerId, cid: Cid, pin: &PinStatus) -> ClusterError {
     let message = format!(
-        "{member} has the only copy of {cid}, or a part of it, as no holder has it yet; wait until 'ipfs-kit cluster pin \
-         status {cid}' shows a copy, or give it up with --force"
+        "{member} has the only copy of {cid}, or of a part of it: no holder has copied it yet. \
+         Wait until `ipfs-kit cluster pin status {cid}` shows a copy, or pass `--force` to accept \
+         the loss"
     );
 
     // The caller asks again while a new leader waits for the holders' reports.
     let is_unreported = pin
         .replicas
         .iter()
-        .any(|copy| copy.state == "away" && copy.reason.is_some());
-    refused(
-        if is_unreported {
-            Kind::Offline
-        } else {
-            Kind::Conflict
-        },
-        message,
-    )
+        .any(|copy| copy.is_away() && copy.reason.is_some());
+    let kind = if is_unreported {
+        Kind::Offline
+    } else {
+        Kind::Conflict
+    };
+    refused(kind, message)
 }
 
+/// The reasons not to stop `peers`. With `destroy`, their disks are assumed to be lost too.
 async fn objections(
     tracker: &PinTracker,
     peers: &[PeerId],
@@ -221,6 +224,7 @@ async fn objections(
     if destroy {
         stop.staying.leave_out_drained();
     }
+
     let endangered = stop.endangered_pins().await?;
     for pin in endangered.iter().take(MAX_NAMED) {
         let mut objection = format!(
@@ -230,13 +234,15 @@ async fn objections(
             pin.target
         );
         if pin.complete() == 0 {
-            objection.push_str("; it has none now, and 'ipfs-kit cluster pin rm' gives it up");
+            objection
+                .push_str("; it has none now (to remove the pin, run `ipfs-kit cluster pin rm`)");
         }
-        // Several parts of one pin read the same.
+        // Several parts of one pin can give the same message.
         if !objections.contains(&objection) {
             objections.push(objection);
         }
     }
+
     if endangered.len() > MAX_NAMED {
         objections.push(format!(
             "at least {} more would lack copies",
@@ -246,7 +252,7 @@ async fn objections(
     Ok(objections)
 }
 
-/// How users know a record: by its CID, or as a part of one of their pins.
+/// Names a record for users: by its CID, or as a part of one of their pins.
 fn name_of(tracker: &PinTracker, root: Cid) -> Result<String, ClusterError> {
     let pin = pin_with(tracker, root)?;
     Ok(if pin == root {
@@ -261,12 +267,14 @@ struct Stop<'a> {
     tracker: &'a PinTracker,
     peers: &'a [PeerId],
     staying: RollCall<'a>,
-    /// Those of the peers that still run.
+    /// The members among `peers` that are still running.
     stopping: RollCall<'a>,
+    /// Whether the disks of `peers` are lost too.
     destroy: bool,
 }
 
 impl Stop<'_> {
+    /// The objection if the remaining voters are no majority.
     fn lost_majority(&self) -> Option<String> {
         let voters = self.tracker.raft.status().voters;
         let staying = voters
@@ -282,10 +290,11 @@ impl Stop<'_> {
         })
     }
 
-    /// The pins that need the members, up to the first page that has more than can be named.
+    /// The pins that depend on the stopping members. The search ends once it has found more than
+    /// [`MAX_NAMED`].
     async fn endangered_pins(&self) -> Result<Vec<PinStatus>, ClusterError> {
         let enough = if self.destroy { usize::MAX } else { 1 };
-        let groups = self.staying.short_groups(enough)?;
+        let groups = self.staying.under_replicated_groups(enough)?;
         let mut endangered = Vec::new();
         let mut after = None;
 
@@ -294,7 +303,8 @@ impl Stop<'_> {
             let mut short = copied_pins(self.tracker, rows).await?;
             short.retain(|pin| self.staying.copies(pin) < enough.min(pin.target as usize));
 
-            // A restart takes nothing from a pin that no one can copy.
+            // A restart does not harm a pin that has no copy and that every holder has failed to
+            // fetch.
             short.retain(|pin| {
                 self.destroy || pin.complete() > 0 || !has_failed(pin, &self.staying)
             });
@@ -308,7 +318,7 @@ impl Stop<'_> {
                 .collect();
             let stored = self.stopping.stored(roots).await;
             short.retain(|pin| {
-                stored.contains(&pin.cid) || pin.replicas.iter().any(|copy| self.takes_away(copy))
+                stored.contains(&pin.cid) || pin.replicas.iter().any(|copy| self.loses_copy(copy))
             });
             endangered.extend(short);
 
@@ -320,13 +330,15 @@ impl Stop<'_> {
         }
     }
 
-    /// The disk of a stopped member may have any copy that was placed there, whatever it has last
-    /// reported.
-    fn takes_away(&self, copy: &ReplicaStatus) -> bool {
-        match self.stopping.has(copy.node) {
-            true if self.destroy => copy.state != "failed",
-            true => copy.state == "pinned",
-            false => self.destroy && self.peers.contains(&copy.peer),
+    /// Whether the stop would remove this copy. The disk of a member that is already down may have
+    /// any copy that was placed there, whatever it last reported.
+    fn loses_copy(&self, copy: &ReplicaStatus) -> bool {
+        if !self.stopping.has(copy.node) {
+            self.destroy && self.peers.contains(&copy.peer)
+        } else if self.destroy {
+            !copy.is_failed()
+        } else {
+            copy.is_pinned()
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Masters' answers to calls about pins.
+//! Handles RPCs about pins on a master: changes, listings, the members' reports, and the check
+//! before a member is removed.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -11,7 +12,7 @@ use super::{
 use crate::base::{Cid, Kind, NodeId, PeerId, Role};
 use crate::cluster::link::{
     LOG_TIMEOUT, Response, RpcResponse,
-    pin_messages::{HeldGroups, MAX_LISTED, PAGE, PinsPage, ReplicaReport},
+    pin_messages::{HeldGroups, MAX_LISTED, PAGE, PinsPage, ReplicaReport, ReplicaState},
     rpc, unexpected,
 };
 use crate::cluster::local::boot_ms;
@@ -30,12 +31,12 @@ use crate::net::PeerInfo;
 
 /// The longest wait for a change of a member's groups, in milliseconds.
 const MAX_WAIT_MS: u32 = 20_000;
-/// A change with this id is applied each time.
+/// The request id that turns deduplication off: the change is applied each time.
 pub const NO_ID: [u8; 16] = [0; 16];
 
-/// Adds pins to a pool, or removes them from all pools. A call whose `id` is in the log changes
-/// nothing: it may arrive long after its repetition at another master was acknowledged, and would
-/// undo the changes since.
+/// Adds pins to a pool, or removes them from all pools. A call whose `id` is already in the log
+/// changes nothing: it may arrive long after another master has acknowledged its retry, and would
+/// undo later changes.
 pub async fn change_pins(
     tracker: &PinTracker,
     from: &Certificate,
@@ -48,6 +49,7 @@ pub async fn change_pins(
     cids.sort_unstable();
     cids.dedup();
     let id = id_within_limit(tracker, id, add)?;
+
     if add {
         check_capacity(tracker, pool.checked()?)?;
         tracker
@@ -59,29 +61,31 @@ pub async fn change_pins(
             cid: *cid,
             holders: Vec::new(),
         };
-        log(tracker, id, cids.iter().map(put).collect()).await?;
-        return Ok(RpcResponse::Done);
-    }
-    if tracker.raft.state().level().map_err(storage)? >= HOLDS_LEVEL {
-        Box::pin(tracker.change(
-            from,
-            Change::Unpin {
-                owner: USER.into(),
-                cids,
-                name: None,
-            },
-            id,
-        ))
-        .await?;
+        propose_changes(tracker, id, cids.iter().map(put).collect()).await?;
         return Ok(RpcResponse::Done);
     }
 
+    if tracker.raft.state().level().map_err(storage)? >= HOLDS_LEVEL {
+        let unpin = Change::Unpin {
+            owner: USER.into(),
+            cids,
+            name: None,
+        };
+        Box::pin(tracker.change(from, unpin, id)).await?;
+        return Ok(RpcResponse::Done);
+    }
+    remove_records(tracker, &cids, id).await
+}
+
+/// Removes the records of `cids` from all pools, in a cluster below [`HOLDS_LEVEL`].
+async fn remove_records(tracker: &PinTracker, cids: &[Cid], id: [u8; 16]) -> Response {
     let removals = cids.iter().map(|cid| PinChange::Remove {
         id: Pool::default().pin_id(cid),
     });
-    let Reply::Done { index } = log(tracker, id, removals.collect()).await? else {
+    let Reply::Done { index } = propose_changes(tracker, id, removals.collect()).await? else {
         return Err(unexpected(tracker.link.peer));
     };
+
     // Once that entry is applied here, this master knows every pin that was acknowledged before.
     let mut status = tracker.raft.watch();
     let applied = tokio::time::timeout(
@@ -90,14 +94,15 @@ pub async fn change_pins(
     )
     .await;
     let behind = ClusterError::Busy {
-        what: "a master that has yet to catch up with the log",
+        what: "this master has not caught up with the log yet",
     };
     applied
         .map(|seen| seen.map(drop))
         .map_err(|_| behind)?
         .map_err(|_| ClusterError::Stopped)?;
-    let mut rest = Vec::new();
-    for cid in &cids {
+
+    let mut in_other_pools = Vec::new();
+    for cid in cids {
         let pins = tracker
             .raft
             .state()
@@ -105,17 +110,18 @@ pub async fn change_pins(
             .map_err(storage)?
             .into_iter();
         let ids = pins.filter(|(_, pin)| pin.index < index).map(|(id, _)| id);
-        rest.extend(
+        in_other_pools.extend(
             ids.filter(|id| !Group::of(id).pool.is_default())
                 .map(|id| PinChange::Remove { id }),
         );
     }
-    for part in rest.chunks(MAX_PIN_CHANGES) {
-        log(tracker, NO_ID, part.to_vec()).await?;
+    for part in in_other_pools.chunks(MAX_PIN_CHANGES) {
+        propose_changes(tracker, NO_ID, part.to_vec()).await?;
     }
     Ok(RpcResponse::Done)
 }
 
+/// Fails if the caller's role may not change pins.
 pub(super) fn check_role(from: &Certificate) -> Result<(), ClusterError> {
     if from.role == Role::Leecher {
         return Err(refused(
@@ -126,28 +132,24 @@ pub(super) fn check_role(from: &Certificate) -> Result<(), ClusterError> {
     Ok(())
 }
 
-/// The log keeps a limited number of ids. Settings need some, and a late removal does more harm
-/// than a late addition.
+/// Returns `id`, or [`NO_ID`] if the state's table of request ids is too full. Changes of settings
+/// need some of that table, and removals get more than additions because a late removal does more
+/// harm.
 pub(super) fn id_within_limit(
     tracker: &PinTracker,
     id: [u8; 16],
     add: bool,
 ) -> Result<[u8; 16], ClusterError> {
-    let most_ids = if add {
+    let max_ids = if add {
         MAX_REPLIES / 2
     } else {
         MAX_REPLIES / 10 * 9
     };
-    Ok(
-        if id != NO_ID && tracker.raft.state().meta().map_err(storage)?.replies < most_ids {
-            id
-        } else {
-            NO_ID
-        },
-    )
+    let has_space = id != NO_ID && tracker.raft.state().meta().map_err(storage)?.replies < max_ids;
+    Ok(if has_space { id } else { NO_ID })
 }
 
-/// Takes a master that forwards changes of pins for the origin of their content.
+/// Records a master that forwards changes of pins as the likely origin of their content.
 pub fn note_forwarded(tracker: &PinTracker, from: PeerId, requests: &[Request]) {
     if requests.iter().any(|request| {
         matches!(
@@ -159,7 +161,7 @@ pub fn note_forwarded(tracker: &PinTracker, from: PeerId, requests: &[Request]) 
     }
 }
 
-/// Has the holders of the next pins ask this member first.
+/// Records `from` as the member that holders of the next pins ask first.
 pub fn note_origin(tracker: &PinTracker, from: PeerId) {
     tracker
         .progress
@@ -167,8 +169,8 @@ pub fn note_origin(tracker: &PinTracker, from: PeerId) {
         .adding(from, tracker.raft.applied());
 }
 
-/// Logs changes in the order of their keys, in which the table takes them fastest.
-async fn log(
+/// Proposes changes sorted by key, which is the fastest order for the table.
+async fn propose_changes(
     tracker: &PinTracker,
     id: [u8; 16],
     mut changes: Vec<PinChange>,
@@ -189,19 +191,21 @@ pub(super) fn check_capacity(tracker: &PinTracker, pool: Pool) -> Result<(), Clu
     if pool.is_default() {
         return Ok(());
     }
+
     let mut pools = tracker.raft.state().catalog().pools().map_err(storage)?;
     pools.extend(tracker.progress.groups.borrow().pools());
     if pools.len() < MAX_POOLS || pools.contains(&pool) {
         return Ok(());
     }
+
     let used = pools
         .iter()
         .map(Pool::to_string)
         .collect::<Vec<_>>()
         .join(", ");
     let message = format!(
-        "the pins of a cluster can have {MAX_POOLS} different numbers of copies beside its settings; use one of these, as \
-         minimum/target/maximum: {used}"
+        "a cluster supports at most {MAX_POOLS} different numbers of copies besides its default; \
+         use one of these (minimum/target/maximum): {used}"
     );
     Err(ClusterError::Refused {
         kind: Kind::Conflict,
@@ -257,17 +261,18 @@ pub fn pins_in(
     let results = settings::copy_results(state).map_err(storage)?;
     let has_spreads = state.catalog().has_spreads().map_err(storage)?;
 
-    let mut left = PAGE;
+    let mut remaining = PAGE;
     for &(subgroup, since) in ranges {
         let (before, last) = subgroup.bounds();
-        if left == 0 || after >= Some(last) {
+        if remaining == 0 || after >= Some(last) {
             continue;
         }
+
         let rows = state
-            .pins_between(&before.max(after.unwrap_or(before)), &last, left)
+            .pins_between(&before.max(after.unwrap_or(before)), &last, remaining)
             .map_err(storage)?;
-        left -= rows.len();
-        page.next = rows.last().map(|(id, _)| *id).filter(|_| left == 0);
+        remaining -= rows.len();
+        page.next = rows.last().map(|(id, _)| *id).filter(|_| remaining == 0);
 
         let holders = complete_holders(tracker, subgroup)?;
         for (id, pin) in rows
@@ -288,10 +293,12 @@ pub fn pins_in(
     Ok(page)
 }
 
+/// Whether `peer` is this master or is connected to it.
 fn is_up(tracker: &PinTracker, peer: &PeerId) -> bool {
     *peer == tracker.link.peer || tracker.link.net.peers().is_connected(peer)
 }
 
+/// Whether a member is lost, or has stopped sending heartbeats.
 pub(super) fn is_away(tracker: &PinTracker, member: &Member) -> bool {
     member.state == MemberState::Lost || tracker.members.is_silent(member.node)
 }
@@ -301,21 +308,21 @@ fn complete_holders(
     tracker: &PinTracker,
     group: Subgroup,
 ) -> Result<Vec<(PeerId, u64)>, ClusterError> {
-    let (holders, mut out) = (
-        tracker
-            .progress
-            .groups
-            .borrow()
-            .holders_since(group)
-            .to_vec(),
-        Vec::new(),
-    );
+    let holders = tracker
+        .progress
+        .groups
+        .borrow()
+        .holders_since(group)
+        .to_vec();
+
+    let mut out = Vec::new();
     for (node, since) in holders {
         let report = tracker.progress.reported(node, boot_ms());
         let version = report.and_then(|report| complete_version(&report, group, &BTreeSet::new()));
         let Some(version) = version.filter(|version| *version >= since) else {
             continue;
         };
+
         let member = tracker.raft.state().member(node).map_err(storage)?;
         out.extend(
             member
@@ -335,14 +342,15 @@ fn source(
     id: &PinId,
     pin: &PinRecord,
 ) -> Result<Option<PeerId>, ClusterError> {
-    let mut having = holders
+    let mut candidates = holders
         .iter()
         .filter(|(_, version)| *version >= pin.index)
         .map(|(peer, _)| *peer);
     let PinId([.., last]) = *id;
-    if let Some(chosen) = usize::from(last).checked_rem(having.clone().count()) {
-        return Ok(having.nth(chosen));
+    if let Some(chosen) = usize::from(last).checked_rem(candidates.clone().count()) {
+        return Ok(candidates.nth(chosen));
     }
+
     let peer = match pin.holders.first() {
         Some(node) => tracker
             .raft
@@ -355,8 +363,8 @@ fn source(
     Ok(peer.filter(|peer| is_up(tracker, peer)))
 }
 
-/// Takes a member's report and answers with its groups, as soon as they differ from those it has
-/// read.
+/// Stores a member's report, and responds with its groups as soon as they differ from those that it
+/// has read, or after `wait_ms`.
 pub async fn replicas(
     tracker: &PinTracker,
     from: &Certificate,
@@ -367,19 +375,20 @@ pub async fn replicas(
     let Some(node) = from.node else {
         return Err(refused(Kind::Denied, "leechers hold no copies"));
     };
-    let most_groups = 2 * GROUPS * (MAX_POOLS + 1);
+    let max_groups = 2 * GROUPS * (MAX_POOLS + 1);
     if report.missing.len() + report.failed.len() > MAX_LISTED
-        || report.groups.len() + report.orphans.len() > most_groups
-        || report.unlisted.len() > most_groups
+        || report.groups.len() + report.orphans.len() > max_groups
+        || report.unlisted.len() > max_groups
     {
         return Err(ClusterError::Protocol {
             peer: from.peer,
             why: "its report is too long".into(),
         });
     }
+
     let log = tracker.raft.state().log_id().map_err(storage)?;
-    // Its versions count a log that is lost.
-    if ![0, log].contains(&report.log) {
+    // The report's versions refer to a log from before a restore, so it is not stored.
+    if report.log != 0 && report.log != log {
         let copy_rate = settings::copy_rate(tracker.raft.state()).map_err(storage)?;
         return Ok(RpcResponse::Replicas(HeldGroups {
             copy_rate,
@@ -387,36 +396,40 @@ pub async fn replicas(
             ..tracker.progress.groups.borrow().of(node)
         }));
     }
+
     let known = report.groups.clone();
     let orphans = report.orphans.clone();
     let retries = report.retries;
     tracker.progress.note_level(node, level);
     tracker.progress.report(node, report, boot_ms());
+
     let groups = &tracker.progress.groups;
     let changed = tracker
         .progress
         .wait_for(node, |held| held.groups != known || held.retries != retries);
-    let limit = Duration::from_millis(u64::from(wait_ms.min(MAX_WAIT_MS)));
+    let timeout = Duration::from_millis(u64::from(wait_ms.min(MAX_WAIT_MS)));
     let mut leads = tracker.raft.watch_leads();
     tokio::select! {
         () = changed => {}
         lost = leads.wait_for(|leads| !leads) => drop(lost.map_err(|_| ClusterError::Stopped)?),
-        () = tokio::time::sleep(limit) => {}
+        () = tokio::time::sleep(timeout) => {}
     }
+
     let copy_rate = settings::copy_rate(tracker.raft.state()).map_err(storage)?;
     let held = tracker.progress.groups().borrow().of(node);
     let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
-    let holds: BTreeSet<Group> = held.groups.iter().map(|held| held.group).collect();
+    let assigned: BTreeSet<Group> = held.groups.iter().map(|held| held.group).collect();
     let mut covered = tracker.progress.covered(
-        &orphans - &holds,
+        &orphans - &assigned,
         copies,
         |node| is_present(tracker, node),
         boot_ms(),
     );
+
     let released: Vec<Group> = known
         .iter()
         .map(|held| held.group)
-        .filter(|group| !holds.contains(group))
+        .filter(|group| !assigned.contains(group))
         .collect();
     let emptied: Vec<Group> = orphans
         .into_iter()
@@ -432,16 +445,16 @@ pub async fn replicas(
     }))
 }
 
-/// Whether a holder's report counts. That of a removed or lost one is still recent, and the
-/// placement follows later.
+/// Whether a holder's report counts. A removed or lost holder may still have a recent report, and
+/// stays in the placement for a while.
 pub(super) fn is_present(tracker: &PinTracker, node: NodeId) -> bool {
     let member = tracker.raft.state().member(node).ok().flatten();
     member.is_some_and(|member| matches!(member.state, MemberState::Alive | MemberState::Draining))
 }
 
-/// A member drops the copies of groups that an answer takes from it, and of groups without pins. A
-/// master that has just started or been elected may not have read the newest placement, so the
-/// replicated state has to confirm both.
+/// Checks against the replicated state that `node` no longer holds the `released` groups, and that
+/// the `emptied` ones have no pins. The member will drop its copies of both, and the view of a
+/// master that has just started or been elected may be outdated.
 async fn confirm_release(
     tracker: &PinTracker,
     node: NodeId,
@@ -451,6 +464,7 @@ async fn confirm_release(
     if released.is_empty() && emptied.is_empty() {
         return Ok(());
     }
+
     tracker
         .raft
         .read_barrier()
@@ -458,9 +472,10 @@ async fn confirm_release(
         .map_err(|e| ClusterError::NoLeader {
             reason: e.to_string(),
         })?;
+
     let behind = || {
         Err(ClusterError::Busy {
-            what: "a leader that has yet to read the placement of pins",
+            what: "the leader has not read the placement of pins yet",
         })
     };
     for group in released {
@@ -480,8 +495,8 @@ async fn confirm_release(
     Ok(())
 }
 
-/// Refuses if the member may have the only copy of a pin, on the leader. A lost member cannot pass
-/// its copies on.
+/// On the leader: fails if the member may have the only copy of a pin. A lost member passes the
+/// check, since it cannot hand its copies over.
 pub fn check_copies_elsewhere(tracker: &PinTracker, node: NodeId) -> Response {
     let member = tracker.raft.state().member(node).map_err(storage)?;
     let Some(member) =
@@ -489,27 +504,28 @@ pub fn check_copies_elsewhere(tracker: &PinTracker, node: NodeId) -> Response {
     else {
         return Ok(RpcResponse::Done);
     };
-    // Held to the end, so that two members do not each leave on the strength of the other's copy.
+
+    // Locked to the end, so that two members cannot both leave by relying on each other's copy.
     let mut departures = tracker.progress.departures(boot_ms());
-    let (groups, complete) = (
-        tracker.progress.groups().borrow().clone(),
-        tracker.progress.complete(boot_ms()),
-    );
+    let complete = tracker.progress.complete(boot_ms());
+    let groups = &complete.groups;
     for byte in 0..=u8::MAX {
         if !groups
             .is_current(tracker.raft.state(), byte)
             .map_err(storage)?
         {
             return Err(ClusterError::NoLeader {
-                reason: "the leader has yet to read the placement of pins".into(),
+                reason: "the leader has not read the placement of pins yet".into(),
             });
         }
     }
+
     let own = tracker.progress.reported(node, boot_ms());
-    // Only its report tells of the copies that it has from a former role.
+    // Only the member's report reveals the copies that it has from a former role.
     if own.is_none() && groups.used && !runs_first_release(tracker, member.peer) {
         let message = format!(
-            "{} has not reported its copies yet; try again, or see 'ipfs-kit cluster status' for what it lacks",
+            "{} has not reported its copies yet; try again, or check the member with \
+             `ipfs-kit cluster status`",
             member.peer
         );
         return Err(ClusterError::Refused {
@@ -518,17 +534,25 @@ pub fn check_copies_elsewhere(tracker: &PinTracker, node: NodeId) -> Response {
         });
     }
     let own = own.unwrap_or_default();
-    for of in groups
-        .all()
-        .filter(|of| groups.holders(*of).contains(&node) || own.orphans.contains(&of.group))
-    {
+
+    for subgroup in groups.all().filter(|subgroup| {
+        groups.holders(*subgroup).contains(&node) || own.orphans.contains(&subgroup.group)
+    }) {
         let is_other = |(holder, _): &(NodeId, u64)| {
             *holder != node && !departures.contains_key(holder) && is_present(tracker, *holder)
         };
-        let others = || groups.holders_since(of).iter().copied().filter(is_other);
-        if others().any(|(holder, _)| complete.of(of).contains(&holder)) {
+        let others = || {
+            groups
+                .holders_since(subgroup)
+                .iter()
+                .copied()
+                .filter(is_other)
+        };
+        if others().any(|(holder, _)| complete.of(subgroup).contains(&holder)) {
             continue;
         }
+
+        // No other holder has the whole subgroup, so each pin is checked.
         let reports: Vec<_> = others()
             .filter_map(|(holder, since)| {
                 Some((tracker.progress.reported(holder, boot_ms())?, since))
@@ -542,38 +566,22 @@ pub fn check_copies_elsewhere(tracker: &PinTracker, node: NodeId) -> Response {
                 .ok()
                 .flatten()
                 .map_or(u64::MAX, |pin| pin.index);
-            state_of(&own, id, index, 0).0 == "failed"
-                || reports
-                    .iter()
-                    .any(|(report, since)| state_of(report, id, index, *since).0 == "pinned")
+            state_of(&own, id, index, 0).0 == ReplicaState::Failed
+                || reports.iter().any(|(report, since)| {
+                    state_of(report, id, index, *since).0 == ReplicaState::Pinned
+                })
         };
+
         let mut after = None;
         loop {
-            let page = pins_in(tracker, &[(of, 0)], after)?;
+            let page = pins_in(tracker, &[(subgroup, 0)], after)?;
             if let Some((_, cid)) = page.pins.iter().find(|(id, _)| !is_safe(id)) {
                 let cid = pin_with(tracker, *cid)?;
                 let leaves = |other: &NodeId| {
                     *other != node && departures.contains_key(other) && is_present(tracker, *other)
                 };
-                if groups.holders(of).iter().any(leaves) {
-                    let message = format!(
-                        "{} may have the only copy of {cid}, as another holder has begun to leave; try again in a minute",
-                        member.peer
-                    );
-                    return Err(ClusterError::Refused {
-                        kind: Kind::Conflict,
-                        message,
-                    });
-                }
-                let message = format!(
-                    "{peer} has the only copy of {cid}; let another worker take its copies ('ipfs-kit cluster drain \
-                     {peer}', until 'cluster status' is ok), or give them up by 'cluster remove --force' or 'leave --force'",
-                    peer = member.peer
-                );
-                return Err(ClusterError::Refused {
-                    kind: Kind::Conflict,
-                    message,
-                });
+                let is_other_leaving = groups.holders(subgroup).iter().any(leaves);
+                return Err(only_copy(member.peer, cid, is_other_leaving));
             }
             after = page.next;
             if after.is_none() {
@@ -581,8 +589,26 @@ pub fn check_copies_elsewhere(tracker: &PinTracker, node: NodeId) -> Response {
             }
         }
     }
+
     departures.insert(node, boot_ms());
     Ok(RpcResponse::Done)
+}
+
+/// The error for removing `peer` while it has the only copy of `cid`.
+fn only_copy(peer: PeerId, cid: Cid, is_other_holder_leaving: bool) -> ClusterError {
+    let message = if is_other_holder_leaving {
+        format!(
+            "{peer} may have the only copy of {cid}, because another holder has begun to leave; \
+             try again in a minute"
+        )
+    } else {
+        format!(
+            "{peer} has the only copy of {cid}. Run `ipfs-kit cluster drain {peer}` and wait \
+             until `ipfs-kit cluster status` is ok, or pass `--force` to `cluster remove` or \
+             `cluster leave` to accept the loss"
+        )
+    };
+    refused(Kind::Conflict, message)
 }
 
 /// Whether a connected member runs version 0.1.0, which has no copies and reports none.

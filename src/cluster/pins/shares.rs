@@ -38,7 +38,7 @@ pub async fn page(
         .node
         .filter(|_| level >= SPLIT_LEVEL && placed.len() > 1);
 
-    // Only a read from the start makes a member drop copies. It needs the newest placement.
+    // Only a full read makes a member drop copies, so only that needs the newest placement.
     if holder.is_some() && since == 0 {
         if tracker.raft.read_barrier().await.is_err() {
             return Ok(tracker.link.redirect());
@@ -65,9 +65,10 @@ pub fn answer_needed(tracker: &PinTracker, pins: &[PinId]) -> Response {
     if pins.len() > PAGE {
         return Err(refused(
             Kind::Invalid,
-            format!("a call may ask about {PAGE} pins"),
+            format!("too many pins in one request: the limit is {PAGE}"),
         ));
     }
+
     let state = tracker.raft.state();
     let (copies, _) = settings::placement(state).map_err(storage)?;
     let results = settings::copy_results(state).map_err(storage)?;
@@ -95,17 +96,12 @@ pub fn answer_needed(tracker: &PinTracker, pins: &[PinId]) -> Response {
     Ok(RpcResponse::Copies(CopiesResponse::Needed(needed)))
 }
 
-/// Those of this member's unlisted copies whose pins are not complete on their holders.
+/// Asks the leader which of `pins` still exist and are not yet complete on their holders.
 pub(super) async fn needed(link: &Link, pins: &[PinId]) -> Result<BTreeSet<PinId>, ClusterError> {
     let mut needed = BTreeSet::new();
     for pins in pins.chunks(PAGE) {
-        match link
-            .call_leader(
-                RpcRequest::Copies(CopiesRequest::Needed(pins.to_vec())),
-                REQUEST_TIMEOUT,
-            )
-            .await
-        {
+        let request = RpcRequest::Copies(CopiesRequest::Needed(pins.to_vec()));
+        match link.call_leader(request, REQUEST_TIMEOUT).await {
             Ok(RpcResponse::Copies(CopiesResponse::Needed(pins))) => needed.extend(pins),
             Ok(_) => return Err(unexpected(link.peer)),
             // No group is split while a master runs an earlier release.

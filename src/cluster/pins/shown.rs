@@ -1,6 +1,6 @@
-//! The leader's memory of the links that the cluster's gateways have shown, by which one serves a
-//! block that another has named. They are hints: any member may report them, and a gateway checks
-//! each against the blocks.
+//! The leader's cache of the links that the cluster's gateways have shown to clients. It lets one
+//! gateway serve a block that another has linked to. The links are only hints: any member may
+//! report them, and a gateway verifies each against the blocks.
 
 use std::{num::NonZeroUsize, sync::Arc};
 
@@ -11,7 +11,7 @@ use crate::base::Cid;
 
 pub const LINKS_PER_REPORT: usize = 1000;
 const MAX_LINKS: NonZeroUsize = NonZeroUsize::new(128 * 1024).expect("it is not 0");
-/// Also ends a circle of false reports.
+/// The maximum length of a chain of ancestors. It also ends a cycle made by false reports.
 const MAX_ANCESTORS: usize = 64;
 
 /// For each link, the block in which it was last shown.

@@ -35,27 +35,28 @@ impl Sites {
 }
 
 impl Site {
-    /// The default storage limit follows the free disk space; copies should not move with every
-    /// change of it.
+    /// Whether two sites have the same zone, and capacities within a quarter. The default storage
+    /// limit follows the free disk space, and copies should not move with every change of that.
     pub fn is_close_to(&self, other: &Site) -> bool {
         self.zone == other.zone && self.capacity.abs_diff(other.capacity) <= self.capacity / 4
     }
 }
 
-/// What tells members apart for placement.
+/// The roles, zones and relative capacities of the members.
 #[derive(Clone, Default, PartialEq)]
 pub struct Topology {
-    /// With the workers that hold copies only as masters do.
+    /// The masters, and the workers of an earlier release that are placed like masters.
     masters: BTreeSet<NodeId>,
     /// The number of each member's zone; empty with fewer than two zones.
     zones: BTreeMap<NodeId, usize>,
-    /// Capacities as multiples of the median, which a member without a site has too.
+    /// Each member's capacity as a multiple of the median. A member without a site has weight 1.
     weights: BTreeMap<NodeId, f64>,
 }
 
 impl Topology {
     pub fn new(masters: Vec<NodeId>, sites: &BTreeMap<NodeId, Site>) -> Topology {
         let masters = BTreeSet::from_iter(masters);
+
         let names = Vec::from_iter(
             sites
                 .values()
@@ -72,6 +73,7 @@ impl Topology {
             .iter()
             .filter_map(|(node, site)| Some((*node, number(site)?)))
             .collect();
+
         let mut weights = BTreeMap::new();
         // Masters and workers do not compete, and their default limits differ.
         for of_masters in [false, true] {
@@ -87,6 +89,7 @@ impl Topology {
                     .map(|(capacity, node)| (*node, weight(*capacity))),
             );
         }
+
         Topology {
             masters,
             zones,
@@ -136,6 +139,7 @@ impl Topology {
                 .or_default()
                 .push(((self.is_master(node), order(*node)), *node));
         }
+
         let mut ranked = Vec::new();
         for (zone, mut members) in zones {
             // Of thousands of members only the first in rank are needed.
@@ -144,18 +148,19 @@ impl Topology {
                 members.truncate(count);
             }
             members.sort_unstable();
-            // A member without a zone may be in any, so it never counts as a further one.
+
+            // A member without a zone may be in any zone, so it never counts as adding one.
             let taken = given
                 .iter()
                 .filter(|node| self.zones.get(node) == zone)
                 .count()
                 + usize::from(zone.is_none());
-            ranked.extend(
-                (taken..)
-                    .zip(members)
-                    .map(|(nth, ((master, score), node))| (nth > 0, master, nth, score, node)),
-            );
+            for (nth_in_zone, ((is_master, score), node)) in (taken..).zip(members) {
+                let repeats_zone = nth_in_zone > 0;
+                ranked.push((repeats_zone, is_master, nth_in_zone, score, node));
+            }
         }
+
         ranked.sort_unstable();
         ranked
             .into_iter()
@@ -167,6 +172,7 @@ impl Topology {
     /// Weighted rendezvous hashing. With equal weights the order is that of the ranks.
     pub fn hashed(&self, group: u8) -> impl Fn(NodeId) -> Reverse<u64> {
         move |node| {
+            // The top 52 bits of the hash, as a number strictly between 0 and 1.
             let uniform = ((rank(group.into(), node) >> 12) as f64 + 0.5) / (1u64 << 52) as f64;
             // The bits of positive numbers sort as the numbers do.
             Reverse((self.weight(node) / -uniform.ln()).to_bits())
@@ -230,24 +236,35 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 1_000, ..Default::default() })]
+        #![proptest_config(ProptestConfig {
+            rng_seed: RngSeed::Fixed(1),
+            cases: 1_000,
+            ..Default::default()
+        })]
 
         #[test]
         fn copies_reach_as_many_zones_as_they_can_and_no_step_loses_one(
-            sites in prop::collection::vec((0u8..4, 1u64..9), 2..10), masters in 0u64..3, group in any::<u8>(),
+            sites in prop::collection::vec((0u8..4, 1u64..9), 2..10),
+            masters in 0u64..3, group in any::<u8>(),
             held in any::<u16>(), done in any::<u16>(), target in 1usize..5, spare in 0usize..2,
         ) {
-            let ((topology, nodes), copies) = (topology(masters, &sites), Copies { min: 1, target, max: target + spare });
+            let (topology, nodes) = topology(masters, &sites);
+            let copies = Copies { min: 1, target, max: target + spare };
             let members = nodes.iter().map(|node| (*node, Fitness::Fit)).collect();
-            let mut holders: Vec<NodeId> = nodes.iter().copied().filter(|node| held >> node.0 & 1 == 1).collect();
+            let mut holders: Vec<NodeId> =
+                nodes.iter().copied().filter(|node| held >> node.0 & 1 == 1).collect();
+
             for step in 0..40 {
                 let complete = |node: NodeId| step > 5 || (held & done) >> node.0 & 1 == 1;
-                let safe = |nodes: &[NodeId]| topology.spread(nodes.iter().filter(|node| complete(**node))).min(target);
+                let safe = |nodes: &[NodeId]| {
+                    topology.spread(nodes.iter().filter(|node| complete(**node))).min(target)
+                };
                 let next = next_holders_with(&topology, group, &holders, &members, complete, copies);
                 prop_assert!(safe(&next) >= safe(&holders));
                 prop_assert!(step < 35 || next == holders, "it never settles");
                 holders = next;
             }
+
             prop_assert_eq!(holders.len(), target.min(nodes.len()));
             prop_assert_eq!(topology.spread(&holders), target.min(topology.spread(&nodes)));
         }

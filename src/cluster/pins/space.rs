@@ -1,5 +1,5 @@
-//! Which blocks the cluster can do without: the leader's verdicts, and a member's questions. Start
-//! with [`verdicts`].
+//! Decides which blocks a member may reclaim: the member asks about its roots, and the leader gives
+//! a verdict on each. Start with [`verdicts`].
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -7,6 +7,7 @@ use super::{PinTracker, Replicator, parts::survey::survey, status::status_of};
 use crate::base::{Cid, Kind, PeerId, Role};
 use crate::cluster::link::{
     Link, Response, RpcRequest, RpcResponse,
+    pin_messages::ReplicaState,
     space_messages::{Collected, MAX_ROOTS, SpaceRequest, SpaceResponse, Verdict, Verdicts},
     unexpected,
 };
@@ -16,15 +17,16 @@ use crate::cluster::settings;
 use crate::cluster::state::{PinId, StateError, catalog::RequestState};
 use crate::store::pins::{RootList, RootState};
 
-/// Puts may be waiting for the verdicts.
+/// The timeout for verdicts is short, because writes of blocks may be waiting for space.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A proposal whose caller got no answer may still reach the log within this time, in milliseconds.
-const PROPOSAL_LIFETIME_MS: u64 = 120_000;
-/// A root with more entries has no quota before it is copied.
+const PROPOSAL_TTL_MS: u64 = 120_000;
+/// A root with this many catalog entries or more is copied without a quota.
 const MAX_QUOTA_ENTRIES: usize = 1_000;
 /// The id of a log that was never restored.
 const FIRST_LOG: u64 = 1;
 
+/// Handles a request. `tracker` is `None` unless this member is a master.
 pub async fn answer(
     member: &Replicator,
     tracker: Option<&PinTracker>,
@@ -54,9 +56,10 @@ impl PinTracker {
         if roots.len() > MAX_ROOTS {
             return Err(refused(
                 Kind::Invalid,
-                format!("a call may ask about {MAX_ROOTS} roots"),
+                format!("too many roots in one request: the limit is {MAX_ROOTS}"),
             ));
         }
+
         let state = self.raft.state();
         let mut each = Vec::new();
         for root in roots {
@@ -73,9 +76,10 @@ impl PinTracker {
             if let Some(pin) = state.pin(&id).map_err(storage)?
                 && status_of(self, &id, &pin)?.complete() == 0
             {
-                uncopied.extend([pin.cid, self.telling_block(pin.cid)]);
+                uncopied.extend([pin.cid, self.indicator_block(pin.cid)]);
             }
         }
+
         Ok(Verdicts {
             log: state.log_id().map_err(storage)?,
             each,
@@ -87,7 +91,7 @@ impl PinTracker {
         let state = self.raft.state();
         let mut record = state.records_of(root).map_err(storage)?.pop();
 
-        // The result of a task.
+        // A root without a pin may still be the result of a task.
         if record.is_none()
             && let Some(id) = state.pin_ids_of(root).map_err(storage)?.pop()
         {
@@ -115,24 +119,26 @@ impl PinTracker {
             && status
                 .replicas
                 .iter()
-                .any(|copy| copy.peer == caller && copy.state == "pinned");
-        Ok(
-            if is_holder || status.complete() >= status.target.max(1) as usize {
-                Verdict::Copied
-            } else if status.replicas.is_empty()
-                || status.replicas.iter().any(|copy| copy.state == "copying")
-            {
-                Verdict::Copying
-            } else {
-                Verdict::Lacking
-            },
-        )
+                .any(|copy| copy.peer == caller && copy.is_pinned());
+        let is_copying = status.replicas.is_empty()
+            || status
+                .replicas
+                .iter()
+                .any(|copy| copy.state() == ReplicaState::Copying);
+
+        if is_holder || status.complete() >= status.target.max(1) as usize {
+            Ok(Verdict::Copied)
+        } else if is_copying {
+            Ok(Verdict::Copying)
+        } else {
+            Ok(Verdict::Lacking)
+        }
     }
 
     /// The largest allowance of the requests that wait for a pin; `None` if anything else keeps it.
     pub(super) fn quota(&self, id: &PinId) -> Result<Option<u64>, StateError> {
         let state = self.raft.state();
-        // The request may have failed by the measure of another holder.
+        // The request may have failed already, because another holder found it over its quota.
         let Some(pin) = state.pin(id)? else {
             return Ok(Some(0));
         };
@@ -153,12 +159,13 @@ impl PinTracker {
     }
 }
 
-/// Records the log that this member follows, before it acts on the absence of a pin. The first
-/// releases name none.
+/// Records the id of the Raft log that this member follows. Call it before acting on the absence of
+/// a pin. Leaders of the first releases send no id, which reads as 0.
 pub(super) async fn adopt_log(link: &Link, log: u64) -> Result<(), ClusterError> {
     if log == 0 {
         return Ok(());
     }
+
     let history = format!("{}/{log}", link.cluster);
     link.repo
         .pins()
@@ -173,10 +180,10 @@ pub async fn verdicts(link: &Link, roots: Vec<Cid>) -> Result<Verdicts, ClusterE
 
     loop {
         let rest = &roots[all.each.len()..];
-        let asked = &rest[..rest.len().min(MAX_ROOTS)];
-        let request = RpcRequest::Space(SpaceRequest::Verdicts(asked.to_vec()));
+        let batch = &rest[..rest.len().min(MAX_ROOTS)];
+        let request = RpcRequest::Space(SpaceRequest::Verdicts(batch.to_vec()));
         let page = match link.wait_for_leader(request, VERDICT_TIMEOUT).await? {
-            RpcResponse::Space(SpaceResponse::Verdicts(page)) if page.each.len() == asked.len() => {
+            RpcResponse::Space(SpaceResponse::Verdicts(page)) if page.each.len() == batch.len() => {
                 page
             }
             _ => return Err(unexpected(link.peer)),
@@ -211,7 +218,7 @@ pub async fn settle_uploads(link: &Link) -> Result<bool, ClusterError> {
     let mut ended = Vec::new();
     for (upload, verdict) in uploads.into_iter().zip(verdicts) {
         match upload.state {
-            RootState::Proposed if upload.age_ms() < PROPOSAL_LIFETIME_MS => {}
+            RootState::Proposed if upload.age_ms() < PROPOSAL_TTL_MS => {}
             RootState::Proposed if verdict != Verdict::Unpinned => logged.push(upload),
             _ if verdict.is_dispensable() => ended.push(upload),
             _ => {}
@@ -223,9 +230,10 @@ pub async fn settle_uploads(link: &Link) -> Result<bool, ClusterError> {
     Ok(is_copying)
 }
 
+/// Runs garbage collection on this member.
 async fn collect(member: &Replicator) -> Result<Collected, ClusterError> {
     if let Err(error) = settle_uploads(&member.link).await {
-        tracing::debug!(%error, "uploads stay held during this collection");
+        tracing::debug!(%error, "failed to release uploads; this collection keeps them");
     }
 
     let blocks = member.link.repo.blocks();

@@ -1,5 +1,5 @@
-//! Where the copies of pins are, on the leader: by the holders' reports, and by asking a holder
-//! whose report leaves it open.
+//! Computes the status of pins on the leader, from the holders' reports. A holder whose report is
+//! inconclusive is asked directly.
 
 use std::{
     collections::{BTreeMap, btree_map::Entry},
@@ -12,15 +12,15 @@ use futures::{StreamExt, stream};
 use super::{
     PinTracker,
     parts::survey::{parts_in_place_of, survey},
-    replicator::FEW,
+    replicator::SMALL_BACKLOG,
     server::is_away,
 };
 use crate::base::{Cid, NodeId, PeerId};
 use crate::cluster::link::{
     Response, RpcRequest, RpcResponse,
     pin_messages::{
-        CopiesRequest, CopiesResponse, KEEPS_REST, PAGE, PinState, PinStatus, ReplicaReport,
-        ReplicaStatus,
+        CopiesRequest, CopiesResponse, CopyFailure, PAGE, PinState, PinStatus, ReplicaReport,
+        ReplicaState, ReplicaStatus,
     },
 };
 use crate::cluster::local::boot_ms;
@@ -32,9 +32,10 @@ use crate::cluster::state::{
     subgroup::Subgroup,
 };
 
-/// How many holders are asked at once, and the timeout after which a holder's report has to do.
+/// The number of holders that are asked concurrently.
 const CONCURRENT_CALLS: usize = 32;
-const TIMEOUT: Duration = Duration::from_millis(1_500);
+/// If a holder does not respond within this time, its last report is used.
+const CALL_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The record of a pin, with its id.
 pub(super) type Row = (PinId, PinRecord);
@@ -42,17 +43,16 @@ pub(super) type Row = (PinId, PinRecord);
 struct Holder {
     node: NodeId,
     peer: PeerId,
-    /// The log index since which it has the group.
+    /// The log index at which the member was assigned the pin's subgroup.
     since: u64,
     away: bool,
     report: Option<Arc<ReplicaReport>>,
 }
 
 fn holders_of(tracker: &PinTracker, id: &PinId) -> Result<Vec<Holder>, ClusterError> {
-    let (holders, mut out) = (
-        tracker.progress.groups.borrow().holders_of(id).to_vec(),
-        Vec::new(),
-    );
+    let holders = tracker.progress.groups.borrow().holders_of(id).to_vec();
+
+    let mut out = Vec::new();
     for (node, since) in holders {
         let member = tracker.raft.state().member(node).map_err(storage)?;
         let Some(member) = member.filter(|member| member.state != MemberState::Removed) else {
@@ -71,21 +71,26 @@ fn holders_of(tracker: &PinTracker, id: &PinId) -> Result<Vec<Holder>, ClusterEr
     Ok(out)
 }
 
-fn by_reports(holders: &[Holder], of_cluster: Copies, id: &PinId, pin: &PinRecord) -> PinStatus {
-    let Copies { min, target, .. } = Group::of(id).pool.copies(of_cluster);
+/// The status of a pin according to the last reports of its holders.
+fn by_reports(holders: &[Holder], defaults: Copies, id: &PinId, pin: &PinRecord) -> PinStatus {
+    let Copies { min, target, .. } = Group::of(id).pool.copies(defaults);
     let replicas = holders.iter().map(|holder| {
         let (state, reason) = match &holder.report {
-            _ if holder.away => ("away", None),
-            None => ("away", Some("it has not reported its copies yet".into())),
+            _ if holder.away => (ReplicaState::Away, None),
+            None => (
+                ReplicaState::Away,
+                Some("the member has not reported its copies yet".into()),
+            ),
             Some(report) => state_of(report, id, pin.index, holder.since),
         };
         ReplicaStatus {
             peer: holder.peer,
             node: holder.node,
-            state: state.into(),
+            state: state.name().into(),
             reason,
         }
     });
+
     PinStatus {
         cid: pin.cid,
         time_ms: pin.time_ms,
@@ -117,7 +122,7 @@ impl<'a> RootCopies<'a> {
         Ok(RootCopies { tracker, settings })
     }
 
-    /// The copies of all records of a root. One without a record has none.
+    /// The combined copies of all records of a root. A root without a record has no copies.
     pub fn status(&self, root: Cid) -> Result<PinStatus, ClusterError> {
         let mut newest: Option<PinStatus> = None;
         for (id, pin) in self
@@ -135,6 +140,7 @@ impl<'a> RootCopies<'a> {
                 None => newest = Some(status),
             }
         }
+
         Ok(newest.unwrap_or(PinStatus {
             cid: root,
             time_ms: 0,
@@ -144,8 +150,8 @@ impl<'a> RootCopies<'a> {
         }))
     }
 
-    /// Whether every holder of a root has said that it has no copy, and no other member may have
-    /// one from before.
+    /// Whether every holder of a root has reported that it has no copy, and no other member may
+    /// have an orphaned one.
     pub fn all_lack(&self, root: Cid) -> Result<bool, ClusterError> {
         for (id, _) in self
             .tracker
@@ -168,10 +174,9 @@ impl<'a> RootCopies<'a> {
 
             let lacks = |report: &ReplicaReport| {
                 report.missing.contains(&id)
-                    || report
-                        .failed
-                        .iter()
-                        .any(|(pin, reason)| *pin == id && !reason.ends_with(KEEPS_REST))
+                    || report.failed.iter().any(|(pin, reason)| {
+                        *pin == id && !CopyFailure::from_reason(reason).keeps_partial_copy
+                    })
             };
             let holders = holders_of(self.tracker, &id)?;
             if holders.is_empty()
@@ -186,17 +191,18 @@ impl<'a> RootCopies<'a> {
     }
 }
 
-/// The state of the pin logged at `index`, by the report of a member that is its holder `since`
-/// another index.
+/// The state of a holder's copy according to its report, with the reason for a failure. `index` is
+/// the log index of the pin, and `since` the one at which the member became its holder.
 pub(super) fn state_of(
     report: &ReplicaReport,
     id: &PinId,
     index: u64,
     since: u64,
-) -> (&'static str, Option<String>) {
+) -> (ReplicaState, Option<String>) {
     if let Ok(at) = report.failed.binary_search_by_key(id, |(pin, _)| *pin) {
-        return ("failed", Some(report.failed[at].1.clone()));
+        return (ReplicaState::Failed, Some(report.failed[at].1.clone()));
     }
+
     let held = report
         .groups
         .binary_search_by_key(&Group::of(id), |held| held.group);
@@ -204,14 +210,12 @@ pub(super) fn state_of(
     let unlisted = report
         .unlisted_until(Group::of(id))
         .is_some_and(|until| index <= until);
-    (
-        if !read || unlisted || report.missing.binary_search(id).is_ok() {
-            "copying"
-        } else {
-            "pinned"
-        },
-        None,
-    )
+
+    if !read || unlisted || report.missing.binary_search(id).is_ok() {
+        (ReplicaState::Copying, None)
+    } else {
+        (ReplicaState::Pinned, None)
+    }
 }
 
 /// The status of up to [`PAGE`] pins as users see it: a spread one has the copies of its weakest
@@ -236,7 +240,7 @@ pub(super) async fn statuses(
     Ok(found)
 }
 
-/// The status of those of these records that members copy: whole pins, and parts.
+/// The status of the records that members copy: whole pins and parts, but not spread roots.
 pub(super) async fn of_copied(
     tracker: &PinTracker,
     rows: Vec<Row>,
@@ -277,18 +281,31 @@ pub(super) fn only_pins(tracker: &PinTracker, rows: Vec<Row>) -> Result<Vec<Row>
     Ok(pins)
 }
 
-/// The own copies of up to [`PAGE`] records, but for those that a newer one of the same CID
-/// replaces.
+/// A copy whose state its holder's report leaves open.
+struct UncertainCopy {
+    /// The index of the pin among the statuses.
+    row: usize,
+    /// The index of the copy in [`PinStatus::replicas`].
+    replica: usize,
+    pin: PinId,
+    /// The version of the pin's group that the holder must have read.
+    version: u64,
+    /// Whether the holder reports each copy as soon as it is complete.
+    reports_soon: bool,
+}
+
+/// The status of up to [`PAGE`] records, without regard to their parts. Skips records that a newer
+/// one of the same CID replaces.
 pub(super) async fn of_records(
     tracker: &PinTracker,
     rows: Vec<Row>,
 ) -> Result<Vec<(PinRecord, PinStatus)>, ClusterError> {
     let (copies, _) = settings::placement(tracker.raft.state()).map_err(storage)?;
     let has_pools = !tracker.progress.groups.borrow().pools().is_empty();
+
     let mut out = Vec::new();
     let mut groups = BTreeMap::new();
-    // By holder: where its answers belong, and the questions.
-    let mut open: BTreeMap<PeerId, (Vec<_>, Vec<_>)> = BTreeMap::new();
+    let mut uncertain: BTreeMap<PeerId, Vec<UncertainCopy>> = BTreeMap::new();
     for (id, pin) in rows {
         let may_move = has_pools && pin.task.is_none();
         let mut former = if may_move {
@@ -299,6 +316,7 @@ pub(super) async fn of_records(
         if former.pop().is_some_and(|(newest, _)| newest != id) {
             continue;
         }
+
         let subgroup = tracker.progress.groups.borrow().subgroup_of(&id);
         let holders = match groups.entry(subgroup) {
             Entry::Occupied(known) => known.into_mut(),
@@ -308,76 +326,86 @@ pub(super) async fn of_records(
         for (id, former) in &former {
             add_former_copies(&mut status, status_of(tracker, id, former)?);
         }
-        for (at, holder) in holders
-            .iter()
-            .enumerate()
-            .filter(|(at, _)| status.replicas[*at].state == "copying")
-        {
-            let (positions, pins) = open.entry(holder.peer).or_default();
-            positions.push((
-                out.len(),
-                at,
-                holder
+
+        for (replica, holder) in holders.iter().enumerate() {
+            if status.replicas[replica].state() != ReplicaState::Copying {
+                continue;
+            }
+            let copy = UncertainCopy {
+                row: out.len(),
+                replica,
+                pin: id,
+                version: pin.index.max(holder.since),
+                reports_soon: holder
                     .report
                     .as_ref()
-                    .is_some_and(|report| report.open < FEW as u64),
-            ));
-            pins.push((id, pin.index.max(holder.since)));
+                    .is_some_and(|report| report.open < SMALL_BACKLOG as u64),
+            };
+            uncertain.entry(holder.peer).or_default().push(copy);
         }
         out.push((pin, status));
     }
-    let calls = stream::iter(open).map(|(peer, (positions, pins))| async move {
-        (positions, ask(tracker, peer, pins).await)
-    });
-    let mut answers = calls.buffer_unordered(CONCURRENT_CALLS);
-    while let Some((positions, states)) = answers.next().await {
-        for ((row, at, reports_soon), (state, reason)) in positions.into_iter().zip(states) {
-            // Removals go by the reports, so the status does not run ahead of one that is on its
-            // way.
-            if !reports_soon || state != "pinned" {
-                let copy = &mut out[row].1.replicas[at];
-                (copy.state, copy.reason) = (state, reason);
-            }
-        }
-    }
+
+    resolve_uncertain(tracker, uncertain, &mut out).await;
     Ok(out)
 }
 
-/// While a pin's numbers change, the copies for its former numbers count too. They may be the only
-/// ones.
+/// Asks each holder about its uncertain copies, and updates `statuses` with the responses.
+async fn resolve_uncertain(
+    tracker: &PinTracker,
+    uncertain: BTreeMap<PeerId, Vec<UncertainCopy>>,
+    statuses: &mut [(PinRecord, PinStatus)],
+) {
+    let calls = stream::iter(uncertain).map(|(peer, copies)| async move {
+        let pins = copies.iter().map(|copy| (copy.pin, copy.version)).collect();
+        (copies, request_states(tracker, peer, pins).await)
+    });
+
+    let mut responses = calls.buffer_unordered(CONCURRENT_CALLS);
+    while let Some((copies, states)) = responses.next().await {
+        for (copy, (state, reason)) in copies.into_iter().zip(states) {
+            // The checks before a removal use the reports, so the status must not run ahead of a
+            // report that is about to arrive.
+            if copy.reports_soon && ReplicaState::from_name(&state) == ReplicaState::Pinned {
+                continue;
+            }
+
+            let (_, status) = &mut statuses[copy.row];
+            let replica = &mut status.replicas[copy.replica];
+            replica.state = state;
+            replica.reason = reason;
+        }
+    }
+}
+
+/// Adds the complete copies of a pin's record in its former pool. While the pin's copy
+/// counts change, they may be the only ones.
 fn add_former_copies(status: &mut PinStatus, former: PinStatus) {
-    for copy in former
-        .replicas
-        .into_iter()
-        .filter(|copy| copy.state == "pinned")
-    {
+    for copy in former.replicas.into_iter().filter(|copy| copy.is_pinned()) {
         match status
             .replicas
             .iter_mut()
             .find(|listed| listed.node == copy.node)
         {
-            Some(listed) if listed.state == "copying" => *listed = copy,
+            Some(listed) if listed.state() == ReplicaState::Copying => *listed = copy,
             Some(_) => {}
             None => {
-                let reason = Some("until the copies for the pin's new numbers are complete".into());
+                let reason = Some("kept until the pin has its new number of copies".into());
                 status.replicas.push(ReplicaStatus { reason, ..copy });
             }
         }
     }
 }
 
-/// A holder's states of these pins; none if it does not answer, or runs an earlier release.
-async fn ask(
+/// Asks a holder for the states of its copies. Returns an empty list if it does not respond, or
+/// runs an earlier release.
+async fn request_states(
     tracker: &PinTracker,
     peer: PeerId,
     pins: Vec<(PinId, u64)>,
 ) -> Vec<(String, Option<String>)> {
     let request = RpcRequest::Copies(CopiesRequest::States(pins));
-    let response = match peer == tracker.link.peer {
-        true => tracker.link.call_any_master(request, TIMEOUT).await,
-        false => tracker.link.call_member(peer, request, TIMEOUT).await,
-    };
-    match response {
+    match tracker.call_holder(peer, request, CALL_TIMEOUT).await {
         Ok(RpcResponse::Copies(CopiesResponse::States(states))) => states,
         _ => Vec::new(),
     }
@@ -397,9 +425,9 @@ pub async fn pin_status(tracker: &PinTracker, cid: Cid) -> Response {
     ))
 }
 
-/// The groups with fewer complete holders than their target. With `leaving`: those of its groups
-/// that would be without it.
-pub(super) fn short_groups(
+/// The subgroups with fewer complete holders than their target. With `leaving`, only that member's
+/// subgroups are considered, and its copies do not count.
+pub(super) fn under_replicated_groups(
     tracker: &PinTracker,
     leaving: Option<NodeId>,
 ) -> Result<Vec<Subgroup>, ClusterError> {
@@ -409,6 +437,7 @@ pub(super) fn short_groups(
         .filter(|member| !is_away(tracker, member))
         .map(|member| member.node)
         .collect();
+
     let complete = tracker.progress.complete(boot_ms());
     let groups = &complete.groups;
     let is_short = |subgroup: &Subgroup| {
@@ -421,7 +450,7 @@ pub(super) fn short_groups(
     Ok(groups.all().filter(is_short).collect())
 }
 
-/// The groups that may have pins in a state; `leaving` as for [`short_groups`].
+/// The groups that may have pins in a state; `leaving` as for [`under_replicated_groups`].
 pub(super) fn groups_for(
     tracker: &PinTracker,
     state: Option<PinState>,
@@ -431,7 +460,7 @@ pub(super) fn groups_for(
         state,
         Some(PinState::UnderReplicated | PinState::Unavailable)
     ) {
-        let short = short_groups(tracker, leaving)?;
+        let short = under_replicated_groups(tracker, leaving)?;
 
         // A spread pin is not in the groups of its parts.
         let has_spreads = tracker
@@ -460,8 +489,9 @@ pub(super) fn page(
     after: Option<PinId>,
 ) -> Result<(Vec<Row>, Option<PinId>), ClusterError> {
     let mut ranges = Vec::from_iter(groups.iter().map(|group| group.bounds()));
-    let mut rows = Vec::new();
     ranges.sort_unstable();
+
+    let mut rows = Vec::new();
     for (before, last) in ranges.into_iter().filter(|(_, last)| after < Some(*last)) {
         let from = after.map_or(before, |after| after.max(before));
         rows.extend(

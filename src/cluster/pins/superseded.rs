@@ -16,15 +16,15 @@ use crate::cluster::state::{
 };
 
 /// The shortest pause between two searches.
-const PAUSE: Duration = Duration::from_millis(500);
+const MIN_INTERVAL: Duration = Duration::from_millis(500);
 /// A search reads the ids of all pins, so the pause is at least this many times as long as the last
 /// search.
 const PAUSE_FACTOR: u32 = 20;
-/// The most CIDs that one search returns.
+/// The maximum number of CIDs that one search returns.
 const MAX_MOVED: usize = 50_000;
 
-/// The old pins of a CID, each with the newest; empty while that one lacks copies, and `None` if
-/// the CID does not move.
+/// Pairs each old record of a CID with the newest, which supersedes it. The list is empty while the
+/// newest lacks copies. Returns `None` if the CID is not moving between pools.
 pub(in crate::cluster) fn end_of_move(
     tracker: &PinTracker,
     cid: &Cid,
@@ -33,19 +33,20 @@ pub(in crate::cluster) fn end_of_move(
     let Some((id, newest)) = old.pop().filter(|_| !old.is_empty()) else {
         return Ok(None);
     };
+
     let status = status_of(tracker, &id, &newest)?;
     let groups = tracker.progress.groups();
     let holders = old
         .iter()
         .map(|(id, _)| groups.borrow().holders_of(id).len());
+
     // A cluster may have fewer members than the target. Former workers may have copies without
     // being holders, and drop them with the old pin, so the minimum holds in any case.
     let possible = holders.fold(status.replicas.len(), usize::max);
-    if status.complete()
-        < possible
-            .max(status.min as usize)
-            .clamp(1, status.target as usize)
-    {
+    let required = possible
+        .max(status.min as usize)
+        .clamp(1, status.target as usize);
+    if status.complete() < required {
         return Ok(Some(Vec::new()));
     }
     Ok(Some(old.into_iter().map(|(old, _)| (old, id)).collect()))
@@ -60,6 +61,7 @@ async fn end_moves(tracker: &PinTracker) -> Result<bool, ClusterError> {
         .await
         .map_err(|_| ClusterError::Stopped)?
         .map_err(storage)?;
+
     let mut found = false;
     for cids in cids.chunks(MAX_PIN_CHANGES / (MAX_POOLS + 1)) {
         let moves = cids
@@ -67,11 +69,12 @@ async fn end_moves(tracker: &PinTracker) -> Result<bool, ClusterError> {
             .filter_map(|cid| end_of_move(tracker, cid).transpose())
             .collect::<Result<Vec<_>, _>>()?;
         found |= !moves.is_empty();
+
         let pins = moves.concat();
-        let none = pins.is_empty();
+        let is_empty = pins.is_empty();
         let command = Command::Supersede { pins };
         // While a master of an older build holds the level back, the old copies stay.
-        if none || tracker.raft.state().level().map_err(storage)? < command.level() {
+        if is_empty || tracker.raft.state().level().map_err(storage)? < command.level() {
             tokio::task::yield_now().await;
         } else if let Err(e) = tracker.raft.propose(vec![Request::once(command)]).await {
             return Err(ClusterError::NoLeader {
@@ -95,13 +98,15 @@ pub async fn run(tracker: Arc<PinTracker>) {
         {
             return;
         }
-        let began = time::now();
-        let again = end_moves(&tracker).await.unwrap_or_else(|e| {
-            tracing::debug!("pins that have moved to another pool are removed later: {e}");
+
+        let started = time::now();
+        let may_have_moves = end_moves(&tracker).await.unwrap_or_else(|e| {
+            tracing::debug!("failed to remove pins from their former pools; will retry: {e}");
             true
         });
-        tokio::time::sleep(PAUSE.max(began.elapsed() * PAUSE_FACTOR)).await;
-        if !again && groups.changed().await.is_err() {
+
+        tokio::time::sleep(MIN_INTERVAL.max(started.elapsed() * PAUSE_FACTOR)).await;
+        if !may_have_moves && groups.changed().await.is_err() {
             return;
         }
     }

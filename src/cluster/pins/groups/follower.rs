@@ -22,10 +22,10 @@ use crate::cluster::state::{
     subgroup::Subgroups,
 };
 
-/// Pins read at once.
+/// The number of pins that are read at once.
 const PAGE: usize = 1_000;
 
-/// Whether there is a pin to copy; `results` of tasks count if they are copied.
+/// Whether the cluster has a pin to copy. Task results count only if `results` is set.
 fn has_pins(state: &State, results: bool) -> Result<bool, StateError> {
     let mut after = None;
     loop {
@@ -53,6 +53,7 @@ fn groups_of_pools(state: &State) -> Result<BTreeSet<Group>, StateError> {
     Ok(out)
 }
 
+/// Rebuilds the view from the replicated state.
 fn reload(progress: &Progress, raft: &Raft) -> Result<(), StateError> {
     let state = raft.state();
     let applied = raft.applied();
@@ -81,7 +82,9 @@ fn reload(progress: &Progress, raft: &Raft) -> Result<(), StateError> {
         for group in BTreeSet::from_iter(groups.whole().chain(of_pools.iter().copied())) {
             let state = groups.state_mut(group);
             state.needed = group.pool.is_default() || of_pools.contains(&group);
-            (0..state.subgroups.len()).for_each(|at| state.touch(at, applied, &mut affected));
+            for at in 0..state.subgroups.len() {
+                state.touch(at, applied, &mut affected);
+            }
         }
         groups.forget_unused();
     });
@@ -103,9 +106,8 @@ fn is_result(state: &State, id: &PinId, cid: &Cid) -> Result<bool, StateError> {
         && state.pin(id)?.is_none_or(|pin| pin.task.is_some()))
 }
 
-/// Takes events that belong together; returns whether one of them needs the whole state to be read
-/// again.
-fn follow(
+/// Applies a batch of events to the view. Returns whether one of them requires a [`reload`].
+fn apply_events(
     progress: &Progress,
     state: &State,
     events: Vec<(u64, Event)>,
@@ -116,10 +118,10 @@ fn follow(
     };
 
     let mut pins = Vec::new();
-    let mut bytes = BTreeMap::new();
+    let mut changed_placements = BTreeMap::new();
     for (index, event) in events {
         if let Some((group, _)) = Subgroups::changed(&event).and_then(Subgroups::parse) {
-            bytes.insert(group.byte, index);
+            changed_placements.insert(group.byte, index);
         }
         if let Some(node) = Sites::changed(&event).and_then(Sites::node_of) {
             match state.row::<Sites>(&Sites::key(node))? {
@@ -139,7 +141,7 @@ fn follow(
                         .is_some_and(|pin| pin.task.is_none() || results);
                 pins.push((id, index));
             }
-            // The holders have to read pins again that have not changed.
+            // Switching the copying of results on or off makes holders reread unchanged pins.
             Event::SettingChanged { key, .. }
                 if key == settings::KEY && settings::copy_results(state)? != results =>
             {
@@ -147,14 +149,14 @@ fn follow(
             }
             Event::SettingChanged { key, .. } => {
                 if let Some(byte) = group::byte_of_key(&key) {
-                    bytes.insert(byte, index);
+                    changed_placements.insert(byte, index);
                 }
             }
             Event::Reloaded => return Ok(true),
             _ => {}
         }
     }
-    if pins.is_empty() && bytes.is_empty() {
+    if pins.is_empty() && changed_placements.is_empty() {
         return Ok(false);
     }
 
@@ -163,11 +165,11 @@ fn follow(
         .iter()
         .map(|group| is_needed(state, *group))
         .collect::<Result<Vec<_>, _>>()?;
-    let placements = bytes
+    let placements = changed_placements
         .keys()
         .map(|byte| state.placement_with(*byte))
         .collect::<Result<Vec<_>, _>>()?;
-    let may_be_unused = needed.contains(&false) || !bytes.is_empty();
+    let may_be_unused = needed.contains(&false) || !changed_placements.is_empty();
 
     let mut affected = Affected::new();
     progress.groups.send_modify(|groups| {
@@ -178,7 +180,7 @@ fn follow(
         for (group, needed) in changed.into_iter().zip(needed) {
             groups.state_mut(group).needed = needed;
         }
-        for ((byte, index), placed) in bytes.into_iter().zip(placements) {
+        for ((byte, index), placed) in changed_placements.into_iter().zip(placements) {
             affected.extend(groups.place(byte, index, placed));
         }
         if may_be_unused {
@@ -189,7 +191,7 @@ fn follow(
     Ok(false)
 }
 
-/// The first event with all that have arrived since; `None` when some were missed.
+/// Returns `first` and all events that are queued behind it, or `None` if some were missed.
 pub fn batch(
     first: (u64, Event),
     events: &mut Receiver<(u64, Event)>,
@@ -214,11 +216,12 @@ pub async fn follow_log(tracker: Arc<PinTracker>) {
             let raft = tracker.raft.clone();
             match crate::base::spawn_blocking(move || reload(&progress, &raft)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(e)) => return tracing::error!("the placement of pins cannot be read: {e}"),
+                Ok(Err(e)) => return tracing::error!("failed to read the placement of pins: {e}"),
                 // The node is stopping.
                 Err(_) => return,
             }
         }
+
         let batch = match events.recv().await {
             Ok(event) => batch(event, &mut events),
             Err(RecvError::Lagged(_)) => None,
@@ -228,9 +231,10 @@ pub async fn follow_log(tracker: Arc<PinTracker>) {
             stale = true;
             continue;
         };
-        match follow(&tracker.progress, tracker.raft.state(), batch) {
+
+        match apply_events(&tracker.progress, tracker.raft.state(), batch) {
             Ok(reload) => stale = reload,
-            Err(e) => return tracing::error!("the placement of pins cannot be read: {e}"),
+            Err(e) => return tracing::error!("failed to read the placement of pins: {e}"),
         }
     }
 }
@@ -254,12 +258,13 @@ mod tests {
             .submit_and_wait(0, "echo", Some(cid), [].into(), limit, limit)
             .await
             .unwrap();
+
         let changes = |id, results| {
             let progress = Progress::default();
             progress
                 .groups
                 .send_modify(|groups| groups.results = results);
-            follow(
+            apply_events(
                 &progress,
                 raft.state(),
                 vec![(7, Event::PinChanged { id, cid })],
@@ -267,6 +272,7 @@ mod tests {
             .unwrap();
             progress.groups.borrow().pins_version(Group::of(&id)) == 7
         };
+
         let result = PinId(task.id.0);
         let deleted_result = PinId([9; 32]);
         let removed_pin = Pool::default().pin_id(&cid);

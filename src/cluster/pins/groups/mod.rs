@@ -28,8 +28,8 @@ struct SubgroupState {
     revision: u64,
     /// The log index of the last change of its pins or holders.
     version: u64,
-    /// Each with the log index since which it has these pins; its reports from before tell of
-    /// copies that it may have dropped.
+    /// Each holder, with the log index at which it was assigned the subgroup. Its earlier reports
+    /// describe copies that it may have dropped.
     holders: Vec<(NodeId, u64)>,
 }
 
@@ -45,14 +45,14 @@ impl SubgroupState {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct GroupState {
-    /// In their order; at least one.
+    /// The subgroups, sorted by position. Never empty.
     subgroups: Vec<SubgroupState>,
     /// The group's version for each holder: the log index of the last change of that member's
     /// share.
     versions: BTreeMap<NodeId, u64>,
     /// The log index of the last change of its pins.
     pins_version: u64,
-    /// Whether it has pins; always true in the default pool.
+    /// Whether the group has pins, and so needs holders. Always true in the default pool.
     needed: bool,
 }
 
@@ -79,7 +79,7 @@ impl GroupState {
             .partition_point(|state| state.subgroup.last < position)
     }
 
-    /// The log entry at `index` has changed pins of the subgroup at `at`.
+    /// Records that the log entry at `index` has changed pins of `self.subgroups[at]`.
     fn touch(&mut self, at: usize, index: u64, affected: &mut Affected) {
         self.pins_version = self.pins_version.max(index);
         let state = &mut self.subgroups[at];
@@ -92,7 +92,7 @@ impl GroupState {
         }
     }
 
-    /// Takes the subgroups as they are at `index` or later.
+    /// Replaces the subgroups with `placed`, which was read at the log index `index` or later.
     fn place(&mut self, index: u64, placed: &[Placed], affected: &mut Affected) {
         let mut subgroups = Vec::with_capacity(placed.len());
         for new in placed {
@@ -102,8 +102,8 @@ impl GroupState {
                 continue;
             }
 
-            // New holders outdate the reports too: one of them may have dropped the pins since its
-            // last.
+            // A change of holders invalidates reports too: a new holder may have dropped the pins
+            // since its last report.
             let changed = index.max(new.revision);
             let version = old.version.max(changed);
             for node in old.nodes().chain(new.holders.iter().copied()) {
@@ -150,7 +150,7 @@ pub struct Groups {
     pub used: bool,
     /// Whether the results of tasks are copied, too.
     pub(super) results: bool,
-    /// Rises when failed copies are to be tried again at once.
+    /// A counter that is incremented to make members retry their failed copies at once.
     pub retries: u64,
 }
 
@@ -203,12 +203,13 @@ impl Groups {
         self.groups.values().any(|group| group.subgroups.len() > 1)
     }
 
+    /// The state of the subgroup that contains `position`.
     fn at(&self, group: Group, position: u8) -> Option<&SubgroupState> {
         let group = self.groups.get(&group)?;
         group.subgroups.get(group.find(position))
     }
 
-    /// `None` if it has split since.
+    /// The state of a subgroup, or `None` if the subgroup has been split.
     fn get(&self, subgroup: Subgroup) -> Option<&SubgroupState> {
         self.at(subgroup.group, subgroup.first)
             .filter(|state| subgroup.last <= state.subgroup.last)
@@ -224,7 +225,7 @@ impl Groups {
 
     /// The pools in use beside the default one.
     pub fn pools(&self) -> BTreeSet<Pool> {
-        // This is asked after every entry, and most clusters have only the default pool.
+        // Fast path: this runs after every log entry, and most clusters have only the default pool.
         if self.groups.len() == GROUPS {
             return BTreeSet::new();
         }
@@ -262,6 +263,7 @@ impl Groups {
         else {
             return false;
         };
+
         // A higher version is from a leader that knew more.
         state.version <= version
             && Some(&version) <= self.groups[&subgroup.group].versions.get(&node)
@@ -281,7 +283,7 @@ impl Groups {
         self.get(subgroup).map_or(&[], |state| &state.holders)
     }
 
-    /// As [`Groups::holders_since`], of a pin.
+    /// [`Groups::holders_since`] for the subgroup of a pin.
     pub fn holders_of(&self, id: &PinId) -> &[(NodeId, u64)] {
         self.holders_since(self.subgroup_of(id))
     }
@@ -332,8 +334,8 @@ impl Groups {
         )
     }
 
-    /// Takes the placement of the groups with this first byte, as it is at the log index `index` or
-    /// later.
+    /// Replaces the placement of the groups with this first byte with `placed`, which was read at
+    /// the log index `index` or later.
     pub(super) fn place(
         &mut self,
         byte: u8,
@@ -353,7 +355,7 @@ impl Groups {
         affected
     }
 
-    /// The log entry at `index` has changed a pin.
+    /// Records that the log entry at `index` has changed a pin.
     pub(super) fn touch(&mut self, id: &PinId, index: u64, affected: &mut Affected) {
         let state = self.state_mut(Group::of(id));
         state.touch(state.find(Group::position(id)), index, affected);

@@ -16,13 +16,13 @@ use crate::cluster::pins::server::NO_ID;
 use crate::cluster::state::{PinId, catalog::Change};
 use crate::dag::parts;
 
-/// A holder waits so many times for the leader to take a spread pin from it. Then it makes way for
-/// other copies.
-const WAITS: u32 = 15;
-const WAIT: Duration = Duration::from_secs(2);
+/// How often a holder polls while it waits for the leader to withdraw a spread pin. After that it
+/// frees its slot for other copies.
+const MAX_RELEASE_POLLS: u32 = 15;
+const RELEASE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// A pin that this member has to hold.
-pub struct Wanted {
+pub struct CopyTask {
     pub link: Arc<Link>,
     pub data: Arc<dyn DataPlane>,
     pub pin: PinId,
@@ -33,38 +33,36 @@ pub struct Wanted {
     pub source: Option<PeerId>,
 }
 
-/// Succeeds only with a whole copy. For a pin that is spread it waits to be aborted.
-pub async fn copy(wanted: Wanted) -> Result<(), CopyError> {
-    // It is asked for only when it is awaited, which a pin of one block does not do.
-    let plan = ask_for_plan(wanted.link.clone(), wanted.pin)
-        .boxed()
-        .shared();
-    wanted.hint(wanted.root);
+/// Copies a pin, and succeeds only with a whole copy. For a spread pin it waits to be aborted.
+pub async fn copy(task: CopyTask) -> Result<(), CopyError> {
+    // The plan is requested lazily, so a pin of one block costs no call to the leader.
+    let plan = ask_for_plan(task.link.clone(), task.pin).boxed().shared();
+    task.hint(task.root);
 
     let mut _manifest = None;
-    if parts::is_manifest(&wanted.root) {
-        _manifest = wanted.data.guard(vec![wanted.root]).await.ok();
-        Box::pin(wanted.build_manifest(plan.clone().await)).await;
+    if parts::is_manifest(&task.root) {
+        _manifest = task.data.guard(vec![task.root]).await.ok();
+        Box::pin(task.build_manifest(plan.clone().await)).await;
     }
 
     let limit = plan.clone().map(|plan| size_limit(&plan)).boxed();
-    let Err(error) = wanted
+    let Err(error) = task
         .data
-        .keep_within(wanted.owner.clone(), wanted.root, limit)
+        .keep_within(task.owner.clone(), task.root, limit)
         .await
     else {
         return Ok(());
     };
 
-    let measured = wanted.data.size_over_quota(wanted.root);
+    let measured = task.data.size_over_quota(task.root);
     if !error.full && measured.is_none() {
         return Err(error);
     }
-    Box::pin(wanted.handle_too_large(plan.await, measured, error)).await
+    Box::pin(task.handle_too_large(plan.await, measured, error)).await
 }
 
-/// Without an answer there is no limit: the leader measures requests too, and a copy that does not
-/// fit is tried again.
+/// Asks the leader how to copy a pin. Falls back to a plan without limits, which is safe: the
+/// leader also measures pin requests, and a copy that does not fit is retried.
 async fn ask_for_plan(link: Arc<Link>, pin: PinId) -> CopyPlan {
     match super::ask(&link, PartsRequest::Plan(pin), REQUEST_TIMEOUT).await {
         Ok(PartsResponse::Plan(plan)) => *plan,
@@ -85,14 +83,16 @@ fn size_limit(plan: &CopyPlan) -> u64 {
         .unwrap_or(u64::MAX)
 }
 
-impl Wanted {
+impl CopyTask {
+    /// Suggests the pin's source as a provider of `cid`.
     fn hint(&self, cid: Cid) {
         if let Some(source) = self.source {
             self.data.hint(cid, source);
         }
     }
 
-    /// After a failure the copy looks for the manifest as for any block.
+    /// Builds a part's manifest from the DAG node that it was cut from. If that fails, the copy
+    /// fetches the manifest like any other block.
     async fn build_manifest(&self, plan: CopyPlan) {
         let Some((whole, part)) = plan.part_of else {
             return;
@@ -116,7 +116,8 @@ impl Wanted {
         }
     }
 
-    /// Decides about a pin that found no space, or was `measured` to be over its limit.
+    /// Cuts a pin into parts, if possible, after it has run out of space or was `measured` to be
+    /// over its limit.
     async fn handle_too_large(
         &self,
         plan: CopyPlan,
@@ -152,14 +153,16 @@ impl Wanted {
         self.wait_for_release().await
     }
 
+    /// Whether both the declared and the actual size of the DAG exceed `bytes`.
     async fn is_larger_than(&self, bytes: u64) -> bool {
         self.data.declared_size(self.root).await > Some(bytes)
             && self.data.size_above(self.root, bytes).await.is_some()
     }
 
+    /// Cuts the pin into parts, and asks the leader to place them.
     async fn spread(&self, cut: CutPlan) -> Result<(), CopyError> {
         let failed = |why: String| CopyError {
-            reason: format!("it could not be cut into parts: {why}"),
+            reason: format!("failed to cut the pin into parts: {why}"),
             full: false,
         };
 
@@ -184,17 +187,19 @@ impl Wanted {
         Ok(())
     }
 
+    /// Waits for the replicator to abort this copy of a spread pin, and fails if that does not
+    /// happen.
     async fn wait_for_release(&self) -> Result<(), CopyError> {
-        for _ in 0..WAITS {
-            tokio::time::sleep(WAIT).await;
+        for _ in 0..MAX_RELEASE_POLLS {
+            tokio::time::sleep(RELEASE_POLL_INTERVAL).await;
 
-            // It may have been removed and pinned anew.
+            // The pin may have been removed and added again.
             if !ask_for_plan(self.link.clone(), self.pin).await.is_spread {
                 break;
             }
         }
         Err(CopyError {
-            reason: "it is being copied in parts".into(),
+            reason: "the pin is being copied in parts".into(),
             full: false,
         })
     }

@@ -13,21 +13,22 @@ use crate::cluster::state::{HOLDS_LEVEL, StateError, group::Pool};
 
 const MIN_PART_BYTES: u64 = 2 << 20;
 const MAX_PART_BYTES: u64 = 512 << 20;
-/// The smallest member has room for at least so many parts.
+/// The minimum number of parts that fit on the smallest member.
 const PARTS_PER_MEMBER: u64 = 32;
 /// A member that is this many times smaller than the median makes the parts no smaller. It gets few
 /// of them.
 const OUTLIER_FACTOR: u64 = 8;
-/// The capacities of more members are read only once in [`CACHE_MS`].
+/// In a cluster with more members than this, the capacities are cached for [`CACHE_TTL_MS`].
 const MANY_MEMBERS: usize = 16;
-const CACHE_MS: u64 = 5_000;
+const CACHE_TTL_MS: u64 = 5_000;
 
 /// The capacities of the members that take copies, in ascending order.
 #[derive(Debug, Default)]
 struct Capacities {
     workers: Vec<u64>,
-    /// With the masters, which stand in for workers that are too few or full.
+    /// Workers and masters. Masters stand in when workers are too few or full.
     all: Vec<u64>,
+    /// When the capacities were read, in milliseconds since boot.
     read_ms: u64,
 }
 
@@ -46,20 +47,18 @@ impl Capacities {
         let smallest = u64::max(*preferred.first()?, median / OUTLIER_FACTOR);
 
         // A power of two changes rarely, so later versions are cut as earlier ones were.
-        let part_bytes = 1
-            << (smallest / PARTS_PER_MEMBER)
-                .clamp(MIN_PART_BYTES, MAX_PART_BYTES)
-                .ilog2();
+        let ideal_bytes = (smallest / PARTS_PER_MEMBER).clamp(MIN_PART_BYTES, MAX_PART_BYTES);
+        let part_bytes = 1 << ideal_bytes.ilog2();
         Some(PartLimits {
             part_bytes,
-            room: self.room(copies),
+            room: self.max_dag_bytes(copies),
             can_share: disks.len() > copies,
         })
     }
 
-    /// No member keeps more than one copy, so the others have to keep the rest, however large the
-    /// largest ones are.
-    fn room(&self, copies: usize) -> u64 {
+    /// The size of the largest DAG of which `copies` copies fit. However large a member is, it
+    /// keeps at most one copy, so the others have to fit the rest.
+    fn max_dag_bytes(&self, copies: usize) -> u64 {
         let copies = copies.min(self.all.len());
         let without_largest = |largest: usize| {
             let others = &self.all[..self.all.len() - largest];
@@ -70,7 +69,7 @@ impl Capacities {
 }
 
 impl PinTracker {
-    /// `None` while the cluster cannot keep parts.
+    /// The limits for parts in a pool, or `None` while the cluster cannot keep parts.
     pub(super) fn part_limits(&self, pool: Pool) -> Result<Option<PartLimits>, StateError> {
         let state = self.raft.state();
         if state.level()? < HOLDS_LEVEL {
@@ -78,7 +77,7 @@ impl PinTracker {
         }
 
         let mut capacities = self.progress.capacities.0.lock().clone();
-        if capacities.all.len() <= MANY_MEMBERS || boot_ms() >= capacities.read_ms + CACHE_MS {
+        if capacities.all.len() <= MANY_MEMBERS || boot_ms() >= capacities.read_ms + CACHE_TTL_MS {
             capacities = Arc::new(self.read_capacities()?);
             *self.progress.capacities.0.lock() = capacities.clone();
         }
@@ -97,6 +96,7 @@ impl PinTracker {
             if !matches!(member.state, MemberState::Alive | MemberState::Lost) {
                 continue;
             }
+
             let reported = self
                 .progress
                 .reported(member.node, boot_ms())
@@ -108,7 +108,7 @@ impl PinTracker {
                 continue;
             };
 
-            // A tier takes any size.
+            // A member with a tier has unlimited capacity.
             let capacity = if self.progress.buckets.has_tier(&member.peer) {
                 u64::MAX
             } else {

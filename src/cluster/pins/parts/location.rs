@@ -11,7 +11,7 @@ use crate::cluster::state::StateError;
 use crate::dag::parts::is_manifest;
 
 const ADDRESSES_PER_MEMBER: usize = 4;
-/// The most records of one CID among which results of tasks are looked for.
+/// The maximum number of one CID's records that are searched for task results.
 const MAX_RESULTS: usize = 4;
 
 impl PinTracker {
@@ -46,7 +46,7 @@ impl PinTracker {
         Ok(location)
     }
 
-    /// Readers may use the other version of a pin's CID.
+    /// The version of `cid` (v0 or v1) that the cluster has pinned. Readers may use either.
     fn held_version(&self, cid: Cid) -> Result<Cid, StateError> {
         let v0 = Cid::new_v0(*cid.hash())
             .ok()
@@ -99,7 +99,7 @@ impl PinTracker {
             let copies = statuses.iter().flat_map(|status| &status.replicas);
             peers.extend(
                 copies
-                    .filter(|copy| copy.state == "away" && copy.reason.is_some())
+                    .filter(|copy| copy.is_away() && copy.reason.is_some())
                     .map(|copy| copy.peer),
             );
         }
@@ -136,9 +136,9 @@ impl PinTracker {
         Ok(above)
     }
 
-    /// The block that shows whether a member has content of a root. The source of a part lacks its
-    /// manifest.
-    pub(in crate::cluster::pins) fn telling_block(&self, root: Cid) -> Cid {
+    /// The block whose presence shows that a member has content of `root`. For a manifest that is
+    /// the nearest DAG node above it, since the source of a part lacks the manifest.
+    pub(in crate::cluster::pins) fn indicator_block(&self, root: Cid) -> Cid {
         if !is_manifest(&root) {
             return root;
         }
@@ -149,6 +149,7 @@ impl PinTracker {
             .unwrap_or(root)
     }
 
+    /// The known addresses of all members that `location` names.
     pub(super) fn addresses_in(&self, location: &Location) -> BTreeMap<PeerId, Vec<Multiaddr>> {
         let peers = self.link.net.peers();
         let mut addresses = BTreeMap::new();

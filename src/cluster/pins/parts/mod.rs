@@ -3,7 +3,7 @@
 //! A holder asks the leader for a [`plan`] before it copies a DAG, and cuts one that is too large
 //! ([`copying`]). The log then holds the parts as it holds pins, so placement and repair know
 //! nothing of them. [`survey`] joins their states into that of one pin, [`location`] tells readers
-//! where they are, and [`upkeep`] is the leader's duty.
+//! where they are, and [`upkeep`] drops the whole copies that the parts have replaced.
 
 pub mod copying;
 pub mod limits;
@@ -24,8 +24,7 @@ use crate::cluster::link::{
 };
 use crate::cluster::model::{ClusterError, storage};
 
-/// Parts are not cut again below so many levels. A chain of blocks would otherwise get a row for
-/// each block.
+/// The maximum nesting of parts. Without it, a chain of blocks would get a row for each block.
 const MAX_DEPTH: usize = 48;
 
 pub(super) async fn answer(
@@ -46,6 +45,7 @@ pub(super) async fn answer(
     })
 }
 
+/// Sends a request to the leader, waiting for an election if necessary.
 pub async fn ask(
     link: &Link,
     request: PartsRequest,

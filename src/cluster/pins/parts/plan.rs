@@ -14,7 +14,7 @@ impl PinTracker {
             ..CopyPlan::default()
         };
 
-        // The result of a task has fitted on its worker.
+        // Task results are never cut: each has already fitted on one worker.
         let Some(pin) = state
             .pin(id)
             .map_err(storage)?

@@ -16,10 +16,10 @@ use crate::cluster::pins::{
     status::RootCopies,
 };
 
-/// The most holders in [`SpreadSize::waiting`].
+/// The maximum number of holders in [`SpreadSize::waiting`].
 const MAX_WAITING: usize = 64;
 
-/// `None` if the root is not spread.
+/// Measures the parts of `root` that have a copy. Returns `None` if the root is not spread.
 pub(super) async fn measure(
     leader: &PinTracker,
     root: Cid,
@@ -36,7 +36,7 @@ pub(super) async fn measure(
         if let Some(holder) = part.holders().first() {
             by_holder.entry(*holder).or_default().push(part.cid);
         } else if waiting.len() < MAX_WAITING {
-            let present = part.replicas.iter().filter(|copy| copy.state != "away");
+            let present = part.replicas.iter().filter(|copy| !copy.is_away());
             waiting.extend(present.map(|copy| (copy.peer, part.cid)));
         }
     }
@@ -47,6 +47,7 @@ pub(super) async fn measure(
     }))
 }
 
+/// Sums the sizes that holders report for their parts. Returns `None` if any size is missing.
 async fn total(leader: &PinTracker, mut by_holder: BTreeMap<PeerId, Vec<Cid>>) -> Option<u64> {
     let mut bytes = 0u64;
 

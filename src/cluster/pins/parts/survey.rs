@@ -5,21 +5,21 @@ use std::collections::HashSet;
 use crate::base::Cid;
 use crate::cluster::link::{
     part_messages::{PartAtRisk, PartsSummary},
-    pin_messages::PinStatus,
+    pin_messages::{PinStatus, ReplicaStatus},
 };
 use crate::cluster::model::{ClusterError, storage};
 use crate::cluster::pins::{PinTracker, status::RootCopies};
 use crate::cluster::state::catalog::Spread;
 use crate::dag::parts::Part;
 
-/// The most parts whose paths a status names.
+/// The maximum number of under-replicated parts that a status lists.
 const MAX_AT_RISK: usize = 32;
 
 /// Visits once each part that members copy, at any depth below a root.
 pub(super) struct PartWalk<'a> {
     tracker: &'a PinTracker,
     reports: RootCopies<'a>,
-    /// Each with the number of parts above it.
+    /// The parts still to visit, each with its depth.
     pending: Vec<(usize, Part)>,
     seen: HashSet<Cid>,
     /// The parts from the root down to the current one.
@@ -75,8 +75,8 @@ pub fn parts_in_place_of(
     Ok(spread.filter(|spread| !spread.keeps_whole || status.complete() == 0))
 }
 
-/// Gives the status of a spread pin's record the copies of its weakest part. Returns `None` for a
-/// whole pin.
+/// Replaces the copies in the status of a spread pin with those of its weakest part, and summarizes
+/// the parts. Returns `None` for a whole pin.
 pub async fn survey(
     tracker: &PinTracker,
     status: &mut PinStatus,
@@ -108,6 +108,7 @@ pub async fn survey(
             );
             summary.at_risk.truncate(MAX_AT_RISK);
         }
+
         if weakest
             .as_ref()
             .is_none_or(|weakest| strength(&part) < strength(weakest))
@@ -121,13 +122,21 @@ pub async fn survey(
     Ok(Some(summary))
 }
 
-/// Of two parts with equally many copies, the one that callers would wait for longer is the weaker.
-fn strength(part: &PinStatus) -> (usize, bool, bool, bool) {
-    let has_none = |state: &str| part.replicas.iter().all(|copy| copy.state != state);
-    (
-        part.complete(),
-        !part.is_being_copied(),
-        has_none("failed"),
-        has_none("away"),
-    )
+/// Orders parts from weakest to strongest. Of two parts with equally many copies, the one that
+/// callers would wait for longer is the weaker.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Strength {
+    complete_copies: usize,
+    none_copying: bool,
+    none_failed: bool,
+    none_away: bool,
+}
+
+fn strength(part: &PinStatus) -> Strength {
+    Strength {
+        complete_copies: part.complete(),
+        none_copying: !part.is_being_copied(),
+        none_failed: !part.replicas.iter().any(ReplicaStatus::is_failed),
+        none_away: !part.replicas.iter().any(ReplicaStatus::is_away),
+    }
 }

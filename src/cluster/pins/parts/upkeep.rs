@@ -1,4 +1,5 @@
-//! The leader's duty for spread pins: it ends their whole copies, and has parts follow their roots.
+//! The leader's maintenance of spread pins: drops whole copies that are no longer needed, and
+//! updates parts whose roots have changed.
 
 use std::time::Duration;
 
@@ -10,47 +11,47 @@ use crate::cluster::pins::{PinTracker, status::RootCopies};
 use crate::cluster::state::{Command, catalog::Change};
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// A pause is at least so many times as long as the work before it.
+/// The interval is at least this multiple of the duration of the last round.
 const PAUSE_FACTOR: u32 = 4;
 const ROOTS_PER_CHANGE: usize = 200;
 
 impl PinTracker {
-    /// Runs while this master leads.
-    pub async fn tend_parts(&self) {
+    /// Maintains the spread pins for as long as this master leads.
+    pub async fn maintain_parts(&self) {
         loop {
-            let began = time::now();
-            if let Err(error) = Box::pin(self.tend_once()).await {
-                tracing::debug!(%error, "spread pins are updated later");
+            let started = time::now();
+            if let Err(error) = Box::pin(self.maintain_parts_once()).await {
+                tracing::debug!(%error, "failed to update spread pins; will retry");
             }
             self.raft
-                .next_turn(INTERVAL.max(began.elapsed() * PAUSE_FACTOR))
+                .next_turn(INTERVAL.max(started.elapsed() * PAUSE_FACTOR))
                 .await;
         }
     }
 
-    async fn tend_once(&self) -> Result<(), ClusterError> {
+    async fn maintain_parts_once(&self) -> Result<(), ClusterError> {
         let state = self.raft.state();
         let kept_whole = state.catalog().kept_whole().map_err(storage)?;
 
-        let mut ended = Vec::new();
+        let mut droppable = Vec::new();
         for root in kept_whole {
             let Some((_, newest)) = state.records_of(&root).map_err(storage)?.pop() else {
                 continue;
             };
             if RootCopies::new(self)?.all_lack(root)? || self.are_parts_copied(root).await? {
-                ended.push((root, newest.index));
+                droppable.push((root, newest.index));
             }
-            if ended.len() == ROOTS_PER_CHANGE {
+            if droppable.len() == ROOTS_PER_CHANGE {
                 break;
             }
         }
 
         // Every change of the catalog updates some outdated parts.
         let has_outdated_parts = state.catalog().has_outdated_parts().map_err(storage)?;
-        if has_outdated_parts || !ended.is_empty() {
+        if has_outdated_parts || !droppable.is_empty() {
             self.link
                 .propose_one(
-                    Command::Catalog(Box::new(Change::DropWhole(ended))),
+                    Command::Catalog(Box::new(Change::DropWhole(droppable))),
                     LOG_TIMEOUT,
                 )
                 .await?;

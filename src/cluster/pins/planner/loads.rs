@@ -2,25 +2,35 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use super::{Conditions, Room};
+use super::{Conditions, FreeSpace};
 use crate::base::NodeId;
 use crate::cluster::pins::{placement::Fitness, sites::rank};
 
-/// Orders members by their need for more: room, load for the capacity, and a hash that varies the
-/// pairs of holders.
-pub type Need = (Room, u64, u64);
+/// A sort key that puts first the member that should get the next copy.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Need {
+    space: FreeSpace,
+    /// The bits of [`Loads::fill`]. The bits of positive floats sort as the numbers do.
+    fill_bits: u64,
+    /// A hash that varies the pairs of holders.
+    tie_breaker: u64,
+}
 
-/// Members that can stand in for each other: whether they are masters, and their zone.
-type Class = (bool, Option<usize>);
+/// Members of one class can stand in for each other.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Class {
+    is_master: bool,
+    zone: Option<usize>,
+}
 
-/// The members' loads by one measure.
+/// The members' loads in one unit: pins, or the width of subgroups.
 pub struct Loads<'a> {
     conditions: &'a Conditions,
     loads: HashMap<NodeId, u64>,
     /// The size of a typical subgroup. Members are ordered as if they had taken one, so small ones
     /// come later.
     unit: u64,
-    /// The fit members.
+    /// The fit members of each class, the least loaded first.
     by_need: BTreeMap<Class, BTreeSet<(Need, NodeId)>>,
     /// The mean [`Loads::fill`] of each class, or that of all zones if it is lower.
     means: BTreeMap<Class, f64>,
@@ -36,6 +46,7 @@ impl<'a> Loads<'a> {
             means: BTreeMap::new(),
         };
 
+        // The sums of load and weight.
         let mut of_classes: BTreeMap<Class, (f64, f64)> = BTreeMap::new();
         let mut of_roles = [(0.0, 0.0); 2];
         for node in conditions.members_that_are(Fitness::Fit) {
@@ -45,7 +56,7 @@ impl<'a> Loads<'a> {
 
             for (load, weight) in [
                 of_classes.entry(class).or_default(),
-                &mut of_roles[usize::from(class.0)],
+                &mut of_roles[usize::from(class.is_master)],
             ] {
                 *load += new.load(node) as f64;
                 *weight += conditions.topology.weight(node);
@@ -53,7 +64,7 @@ impl<'a> Loads<'a> {
         }
 
         for (class, (load, weight)) in of_classes {
-            let (total_load, total_weight) = of_roles[usize::from(class.0)];
+            let (total_load, total_weight) = of_roles[usize::from(class.is_master)];
             new.means
                 .insert(class, f64::min(load / weight, total_load / total_weight));
         }
@@ -62,36 +73,38 @@ impl<'a> Loads<'a> {
 
     fn class(&self, node: NodeId) -> Class {
         let topology = &self.conditions.topology;
-        (topology.is_master(&node), topology.zone(node))
+        Class {
+            is_master: topology.is_master(&node),
+            zone: topology.zone(node),
+        }
     }
 
     fn load(&self, node: NodeId) -> u64 {
         self.loads.get(&node).copied().unwrap_or(0)
     }
 
-    /// A member's load for its capacity, if it had `more`.
+    /// A member's load plus `more`, relative to its capacity.
     pub fn fill(&self, node: NodeId, more: f64) -> f64 {
         (self.load(node) as f64 + more) / self.conditions.topology.weight(node)
     }
 
     pub fn is_below_mean(&self, node: NodeId) -> bool {
-        // Half a pin, against rounding.
+        // Half a pin is added to absorb rounding errors.
         self.means
             .get(&self.class(node))
             .is_none_or(|mean| self.fill(node, 0.5) < *mean)
     }
 
     pub fn need(&self, node: NodeId) -> Need {
-        // The bits of positive numbers sort as the numbers do.
-        (
-            self.conditions.room(node),
-            self.fill(node, self.unit as f64).to_bits(),
-            rank(self.load(node), node),
-        )
+        Need {
+            space: self.conditions.space(node),
+            fill_bits: self.fill(node, self.unit as f64).to_bits(),
+            tie_breaker: rank(self.load(node), node),
+        }
     }
 
-    /// The first `count` members of each class, beside the holders.
-    pub fn neediest(&self, holders: &[NodeId], count: usize) -> impl Iterator<Item = NodeId> {
+    /// The `count` members of each class with the lowest [`Need`] key, excluding `holders`.
+    pub fn least_loaded(&self, holders: &[NodeId], count: usize) -> impl Iterator<Item = NodeId> {
         self.by_need.values().flat_map(move |class| {
             class
                 .iter()

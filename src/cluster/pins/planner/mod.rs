@@ -1,5 +1,4 @@
-//! Sans-IO: one turn of the placement: repairs, then splits, then moves that even the members'
-//! loads.
+//! Sans-IO: one placement round: repairs, then splits, then moves that balance the members' loads.
 //!
 //! Holders stay until there is a reason to change them, and new copies go to the members that hold
 //! least. Whether a copy may be given up is decided by [`next_holders_by`] alone. Start with
@@ -26,50 +25,55 @@ use crate::cluster::state::{group::Pool, subgroup::Subgroup};
 const SUBGROUPS_PER_WORKER: usize = 32;
 /// A subgroup with fewer pins does not split.
 const MIN_PINS_TO_SPLIT: u64 = 3;
-/// The most changes of one turn.
+/// The maximum number of changes in one round.
 const MAX_CHANGES: usize = 4_096;
 
 /// Whether a member has space for copies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Room {
+pub enum FreeSpace {
     Enough,
-    /// It was full lately, and takes only the copies that no other member can.
+    /// The member was full recently, and takes only the copies that no other member can.
     Scarce,
     Full,
 }
 
-/// What the placement may do; each includes those before it.
+/// The kinds of change that the planner may make. Each mode allows more than the one before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
-    /// It places by rendezvous hashing, as a master of an earlier release will if it leads next.
+    /// Place by rendezvous hashing, as a master of an earlier release will if it leads next.
     Hash,
-    /// It places by load, but the pins are not all counted.
+    /// Place by load, but only repair, because the pins are not all counted yet.
     Repair,
+    /// Also move subgroups to balance load.
     Balance,
+    /// Also split subgroups.
     Split,
 }
 
-/// What a turn knows about the cluster.
+/// The state of the cluster from which a round is planned.
 #[derive(Clone, PartialEq)]
 pub struct Conditions {
     pub mode: Mode,
-    /// The cluster's settings.
+    /// The cluster's default copy counts.
     pub copies: Copies,
     pub members: BTreeMap<NodeId, Fitness>,
     pub topology: Topology,
-    /// Members that are not listed have enough.
-    pub rooms: BTreeMap<NodeId, Room>,
+    /// The members that are short of space.
+    pub free_space: BTreeMap<NodeId, FreeSpace>,
 }
 
 impl Conditions {
-    fn room(&self, node: NodeId) -> Room {
-        self.rooms.get(&node).copied().unwrap_or(Room::Enough)
+    fn space(&self, node: NodeId) -> FreeSpace {
+        self.free_space
+            .get(&node)
+            .copied()
+            .unwrap_or(FreeSpace::Enough)
     }
 
     fn members_that_are(&self, fitness: Fitness) -> impl Iterator<Item = NodeId> {
         self.members
             .iter()
-            .filter(move |(_, is)| **is == fitness)
+            .filter(move |(_, actual)| **actual == fitness)
             .map(|(node, _)| *node)
     }
 
@@ -90,32 +94,33 @@ impl Conditions {
 
 /// A subgroup that needs holders.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct HeldSubgroup {
     pub subgroup: Subgroup,
     pub holders: Vec<NodeId>,
     pub pins: u64,
 }
 
-/// What the holders say of their copies.
+/// The state of the holders' copies, according to their reports.
 pub trait Reported {
-    /// Whether it has every pin that any holder has.
+    /// Whether `holder` has every pin of the subgroup that any holder has.
     fn is_complete(&self, subgroup: Subgroup, holder: NodeId) -> bool;
-    /// Whether it could not copy a pin that another holder may have.
+    /// Whether `holder` has failed to copy a pin that another holder may have.
     fn has_failed(&self, subgroup: Subgroup, holder: NodeId) -> bool;
-    /// Whether it is full, and could not copy a pin.
+    /// Whether `holder` is full, and has failed to copy a pin.
     fn lacks_space(&self, subgroup: Subgroup, holder: NodeId) -> bool;
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
+    /// Replace the subgroup's holders.
     Holders(Vec<NodeId>),
-    /// Into halves that have its holders.
+    /// Split the subgroup into halves, which both keep its holders.
     Split,
 }
 
 pub type Changes = BTreeMap<Subgroup, Change>;
 
-/// Plans the turns of one leadership.
+/// Plans the placement rounds of one leader.
 #[derive(Default)]
 pub struct Planner {
     /// The holders that are passing a subgroup on. A new leader knows none, and cancels the
@@ -124,15 +129,15 @@ pub struct Planner {
 }
 
 impl Planner {
-    /// At most one change for each subgroup.
+    /// Plans one round, with at most one change for each subgroup.
     pub fn plan(
         &mut self,
         conditions: &Conditions,
-        all: &[Held],
+        all: &[HeldSubgroup],
         reported: &dyn Reported,
     ) -> Changes {
-        // Pools are evened separately: the pins of one may be far larger than those of another.
-        let mut by_pool: BTreeMap<Pool, Vec<&Held>> = BTreeMap::new();
+        // Pools are balanced separately: the pins of one may be far larger than those of another.
+        let mut by_pool: BTreeMap<Pool, Vec<&HeldSubgroup>> = BTreeMap::new();
         for held in all {
             by_pool
                 .entry(held.subgroup.group.pool)
@@ -154,7 +159,9 @@ impl Planner {
         }
 
         let mut changes = Changes::new();
-        let mut for_each = |decide: &dyn Fn(&mut PoolPlan<'_>, &Held) -> Option<Change>| {
+        // A pass offers each unchanged subgroup to `decide`, and returns whether any split is
+        // planned.
+        let mut run_pass = |decide: &dyn Fn(&mut PoolPlan<'_>, &HeldSubgroup) -> Option<Change>| {
             // Empty subgroups last: they even out what the others leave.
             for held in all
                 .iter()
@@ -173,17 +180,24 @@ impl Planner {
             changes.values().any(|change| *change == Change::Split)
         };
 
-        for_each(&|pool, held| pool.repair(held).map(Change::Holders));
+        run_pass(&|pool, held| pool.repair(held).map(Change::Holders));
 
         let narrowest = conditions.narrowest();
-        let is_coarse =
-            |held: &Held| held.subgroup.width() > narrowest && held.pins >= MIN_PINS_TO_SPLIT;
+        let is_coarse = |held: &HeldSubgroup| {
+            held.subgroup.width() > narrowest && held.pins >= MIN_PINS_TO_SPLIT
+        };
         let is_splitting = conditions.mode == Mode::Split
-            && for_each(&|pool, held| is_coarse(held).then(|| pool.split(held)));
+            && run_pass(&|pool, held| {
+                if is_coarse(held) {
+                    Some(pool.split(held))
+                } else {
+                    None
+                }
+            });
 
         // Moving coarse subgroups would overshoot.
         if conditions.mode >= Mode::Balance && !is_splitting {
-            for_each(&|pool, held| pool.balance(held).map(Change::Holders));
+            run_pass(&|pool, held| pool.balance(held).map(Change::Holders));
         }
 
         self.donors = pools.into_values().flat_map(|pool| pool.donors).collect();

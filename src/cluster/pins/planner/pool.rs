@@ -2,17 +2,17 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use super::{Change, Conditions, Held, Mode, Reported, Room, loads::Loads};
+use super::{Change, Conditions, FreeSpace, HeldSubgroup, Mode, Reported, loads::Loads};
 use crate::base::NodeId;
 use crate::cluster::pins::placement::{Copies, Fitness, next_holders_by, next_holders_with};
 use crate::cluster::state::subgroup::Subgroup;
 
-/// So many times a group's target of holders get substitutes when they are full, since substitutes
-/// fill up too.
-const FULL_TARGETS: usize = 3;
-/// A subgroup moves only from a member that holds this many times as much as the other,
+/// Full holders get substitutes until their number exceeds this multiple of the group's target. It
+/// is above 1 because substitutes fill up too.
+const MAX_FULL_HOLDERS_FACTOR: usize = 3;
+/// A subgroup moves only if the donor's load exceeds the recipient's by this factor.
 const TOLERANCE: f64 = 1.04;
-/// and still would after passing on this many pins.
+/// The imbalance must remain even if the donor passes this many pins to the recipient.
 const SLACK_PINS: u64 = 3;
 
 /// The order in which a subgroup prefers members, where zones and roles leave a choice.
@@ -24,16 +24,18 @@ enum Claim {
     Donor,
 }
 
-/// One pool during one turn. Loads are as they will be when the running moves have ended.
+/// The plan for one pool during one round. Loads are as they will be after the running moves.
 pub struct PoolPlan<'a> {
     conditions: &'a Conditions,
     reported: &'a dyn Reported,
     copies: Copies,
     pins: Loads<'a>,
-    /// The shares of all ids, and so of future pins. They decide where empty subgroups go.
+    /// Each member's share of the id space, and so of future pins. It decides where empty subgroups
+    /// go.
     widths: Loads<'a>,
-    /// Some silent members: a drain waits for them.
+    /// Up to `copies.target` unresponsive members. A drain waits for them.
     away: Vec<NodeId>,
+    /// For each running move, the holder that gives up the subgroup.
     pub donors: HashMap<Subgroup, NodeId>,
 }
 
@@ -42,7 +44,7 @@ impl<'a> PoolPlan<'a> {
         conditions: &'a Conditions,
         reported: &'a dyn Reported,
         copies: Copies,
-        all: &[&Held],
+        all: &[&HeldSubgroup],
         former_donors: &HashMap<Subgroup, NodeId>,
     ) -> Self {
         let mut donors = HashMap::new();
@@ -61,7 +63,7 @@ impl<'a> PoolPlan<'a> {
             }
         }
 
-        let mean = |size: fn(&Held) -> u64| {
+        let mean = |size: fn(&HeldSubgroup) -> u64| {
             all.iter().map(|held| size(held)).sum::<u64>() / all.len().max(1) as u64
         };
         PoolPlan {
@@ -78,8 +80,8 @@ impl<'a> PoolPlan<'a> {
         }
     }
 
-    /// Both halves continue a running move.
-    pub fn split(&mut self, held: &Held) -> Change {
+    /// Splits a subgroup. If it is being moved, both halves continue the move.
+    pub fn split(&mut self, held: &HeldSubgroup) -> Change {
         if let Some(donor) = self.donors.get(&held.subgroup).copied() {
             self.donors.extend(
                 held.subgroup
@@ -93,7 +95,7 @@ impl<'a> PoolPlan<'a> {
     }
 
     /// Adds the holders that a subgroup lacks, or drops one that it can spare.
-    pub fn repair(&mut self, held: &Held) -> Option<Vec<NodeId>> {
+    pub fn repair(&mut self, held: &HeldSubgroup) -> Option<Vec<NodeId>> {
         if self.conditions.mode != Mode::Hash && self.is_well_placed(held) {
             return None;
         }
@@ -105,20 +107,20 @@ impl<'a> PoolPlan<'a> {
         }
 
         for node in next.iter().filter(|node| !held.holders.contains(node)) {
-            self.count(held, *node, 1);
+            self.adjust_load(held, *node, 1);
         }
         for node in held
             .holders
             .iter()
             .filter(|node| !next.contains(node) && Some(**node) != donor)
         {
-            self.count(held, *node, -1);
+            self.adjust_load(held, *node, -1);
         }
         Some(next)
     }
 
     /// Begins a move, if a holder has much more than a member that can replace it.
-    pub fn balance(&mut self, held: &Held) -> Option<Vec<NodeId>> {
+    pub fn balance(&mut self, held: &HeldSubgroup) -> Option<Vec<NodeId>> {
         if held.holders.len() != self.copies.target {
             return None;
         }
@@ -132,7 +134,7 @@ impl<'a> PoolPlan<'a> {
         );
         donors.retain(|donor| {
             loads
-                .neediest(&held.holders, 1)
+                .least_loaded(&held.holders, 1)
                 .any(|node| self.is_worth_moving(held, *donor, node))
         });
         donors.sort_by_key(|donor| loads.need(*donor));
@@ -147,13 +149,13 @@ impl<'a> PoolPlan<'a> {
                 .then_some((donor, recipient, next))
         })?;
 
-        self.count(held, donor, -1);
-        self.count(held, recipient, 1);
+        self.adjust_load(held, donor, -1);
+        self.adjust_load(held, recipient, 1);
         self.donors.insert(held.subgroup, donor);
         Some(next)
     }
 
-    fn loads_for(&self, held: &Held) -> &Loads<'a> {
+    fn loads_for(&self, held: &HeldSubgroup) -> &Loads<'a> {
         if held.pins > 0 {
             &self.pins
         } else {
@@ -161,23 +163,21 @@ impl<'a> PoolPlan<'a> {
         }
     }
 
-    fn count(&mut self, held: &Held, node: NodeId, sign: i64) {
+    /// Adds a subgroup to a member's load (`sign` is 1), or subtracts it (-1).
+    fn adjust_load(&mut self, held: &HeldSubgroup, node: NodeId, sign: i64) {
         self.pins.add(node, sign * held.pins as i64);
         self.widths.add(node, sign * held.subgroup.width() as i64);
     }
 
-    /// The common case, which needs no look at other members.
-    fn is_well_placed(
-        &self,
-        &Held {
-            subgroup,
-            ref holders,
-            ..
-        }: &Held,
-    ) -> bool {
+    /// Whether a subgroup has exactly its target of healthy workers, in distinct zones. This common
+    /// case needs no look at other members.
+    fn is_well_placed(&self, held: &HeldSubgroup) -> bool {
+        let subgroup = held.subgroup;
+        let holders = &held.holders;
         let Conditions {
             members, topology, ..
         } = self.conditions;
+
         let is_sound = |node: &NodeId| {
             members.get(node) == Some(&Fitness::Fit)
                 && !topology.is_master(node)
@@ -189,10 +189,11 @@ impl<'a> PoolPlan<'a> {
             && (!topology.has_zones() || topology.spread(holders) == holders.len())
     }
 
-    /// Each move lowers the higher of the two loads, so moves come to an end.
-    fn is_worth_moving(&self, held: &Held, donor: NodeId, recipient: NodeId) -> bool {
+    /// Whether a move reduces a significant imbalance. Each move lowers the higher of the two
+    /// loads, so balancing terminates.
+    fn is_worth_moving(&self, held: &HeldSubgroup, donor: NodeId, recipient: NodeId) -> bool {
         let topology = &self.conditions.topology;
-        if self.conditions.room(recipient) != Room::Enough
+        if self.conditions.space(recipient) != FreeSpace::Enough
             || topology.is_master(&donor) != topology.is_master(&recipient)
         {
             return false;
@@ -211,8 +212,8 @@ impl<'a> PoolPlan<'a> {
     }
 
     /// The holders of a subgroup and the candidates for it, with their fitness for it.
-    fn members_for(&self, held: &Held) -> BTreeMap<NodeId, Fitness> {
-        let &Held {
+    fn members_for(&self, held: &HeldSubgroup) -> BTreeMap<NodeId, Fitness> {
+        let &HeldSubgroup {
             subgroup,
             ref holders,
             ..
@@ -232,13 +233,13 @@ impl<'a> PoolPlan<'a> {
                 .iter()
                 .chain(&self.away)
                 .copied()
-                .chain(self.loads_for(held).neediest(holders, target));
+                .chain(self.loads_for(held).least_loaded(holders, target));
             nodes
                 .filter_map(|node| Some((node, *all.get(&node)?)))
                 .collect()
         };
 
-        // Content that no holder has is no fault of theirs, unless they are full.
+        // Holders do not count as failing for content that none of them has, unless they are full.
         let is_available = holders
             .iter()
             .any(|node| self.reported.is_complete(subgroup, *node));
@@ -254,15 +255,15 @@ impl<'a> PoolPlan<'a> {
             .iter()
             .filter(|node| all.get(node) == Some(&Fitness::Fit) && fails(node))
             .count();
-        let is_exhausted = failing
-            > if is_full {
-                FULL_TARGETS * target
-            } else {
-                target
-            };
+        let max_failing = if is_full {
+            MAX_FULL_HOLDERS_FACTOR * target
+        } else {
+            target
+        };
+        let is_exhausted = failing > max_failing;
         let is_useless = |node: &NodeId| {
             is_exhausted && !topology.is_master(node)
-                || is_full && self.conditions.room(*node) == Room::Full
+                || is_full && self.conditions.space(*node) == FreeSpace::Full
         };
 
         for (node, fitness) in members
@@ -281,13 +282,14 @@ impl<'a> PoolPlan<'a> {
         members
     }
 
+    /// The holders of a subgroup after one step of the placement rules.
     fn step(
         &self,
-        held: &Held,
+        held: &HeldSubgroup,
         members: &BTreeMap<NodeId, Fitness>,
         donor: Option<NodeId>,
     ) -> Vec<NodeId> {
-        let &Held {
+        let &HeldSubgroup {
             subgroup,
             ref holders,
             ..
@@ -305,18 +307,23 @@ impl<'a> PoolPlan<'a> {
             );
         }
 
-        let claim = |node| match holders.contains(&node) {
-            false => Claim::Candidate,
-            true if Some(node) == donor => Claim::Donor,
-            true if is_complete(node) => Claim::Complete,
-            true => Claim::Copying,
+        let claim = |node| {
+            if !holders.contains(&node) {
+                Claim::Candidate
+            } else if Some(node) == donor {
+                Claim::Donor
+            } else if is_complete(node) {
+                Claim::Complete
+            } else {
+                Claim::Copying
+            }
         };
         let order = |node| (claim(node), self.loads_for(held).need(node));
         next_holders_by(topology, &order, holders, members, is_complete, self.copies)
     }
 
     /// Releases a holder that has no space for a subgroup, once the target is complete on others.
-    fn without_full_holder(&self, held: &Held) -> Option<Vec<NodeId>> {
+    fn without_full_holder(&self, held: &HeldSubgroup) -> Option<Vec<NodeId>> {
         let mut full = held
             .holders
             .iter()
@@ -324,13 +331,13 @@ impl<'a> PoolPlan<'a> {
         full.find_map(|node| {
             let mut members = self.members_for(held);
             members.insert(*node, Fitness::Lost);
-            let rest = Held {
+            let rest = HeldSubgroup {
                 holders: self.step(held, &members, None),
                 ..*held
             };
 
-            // It stays if it would be chosen again, as the only member of a zone or in place of a
-            // master.
+            // The full holder stays if it would be chosen again, as the only member of a zone or in
+            // place of a master.
             members.insert(*node, Fitness::Fit);
             let stays =
                 rest.holders.contains(node) || self.step(&rest, &members, None).contains(node);

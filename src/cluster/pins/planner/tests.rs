@@ -1,4 +1,4 @@
-//! The planner on simulated members, whose copies take a turn.
+//! Tests of the planner on simulated members, whose copies take one round.
 
 use std::collections::BTreeSet;
 
@@ -49,8 +49,9 @@ impl World {
             },
             members: (0..workers).map(|n| (NodeId(n), Fitness::Fit)).collect(),
             topology: Topology::default(),
-            rooms: BTreeMap::new(),
+            free_space: BTreeMap::new(),
         };
+
         let unplaced = |byte| (Subgroup::whole(Group::default_with(byte)), Vec::new());
         World {
             planner: Planner::default(),
@@ -104,9 +105,9 @@ impl World {
         let mut loads = self.loads();
         self.refused.clear();
         self.conditions
-            .rooms
+            .free_space
             .values_mut()
-            .for_each(|room| *room = Room::Scarce);
+            .for_each(|space| *space = FreeSpace::Scarce);
 
         let wanted = self
             .holders
@@ -117,7 +118,7 @@ impl World {
             let load = loads.entry(node).or_default();
             if *load + bytes > self.capacity {
                 self.refused.insert((subgroup, node));
-                self.conditions.rooms.insert(node, Room::Full);
+                self.conditions.free_space.insert(node, FreeSpace::Full);
             } else if self.conditions.members.get(&node) == Some(&Fitness::Fit) {
                 *load += bytes;
                 self.copied_bytes += bytes;
@@ -129,7 +130,7 @@ impl World {
     /// Applies one plan, and checks that it gives up no needed copy. Returns whether anything has
     /// changed.
     fn turn(&mut self) -> bool {
-        let held = |(subgroup, holders)| Held {
+        let held = |(subgroup, holders)| HeldSubgroup {
             subgroup,
             holders,
             pins: self.size(subgroup).0,
@@ -272,6 +273,7 @@ fn loads_follow_capacity() {
         .collect();
     world.conditions.topology = Topology::new(Vec::new(), &sites);
     world.settle();
+
     for (node, load) in world.loads() {
         assert!(
             load.abs_diff(total / 10 * capacities[&node]) < load / 10,
@@ -282,24 +284,37 @@ fn loads_follow_capacity() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), cases: 48, ..Default::default() })]
+    #![proptest_config(ProptestConfig {
+        rng_seed: RngSeed::Fixed(1),
+        cases: 48,
+        ..Default::default()
+    })]
 
     #[test]
     fn no_history_of_members_and_leaders_costs_a_needed_copy_and_each_settles(
-        sites in prop::collection::vec((0u8..4, 1u64..9), 2..24), masters in 0u64..3, target in 1usize..4,
-        pins in 0u64..6_000, history in prop::collection::vec((any::<u64>(), 0usize..9), 0..20),
+        sites in prop::collection::vec((0u8..4, 1u64..9), 2..24),
+        masters in 0u64..3,
+        target in 1usize..4,
+        pins in 0u64..6_000,
+        history in prop::collection::vec((any::<u64>(), 0usize..9), 0..20),
     ) {
         let count = sites.len() as u64;
-        let site = |(zone, capacity): (u8, u64)| Site { zone: (zone > 0).then(|| zone.to_string()), capacity };
+        let site = |(zone, capacity): (u8, u64)| Site {
+            zone: (zone > 0).then(|| zone.to_string()),
+            capacity,
+        };
         let sites = (0..).map(NodeId).zip(sites.into_iter().map(site)).collect();
         let mut world = World::new(count / 2, 8);
         world.conditions.topology = Topology::new((0..masters).map(NodeId).collect(), &sites);
         world.conditions.copies = Copies { min: 1, target, max: target + 1 };
         world.pin(count, pins, MIB);
 
+        let states = [Fitness::Fit, Fitness::Fit, Fitness::Away, Fitness::Lost, Fitness::Leaving];
         for (node, event) in history {
-            match [Fitness::Fit, Fitness::Fit, Fitness::Away, Fitness::Lost, Fitness::Leaving].get(event) {
-                Some(fitness) => drop(world.conditions.members.insert(NodeId(node % count), *fitness)),
+            match states.get(event) {
+                Some(fitness) => {
+                    world.conditions.members.insert(NodeId(node % count), *fitness);
+                }
                 None if event == 5 => world.planner = Planner::default(),
                 None => world.copy(),
             }

@@ -6,7 +6,10 @@ use std::collections::BTreeMap;
 use rand::{RngExt, SeedableRng, rngs::StdRng};
 
 use super::*;
-use crate::cluster::link::pin_messages::GroupVersion;
+use crate::cluster::link::pin_messages::{
+    GroupVersion,
+    ReplicaState::{Copying, Pinned},
+};
 use crate::cluster::pins::{
     groups::follower::batch,
     placement::{Fitness, next_holders_with},
@@ -35,9 +38,11 @@ fn missed_events_are_noticed_within_a_batch() {
     let (sender, mut events) = tokio::sync::broadcast::channel(4);
     let send =
         |count: u64| (0..count).for_each(|index| drop(sender.send((index, Event::Reloaded))));
+
     send(4);
     let first = events.try_recv().unwrap();
     assert_eq!(batch(first.clone(), &mut events).unwrap().len(), 4);
+
     send(5);
     assert!(batch(first, &mut events).is_none());
 }
@@ -61,6 +66,7 @@ fn a_holder_that_was_taken_back_is_not_shown_as_pinned_by_its_old_report() {
     groups.set_holders(0, 5, [(group(), vec![stays, returns])].into());
     groups.set_holders(0, 6, [(group(), vec![stays])].into());
     groups.set_holders(0, 7, [(group(), vec![stays, returns])].into());
+
     let states = |version| {
         let report = ReplicaReport {
             groups: vec![GroupVersion {
@@ -79,7 +85,7 @@ fn a_holder_that_was_taken_back_is_not_shown_as_pinned_by_its_old_report() {
     };
     assert_eq!(
         [states(5), states(7)],
-        [["pinned", "copying"], ["pinned", "pinned"]]
+        [[Pinned, Copying], [Pinned, Pinned]]
     );
 }
 
@@ -133,6 +139,7 @@ fn a_lost_holder_may_have_a_failed_pin_unless_another_holder_is_leaving() {
         },
         0,
     );
+
     let ignored = |one, other| {
         leader
             .unavailable(&[(failed, one), (silent, other)].into(), 0)
@@ -211,6 +218,7 @@ impl Worker {
 #[test]
 fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_could_hold_it() {
     use Fitness::{Away, Failing, Fit, Leaving, Lost};
+
     let mut given_up = 0;
     for seed in 0..200 {
         let rng = &mut StdRng::seed_from_u64(seed);
@@ -230,6 +238,7 @@ fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_coul
             .collect();
         let count =
             |nodes: &[(NodeId, Worker)]| nodes.iter().filter(|(_, node)| node.has_copy).count();
+
         // The copies that must stay: fewer than the target only once the leader has had too few
         // members for it.
         let mut floor = target;
@@ -262,14 +271,13 @@ fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_coul
                 }
                 6..14 => worker.has_copy |= !worker.groups.is_empty() && members[node] == Fit,
                 14..24 => {
-                    let (holders, complete) = (
-                        leader.groups.borrow().holders(Subgroup::whole(group())),
-                        leader.complete(0),
-                    );
+                    let holders = leader.groups.borrow().holders(Subgroup::whole(group()));
+                    let complete = leader.complete(0);
                     let is_complete = |node| complete.of(Subgroup::whole(group())).contains(&node);
                     let topology = Topology::new(masters.to_vec(), &Default::default());
                     let next =
                         next_holders_with(&topology, 0, &holders, &members, is_complete, copies);
+
                     if holders
                         .iter()
                         .any(|node| members.get(node) == Some(&Leaving) && !next.contains(node))
@@ -297,6 +305,7 @@ fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_coul
                     .filter(|is| **is == Away)
                     .for_each(|is| *is = Lost);
             }
+
             let after = count(&nodes);
             assert!(
                 after >= before.min(floor),
@@ -304,6 +313,7 @@ fn no_join_drain_or_role_change_takes_a_pin_below_its_target_while_a_member_coul
             );
             given_up += before.saturating_sub(after);
         }
+
         nodes.retain(|(node, _)| members[node] == Fit);
         assert!(
             count(&nodes) >= target.min(nodes.len()),
@@ -339,7 +349,7 @@ fn a_report_of_a_split_group_never_counts_for_a_pin_that_the_member_lacks() {
             for (position, index) in pins {
                 for (node, since) in leader.groups.borrow().holders_of(&id(*position)) {
                     let report = leader.reported(*node, 0).unwrap_or_default();
-                    if state_of(&report, &id(*position), *index, *since).0 == "pinned" {
+                    if state_of(&report, &id(*position), *index, *since).0 == Pinned {
                         copies.push((*position, *node));
                     }
                 }
