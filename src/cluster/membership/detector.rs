@@ -9,7 +9,7 @@ use crate::base::NodeId;
 pub const SUSPECT_MS: u64 = 3_000;
 /// A member silent this long is lost, and its tasks are assigned again.
 pub const LOST_MS: u64 = 10_000;
-/// Of a gap between two ticks of the leader, at most this much counts as silence of the members.
+/// The longest gap between two ticks of the leader that counts in full as silence of the members.
 const MAX_GAP_MS: u64 = 1_000;
 
 /// A member's health, by the time since its last heartbeat.
@@ -56,9 +56,9 @@ pub struct FailureDetector {
 }
 
 impl FailureDetector {
-    /// Starts watching a member, as if it was heard now unless the log has it as lost. Of a watched
-    /// member it notes what the log says, where a proposal that has timed out may have arrived
-    /// after all.
+    /// Starts watching a member, as if it was heard now unless the log has it as lost. For a member
+    /// that is already watched, adopts the log's state: a proposal that timed out may have been
+    /// committed after all.
     pub fn watch(&mut self, node: NodeId, logged_lost: bool, now_ms: u64) {
         // A member that is lost in the log must be heard before it is alive again.
         let last_ms = if logged_lost {
@@ -70,6 +70,7 @@ impl FailureDetector {
             last_ms,
             logged_lost,
         });
+
         if logged_lost && !seen.logged_lost {
             seen.last_ms = last_ms;
         }
@@ -88,8 +89,8 @@ impl FailureDetector {
         }
     }
 
-    /// Notes that the leader runs. While it was paused it could hear no member, so that time is no
-    /// silence.
+    /// Records that the leader is running. A paused leader hears no member, so a long gap between
+    /// ticks does not count as their silence.
     pub(crate) fn tick(&mut self, now_ms: u64) {
         let Some(before_ms) = self.ticked_ms.replace(now_ms) else {
             return;
@@ -98,12 +99,13 @@ impl FailureDetector {
         if paused_ms == 0 {
             return;
         }
+
         for seen in self.seen.values_mut() {
             seen.last_ms = seen.last_ms.saturating_add(paused_ms).min(now_ms);
         }
     }
 
-    /// The change is in the log.
+    /// Records that a change was committed to the log.
     pub fn logged(&mut self, change: HealthChange) {
         let (node, lost) = match change {
             HealthChange::Lost(node) => (node, true),
@@ -139,15 +141,15 @@ impl FailureDetector {
 
     /// The changes to log now, repeated until [`FailureDetector::logged`].
     pub fn changes(&self, now_ms: u64) -> Vec<HealthChange> {
-        let mut out = Vec::new();
+        let mut changes = Vec::new();
         for (&node, seen) in &self.seen {
             match seen.health(now_ms) {
-                MemberHealth::Lost if !seen.logged_lost => out.push(HealthChange::Lost(node)),
-                MemberHealth::Alive if seen.logged_lost => out.push(HealthChange::Back(node)),
+                MemberHealth::Lost if !seen.logged_lost => changes.push(HealthChange::Lost(node)),
+                MemberHealth::Alive if seen.logged_lost => changes.push(HealthChange::Back(node)),
                 _ => {}
             }
         }
-        out
+        changes
     }
 }
 
@@ -170,8 +172,10 @@ mod tests {
             vec![HealthChange::Lost(A)],
             "repeated until it is logged"
         );
+
         health.logged(HealthChange::Lost(A));
         assert!(health.changes(13_000).is_empty());
+
         health.heard(A, 14_000);
         assert_eq!(health.changes(14_000), vec![HealthChange::Back(A)]);
         health.logged(HealthChange::Back(A));
@@ -187,6 +191,7 @@ mod tests {
             health.watch(node, node == lost, 20_000);
         }
         health.tick(20_000);
+
         // After the pause, one heartbeat is read before the next tick.
         health.heard(early, 80_000);
         health.tick(80_000);
@@ -195,6 +200,7 @@ mod tests {
             [A, lost].map(|node| health.status(node, 80_000)),
             [MemberHealth::Alive, MemberHealth::Lost]
         );
+
         // A leader that stalls again and again still finds silent members.
         (1..=9).for_each(|stall| health.tick(80_000 + stall * 5_000));
         assert_eq!(health.changes(125_000), [HealthChange::Lost(A)]);
@@ -207,20 +213,24 @@ mod tests {
         health.watch(A, true, 50_000);
         assert_eq!(health.status(A, 50_000), MemberHealth::Lost);
         assert!(health.changes(50_000).is_empty());
+
         health.heard(A, 50_100);
         assert_eq!(health.changes(50_100), vec![HealthChange::Back(A)]);
+
         health.watch(A, true, 60_000);
         assert_eq!(
             health.status(A, 50_200),
             MemberHealth::Alive,
             "watching again changes nothing"
         );
+
         health.heard(A, 40_000);
         assert_eq!(
             health.status(A, 50_200),
             MemberHealth::Alive,
             "an old beat does not age it"
         );
+
         health.forget(A);
         assert_eq!(health.status(A, 50_200), MemberHealth::Lost);
     }

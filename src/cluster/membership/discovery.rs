@@ -1,23 +1,23 @@
-//! Finds masters whose addresses are not known, by the DHT.
+//! Finds masters whose addresses are not known, through the DHT.
 //!
-//! Masters announce themselves under a key that is made from the cluster's id. Nodes that join
-//! without an address look there, and so do members that can reach none of the masters they know.
-//! mDNS connects the nodes of one network before, so that their own DHT is enough. What is found
-//! there proves nothing: certificates do.
+//! Masters announce themselves under a key that is derived from the cluster's id. Nodes that join
+//! without an address look it up, and so do members that can reach none of the masters they know.
+//! On a local network mDNS connects the nodes first, so their own DHT is enough. A result is only a
+//! hint: the peer still has to present its certificate.
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::sync::broadcast::error::RecvError;
 
 use super::meeting;
-use crate::base::{Multiaddr, PeerId};
+use crate::base::Multiaddr;
 use crate::cluster::{link::Link, model::ClusterId};
 use crate::net::{Net, PeerEvent, rendezvous_key};
 
 /// How long a member must not have reached a master before it looks for others.
-const ALONE: Duration = Duration::from_secs(30);
-/// Time limit of a search by a member.
-const SEARCH: Duration = Duration::from_secs(20);
+const SEARCH_DELAY: Duration = Duration::from_secs(30);
+/// The timeout of a search by a member.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
 
 fn key(cluster: &ClusterId) -> Vec<u8> {
     rendezvous_key("ipfs-kit cluster members v1", &cluster.0)
@@ -25,12 +25,11 @@ fn key(cluster: &ClusterId) -> Vec<u8> {
 
 /// Searches until a master is found or the timeout expires; returns addresses such as `/p2p/PEER`.
 pub async fn find(net: &Net, cluster: &ClusterId, limit: Duration) -> Vec<Multiaddr> {
-    let address = |peer: PeerId| Multiaddr::empty().with(libp2p::multiaddr::Protocol::P2p(peer));
     net.dht()
         .find_announced(&key(cluster), limit)
         .await
         .into_iter()
-        .map(address)
+        .map(meeting::address_of)
         .collect()
 }
 
@@ -44,6 +43,7 @@ pub async fn look(link: Arc<Link>) {
     // Joining nodes may ask this one for the masters.
     let _disclosed = link.net.filter().disclose(&key(&link.cluster));
     let mut events = link.net.peers().subscribe();
+
     loop {
         let reached = async {
             while !link
@@ -56,8 +56,9 @@ pub async fn look(link: Arc<Link>) {
                 }
             }
         };
-        if tokio::time::timeout(ALONE, reached).await.is_ok() {
-            // Until the next connection ends.
+
+        if tokio::time::timeout(SEARCH_DELAY, reached).await.is_ok() {
+            // A master is connected. Check again when a connection closes.
             loop {
                 match events.recv().await {
                     Ok(PeerEvent::Disconnected(_)) | Err(RecvError::Lagged(_)) => break,
@@ -67,11 +68,12 @@ pub async fn look(link: Arc<Link>) {
             }
             continue;
         }
-        let found = find(&link.net, &link.cluster, SEARCH).await;
+
+        let found = find(&link.net, &link.cluster, SEARCH_TIMEOUT).await;
         if !found.is_empty()
             && let Err(error) = meeting::meet(&link, found).await
         {
-            tracing::debug!(%error, "the masters that were found do not answer");
+            tracing::debug!(%error, "failed to reach the masters found in the DHT");
         }
     }
 }

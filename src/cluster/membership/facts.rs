@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::{leechers, manage, readmission};
-use crate::base::{Kind, NodeId, PeerId, Role, cbor, id_text};
+use crate::base::{Kind, NodeId, PeerId, Role, cbor, id_text, units::plural};
 use crate::cluster::link::{
     LOG_TIMEOUT, Link, Response, RpcRequest, RpcResponse, member_messages::MembersRequest, payload,
     unexpected,
@@ -29,7 +29,11 @@ const MAX_LEECHERS: usize = 1_000;
 const MAX_FACTS_BYTES: usize = 4_096;
 /// The most rows of former members that one write deletes.
 const MAX_PRUNED: usize = 100;
-const LIST_LIMIT: Duration = Duration::from_secs(4);
+const LIST_TIMEOUT: Duration = Duration::from_secs(4);
+/// A leecher's name expires at the start of this many days after that of its last report.
+const LEECHER_NAME_TTL_DAYS: u64 = 3;
+/// The most peer IDs that the error for an ambiguous name lists.
+const MAX_SUGGESTED_PEERS: usize = 5;
 
 /// Answers a member, on a master; `copies` is the number that pins have by default.
 pub(crate) async fn answer(
@@ -50,17 +54,17 @@ pub(crate) async fn answer(
             link.propose_one(Command::Drain { node }, LOG_TIMEOUT)
                 .await?;
         }
-        (MembersRequest::Undrain, Some(node)) => drop(
+        (MembersRequest::Undrain, Some(node)) => {
             link.propose_one(Command::Undrain { node }, LOG_TIMEOUT)
-                .await?,
-        ),
-        (_, None) => return Err(refused(Kind::Denied, "only workers drain themselves")),
+                .await?;
+        }
+        (_, None) => return Err(refused(Kind::Denied, "only workers can drain themselves")),
         _ => return Err(unexpected(from.peer)),
     }
     Ok(RpcResponse::Done)
 }
 
-/// Refuses unless the others can hold the full number of copies.
+/// Refuses unless the members other than `leaving` can hold `target` copies.
 fn check_holders(state: &State, leaving: NodeId, target: usize) -> Result<(), ClusterError> {
     let members = state.members().map_err(storage)?;
     let others = members
@@ -70,7 +74,10 @@ fn check_holders(state: &State, leaving: NodeId, target: usize) -> Result<(), Cl
     if others < target {
         return Err(refused(
             Kind::Conflict,
-            format!("pins have {target} copies, and only {others} other members can hold them"),
+            format!(
+                "`pins.target_copies` is {target}, but only {} can hold copies",
+                plural(others, "other member")
+            ),
         ));
     }
     Ok(())
@@ -87,19 +94,16 @@ fn current(link: &Link, state: &State) -> Result<BTreeMap<PeerId, Facts>, Cluste
     Ok(all)
 }
 
+/// Writes a member's facts to the log. Its first report also prunes the rows of former members.
 async fn record(
     link: &Arc<Link>,
     state: &State,
     from: &Certificate,
     facts: Facts,
 ) -> Result<(), ClusterError> {
-    if !facts
-        .preset
-        .iter()
-        .chain([&facts.name])
-        .all(|name| Facts::is_name(name))
-        || cbor::to_vec(&facts).len() > MAX_FACTS_BYTES
-    {
+    let has_valid_names =
+        Facts::is_name(&facts.name) && facts.preset.iter().all(|name| Facts::is_name(name));
+    if !has_valid_names || cbor::to_vec(&facts).len() > MAX_FACTS_BYTES {
         return Err(refused(
             Kind::Invalid,
             format!("the name is invalid, or the labels exceed {MAX_FACTS_BYTES} bytes"),
@@ -108,7 +112,7 @@ async fn record(
     if state.level().map_err(storage)? < ROWS_LEVEL {
         return Err(refused(
             Kind::Conflict,
-            "the cluster stores names once all its masters are upgraded",
+            "the cluster cannot store names until all its masters are upgraded",
         ));
     }
 
@@ -117,63 +121,63 @@ async fn record(
     {
         tracing::warn!(
             name = facts.name,
-            "a running worker is still drained; 'ipfs-kit cluster undrain' ends that"
+            "a running worker is still drained; run `ipfs-kit cluster undrain` to use it again"
         );
     }
 
-    // In whole days, so that a restart writes nothing.
+    // The expiry is rounded to whole days, so that a restart on the same day writes nothing.
     let now = link.clock.now_ms();
     let key = from.peer.to_string();
     let expires_ms = from
         .node
         .is_none()
-        .then_some((now / REPEAT_MS + 3) * REPEAT_MS);
+        .then_some((now / REPEAT_MS + LEECHER_NAME_TTL_DAYS) * REPEAT_MS);
     let facts = Facts {
         role: Some(from.role),
         expires_ms,
         ..facts
     };
-    let mut former = Vec::new();
+
+    let mut deletions = Vec::new();
     if state.row::<MemberFacts>(&key).map_err(storage)?.is_none() {
         let all = state.facts().map_err(storage)?;
-        if from.node.is_none()
-            && all
-                .values()
-                .filter(|row| row.expires_ms > Some(now))
-                .count()
-                >= MAX_LEECHERS
-        {
+        let named_leechers = all.values().filter(|row| row.expires_ms > Some(now));
+        if from.node.is_none() && named_leechers.count() >= MAX_LEECHERS {
             return Err(refused(
                 Kind::Invalid,
-                format!("{MAX_LEECHERS} leechers have a name already"),
+                format!("the limit of {MAX_LEECHERS} named leechers is reached"),
             ));
         }
-        // Before the row is written, so that it is repeated after a crash.
+
+        // This precedes the write of the row, so that it is repeated after a crash.
         remove_predecessor(link, state, from, &facts, &all).await?;
+
         let members: HashSet<PeerId> = state
             .members()
             .map_err(storage)?
             .iter()
             .map(|member| member.peer)
             .collect();
-        let gone = all
+        let departed = all
             .iter()
             .filter(|(peer, row)| row.expires_ms.is_none() && !members.contains(*peer));
-        former.extend(
-            gone.take(MAX_PRUNED)
+        deletions.extend(
+            departed
+                .take(MAX_PRUNED)
                 .map(|(peer, _)| MemberFacts::write(&peer.to_string(), None)),
         );
     }
+
     link.update::<MemberFacts, _>(&key, LOG_TIMEOUT, |row, writes| {
         *row = Some(facts.clone());
-        writes.extend_from_slice(&former);
+        writes.extend_from_slice(&deletions);
         Ok(())
     })
     .await
 }
 
-/// Removes the member whose chosen name a new one has, unless it answers. If it was only cut off,
-/// it joins again.
+/// Removes the earlier member with the same explicit `node.name` as a new one, unless it answers.
+/// If it was only partitioned, it joins again.
 async fn remove_predecessor(
     link: &Arc<Link>,
     state: &State,
@@ -184,6 +188,7 @@ async fn remove_predecessor(
     let Some(node) = from.node.filter(|_| facts.has_chosen_name()) else {
         return Ok(());
     };
+
     let mut namesakes = state.members().map_err(storage)?;
     namesakes.retain(|old| {
         old.role == from.role
@@ -202,11 +207,15 @@ async fn remove_predecessor(
     if old.state != MemberState::Lost && link.net.peers().is_connected(&old.peer) {
         return Err(refused(
             Kind::Conflict,
-            "an earlier member of this name may still run",
+            "an earlier member with this name may still be running",
         ));
     }
 
-    tracing::warn!(name = facts.name, old = %old.peer, "a new member replaces the silent one with its node.name");
+    tracing::warn!(
+        name = facts.name,
+        old = %old.peer,
+        "a new member replaces an unresponsive one with the same `node.name`"
+    );
     link.propose_one(readmission::permit(link, old, Cause::Replaced), LOG_TIMEOUT)
         .await?;
     manage::remove(link, old.node).await
@@ -214,12 +223,9 @@ async fn remove_predecessor(
 
 /// The facts of all members, from any master.
 pub(crate) async fn list(link: &Link) -> Result<BTreeMap<PeerId, Facts>, ClusterError> {
-    payload!(
-        link,
-        Members,
-        link.call_any_master(RpcRequest::Members(MembersRequest::List), LIST_LIMIT)
-            .await?
-    )
+    let request = RpcRequest::Members(MembersRequest::List);
+    let response = link.call_any_master(request, LIST_TIMEOUT).await?;
+    payload!(link, Members, response)
 }
 
 /// The member with this name or peer ID. A leecher's name counts only if no master or worker has
@@ -228,6 +234,7 @@ pub(crate) async fn resolve(link: &Link, name: &str) -> Result<PeerId, ClusterEr
     if let Ok(peer) = id_text::decode(name) {
         return Ok(peer);
     }
+
     let mut named = list(link).await?;
     named.retain(|_, facts| facts.name == name);
     if named
@@ -236,18 +243,23 @@ pub(crate) async fn resolve(link: &Link, name: &str) -> Result<PeerId, ClusterEr
     {
         named.retain(|_, facts| facts.role != Some(Role::Leecher));
     }
+
     match Vec::from_iter(named.into_keys()).as_slice() {
         [] => Err(refused(
             Kind::NotFound,
-            format!("no member is called {name}; 'ipfs-kit cluster status' lists them"),
+            format!("no member is called {name}; run `ipfs-kit cluster status` to list them"),
         )),
         [peer] => Ok(*peer),
         several => {
-            let some: Vec<_> = several.iter().take(5).map(PeerId::to_string).collect();
+            let examples: Vec<_> = several
+                .iter()
+                .take(MAX_SUGGESTED_PEERS)
+                .map(PeerId::to_string)
+                .collect();
             let why = format!(
                 "{} members are called {name}; give a peer ID, such as {}",
                 several.len(),
-                some.join(", ")
+                examples.join(", ")
             );
             Err(refused(Kind::Conflict, why))
         }

@@ -1,8 +1,7 @@
-//! Connects two members of which neither can simply dial the other: both are connected to the
-//! masters.
+//! Connects two members that cannot dial each other directly, with the help of a master.
 //!
 //! A master tells each the other's addresses, and both dial. That suffices if one has a public
-//! address, and between most NATs. Otherwise the master passes the connection on, see [`relay`].
+//! address, and between most NATs. Otherwise the master relays the connection, see [`relay`].
 
 use std::{sync::Arc, time::Duration};
 
@@ -10,33 +9,44 @@ use futures::{StreamExt, future::join_all};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{admission, relay};
-use crate::base::{Kind, Multiaddr, PeerId, Role, random};
+use crate::base::{
+    Kind, Multiaddr, PeerId, Role, random,
+    retry::{self, Retry},
+};
 use crate::cluster::link::{Link, Response, RpcRequest, RpcResponse, rpc::MAX_ADDRS, unexpected};
 use crate::cluster::local::peer_limits::PeerLimits;
-use crate::cluster::model::{Certificate, ClusterError, MemberState};
+use crate::cluster::model::{Certificate, ClusterError, MemberState, view::ShownState};
 
-/// Concurrent introductions that this member has asked for.
-const MAX_ASKED: usize = 32;
-/// Those that others have asked for: one other member, and all.
-pub(crate) const MAX_MET: (usize, usize) = (2, 128);
-/// Time limit of a master's call to a member; the call to the master has twice as long.
+/// The limit of concurrent introductions that this member requests.
+const MAX_OUTBOUND: usize = 32;
+/// The limit of concurrent introductions that one other member requests.
+const MAX_INBOUND_PER_PEER: usize = 2;
+/// The limit of concurrent introductions that all other members request.
+const MAX_INBOUND: usize = 128;
+/// The timeout of a master's call to a member; the call to the master has twice as long.
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long both dial before they use the relay. QUIC repeats a packet that a router has dropped
 /// after a second.
-const DIRECT: Duration = Duration::from_millis(2_500);
+const DIRECT_DIAL_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The workers that one round of [`widen`] connects to.
-const WIDEN_BY: usize = 16;
-/// The pause after a round: at least, and for each member, since all of them may read the list of
-/// all.
-const WIDEN_PAUSE: (Duration, Duration) = (Duration::from_secs(10), Duration::from_millis(200));
+const WORKERS_PER_ROUND: usize = 16;
+/// The pause after a round of [`widen`] grows by this for each member, since every member may be
+/// reading the whole member list.
+const WIDEN_COOLDOWN_PER_MEMBER: Duration = Duration::from_millis(200);
+const MIN_WIDEN_COOLDOWN: Duration = Duration::from_secs(10);
+
+/// Creates the concurrency limits for [`meet`].
+pub(crate) fn inbound_limits() -> Arc<PeerLimits> {
+    PeerLimits::new(MAX_INBOUND_PER_PEER, MAX_INBOUND)
+}
 
 /// Asks the masters for an introduction to every provider that this member cannot dial.
 pub async fn run(link: Arc<Link>) {
     let unreached = ReceiverStream::new(link.net.peers().unreached());
     let link = &link;
     unreached
-        .for_each_concurrent(MAX_ASKED, |unreached| async move {
-            ask(link, unreached.peer).await;
+        .for_each_concurrent(MAX_OUTBOUND, |unreached| async move {
+            request_introduction(link, unreached.peer).await;
             drop(unreached);
         })
         .await;
@@ -47,28 +57,32 @@ pub async fn run(link: Arc<Link>) {
 /// connected.
 pub async fn widen(link: Arc<Link>) {
     let peers = link.net.peers();
+    let mut retry = Retry::new(retry::BACKGROUND);
+
     loop {
         peers.more_wanted().await;
         let Ok(RpcResponse::Status(status)) = link
             .call_any_master(RpcRequest::Status, 2 * CALL_TIMEOUT)
             .await
         else {
-            tokio::time::sleep(CALL_TIMEOUT).await;
+            retry.wait().await;
             continue;
         };
-        let pause = WIDEN_PAUSE
-            .0
-            .max(WIDEN_PAUSE.1 * status.members.len() as u32);
+        retry.reset();
+
+        let pause = MIN_WIDEN_COOLDOWN.max(WIDEN_COOLDOWN_PER_MEMBER * status.members.len() as u32);
         let mut workers = status.members;
         workers.retain(|member| {
-            member.role == Role::Worker && member.state != MemberState::Lost.to_string()
+            member.role == Role::Worker
+                && member.shown_state() != Some(ShownState::Logged(MemberState::Lost))
         });
         workers.retain(|worker| worker.peer != link.peer && !peers.is_connected(&worker.peer));
         workers.sort_by_cached_key(|_| random::u64());
+
         join_all(
             workers
                 .into_iter()
-                .take(WIDEN_BY)
+                .take(WORKERS_PER_ROUND)
                 .map(|worker| peers.reach(worker.peer, worker.addresses)),
         )
         .await;
@@ -76,16 +90,19 @@ pub async fn widen(link: Arc<Link>) {
     }
 }
 
-async fn ask(link: &Link, peer: PeerId) {
+async fn request_introduction(link: &Link, peer: PeerId) {
     let mut masters: Vec<PeerId> = link.masters().iter().map(|master| master.peer).collect();
-    // A relay ends idle connections, which sessions and Raft need.
+    // Masters are never reached by relay: it closes idle connections, and sessions and Raft need
+    // theirs to stay open.
     if masters.contains(&peer) {
         return;
     }
+
     masters.retain(|master| link.net.peers().is_connected(master));
     // Spreads relayed traffic over the masters.
     let first = usize::from(peer.to_bytes().last().copied().unwrap_or(0)) % masters.len().max(1);
     masters.rotate_left(first);
+
     for master in masters {
         let introduced = async {
             let request = RpcRequest::Introduce {
@@ -106,23 +123,27 @@ async fn ask(link: &Link, peer: PeerId) {
     }
 }
 
-/// Connects to the other member after an introduction; `asked` is true for the one that has asked
-/// for it.
+/// Connects to the other member after an introduction. The initiator is the member that requested
+/// it.
 async fn connect(
     link: &Link,
     master: PeerId,
     peer: PeerId,
     addrs: Vec<Multiaddr>,
-    asked: bool,
+    is_initiator: bool,
 ) -> Result<(), ClusterError> {
     let peers = link.net.peers();
     let relayed = async {
         // The other member's dial may succeed after this one has failed.
-        let dial = tokio::time::timeout(DIRECT, peers.dial_introduced(peer, addrs));
-        let (dialled, ()) = tokio::join!(dial, tokio::time::sleep(DIRECT));
-        tracing::debug!(%peer, %master, ?dialled, "no direct connection to a member; using the master's relay");
-        relay::connect(link, master, peer, asked).await
+        let dial = tokio::time::timeout(DIRECT_DIAL_TIMEOUT, peers.dial_introduced(peer, addrs));
+        let (dialled, ()) = tokio::join!(dial, tokio::time::sleep(DIRECT_DIAL_TIMEOUT));
+        tracing::debug!(
+            %peer, %master, ?dialled,
+            "no direct connection to a member; using the master's relay"
+        );
+        relay::connect(link, master, peer, is_initiator).await
     };
+
     tokio::select! {
         biased;
         () = peers.until_connected(peer) => Ok(()),
@@ -138,7 +159,7 @@ pub(crate) async fn introduce(
     mut addrs: Vec<Multiaddr>,
 ) -> Response {
     let peers = link.net.peers();
-    let met = async {
+    let introducing = async {
         addrs.truncate(MAX_ADDRS);
         let request = RpcRequest::Meet {
             peer: from.peer,
@@ -152,22 +173,25 @@ pub(crate) async fn introduce(
         else {
             return None;
         };
+
         // The caller dials these addresses in any profile, so an unauthenticated peer must not
         // choose them.
         certificate
             .verify_shown_by(peer, &link.cluster, link.clock.now_ms())
             .ok()?;
         admission::refuse_removed(link, &certificate).await.ok()?;
+
         addrs.truncate(MAX_ADDRS);
         Some(RpcResponse::Introduced {
             certificate,
             addrs: peers.addresses_for(&from.peer, &peer, &addrs)?,
         })
     };
+
     // The peer's own error is not passed on: the caller would believe a master that says that it
     // was removed.
-    let message = format!("{peer} does not answer here as a member");
-    met.await.ok_or(ClusterError::Refused {
+    let message = format!("{peer} did not answer this master as a member");
+    introducing.await.ok_or(ClusterError::Refused {
         kind: Kind::NotFound,
         message,
     })
@@ -185,16 +209,18 @@ pub(crate) fn meet(
     let permit = meetings
         .try_acquire(peer, false)
         .ok_or(ClusterError::Busy {
-            what: "introductions",
+            what: "too many introductions",
         })?;
+
     let own = link.clone();
     let master = from.peer;
     link.tasks.spawn("introduction", async move {
         if let Err(error) = connect(&own, master, peer, addrs, false).await {
-            tracing::debug!(%peer, %master, %error, "an introduced member was not reached");
+            tracing::debug!(%peer, %master, %error, "failed to reach an introduced member");
         }
         drop(permit);
     });
+
     Ok(RpcResponse::Introduced {
         certificate: Box::new(link.certificate()),
         addrs: link.own_addrs(),

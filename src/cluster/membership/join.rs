@@ -6,7 +6,10 @@ use std::time::Duration;
 use futures::StreamExt;
 
 use super::discovery;
-use crate::base::{HasKind, Kind, Multiaddr, PeerId, Role, frame};
+use crate::base::{
+    HasKind, Kind, Multiaddr, PeerId, Role, frame,
+    retry::{self, Retry},
+};
 use crate::cluster::link::{
     RpcRequest, RpcResponse, clock,
     rpc::{self, Admission, Call, JoinRequest, read_answer},
@@ -18,31 +21,30 @@ use crate::cluster::model::{
 };
 use crate::net::{Net, NetError};
 
-/// Time limit of a join, so that a process that has to stop after it still ends within ten seconds.
+/// The timeout of a join. A process that has to exit after a failed join still does so within ten
+/// seconds.
 pub const JOIN_LIMIT: Duration = Duration::from_millis(6_500);
-/// Time limit for dialling one address.
+/// The timeout for dialling one address.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// Time limit for the response of one member.
+/// The timeout for the response of one member.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The most members that a join contacts.
-const MAX_TRIES: usize = 16;
-/// The pause before an interrupted join is repeated.
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
-/// Time limit of the search for other masters during that pause.
+const MAX_CONTACTS: usize = 16;
+/// The timeout of the search for other masters before an interrupted join is retried.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The result of a join.
 #[derive(Debug)]
 pub struct Joined {
-    /// Its certificate and the masters.
+    /// The node's certificate and the list of masters.
     pub admission: Admission,
     /// The cluster's key, for masters only.
     pub key: Option<ClusterKey>,
     pub is_private: bool,
 }
 
-/// Joins through the first of `addrs` that admits the node; all are dialled at once. Members that
-/// are no masters redirect to the masters. If a member fails during the join, it is repeated until
+/// Joins through the first of `addrs` that admits the node; all are dialled at once. Other members
+/// redirect to the masters. If a member fails during the join, the join is retried until
 /// [`JOIN_LIMIT`], also with the masters that the DHT knows.
 pub async fn join(
     net: &Net,
@@ -54,8 +56,10 @@ pub async fn join(
     // An expired token is an error only if no master finds this node's clock wrong.
     let expired = match token.check(request.role, clock.own_ms()) {
         Err(e @ TokenError::Expired { .. }) => Some(e),
-        checked => checked.map(|()| None)?,
+        Err(e) => return Err(e.into()),
+        Ok(()) => None,
     };
+
     let mut joining = Joining {
         net,
         clock,
@@ -67,12 +71,13 @@ pub async fn join(
     let joined = tokio::time::timeout(JOIN_LIMIT, joining.run(addrs))
         .await
         .unwrap_or_else(|_| {
-            joining.note(format!(
+            joining.record_error(format!(
                 "no member admitted this node within {} s",
                 JOIN_LIMIT.as_secs_f32()
             ));
             Err(joining.failure())
         });
+
     match (joined, expired) {
         (Err(ClusterError::JoinFailed { .. }), Some(expired)) => Err(expired.into()),
         (joined, _) => joined,
@@ -86,13 +91,15 @@ struct Joining<'a> {
     token: &'a Token,
     request: JoinRequest,
     errors: Vec<String>,
-    /// Whether a member has failed after it was reached, so that the address was right.
+    /// Whether a member has failed after it was reached. Then the address is right, and a retry may
+    /// succeed.
     interrupted: bool,
 }
 
 impl Joining<'_> {
     async fn run(&mut self, given: Vec<Multiaddr>) -> Result<Joined, ClusterError> {
         let mut found = Vec::new();
+        let mut retry = Retry::new(retry::CONNECT);
         loop {
             if let Some(joined) = self.ask_all([&given[..], &found].concat()).await? {
                 return Ok(joined);
@@ -100,8 +107,9 @@ impl Joining<'_> {
             if !self.interrupted {
                 return Err(self.failure());
             }
+
             let search = discovery::find(self.net, &self.token.cluster, SEARCH_TIMEOUT);
-            (found, ()) = tokio::join!(search, tokio::time::sleep(RETRY_PAUSE));
+            (found, ()) = tokio::join!(search, retry.wait());
         }
     }
 
@@ -110,8 +118,9 @@ impl Joining<'_> {
         let Joining {
             net, clock, token, ..
         } = *self;
-        let mut asked: Vec<PeerId> = Vec::new();
+        let mut contacted: Vec<PeerId> = Vec::new();
         let mut masters: Vec<MasterInfo> = Vec::new();
+
         let dial = async |addr: Multiaddr| {
             (
                 tokio::time::timeout(DIAL_TIMEOUT, net.peers().connect(addr.clone())).await,
@@ -120,7 +129,8 @@ impl Joining<'_> {
         };
         let mut dials = futures::stream::iter(addrs)
             .map(dial)
-            .buffer_unordered(MAX_TRIES);
+            .buffer_unordered(MAX_CONTACTS);
+
         while let Some((dialled, addr)) = dials.next().await {
             match dialled {
                 Ok(Ok(peer)) => masters.insert(
@@ -130,39 +140,43 @@ impl Joining<'_> {
                         addrs: vec![],
                     },
                 ),
-                Ok(Err(e)) => self.note(format!("{addr}: {e}")),
-                Err(_) => self.note(format!("{addr}: no answer within {DIAL_TIMEOUT:?}")),
+                Ok(Err(e)) => self.record_error(format!("{addr}: {e}")),
+                Err(_) => self.record_error(format!("{addr}: no answer within {DIAL_TIMEOUT:?}")),
             }
-            while let Some(at) = masters.iter().position(|m| !asked.contains(&m.peer)) {
+
+            while let Some(at) = masters.iter().position(|m| !contacted.contains(&m.peer)) {
                 let MasterInfo { peer, addrs } = masters.swap_remove(at);
-                if asked.len() == MAX_TRIES {
+                if contacted.len() == MAX_CONTACTS {
                     break;
                 }
-                asked.push(peer);
+                contacted.push(peer);
                 if !addrs.is_empty() {
                     net.peers().add_address(peer, addrs);
                 }
-                let asked = async {
+
+                let attempt = async {
                     check_clock(net, clock, peer, token, self.request.role).await?;
                     ask(net, clock, peer, token, &self.request).await
                 };
-                match tokio::time::timeout(ADMIT_TIMEOUT, asked).await {
+                match tokio::time::timeout(ADMIT_TIMEOUT, attempt).await {
                     Ok(Ok(Attempt::Joined(joined))) => return Ok(Some(*joined)),
                     Ok(Ok(Attempt::Redirected(more))) => masters.extend(more),
-                    Ok(Err(e)) if final_refusal(&e) => return Err(e),
+                    Ok(Err(e)) if is_final_refusal(&e) => return Err(e),
                     Ok(Err(e)) => {
                         self.interrupted |= e.kind() == Kind::Offline
                             && !matches!(e, ClusterError::JoinFailed { .. });
-                        self.note(format!("{peer}: {e}"));
+                        self.record_error(format!("{peer}: {e}"));
                     }
-                    Err(_) => self.note(format!("{peer}: no answer within {ADMIT_TIMEOUT:?}")),
+                    Err(_) => {
+                        self.record_error(format!("{peer}: no answer within {ADMIT_TIMEOUT:?}"))
+                    }
                 }
             }
         }
         Ok(None)
     }
 
-    fn note(&mut self, error: String) {
+    fn record_error(&mut self, error: String) {
         if !self.errors.contains(&error) {
             self.errors.push(error);
         }
@@ -187,23 +201,26 @@ async fn check_clock(
     token: &Token,
     role: Role,
 ) -> Result<(), ClusterError> {
-    let Ok(Some(found)) = clock::request_time(net, peer).await else {
+    let Ok(Some(reading)) = clock::request_time(net, peer).await else {
         return Ok(());
     };
-    let here = clock.own_ms();
-    let there = found.cluster_ms;
-    let wrong = here.abs_diff(there) > MAX_SKEW_MS;
-    let ahead_ms = here.saturating_sub(there) as i64 - there.saturating_sub(here) as i64;
-    match (token.check(role, here), token.check(role, there)) {
-        (Err(_), Ok(())) if wrong => Err(ClusterError::Clock {
+
+    let local_ms = clock.own_ms();
+    let cluster_ms = reading.cluster_ms;
+    let is_skewed = local_ms.abs_diff(cluster_ms) > MAX_SKEW_MS;
+    let ahead_ms =
+        local_ms.saturating_sub(cluster_ms) as i64 - cluster_ms.saturating_sub(local_ms) as i64;
+
+    match (token.check(role, local_ms), token.check(role, cluster_ms)) {
+        (Err(_), Ok(())) if is_skewed => Err(ClusterError::Clock {
             ahead_ms,
-            what: "the join token is still good",
+            what: "the join token is still valid",
         }),
-        (Ok(()), Err(_)) if wrong => Err(ClusterError::Clock {
+        (Ok(()), Err(_)) if is_skewed => Err(ClusterError::Clock {
             ahead_ms,
             what: "the join token has expired and a new one is needed",
         }),
-        (_, judged) => Ok(judged?),
+        (_, by_cluster) => Ok(by_cluster?),
     }
 }
 
@@ -222,19 +239,20 @@ pub async fn check_certificate(
     if !matches!(checked, Err(CertError::Expired { .. })) {
         return checked;
     }
-    let asked = file.masters.iter().map(async |master| {
+
+    let requests = file.masters.iter().map(async |master| {
         net.peers().add_address(master.peer, master.addrs.clone());
         clock::request_time(net, master.peer).await
     });
-    let found = futures::future::join_all(asked)
+    let reading = futures::future::join_all(requests)
         .await
         .into_iter()
-        .find_map(|found| found.ok().flatten());
-    found.map_or(checked, |found| check(found.cluster_ms))
+        .find_map(|reading| reading.ok().flatten());
+    reading.map_or(checked, |reading| check(reading.cluster_ms))
 }
 
 /// Whether every other member would refuse the join as well.
-fn final_refusal(e: &ClusterError) -> bool {
+fn is_final_refusal(e: &ClusterError) -> bool {
     match e {
         ClusterError::Token(_) | ClusterError::Clock { .. } => true,
         ClusterError::Refused { kind, .. } => {
@@ -244,11 +262,13 @@ fn final_refusal(e: &ClusterError) -> bool {
     }
 }
 
+/// The outcome of a join request that has not failed.
 enum Attempt {
     Joined(Box<Joined>),
     Redirected(Vec<MasterInfo>),
 }
 
+/// Runs the join protocol with one member.
 async fn ask(
     net: &Net,
     clock: &Clock,
@@ -262,16 +282,18 @@ async fn ask(
     };
     let mut stream = match rpc::send_call(net, peer, &call).await {
         Err(ClusterError::Net(e)) if matches!(*e, NetError::Unsupported { .. }) => {
-            let reason = format!("{peer} is in no cluster");
+            let reason = format!("{peer} is not in a cluster");
             return Err(ClusterError::JoinFailed { reason });
         }
-        asked => asked?,
+        sent => sent?,
     };
     let (certificate, nonce) = match read_answer(&mut stream, peer).await? {
         RpcResponse::Challenge { certificate, nonce } => (certificate, nonce),
         RpcResponse::Elsewhere { masters, .. } => return Ok(Attempt::Redirected(masters)),
         _ => return Err(unexpected(peer)),
     };
+
+    // The master has to prove its cluster before this node proves the token.
     let cluster = certificate.cluster();
     if cluster != token.cluster {
         return Err(TokenError::Foreign {
@@ -282,6 +304,7 @@ async fn ask(
     }
     certificate.verify_shown_by(peer, &token.cluster, clock.own_ms())?;
     certificate.require(Role::Master)?;
+
     let proof = token.prove(&net.local_peer(), &request.storage_id, &nonce);
     frame::write(&mut stream, &proof).await?;
     let (admission, is_private) = match read_answer(&mut stream, peer).await? {
@@ -289,10 +312,12 @@ async fn ask(
         RpcResponse::AdmittedPrivately(admission) => (admission, true),
         _ => return Err(unexpected(peer)),
     };
+
     let own = &admission.certificate;
     // It was just issued, so `issued_ms` is the cluster's time.
     own.verify_shown_by(net.local_peer(), &token.cluster, own.issued_ms)?;
     own.require(request.role)?;
+
     let key = admission
         .cluster_key
         .as_ref()
@@ -300,9 +325,10 @@ async fn ask(
     if request.role == Role::Master && key.as_ref().map(ClusterKey::id) != Some(token.cluster) {
         return Err(ClusterError::Protocol {
             peer,
-            why: "it gave a wrong cluster key".into(),
+            why: "it sent the wrong cluster key".into(),
         });
     }
+
     let mut admission = *admission;
     if admission.masters.is_empty() {
         admission.masters.push(MasterInfo {

@@ -15,30 +15,38 @@ use crate::cluster::state::{Command, Event};
 
 /// The interval between checks.
 pub const TICK: Duration = Duration::from_millis(100);
-/// Most members changed by one proposal; an entry takes no more than twice as many.
+/// The most members that one proposal changes; a log entry holds at most twice as many.
 pub const MAX_CHANGES: usize = 512;
-/// A session that replaces an open one younger than this is a takeover, in milliseconds.
-const TAKEOVER_MS: u64 = 3_000;
+/// A new session counts as a takeover if it replaces an open one that is younger than this.
+const TAKEOVER_WINDOW_MS: u64 = 3_000;
 
-/// What a member's last session has shown.
+/// The properties of a member's last session.
 struct LastSession {
     takeovers: u32,
     opened_ms: u64,
     outdated: bool,
 }
 
-/// What one leadership has heard; the next one gathers it anew.
+/// The last heartbeat of another master.
+pub(super) struct MasterHeartbeat {
+    pub info: MasterInfo,
+    /// The highest feature level that the master's build supports.
+    pub level: u32,
+    /// When the heartbeat arrived, in milliseconds since boot.
+    pub received_ms: u64,
+}
+
+/// The leader's observations of the members. Each new leadership starts without any.
 #[derive(Default)]
 pub struct Heard {
     pub detector: FailureDetector,
-    /// The other masters' last heartbeats: their addresses, their highest feature level, and when.
-    pub(super) masters: HashMap<NodeId, (MasterInfo, u32, u64)>,
+    pub(super) masters: HashMap<NodeId, MasterHeartbeat>,
     sessions: HashMap<NodeId, LastSession>,
     /// Whether the log has this master as lost: it was elected right after its return.
     logged_self_lost: bool,
 }
 
-/// The members, on a master.
+/// A master's view of the members.
 pub struct Members {
     pub(super) link: Arc<Link>,
     pub(super) raft: Raft,
@@ -67,7 +75,7 @@ impl Members {
         }
     }
 
-    /// Whether the last check found a member silent; never on other masters than the leader.
+    /// Whether the last check found a member silent. Always false on followers.
     pub fn is_silent(&self, node: NodeId) -> bool {
         self.heard().detector.was_silent(node)
     }
@@ -84,7 +92,7 @@ impl Members {
     /// identity never stop.
     pub fn takeovers(&self, node: NodeId) -> Option<u32> {
         let is_recent =
-            |last: &&LastSession| boot_ms().saturating_sub(last.opened_ms) < TAKEOVER_MS;
+            |last: &&LastSession| boot_ms().saturating_sub(last.opened_ms) < TAKEOVER_WINDOW_MS;
         self.heard()
             .sessions
             .get(&node)
@@ -94,10 +102,10 @@ impl Members {
 
     /// Notes a new session, which may replace an open one.
     pub fn session_opened(&self, node: NodeId, replaces: bool, outdated: bool) {
-        let takeovers = self
-            .takeovers(node)
-            .filter(|_| replaces)
-            .map_or(0, |count| count.saturating_add(1));
+        let takeovers = match self.takeovers(node) {
+            Some(count) if replaces => count.saturating_add(1),
+            _ => 0,
+        };
         self.heard().sessions.insert(
             node,
             LastSession {
@@ -108,20 +116,26 @@ impl Members {
         );
     }
 
+    /// Records another master's heartbeat.
     pub(super) fn heard_master(&self, node: NodeId, info: MasterInfo, level: u32) {
         let is_cloned = self.takeovers(node) > Some(1);
         let mut heard = self.heard();
         heard.detector.heard(node, boot_ms());
+
         // Two daemons with one identity would change its addresses with each heartbeat.
-        let info = heard
-            .masters
-            .remove(&node)
-            .filter(|_| is_cloned)
-            .map_or(info, |(known, ..)| known);
-        heard.masters.insert(node, (info, level, boot_ms()));
+        let info = match heard.masters.remove(&node) {
+            Some(previous) if is_cloned => previous.info,
+            _ => info,
+        };
+        let heartbeat = MasterHeartbeat {
+            info,
+            level,
+            received_ms: boot_ms(),
+        };
+        heard.masters.insert(node, heartbeat);
     }
 
-    /// Watches a member as the log has it.
+    /// Updates the failure detector with a member's state in the log.
     pub fn watch(&self, &Member { node, state, .. }: &Member) {
         let mut heard = self.heard();
         if state == MemberState::Removed {
@@ -137,12 +151,12 @@ impl Members {
         }
     }
 
-    /// The leader's duties.
+    /// Runs the leader's duties: failure detection, voters and the feature level.
     pub async fn lead(&self) {
         let logging = async {
             loop {
                 self.raft.next_turn(TICK).await;
-                self.log_health(self.check()).await;
+                self.log_health(self.tick_detector()).await;
             }
         };
         tokio::join!(
@@ -153,22 +167,28 @@ impl Members {
         );
     }
 
-    /// Notes that the leader runs; returns the time.
-    fn check(&self) -> u64 {
+    /// Tells the failure detector that the leader is running, and returns the time since boot.
+    fn tick_detector(&self) -> u64 {
         let mut heard = self.heard();
         let now = boot_ms();
         heard.detector.tick(now);
         now
     }
 
+    /// Keeps the failure detector in step with the log. After a failed read, all members are read
+    /// again at the next tick.
     async fn follow_log(&self) {
         let mut events = self.raft.events();
         let state = self.raft.state();
         let mut tick = tokio::time::interval(TICK);
         let mut changed = state.members();
+
         loop {
-            let read = changed.inspect_err(|e| tracing::error!("the members cannot be read: {e}"));
-            read.iter().flatten().for_each(|member| self.watch(member));
+            let read = changed.inspect_err(|e| tracing::error!("failed to read the members: {e}"));
+            for member in read.iter().flatten() {
+                self.watch(member);
+            }
+
             changed = tokio::select! {
                 event = events.recv(), if read.is_ok() => match event {
                     Ok((_, Event::MemberChanged { node } | Event::MemberRemoved { node, .. })) => {
@@ -179,23 +199,24 @@ impl Members {
                     Err(RecvError::Closed) => return,
                 },
                 _ = tick.tick() => {
-                    self.check();
+                    self.tick_detector();
                     if read.is_ok() { Ok(Vec::new()) } else { state.members() }
                 }
             };
         }
     }
 
+    /// Proposes the failure detector's changes to the log.
     async fn log_health(&self, now: u64) {
         let mut changes = self.heard().detector.changes(now);
-        changes.extend(
-            self.link
-                .node
-                .filter(|_| self.heard().logged_self_lost)
-                .map(HealthChange::Back),
-        );
+        if let Some(node) = self.link.node
+            && self.heard().logged_self_lost
+        {
+            changes.push(HealthChange::Back(node));
+        }
         // The rest follows once these are in the log.
         changes.truncate(MAX_CHANGES);
+
         let command = |change: &HealthChange| match *change {
             HealthChange::Lost(node) => {
                 tracing::warn!(%node, "a member is lost");
@@ -206,15 +227,12 @@ impl Members {
                 Command::Back { node }
             }
         };
-        if self
-            .raft
-            .propose_all(changes.iter().map(command).collect())
-            .await
-            .is_ok()
-        {
-            changes
-                .into_iter()
-                .for_each(|change| self.heard().detector.logged(change));
+
+        let commands = changes.iter().map(command).collect();
+        if self.raft.propose_all(commands).await.is_ok() {
+            for change in changes {
+                self.heard().detector.logged(change);
+            }
         }
     }
 }
@@ -237,6 +255,7 @@ mod tests {
         let master = Node::start().await;
         master.cluster.init().await.unwrap();
         let raft = master.cluster.raft().unwrap();
+
         let admit = |_| {
             let peer = PeerId::random();
             let addrs = Vec::new();
@@ -268,6 +287,7 @@ mod tests {
         for _ in 0..=MAX_ENTRY_REQUESTS / MAX_CHANGES {
             leader.log_health(later).await;
         }
+
         let members = raft.state().members().unwrap();
         let lost = members
             .iter()
@@ -289,6 +309,7 @@ mod tests {
         master.cluster.init().await.unwrap();
         let worker = Node::joined(&master, Role::Worker).await;
         let raft = master.cluster.raft().unwrap();
+
         for node in [&worker, &master].map(|member| member.cluster.link().unwrap().node.unwrap()) {
             raft.propose(vec![Request::once(Command::Lost { node })])
                 .await
@@ -299,6 +320,7 @@ mod tests {
             })
             .await;
         }
+
         worker.stop().await;
         master.stop().await;
     }

@@ -10,7 +10,7 @@ use crate::cluster::model::{Certificate, ClusterError, spec::CLOCK_SKEW_MS, stor
 use crate::cluster::raft::State;
 use crate::cluster::state::{StateError, admission::RemovedLeechers};
 
-/// Time limit for the leader's confirmation of a removal.
+/// The timeout for the leader's confirmation of a removal.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) async fn set_removed(
@@ -33,37 +33,36 @@ pub(crate) fn removed_at(state: &State, peer: &PeerId) -> Result<Option<u64>, St
 /// Whether the leecher that shows this certificate is removed.
 pub(crate) async fn is_removed(
     link: &Arc<Link>,
-    side: &Master,
-    shown: &Certificate,
+    master: &Master,
+    certificate: &Certificate,
 ) -> Result<bool, ClusterError> {
-    let Some(at_ms) = removed_at(side.raft.state(), &shown.peer).map_err(storage)? else {
+    let Some(at_ms) = removed_at(master.raft.state(), &certificate.peer).map_err(storage)? else {
         return Ok(false);
     };
-    if shown.issued_ms.saturating_add(CLOCK_SKEW_MS) < at_ms {
+    if certificate.issued_ms.saturating_add(CLOCK_SKEW_MS) < at_ms {
         return Ok(true);
     }
-    // It may have joined again at a master that is ahead of this one, and would give up its
-    // membership if it were refused.
-    Ok(
-        Box::pin(link.row::<RemovedLeechers>(&shown.peer.to_string(), CONFIRM_TIMEOUT))
-            .await?
-            .is_some(),
-    )
+
+    // The leecher may have joined again at a master that is ahead of this one. A refusal would end
+    // its membership, so the leader has to confirm the removal.
+    let key = certificate.peer.to_string();
+    let removal = Box::pin(link.row::<RemovedLeechers>(&key, CONFIRM_TIMEOUT)).await?;
+    Ok(removal.is_some())
 }
 
 /// Ends the removal of a leecher that has proved a token.
 pub(crate) async fn admit(
     link: &Arc<Link>,
-    side: &Master,
+    master: &Master,
     peer: &PeerId,
 ) -> Result<(), ClusterError> {
-    match removed_at(side.raft.state(), peer).map_err(storage)? {
+    match removed_at(master.raft.state(), peer).map_err(storage)? {
         Some(_) => set_removed(link, peer, false).await,
         None => Ok(()),
     }
 }
 
-/// Whether `peer` answers as a member of this cluster that is no master.
+/// Whether `peer` answers as a worker or leecher of this cluster.
 pub(crate) async fn answers(link: &Link, peer: PeerId) -> bool {
     matches!(link.probe(peer).await, Some(RpcResponse::Elsewhere { .. }))
 }

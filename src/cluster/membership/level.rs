@@ -2,21 +2,20 @@
 
 use std::time::Duration;
 
-use super::Members;
+use super::{Members, leader::MasterHeartbeat};
 use crate::base::{HasKind, Role};
 use crate::cluster::local::boot_ms;
 use crate::cluster::state::{Command, FEATURE_LEVEL, StateError};
 
-/// The interval between checks.
-const CHECK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A master's report of its level is valid this long, in milliseconds: it is sent every second, and
 /// the master may restart with an older build.
-const REPORT_VALID_MS: u64 = 5_000;
+const REPORT_TTL_MS: u64 = 5_000;
 
 /// Whether a master's last heartbeat shows that its build supports `level`.
-fn supports<T>(heard: Option<&(T, u32, u64)>, level: u32, now_ms: u64) -> bool {
-    heard.is_some_and(|(_, supported, at)| {
-        *supported >= level && now_ms.saturating_sub(*at) < REPORT_VALID_MS
+fn supports(heartbeat: Option<&MasterHeartbeat>, level: u32, now_ms: u64) -> bool {
+    heartbeat.is_some_and(|heartbeat| {
+        heartbeat.level >= level && now_ms.saturating_sub(heartbeat.received_ms) < REPORT_TTL_MS
     })
 }
 
@@ -39,10 +38,11 @@ impl Members {
                 }
                 Ok(None) => {}
                 Err(e) => {
-                    tracing::error!(kind = ?e.kind(), "the feature level cannot be read: {e}")
+                    tracing::error!(kind = ?e.kind(), "failed to read the feature level: {e}")
                 }
             }
-            self.raft.next_turn(CHECK).await;
+
+            self.raft.next_turn(CHECK_INTERVAL).await;
         }
     }
 
@@ -53,6 +53,7 @@ impl Members {
         if next > FEATURE_LEVEL {
             return Ok(None);
         }
+
         // Read before the members: an admission in between makes the proposal a conflict.
         let admission = state.meta()?.last_admission;
         let status = self.raft.watch().borrow().clone();
@@ -66,8 +67,9 @@ impl Members {
             .iter()
             .chain(&status.learners)
             .map(|(node, _)| *node);
-        let ready = members.chain(group).all(|n| {
-            Some(n) == self.link.node || supports(self.heard().masters.get(&n), next, now)
+
+        let ready = members.chain(group).all(|node| {
+            Some(node) == self.link.node || supports(self.heard().masters.get(&node), next, now)
         });
         Ok(ready.then_some((next, admission)))
     }
@@ -76,14 +78,24 @@ impl Members {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{base::PeerId, cluster::model::MasterInfo};
 
     #[test]
     fn only_a_masters_last_recent_report_counts() {
-        let heard = Some(&((), 1, 1_000));
-        assert!(!supports::<()>(None, 1, 0), "no report yet");
+        let heartbeat = MasterHeartbeat {
+            info: MasterInfo {
+                peer: PeerId::random(),
+                addrs: Vec::new(),
+            },
+            level: 1,
+            received_ms: 1_000,
+        };
+        let heard = Some(&heartbeat);
+
+        assert!(!supports(None, 1, 0), "no report yet");
         assert!(supports(heard, 1, 2_000) && !supports(heard, 2, 2_000));
         assert!(
-            !supports(heard, 1, 1_000 + REPORT_VALID_MS),
+            !supports(heard, 1, 1_000 + REPORT_TTL_MS),
             "it may run another build by now"
         );
     }

@@ -1,40 +1,44 @@
 //! Changes of the membership by an operator: members are drained, removed or leave, switch roles,
 //! and pass the leadership on.
 //!
-//! Before its removal a master hands over the leadership, and its vote if it is the only voter: the
-//! cluster continues without an election. A switch of roles is a removal and an admission under a
-//! new number: the member's file notes it before, so that a node that is killed in between
-//! completes it after its restart.
+//! Before its removal a master hands over the leadership, and its vote if it is the only voter, so
+//! the cluster continues without an election. A switch of roles is a removal followed by an
+//! admission under a new number. It is recorded in the membership file first, so that a node that
+//! is killed in between completes it after its restart.
 
 use std::{sync::Arc, time::Duration};
 
-use crate::base::{HasKind, Kind, NodeId, PeerId, Role, time};
+use crate::base::{
+    HasKind, Kind, NodeId, PeerId, Role,
+    retry::{self, Retry},
+    time,
+};
 use crate::cluster::link::{LOG_TIMEOUT, Link, Master, RpcRequest, RpcResponse, unexpected};
 use crate::cluster::local::member_file::NextRole;
 use crate::cluster::model::{ClusterError, Member, MemberState, Token, refused, storage};
 use crate::cluster::raft::RaftStatus;
 use crate::cluster::state::Command;
 
-/// Time limit for the leader to have a member's report of its copies, or to log that it is lost.
+/// How long to wait for the leader to get a member's report of its copies, or to declare it lost.
 const REPORT_TIMEOUT: Duration =
     Duration::from_millis(crate::cluster::membership::detector::LOST_MS + 4_000);
-/// Time limit for another master to take over the leadership or the only vote.
+/// How long to wait for another master to take over the leadership or the only vote.
 pub(crate) const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit for the other masters to take the vote of a removed one.
+/// How long to wait for the other masters to demote a removed voter.
 const VOTE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Time limit for a node to be a member again in its new role.
+/// How long to wait for a node to be a member again in its new role.
 pub(crate) const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pause between attempts to switch, while no master can be reached.
-pub(crate) const SWITCH_PAUSE: Duration = Duration::from_secs(1);
-/// Time limit for the response of a peer that may be no member.
+/// The timeout for the response of a peer that may not be a member.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
-/// Pause between calls during an election, or to a member that is starting.
-const LEADER_PAUSE: Duration = Duration::from_millis(100);
 
-/// The current member that `name` names, by its peer id, its node id or its name.
+fn is_voter(status: &RaftStatus, node: NodeId) -> bool {
+    status.voters.iter().any(|(voter, _)| *voter == node)
+}
+
+/// Finds a current master or worker by its peer id, node id or name.
 pub(crate) async fn find(
     link: &Arc<Link>,
-    side: &Master,
+    master: &Master,
     name: &str,
 ) -> Result<Member, ClusterError> {
     // Another master may have admitted it just now, or given it another role and number.
@@ -43,20 +47,28 @@ pub(crate) async fn find(
         Err(error) if error.kind() == Kind::NotFound => None,
         peer => Some(peer?),
     };
-    let mut members = side.raft.state().members().map_err(storage)?.into_iter();
-    members.find(|m| Some(m.peer) == peer || m.node.to_string() == name).ok_or_else(|| {
-        let message = format!("no master or worker is called {name}; 'ipfs-kit cluster peers' lists their peer ids");
-        refused(Kind::NotFound, message)
-    })
+
+    let mut members = master.raft.state().members().map_err(storage)?.into_iter();
+    members
+        .find(|m| Some(m.peer) == peer || m.node.to_string() == name)
+        .ok_or_else(|| {
+            let message = format!(
+                "no master or worker is called {name}; run `ipfs-kit cluster peers` to list \
+         their peer ids"
+            );
+            refused(Kind::NotFound, message)
+        })
 }
 
+/// The error for a hand-over that timed out; `what` is `lead` or `vote`.
 pub(crate) fn no_hand_over(what: &str) -> ClusterError {
     ClusterError::Timeout {
-        what: format!("that another master begins to {what}"),
+        what: format!("another master to {what}"),
         limit: HAND_OVER_TIMEOUT,
     }
 }
 
+/// The error for a switch of roles that timed out.
 pub(crate) fn no_switch(peer: PeerId, role: Role) -> ClusterError {
     ClusterError::Timeout {
         what: format!("the admission of {peer} as {role}"),
@@ -64,8 +76,9 @@ pub(crate) fn no_switch(peer: PeerId, role: Role) -> ClusterError {
     }
 }
 
-/// Has another member switch its role. Returns it when it answers and the log lists it in that
-/// role, or returns `unlisted`, if given, when it answers and the log lists it no more.
+/// Asks another member to switch its role, and waits until it answers in the new role. Returns its
+/// new record. The log does not list leechers, so for a switch to leecher pass the record to return
+/// as `unlisted`.
 pub(crate) async fn ask_to_switch(
     link: &Arc<Link>,
     peer: PeerId,
@@ -73,25 +86,20 @@ pub(crate) async fn ask_to_switch(
     token: Token,
     mut unlisted: Option<Member>,
 ) -> Result<Member, ClusterError> {
-    let side = link.master("change roles")?;
-    match link
-        .call_member(
-            peer,
-            RpcRequest::SwitchRole {
-                role,
-                token: Box::new(token),
-            },
-            HAND_OVER_TIMEOUT,
-        )
-        .await?
-    {
+    let master = link.master("change roles")?;
+    let request = RpcRequest::SwitchRole {
+        role,
+        token: Box::new(token),
+    };
+    match link.call_member(peer, request, HAND_OVER_TIMEOUT).await? {
         RpcResponse::Done => {}
         _ => return Err(unexpected(peer)),
     }
-    let mut events = side.raft.events();
+
+    let mut events = master.raft.events();
     let admitted = async {
         loop {
-            let switched = match side
+            let switched = match master
                 .raft
                 .state()
                 .members()
@@ -99,24 +107,27 @@ pub(crate) async fn ask_to_switch(
                 .into_iter()
                 .find(|m| m.peer == peer)
             {
-                Some(now) => (now.role == role).then_some(now),
+                Some(member) => (member.role == role).then_some(member),
                 None => unlisted.take(),
             };
             if let Some(member) = switched {
-                // It starts its services after the admission.
-                let is_new = |answer| {
+                // The member starts its services only after the admission.
+                let has_new_role = |answer| {
                     matches!(answer, RpcResponse::Elsewhere { .. }) || role == Role::Master
                 };
-                while !link.probe(peer).await.is_some_and(is_new) {
-                    tokio::time::sleep(LEADER_PAUSE).await;
+                let mut retry = Retry::new(retry::REQUEST);
+                while !link.probe(peer).await.is_some_and(has_new_role) {
+                    retry.wait().await;
                 }
                 return Ok(member);
             }
+
             if let Err(tokio::sync::broadcast::error::RecvError::Closed) = events.recv().await {
                 return Err(ClusterError::Stopped);
             }
         }
     };
+
     tokio::time::timeout(SWITCH_TIMEOUT, admitted)
         .await
         .map_err(|_| no_switch(peer, role))?
@@ -126,8 +137,8 @@ impl Link {
     /// Begins a switch of roles. It is noted in the membership file first, so that it continues
     /// after a restart.
     pub(crate) async fn switch_role(self: &Arc<Self>, next: NextRole) -> Result<(), ClusterError> {
-        if let (Some(side), Some(node)) = (&self.master, self.node) {
-            hand_over(self, side, node).await?;
+        if let (Some(master), Some(node)) = (&self.master, self.node) {
+            hand_over(self, master, node).await?;
         }
         self.set_next_role(Some(next))?;
         self.switching.cancel();
@@ -143,17 +154,19 @@ impl Link {
 
     /// Ends the old membership for a switch of roles; returns when it has ended.
     pub(crate) async fn leave_to_switch(self: &Arc<Self>) {
+        let mut retry = Retry::new(retry::SERVICE);
         while let Err(error) = leave(self).await {
             tracing::debug!(%error, "this node cannot leave its old role yet");
-            tokio::time::sleep(SWITCH_PAUSE).await;
+            retry.wait().await;
         }
     }
 }
 
-/// Has this node's membership ended in the log. A leecher's is there only in a private cluster.
+/// Ends this node's membership in the log. A leecher's departure is logged only in a private
+/// cluster.
 pub(crate) async fn leave(link: &Arc<Link>) -> Result<(), ClusterError> {
-    let left = match (link.role, link.node) {
-        // Its certificate would open the content until it expires.
+    let result = match (link.role, link.node) {
+        // Otherwise the leecher's certificate would grant access to content until it expires.
         (Role::Leecher, _) if link.net.filter().is_private() => link
             .call_any_master(RpcRequest::Leave, HAND_OVER_TIMEOUT)
             .await
@@ -165,32 +178,28 @@ pub(crate) async fn leave(link: &Arc<Link>) -> Result<(), ClusterError> {
             .map(drop),
         (Role::Master, Some(node)) => remove(link, node).await,
     };
-    match left {
+
+    match result {
         // A master that has missed the reply to its removal is refused as removed, and keeps asking
         // for the leader.
         Err(error) if error.is_member_removed() || link.removed.is_cancelled() => Ok(()),
-        // It was admitted after a recovery that the restored backup does not know.
+        // The worker was admitted after the backup from which the cluster was restored.
         Err(ClusterError::Refused {
             kind: Kind::NotFound,
             ..
         }) if link.role == Role::Worker => Ok(()),
-        left => left,
+        result => result,
     }
 }
 
 /// Removes a member. A master gives up the leadership and its vote first, if another one can take
 /// them.
 pub(crate) async fn remove(link: &Arc<Link>, node: NodeId) -> Result<(), ClusterError> {
-    let side = link.master("remove members")?;
-    if side
-        .raft
-        .status()
-        .voters
-        .iter()
-        .any(|(voter, _)| *voter == node)
-    {
-        hand_over(link, side, node).await?;
+    let master = link.master("remove members")?;
+    if is_voter(&master.raft.status(), node) {
+        hand_over(link, master, node).await?;
     }
+
     link.propose_one(Command::Remove { node }, LOG_TIMEOUT)
         .await
         .map(drop)
@@ -201,7 +210,9 @@ pub(crate) async fn check_copies_elsewhere(
     link: &Arc<Link>,
     node: NodeId,
 ) -> Result<(), ClusterError> {
-    let began = time::now();
+    let started = time::now();
+    let mut retry = Retry::new(retry::REQUEST);
+
     loop {
         match link
             .call_leader(RpcRequest::CopiesElsewhere(node), HAND_OVER_TIMEOUT)
@@ -211,67 +222,59 @@ pub(crate) async fn check_copies_elsewhere(
             Err(error) if error.kind() == Kind::Invalid || error.is_member_removed() => {
                 return Ok(());
             }
-            Err(error) if error.kind() == Kind::Offline && began.elapsed() < REPORT_TIMEOUT => {
-                tokio::time::sleep(LEADER_PAUSE).await
+            Err(error) if error.kind() == Kind::Offline && started.elapsed() < REPORT_TIMEOUT => {
+                retry.wait().await
             }
             answer => return answer.map(drop),
         }
     }
 }
 
-pub(crate) fn check_other_master(side: &Master, node: NodeId) -> Result<(), ClusterError> {
-    let message = "it is the cluster's only master; let another one join first: ipfs-kit cluster token create --role master";
-    match is_only_master(side, Some(node))? {
-        true => Err(refused(Kind::Conflict, message)),
-        false => Ok(()),
+/// Refuses if `node` is the cluster's only master.
+pub(crate) fn check_other_master(master: &Master, node: NodeId) -> Result<(), ClusterError> {
+    if is_only_master(master, Some(node))? {
+        let message = "this is the cluster's only master; add another master first, with a token \
+     from `ipfs-kit cluster token create --role master`";
+        return Err(refused(Kind::Conflict, message));
     }
+    Ok(())
 }
 
 /// Whether the log has no other master; one that was just admitted need not be in the Raft
 /// membership yet, nor know the others.
-pub(crate) fn is_only_master(side: &Master, node: Option<NodeId>) -> Result<bool, ClusterError> {
-    let members = side.raft.state().members().map_err(storage)?;
-    let votes = side
-        .raft
-        .status()
-        .voters
+pub(crate) fn is_only_master(master: &Master, node: Option<NodeId>) -> Result<bool, ClusterError> {
+    let members = master.raft.state().members().map_err(storage)?;
+    let votes = node.is_some_and(|node| is_voter(&master.raft.status(), node));
+    let has_other_master = members
         .iter()
-        .any(|(voter, _)| Some(*voter) == node);
-    Ok(votes
-        && !members
-            .iter()
-            .any(|member| member.role == Role::Master && Some(member.node) != node))
+        .any(|member| member.role == Role::Master && Some(member.node) != node);
+    Ok(votes && !has_other_master)
 }
 
-/// Waits until a removed master, whose Raft still runs, votes no more: of two voters, the other
-/// could not commit anything without it.
-pub(crate) async fn give_up_vote(side: &Master, node: NodeId) {
-    let mut status = side.raft.watch();
+/// Waits until this removed master is no longer a voter. Its Raft has to run until then: with two
+/// voters, the other could not commit anything alone.
+pub(crate) async fn give_up_vote(master: &Master, node: NodeId) {
+    let mut status = master.raft.watch();
     let others_need_it = |status: &RaftStatus| {
-        let votes = status.voters.iter().any(|(voter, _)| *voter == node);
-        votes && status.voters.len() > 1 && status.stopped.is_none()
+        is_voter(status, node) && status.voters.len() > 1 && status.stopped.is_none()
     };
-    if tokio::time::timeout(
-        VOTE_TIMEOUT,
-        status.wait_for(|status| !others_need_it(status)),
-    )
-    .await
-    .is_err()
-    {
-        tracing::warn!(%node, "the other masters did not take this node's vote in time");
+
+    let demoted = status.wait_for(|status| !others_need_it(status));
+    if tokio::time::timeout(VOTE_TIMEOUT, demoted).await.is_err() {
+        tracing::warn!(%node, "timed out waiting for the other masters to demote this voter");
     }
 }
 
-/// Waits until the others can do without a removed voter. The leader drops it from the learners
-/// once that is committed.
-pub(crate) async fn await_lost_vote(side: &Master, node: NodeId) -> Result<(), ClusterError> {
-    let mut status = side.raft.watch();
+/// Waits until a removed voter has left the Raft membership. The leader drops it from the learners
+/// only after its demotion is committed.
+pub(crate) async fn await_lost_vote(master: &Master, node: NodeId) -> Result<(), ClusterError> {
+    let mut status = master.raft.watch();
     let is_gone = |status: &RaftStatus| {
         status
             .voters
             .iter()
             .chain(&status.learners)
-            .all(|(master, _)| *master != node)
+            .all(|(other, _)| *other != node)
     };
     if matches!(
         tokio::time::timeout(VOTE_TIMEOUT, status.wait_for(is_gone)).await,
@@ -280,15 +283,16 @@ pub(crate) async fn await_lost_vote(side: &Master, node: NodeId) -> Result<(), C
         return Ok(());
     }
 
-    let message = "the master is removed, but the others may still count it as a voter; start those that are down, \
-                   and stop no other until 'ipfs-kit cluster status' is ok";
+    let message = "the master is removed, but the others may still count it as a voter; start the \
+     masters that are down, and do not stop any other until `ipfs-kit cluster status` is ok";
     Err(refused(Kind::Timeout, message))
 }
 
-/// Takes the leadership, and the vote if there is no other, from a master that is to go.
-async fn hand_over(link: &Arc<Link>, side: &Master, node: NodeId) -> Result<(), ClusterError> {
-    check_other_master(side, node)?;
-    let mut status = side.raft.watch();
+/// Moves the leadership away from a departing master, and its vote if it is the only voter.
+async fn hand_over(link: &Arc<Link>, master: &Master, node: NodeId) -> Result<(), ClusterError> {
+    check_other_master(master, node)?;
+
+    let mut status = master.raft.watch();
     if status
         .borrow()
         .voters
@@ -297,9 +301,8 @@ async fn hand_over(link: &Arc<Link>, side: &Master, node: NodeId) -> Result<(), 
     {
         link.propose_one(Command::Drain { node }, LOG_TIMEOUT)
             .await?;
-        let replaced = status.wait_for(|s| {
-            s.voters.iter().all(|(voter, _)| *voter != node) && s.leader != Some(node)
-        });
+        let replaced =
+            status.wait_for(|status| !is_voter(status, node) && status.leader != Some(node));
         if tokio::time::timeout(HAND_OVER_TIMEOUT, replaced)
             .await
             .is_err()
@@ -314,44 +317,42 @@ async fn hand_over(link: &Arc<Link>, side: &Master, node: NodeId) -> Result<(), 
     Ok(())
 }
 
-/// Has the leader pass the leadership to `to`, or to one of its [`successors`].
+/// Asks the leader to transfer the leadership to `to`, or to one of its [`successors`].
 pub(crate) async fn transfer_leader(
     link: &Arc<Link>,
     to: Option<NodeId>,
 ) -> Result<(), ClusterError> {
-    let side = link.master("transfer the leadership")?;
-    let status = side.raft.status();
+    let master = link.master("transfer the leadership")?;
+    let status = master.raft.status();
     if to.is_some() && status.leader == to {
         return Ok(());
     }
+
     if !status.is_leader {
         let Some(leader) = status.leader_info.filter(|leader| leader.peer != link.peer) else {
             return Err(ClusterError::NoLeader {
                 reason: "no leader is elected yet".into(),
             });
         };
-        return match link
-            .call(
-                leader.peer,
-                RpcRequest::TransferLeader { to },
-                HAND_OVER_TIMEOUT,
-            )
-            .await?
-        {
+        let request = RpcRequest::TransferLeader { to };
+        return match link.call(leader.peer, request, HAND_OVER_TIMEOUT).await? {
             RpcResponse::Done => Ok(()),
             _ => Err(ClusterError::NoLeader {
                 reason: format!("{} is no longer the leader", leader.peer),
             }),
         };
     }
-    let candidates = to.map_or_else(|| successors(side, status.node), |to| vec![to]);
+
+    let candidates = to.map_or_else(|| successors(master, status.node), |to| vec![to]);
     if candidates.is_empty() {
         return Err(refused(
             Kind::Conflict,
-            "no other master that votes can be reached",
+            "no other voting master is reachable",
         ));
     }
-    side.raft
+
+    master
+        .raft
         .transfer_to_any(&candidates)
         .await
         .map_err(|e| refused(e.kind(), e.to_string()))
@@ -359,22 +360,23 @@ pub(crate) async fn transfer_leader(
 
 /// The other live voters; drained ones only if there are no others. A removed master may still
 /// vote, but the others refuse its messages.
-fn successors(side: &Master, leader: NodeId) -> Vec<NodeId> {
-    let others = side
+fn successors(master: &Master, leader: NodeId) -> Vec<NodeId> {
+    let others = master
         .raft
         .group()
         .peers
         .into_iter()
         .filter(|peer| peer.votes && peer.live && peer.node != leader);
-    let members = others.filter_map(|peer| side.raft.state().member(peer.node).ok()?);
+    let members = others.filter_map(|peer| master.raft.state().member(peer.node).ok()?);
     let (drained, active): (Vec<_>, Vec<_>) = members
         .filter(|m| m.state != MemberState::Removed)
         .partition(|m| m.state == MemberState::Draining);
+
     let chosen = if active.is_empty() { drained } else { active };
     chosen.iter().map(|member| member.node).collect()
 }
 
-/// The token for a switch of roles, as the member checks it before it gives up its old role.
+/// Checks the token for a switch of roles, before the member gives up its old role.
 pub(crate) fn checked(link: &Link, role: Role, token: Token) -> Result<NextRole, ClusterError> {
     if token.cluster != link.cluster {
         return Err(refused(
@@ -383,6 +385,7 @@ pub(crate) fn checked(link: &Link, role: Role, token: Token) -> Result<NextRole,
         ));
     }
     token.check(role, link.clock.now_ms())?;
+
     Ok(NextRole {
         role,
         token,

@@ -1,5 +1,5 @@
-//! Finds the masters through addresses that the operator or the DHT has named. Any peer may listen
-//! there, so it is believed only after it has shown a master's certificate.
+//! Finds the masters through addresses from the operator or the DHT. Any peer may listen there, so
+//! it is trusted only after it has presented a master's certificate.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -14,26 +14,28 @@ use crate::cluster::link::{
 use crate::cluster::model::{Certificate, ClusterError, ClusterId, MasterInfo};
 use crate::net::resolve_host;
 
-/// Time limit of a dial or a call.
-const LIMIT: Duration = Duration::from_secs(5);
-/// The most masters that are asked because one member has named them.
-const MAX_NAMED: usize = 16;
+/// The timeout of a dial or a call.
+const CALL_TIMEOUT: Duration = Duration::from_secs(5);
+/// The most masters that are contacted after one redirect.
+const MAX_REDIRECTS: usize = 16;
 
-/// What a master knows of its cluster.
-struct Found {
+/// A master's view of its cluster.
+struct MasterView {
     epoch: u16,
     leader: Option<PeerId>,
     masters: Vec<MasterInfo>,
 }
 
-/// The peers at addresses: a dial without a peer ID would open another connection each time.
+/// The peer at each dialled address. Without its peer ID, each dial would open another connection.
 pub(crate) type Dialled = HashMap<Multiaddr, PeerId>;
 
-/// The address of a connected peer.
+/// The address `/p2p/PEER`, which reaches a peer that is connected or has known addresses.
 pub(crate) fn address_of(peer: PeerId) -> Multiaddr {
     libp2p::multiaddr::Protocol::P2p(peer).into()
 }
 
+/// Dials the join addresses. A worker or leecher then adopts the masters and the leader found
+/// there.
 pub(crate) async fn look_for_leader(link: &Link, addrs: &[Multiaddr], dialled: &mut Dialled) {
     // One name may stand for all masters.
     let mut addrs: Vec<_> = join_all(addrs.iter().map(resolve_host))
@@ -42,6 +44,7 @@ pub(crate) async fn look_for_leader(link: &Link, addrs: &[Multiaddr], dialled: &
         .flatten()
         .flatten()
         .collect();
+
     dialled.retain(|addr, peer| addrs.contains(addr) && link.net.peers().is_connected(peer));
     addrs.retain(|addr| !dialled.contains_key(addr));
     let peers = join_all(addrs.iter().map(|addr| dial(link, addr.clone()))).await;
@@ -51,19 +54,21 @@ pub(crate) async fn look_for_leader(link: &Link, addrs: &[Multiaddr], dialled: &
             .zip(peers)
             .filter_map(|(addr, peer)| Some((addr, peer.ok()?))),
     );
+
     if link.master.is_some() {
         // The log names the other masters; a connection is all that one at a new address needs.
         return;
     }
+
     let answers = join_all(dialled.values().map(|peer| ask_at(link, address_of(*peer)))).await;
     // A lost master that has returned alone must not replace those of a later epoch.
-    let led = answers
+    let with_leader = answers
         .into_iter()
         .flatten()
-        .filter(|found| found.leader.is_some());
-    if let Some(found) = led.max_by_key(|found| found.epoch) {
-        link.update_masters(found.masters);
-        link.set_leader(found.leader);
+        .filter(|view| view.leader.is_some());
+    if let Some(view) = with_leader.max_by_key(|view| view.epoch) {
+        link.update_masters(view.masters);
+        link.set_leader(view.leader);
     }
 }
 
@@ -94,21 +99,22 @@ pub(crate) async fn foreign_master(link: &Link, dialled: &Dialled) -> Option<(Pe
 /// Learns the masters from the member at one of these addresses.
 pub(crate) async fn meet(link: &Link, addrs: Vec<Multiaddr>) -> Result<(), ClusterError> {
     if link.master.is_none() {
-        let found = first_found(addrs.into_iter().map(|addr| ask_at(link, addr)).collect()).await?;
-        link.update_masters(found.masters);
+        let view =
+            first_success(addrs.into_iter().map(|addr| ask_at(link, addr)).collect()).await?;
+        link.update_masters(view.masters);
     }
     Ok(())
 }
 
-async fn first_found(
-    mut calls: FuturesUnordered<impl Future<Output = Result<Found, ClusterError>>>,
-) -> Result<Found, ClusterError> {
+async fn first_success(
+    mut calls: FuturesUnordered<impl Future<Output = Result<MasterView, ClusterError>>>,
+) -> Result<MasterView, ClusterError> {
     let mut failure = ClusterError::JoinFailed {
-        reason: "no address is given".into(),
+        reason: "no address was given".into(),
     };
     while let Some(answer) = calls.next().await {
         match answer {
-            Ok(found) => return Ok(found),
+            Ok(view) => return Ok(view),
             Err(error) => failure = error,
         }
     }
@@ -116,25 +122,27 @@ async fn first_found(
 }
 
 async fn dial(link: &Link, addr: Multiaddr) -> Result<PeerId, ClusterError> {
-    let late = ClusterError::Timeout {
+    let timed_out = ClusterError::Timeout {
         what: format!("a connection to {addr}"),
-        limit: LIMIT,
+        limit: CALL_TIMEOUT,
     };
-    Ok(tokio::time::timeout(LIMIT, link.net.peers().connect(addr))
-        .await
-        .map_err(|_| late)??)
+    Ok(
+        tokio::time::timeout(CALL_TIMEOUT, link.net.peers().connect(addr))
+            .await
+            .map_err(|_| timed_out)??,
+    )
 }
 
 /// Asks the master at `addr`, or those that the member there names.
-async fn ask_at(link: &Link, addr: Multiaddr) -> Result<Found, ClusterError> {
+async fn ask_at(link: &Link, addr: Multiaddr) -> Result<MasterView, ClusterError> {
     let peer = dial(link, addr).await?;
     match challenge(link, peer).await? {
-        RpcResponse::Challenge { certificate, .. } => greet(link, peer, &certificate).await,
+        RpcResponse::Challenge { certificate, .. } => handshake(link, peer, &certificate).await,
         RpcResponse::Elsewhere { masters, .. } => {
-            first_found(
+            first_success(
                 masters
                     .into_iter()
-                    .take(MAX_NAMED)
+                    .take(MAX_REDIRECTS)
                     .map(|master| ask_named(link, master))
                     .collect(),
             )
@@ -147,11 +155,11 @@ async fn ask_at(link: &Link, addr: Multiaddr) -> Result<Found, ClusterError> {
 async fn ask_named(
     link: &Link,
     MasterInfo { peer, mut addrs }: MasterInfo,
-) -> Result<Found, ClusterError> {
+) -> Result<MasterView, ClusterError> {
     addrs.truncate(MAX_ADDRS);
     link.net.peers().add_address(peer, addrs);
     match challenge(link, peer).await? {
-        RpcResponse::Challenge { certificate, .. } => greet(link, peer, &certificate).await,
+        RpcResponse::Challenge { certificate, .. } => handshake(link, peer, &certificate).await,
         _ => Err(unexpected(peer)),
     }
 }
@@ -166,34 +174,31 @@ async fn challenge(link: &Link, peer: PeerId) -> Response {
         peer_key,
         addrs: Vec::new(),
     };
-    rpc::call(
-        &link.net,
-        peer,
-        &Call {
-            certificate: None,
-            ask: RpcRequest::Join(request),
-        },
-        LIMIT,
-    )
-    .await
+
+    let call = Call {
+        certificate: None,
+        ask: RpcRequest::Join(request),
+    };
+    rpc::call(&link.net, peer, &call, CALL_TIMEOUT).await
 }
 
-async fn greet(
+/// Verifies a master's certificate, and asks the master for its view.
+async fn handshake(
     link: &Link,
     peer: PeerId,
     certificate: &Certificate,
-) -> Result<Found, ClusterError> {
+) -> Result<MasterView, ClusterError> {
     certificate.verify_shown_by(peer, &link.cluster, link.clock.now_ms())?;
     certificate.require(Role::Master)?;
 
     let response = link
-        .call_member(peer, connections::hello(link), LIMIT)
+        .call_member(peer, connections::hello(link), CALL_TIMEOUT)
         .await;
     if let Err(refusal) = &response
         && refusal.is_removal_of(link.peer, link.node)
     {
-        // The masters that this node knows may all be gone, and it has yet to ask whether it may
-        // return.
+        // Remember this master: the node has yet to ask for readmission, and the masters that it
+        // knows may all be gone.
         let mut masters = link.masters();
         masters.retain(|master| master.peer != peer);
         masters.insert(
@@ -211,7 +216,7 @@ async fn greet(
         RpcResponse::Hello {
             leader, masters, ..
         }
-        | RpcResponse::Elsewhere { leader, masters } => Ok(Found {
+        | RpcResponse::Elsewhere { leader, masters } => Ok(MasterView {
             epoch: certificate.epoch,
             leader,
             masters,

@@ -1,13 +1,16 @@
-//! Removals that the leader decides by itself, and the return of those members. The leader cannot
-//! know that a silent member is gone, so it records why it removes one. That member's certificate
-//! then gets it a join token.
+//! Lets members rejoin that the leader has removed automatically. The leader cannot know that a
+//! silent member is gone for good, so it records why it removes one. That member can then exchange
+//! its old certificate for a join token.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
 
 use super::admission::refuse_removed;
-use crate::base::{Kind, PeerId, random};
+use crate::base::{
+    Kind, PeerId, random,
+    retry::{self, Retry},
+};
 use crate::cluster::link::{
     LOG_TIMEOUT, Link, Response, RpcRequest, RpcResponse,
     member_messages::{MembersRequest, Readmission},
@@ -20,12 +23,11 @@ use crate::cluster::state::{
     rows::Table,
 };
 
-/// Lifetime of the token for a return.
-const TOKEN_MS: u64 = 3_600_000;
+/// The lifetime of the join token that a returning member gets.
+const TOKEN_TTL_MS: u64 = 3_600_000;
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// A member that gets no answer in this time takes its removal for an operator's.
+/// A member that gets no answer in this time assumes that an operator has removed it.
 const ASK_TIMEOUT: Duration = Duration::from_secs(30);
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The command that lets a member return. It must precede the removal in the log.
 pub(crate) fn permit(link: &Link, member: &Member, cause: Cause) -> Command {
@@ -62,35 +64,27 @@ pub(crate) async fn withdraw(
 
 /// Answers [`MembersRequest::Readmit`].
 pub(crate) async fn answer(link: &Arc<Link>, from: &Certificate) -> Response {
-    let (Some(side), Err(refusal)) = (&link.master, refuse_removed(link, from).await) else {
+    let (Some(master), Err(refusal)) = (&link.master, refuse_removed(link, from).await) else {
         return Ok(link.redirect());
     };
 
+    let key = from.peer.to_string();
+    let read_eviction = || master.raft.state().row::<Evictions>(&key).map_err(storage);
+
     // An operator may have withdrawn the permission at another master.
-    if side
-        .raft
-        .state()
-        .row::<Evictions>(&from.peer.to_string())
-        .map_err(storage)?
-        .is_some()
-    {
+    if read_eviction()?.is_some() {
         link.catch_up(CALL_TIMEOUT).await?;
     }
 
-    match side
-        .raft
-        .state()
-        .row::<Evictions>(&from.peer.to_string())
-        .map_err(storage)?
-    {
+    match read_eviction()? {
         Some(Eviction { node, cause, .. })
             if Some(node) == from.node && refusal.is_member_removed() =>
         {
             let token = Token::create(
-                &side.key,
+                &master.key,
                 random::bytes(),
                 from.role,
-                link.clock.now_ms() + TOKEN_MS,
+                link.clock.now_ms() + TOKEN_TTL_MS,
             );
             Ok(RpcResponse::Readmission(Box::new(Readmission {
                 cause,
@@ -103,7 +97,9 @@ pub(crate) async fn answer(link: &Arc<Link>, from: &Certificate) -> Response {
 
 /// Asks the masters whether this removed member may return.
 pub(crate) async fn ask(link: &Link) -> Option<Readmission> {
+    // Leechers, which have no node number, are never removed automatically.
     link.node?;
+
     let call = |peer| {
         link.call_member(
             peer,
@@ -113,6 +109,7 @@ pub(crate) async fn ask(link: &Link) -> Option<Readmission> {
     };
 
     let asking = async {
+        let mut retry = Retry::new(retry::CONNECT);
         loop {
             let mut calls: FuturesUnordered<_> =
                 link.candidates(None).into_iter().map(call).collect();
@@ -138,9 +135,10 @@ pub(crate) async fn ask(link: &Link) -> Option<Readmission> {
             if is_last_round {
                 return None;
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            retry.wait().await;
         }
     };
+
     tokio::time::timeout(ASK_TIMEOUT, asking)
         .await
         .ok()

@@ -30,7 +30,7 @@ fn vote_loss(member: &Member, live: bool, now_ms: u64) -> Option<VoteLoss> {
 }
 
 impl Members {
-    /// Makes one change at a time.
+    /// Keeps the Raft membership up to date, one change at a time.
     pub(super) async fn keep_voters(&self) {
         let mut caught_up = CaughtUp::default();
         loop {
@@ -38,7 +38,7 @@ impl Members {
             let changed =
                 tokio::time::timeout(CHANGE_TIMEOUT, self.update_membership(&mut caught_up)).await;
             if let Err(e) = changed.unwrap_or(Err(ProposeError::Timeout)) {
-                tracing::debug!("the Raft membership was not changed: {e}");
+                tracing::debug!("failed to change the Raft membership: {e}");
             }
         }
     }
@@ -50,11 +50,12 @@ impl Members {
             return Ok(());
         }
         if group.joint {
-            // Its leader died or timed out. Until the joint configuration ends, the former voters
-            // can block the new ones.
-            tracing::info!("an unfinished change of the voters is completed");
+            // The leader that began this change died or timed out. Until the joint configuration
+            // ends, the former voters can block the new ones.
+            tracing::info!("completing an unfinished change of voters");
             return self.raft.complete_change(&group).await;
         }
+
         let status = self.raft.status();
         let known: BTreeMap<NodeId, &MasterInfo> = status
             .voters
@@ -75,8 +76,9 @@ impl Members {
             .heard()
             .masters
             .iter()
-            .map(|(node, (info, ..))| (*node, info.clone()))
+            .map(|(node, heartbeat)| (*node, heartbeat.info.clone()))
             .collect();
+
         for (node, info) in own.into_iter().chain(heard) {
             if info.addrs.is_empty() {
                 continue;
@@ -88,12 +90,13 @@ impl Members {
                     return self.raft.set_addrs(node, info.addrs).await;
                 }
                 None if self.is_master(node) => {
-                    tracing::info!(%node, peer = %info.peer, "a master joins the Raft membership as a learner");
+                    tracing::info!(%node, peer = %info.peer, "adding a master as a Raft learner");
                     return self.raft.add_learner(node, info).await;
                 }
                 None => continue,
             }
         }
+
         self.follow_target(&group, caught_up).await
     }
 
@@ -118,6 +121,7 @@ impl Members {
             .collect();
         let caught_up = caught_up.look(&learners, self.raft.status().committed);
         let now_ms = self.raft.now_ms();
+
         let mut masters = Vec::with_capacity(group.peers.len());
         for RaftPeer {
             node, votes, live, ..
@@ -127,8 +131,9 @@ impl Members {
                 .raft
                 .state()
                 .member(node)
-                .inspect_err(|e| tracing::error!("a member cannot be read: {e}"));
+                .inspect_err(|e| tracing::error!("failed to read a member: {e}"));
             let Ok(member) = member else { return Ok(()) };
+
             let gone = member
                 .as_ref()
                 .and_then(|member| vote_loss(member, live, now_ms));
@@ -136,6 +141,7 @@ impl Members {
                 tracing::info!(%node, "a removed master leaves the Raft membership");
                 return self.raft.remove(node).await;
             }
+
             let ready = caught_up.contains(&node)
                 && member.is_some_and(|member| member.state == MemberState::Alive);
             masters.push(RaftMaster {
@@ -146,11 +152,13 @@ impl Members {
                 gone,
             });
         }
+
         let voters: BTreeSet<NodeId> = masters.iter().filter(|m| m.votes).map(|m| m.node).collect();
         let target = target_voters(&masters);
         if target == voters {
             return Ok(());
         }
+
         if let Some(own) = masters
             .iter()
             .find(|m| Some(m.node) == self.link.node && !target.contains(&m.node))
@@ -162,7 +170,10 @@ impl Members {
                 .find(|m| m.votes && m.live && m.gone.is_none())
             {
                 let successor = successor.node;
-                tracing::info!(to = %successor, "this master loses its vote and transfers the leadership");
+                tracing::info!(
+                    to = %successor,
+                    "this master loses its vote and transfers the leadership"
+                );
                 return self.raft.transfer_leader(successor).await;
             }
             if own.gone == Some(VoteLoss::Removed) {
@@ -170,6 +181,7 @@ impl Members {
             }
             // The only voter is drained: it hands its vote over itself.
         }
+
         let named = |nodes: &BTreeSet<NodeId>| {
             nodes
                 .iter()
@@ -180,7 +192,7 @@ impl Members {
         tracing::info!(
             from = named(&voters),
             to = named(&target),
-            "the voters change"
+            "changing the voters"
         );
         self.raft.set_voters(group, target).await
     }
@@ -207,6 +219,7 @@ mod tests {
             ..alive.clone()
         };
         let later = lost.since_ms + LOST_FOR_GOOD_MS;
+
         assert_eq!(vote_loss(&alive, false, u64::MAX), None);
         assert_eq!(
             (
@@ -221,6 +234,7 @@ mod tests {
             None,
             "by a clock that is behind"
         );
+
         let removed = Member {
             state: MemberState::Removed,
             ..alive.clone()

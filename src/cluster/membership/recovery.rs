@@ -22,15 +22,15 @@ use crate::store::{Repo, sync_dir};
 
 /// The first bytes of a backup.
 const MAGIC: &[u8; 8] = b"IPKCLUS1";
-/// Most bytes of its head.
-const MAX_HEAD_BYTES: usize = 4096;
-/// The snapshot in a repo.
+/// The size limit of a backup's [`Header`].
+const MAX_HEADER_BYTES: usize = 4096;
+/// The path of the Raft snapshot, relative to the repo.
 const SNAPSHOT: &str = "raft/snapshots/current.snapshot";
 
 /// The header of a backup, before the snapshot of the state.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Head {
+struct Header {
     /// The cluster's private key.
     #[serde(with = "serde_bytes")]
     key: Vec<u8>,
@@ -43,7 +43,7 @@ struct Head {
 pub struct Recovery {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Its new epoch.
+    /// The cluster's new epoch.
     pub epoch: u16,
     /// The masters that are no longer members.
     pub removed: Vec<PeerId>,
@@ -58,7 +58,7 @@ fn io_error(path: &Path) -> impl Fn(io::Error) -> ClusterError + '_ {
 
 fn damaged(path: &Path, reason: &str) -> ClusterError {
     let message = format!(
-        "{} cannot be restored: {reason}; use another backup",
+        "failed to restore {}: {reason}; use another backup",
         path.display()
     );
     ClusterError::Refused {
@@ -86,9 +86,11 @@ fn save(
         role: Role::Master,
         epoch,
     };
+
     let mut file = MemberFile::new(key.certify(subject, time::unix_ms()), vec![me]);
     file.timing = timing;
     member_file::save(repo.dir(), &file)?;
+
     Ok(Recovery {
         cluster: file.cluster,
         epoch,
@@ -109,26 +111,29 @@ fn member(repo: &Repo, me: &MasterInfo) -> MemberInfo {
 fn unpack(repo: &Repo, backup: &Path) -> Result<(ClusterKey, Option<Timing>), ClusterError> {
     let mut from = File::open(backup).map_err(io_error(backup))?;
     let unreadable = |error: io::Error| match error.kind() {
-        io::ErrorKind::UnexpectedEof => damaged(backup, "it is cut off"),
+        io::ErrorKind::UnexpectedEof => damaged(backup, "the file is truncated"),
         _ => damaged(backup, &error.to_string()),
     };
-    let mut start = [0; 12];
+
+    let mut start = [0; MAGIC.len() + size_of::<u32>()];
     from.read_exact(&mut start)
-        .map_err(|_| damaged(backup, "it is no backup of a cluster"))?;
+        .map_err(|_| damaged(backup, "the file is not a cluster backup"))?;
     let (magic, length) = start.split_at(MAGIC.len());
     let length = u32::from_be_bytes(length.try_into().unwrap_or_default()) as usize;
-    if magic != MAGIC || length > MAX_HEAD_BYTES {
+    if magic != MAGIC || length > MAX_HEADER_BYTES {
         return Err(damaged(
             backup,
-            "it is no backup of a cluster, or one of a newer ipfs-kit",
+            "the file is not a cluster backup, or was written by a newer ipfs-kit",
         ));
     }
-    let mut head = vec![0; length];
-    from.read_exact(&mut head).map_err(unreadable)?;
-    let head: Head =
-        cbor::from_slice(&head, MAX_HEAD_BYTES).map_err(|e| damaged(backup, &e.to_string()))?;
-    let key =
-        ClusterKey::from_bytes(&head.key).ok_or_else(|| damaged(backup, "it holds no key"))?;
+
+    let mut header = vec![0; length];
+    from.read_exact(&mut header).map_err(unreadable)?;
+    let header: Header =
+        cbor::from_slice(&header, MAX_HEADER_BYTES).map_err(|e| damaged(backup, &e.to_string()))?;
+    let key = ClusterKey::from_bytes(&header.key)
+        .ok_or_else(|| damaged(backup, "its cluster key is invalid"))?;
+
     let to = repo.dir().join(SNAPSHOT);
     let mut write = || {
         fs::create_dir_all(to.parent().unwrap_or(&to))?;
@@ -137,10 +142,12 @@ fn unpack(repo: &Repo, backup: &Path) -> Result<(ClusterKey, Option<Timing>), Cl
         out.sync_all()
     };
     write().map_err(io_error(&to))?;
+
     raft::check_snapshot(&to).map_err(unreadable)?;
-    Ok((key, head.timing))
+    Ok((key, header.timing))
 }
 
+/// Starts a new epoch with this stopped master as the only one. `timing` replaces Raft's timers.
 pub(crate) async fn recover_timed(
     repo: &Repo,
     timing: Option<Timing>,
@@ -149,7 +156,7 @@ pub(crate) async fn recover_timed(
     let key = member_file::load_key(repo.dir())?.filter(|_| file.role == Role::Master);
     let Some(key) = key else {
         let message = format!(
-            "this is the repo of a {}, which does not have the cluster's state; use a master's",
+            "this is the repo of a {}, which does not have the cluster's state; use a master's repo",
             file.role
         );
         return Err(ClusterError::Refused {
@@ -157,6 +164,7 @@ pub(crate) async fn recover_timed(
             message,
         });
     };
+
     let known = file
         .masters
         .iter()
@@ -165,20 +173,24 @@ pub(crate) async fn recover_timed(
         peer: repo.peer_id(),
         addrs: known.map(|me| me.addrs.clone()).unwrap_or_default(),
     };
+
     let renewed = raft::renew(repo, member(repo, &me), file.node).await?;
     save(repo, &key, renewed, me, timing.or(file.timing))
 }
 
+/// Writes the cluster's key and a fresh snapshot to a new file, and returns the file's size.
 pub(crate) async fn backup(link: &Link, to: &Path) -> Result<u64, ClusterError> {
-    let side = link.master("make backups of the cluster")?;
+    let master = link.master("make backups of the cluster")?;
     link.catch_up(crate::cluster::link::REQUEST_TIMEOUT).await?;
-    side.raft.snapshot_now().await.map_err(storage)?;
-    let head = Head {
-        key: side.key.to_bytes(),
+    master.raft.snapshot_now().await.map_err(storage)?;
+
+    let header = Header {
+        key: master.key.to_bytes(),
         timing: link.timing,
     };
     let snapshot = link.repo.dir().join(SNAPSHOT);
     let to = to.to_owned();
+
     let writing = crate::base::spawn_blocking(move || {
         let mut out = File::options()
             .write(true)
@@ -188,15 +200,16 @@ pub(crate) async fn backup(link: &Link, to: &Path) -> Result<u64, ClusterError> 
             .map_err(io_error(&to))?;
         let mut write = || {
             out.write_all(MAGIC)?;
-            out.write_all(&frame::encode(&head).map_err(io::Error::other)?)?;
+            out.write_all(&frame::encode(&header).map_err(io::Error::other)?)?;
             io::copy(&mut File::open(&snapshot)?, &mut out)?;
             out.sync_all()?;
             std::path::absolute(&to)?
                 .parent()
                 .map_or(Ok(()), sync_dir)?;
-            out.metadata().map(|found| found.len())
+            out.metadata().map(|metadata| metadata.len())
         };
-        // A part of a backup would pass for a whole one.
+
+        // Delete a partial backup, which could be mistaken for a complete one.
         write()
             .inspect_err(|_| drop(fs::remove_file(&to)))
             .map_err(io_error(&to))
@@ -204,22 +217,26 @@ pub(crate) async fn backup(link: &Link, to: &Path) -> Result<u64, ClusterError> 
     writing.await.map_err(|_| ClusterError::Stopped)?
 }
 
+/// Restores a backup into a repo without a membership, which becomes the only master's.
 pub(crate) async fn restore(repo: &Repo, backup: &Path) -> Result<Recovery, ClusterError> {
     if let Some(MemberFile { cluster, role, .. }) = member_file::load(repo.dir())? {
         return Err(ClusterError::AlreadyMember { cluster, role });
     }
-    // The log of an ended membership, or of an interrupted restoration.
-    let home = repo.clone();
+
+    let target = repo.clone();
     let backup = backup.to_owned();
     let reading = crate::base::spawn_blocking(move || {
-        home.remove_raft("cluster").map_err(storage)?;
-        unpack(&home, &backup)
+        // The repo may have the log of an ended membership, or of an interrupted restore.
+        target.remove_raft("cluster").map_err(storage)?;
+        unpack(&target, &backup)
     });
     let (key, timing) = reading.await.map_err(|_| ClusterError::Stopped)??;
+
     if member_file::is_log_ended(repo.dir()) {
         member_file::unmark_log_ended(repo.dir())?;
     }
     member_file::save_key(repo.dir(), &key)?;
+
     let me = MasterInfo {
         peer: repo.peer_id(),
         addrs: Vec::new(),

@@ -1,4 +1,4 @@
-//! The masters' relay (`/ipfs-kit/relay/1.0.0`), for members without a direct way to each other.
+//! The masters' relay (`/ipfs-kit/relay/1.0.0`), for members that cannot connect directly.
 //!
 //! Each of two members opens a stream that names the other. The master then copies bytes between
 //! the streams, which carry an encrypted libp2p connection.
@@ -29,14 +29,16 @@ pub const PROTOCOL: &str = "/ipfs-kit/relay/1.0.0";
 /// The largest [`Opening`], in bytes.
 const MAX_OPENING_BYTES: usize = 4 * 1024;
 /// Streams that wait to be served.
-const QUEUE: usize = 64;
-/// Relayed streams of one member and of all; a connection has two.
-const MAX_STREAMS: (usize, usize) = (64, 1_024);
-/// Time limit for the [`Opening`], and again for the other member's stream.
+const ACCEPT_BACKLOG: usize = 64;
+const MAX_STREAMS_PER_MEMBER: usize = 64;
+/// The limit of relayed streams; a connection has two.
+const MAX_STREAMS: usize = 1_024;
+/// The timeout for the [`Opening`], and again for the other member's stream.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(8);
-/// A connection ends when it carries fewer bytes in this time. Pings and gossip would keep it open
-/// for ever.
-const IDLE: (usize, Duration) = (256 * 1024, Duration::from_secs(120));
+/// A connection is closed as idle if it carries less than this in an [`IDLE_CHECK_INTERVAL`]. Pings
+/// and gossip would otherwise keep it open for ever.
+const MIN_ACTIVE_BYTES: usize = 256 * 1024;
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(120);
 const BUFFER_BYTES: usize = 64 * 1024;
 
 /// The first frame of a stream; the response is an [`RpcResponse`].
@@ -63,23 +65,22 @@ pub(crate) async fn connect(
             .streams()
             .open(master, &[PROTOCOL], Class::Bulk)
             .await?;
-        frame::write(
-            &mut stream,
-            &Opening {
-                certificate: link.certificate(),
-                peer,
-                dials,
-            },
-        )
-        .await?;
+        let opening = Opening {
+            certificate: link.certificate(),
+            peer,
+            dials,
+        };
+        frame::write(&mut stream, &opening).await?;
         rpc::read_answer(&mut stream, master).await.map(|_| stream)
     };
+
     let limit = 2 * OPENING_TIMEOUT;
-    let late = |_| ClusterError::Timeout {
+    let timed_out = |_| ClusterError::Timeout {
         what: format!("the relay of {master}"),
         limit,
     };
-    let stream = timeout(limit, opening).await.map_err(late)??;
+    let stream = timeout(limit, opening).await.map_err(timed_out)??;
+
     Ok(link
         .net
         .peers()
@@ -87,8 +88,28 @@ pub(crate) async fn connect(
         .await?)
 }
 
-/// A stream: its member, the other member, and [`Opening::dials`].
-type End = (PeerId, PeerId, bool);
+/// One of the two streams of a relayed connection.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct Endpoint {
+    /// The member that opened the stream.
+    from: PeerId,
+    /// The other member.
+    peer: PeerId,
+    /// See [`Opening::dials`].
+    dials: bool,
+}
+
+impl Endpoint {
+    /// The endpoint that completes the connection.
+    fn counterpart(self) -> Endpoint {
+        Endpoint {
+            from: self.peer,
+            peer: self.from,
+            dials: !self.dials,
+        }
+    }
+}
+
 /// Hands the second stream of a connection to the task of the first.
 type Handover = oneshot::Sender<(Stream, Permit)>;
 
@@ -96,19 +117,23 @@ struct Relay {
     link: Arc<Link>,
     limits: Arc<PeerLimits>,
     /// The streams that wait for the other member's.
-    waiting: Mutex<HashMap<End, Handover>>,
+    waiting: Mutex<HashMap<Endpoint, Handover>>,
 }
 
 /// Serves streams until the membership ends.
 pub async fn serve(link: Arc<Link>) {
-    let mut inbound = link.net.streams().accept(&[PROTOCOL], Class::Bulk, QUEUE);
-    let limits = PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1);
+    let mut inbound = link
+        .net
+        .streams()
+        .accept(&[PROTOCOL], Class::Bulk, ACCEPT_BACKLOG);
+    let limits = PeerLimits::new(MAX_STREAMS_PER_MEMBER, MAX_STREAMS);
     let relay = Arc::new(Relay {
         link: link.clone(),
         limits,
         waiting: Mutex::default(),
     });
     let unauthenticated = PeerLimits::unauthenticated();
+
     while let Some(Inbound { peer, stream, .. }) = inbound.recv().await {
         let Some(permit) = unauthenticated.try_acquire(peer, link.is_member(&peer)) else {
             continue;
@@ -123,36 +148,39 @@ pub async fn serve(link: Arc<Link>) {
 }
 
 impl Relay {
-    fn waiting(&self) -> MutexGuard<'_, HashMap<End, Handover>> {
+    fn waiting(&self) -> MutexGuard<'_, HashMap<Endpoint, Handover>> {
         self.waiting.lock()
     }
 
+    /// Reads a stream's [`Opening`], authenticates the member and acquires a permit.
     async fn admit(
         &self,
         from: PeerId,
         stream: &mut Stream,
-    ) -> Result<(End, Permit), ClusterError> {
-        let late = |_| ClusterError::Timeout {
-            what: format!("a call of {from}"),
+    ) -> Result<(Endpoint, Permit), ClusterError> {
+        let timed_out = |_| ClusterError::Timeout {
+            what: format!("a request from {from}"),
             limit: OPENING_TIMEOUT,
         };
         let opening = timeout(OPENING_TIMEOUT, frame::read(stream, MAX_OPENING_BYTES))
             .await
-            .map_err(late)??;
+            .map_err(timed_out)??;
         let Opening {
             certificate,
             peer,
             dials,
         } = opening.ok_or_else(|| rpc::unexpected(from))?;
+
         certificate.verify_shown_by(from, &self.link.cluster, self.link.clock.now_ms())?;
         admission::refuse_removed(&self.link, &certificate).await?;
+
         let permit = self
             .limits
             .try_acquire(from, false)
             .ok_or(ClusterError::Busy {
-                what: "the master's relay",
+                what: "the master's relay is full",
             })?;
-        Ok(((from, peer, dials), permit))
+        Ok((Endpoint { from, peer, dials }, permit))
     }
 
     async fn serve(
@@ -161,7 +189,7 @@ impl Relay {
         mut first: Stream,
         unauthenticated: Permit,
     ) -> Result<(), ClusterError> {
-        let (end @ (_, peer, dials), permit) = match self.admit(from, &mut first).await {
+        let (endpoint, permit) = match self.admit(from, &mut first).await {
             Ok(admitted) => admitted,
             Err(error) => {
                 frame::write(&mut first, &RpcResponse::Error(error.to_wire())).await?;
@@ -170,26 +198,31 @@ impl Relay {
             }
         };
         drop(unauthenticated);
+
+        // The task of the stream that arrives first relays the connection.
         let (handover, second) = oneshot::channel();
         {
             let mut waiting = self.waiting();
             waiting.retain(|_, handover| !handover.is_closed());
-            if let Some(other) = waiting.remove(&(peer, from, !dials)) {
+            if let Some(other) = waiting.remove(&endpoint.counterpart()) {
                 return other
                     .send((first, permit))
                     .map_err(|_| ClusterError::Stopped);
             }
-            waiting.insert(end, handover);
+            waiting.insert(endpoint, handover);
         }
+
+        let peer = endpoint.peer;
         let Ok(Ok((mut second, _permit))) = timeout(OPENING_TIMEOUT, second).await else {
             return Err(ClusterError::Timeout {
-                what: format!("a stream of {peer}"),
+                what: format!("a stream from {peer}"),
                 limit: OPENING_TIMEOUT,
             });
         };
         for stream in [&mut first, &mut second] {
             frame::write(stream, &RpcResponse::Done).await?;
         }
+
         tracing::debug!(%from, %peer, "relaying a connection between two members");
         self.link.metrics.relayed(1);
         let ended = splice(first, second).await;
@@ -198,30 +231,32 @@ impl Relay {
     }
 }
 
-/// Copies bytes in both directions, until a stream ends or the connection is [`IDLE`].
+/// Copies bytes in both directions, until a stream ends or the connection is idle.
 async fn splice<S: AsyncRead + AsyncWrite + Unpin>(first: S, second: S) -> io::Result<()> {
     let (first_in, first_out) = first.split();
     let (second_in, second_out) = second.split();
-    let passed = AtomicUsize::new(0);
+
+    let transferred = AtomicUsize::new(0);
     let idle = async {
         loop {
-            tokio::time::sleep(IDLE.1).await;
-            if passed.swap(0, Ordering::Relaxed) < IDLE.0 {
+            tokio::time::sleep(IDLE_CHECK_INTERVAL).await;
+            if transferred.swap(0, Ordering::Relaxed) < MIN_ACTIVE_BYTES {
                 return;
             }
         }
     };
+
     tokio::select! {
         () = idle => Ok(()),
-        ended = copy(first_in, second_out, &passed) => ended,
-        ended = copy(second_in, first_out, &passed) => ended,
+        ended = copy(first_in, second_out, &transferred) => ended,
+        ended = copy(second_in, first_out, &transferred) => ended,
     }
 }
 
 async fn copy(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
-    passed: &AtomicUsize,
+    transferred: &AtomicUsize,
 ) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
@@ -231,7 +266,7 @@ async fn copy(
         }
         to.write_all(&buffer[..bytes]).await?;
         to.flush().await?;
-        passed.fetch_add(bytes, Ordering::Relaxed);
+        transferred.fetch_add(bytes, Ordering::Relaxed);
         tokio::task::coop::consume_budget().await;
     }
 }
@@ -244,15 +279,20 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_connection_ends_when_it_carries_little_more_than_pings() {
-        let pipe = || tokio::io::duplex(2 * IDLE.0);
+        let pipe = || tokio::io::duplex(2 * MIN_ACTIVE_BYTES);
         let (one, first) = pipe();
         let (other, second) = pipe();
         let mut one = one.compat();
         let mut other = other.compat();
         let mut relayed = std::pin::pin!(splice(first.compat(), second.compat()));
-        for (bytes, goes_on) in [(IDLE.0, true), (IDLE.0, true), (IDLE.0 - 1, false)] {
+
+        for (bytes, goes_on) in [
+            (MIN_ACTIVE_BYTES, true),
+            (MIN_ACTIVE_BYTES, true),
+            (MIN_ACTIVE_BYTES - 1, false),
+        ] {
             one.write_all(&vec![7; bytes]).await.unwrap();
-            let ended = timeout(IDLE.1 + Duration::from_millis(1), &mut relayed).await;
+            let ended = timeout(IDLE_CHECK_INTERVAL + Duration::from_millis(1), &mut relayed).await;
             assert_eq!(ended.is_err(), goes_on, "{bytes} bytes");
             other.read_exact(&mut vec![0; bytes]).await.unwrap();
         }

@@ -7,7 +7,10 @@ use std::{sync::Arc, time::Duration};
 
 use data_encoding::HEXLOWER_PERMISSIVE as HEX;
 
-use crate::base::{HasKind, Kind, Role};
+use crate::base::{
+    HasKind, Kind, Role,
+    retry::{self, Retry},
+};
 use crate::cluster::link::{Link, REQUEST_TIMEOUT};
 use crate::cluster::model::{ClusterError, Token, refused, storage};
 use crate::cluster::raft::State;
@@ -15,7 +18,8 @@ use crate::cluster::state::admission::Tokens;
 
 pub use crate::cluster::state::admission::TokenRecord;
 
-/// Time limit for writing and reading the record of a token, which works without one too.
+/// The timeout for writing or reading a token's record. It is short, since a token also works
+/// without one.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether a token was revoked, on a master that is to admit a node in `role`. It asks the leader,
@@ -36,22 +40,12 @@ pub(super) async fn is_revoked(
     Ok(record.is_some_and(|record| record.revoked))
 }
 
-fn new_record(
-    link: &Link,
-    &Token {
-        id,
-        role,
-        expires_ms,
-        ..
-    }: &Token,
-) -> Option<TokenRecord> {
-    let id = HEX.encode(&id);
-    let created_ms = link.clock.now_ms();
+fn new_record(link: &Link, token: &Token) -> Option<TokenRecord> {
     Some(TokenRecord {
-        id,
-        role,
-        created_ms,
-        expires_ms,
+        id: HEX.encode(&token.id),
+        role: token.role,
+        created_ms: link.clock.now_ms(),
+        expires_ms: token.expires_ms,
         by: link.node?,
         revoked: false,
     })
@@ -69,37 +63,40 @@ pub(crate) async fn record(link: &Link, token: &Token) -> Result<(), ClusterErro
 
 /// Repeats [`record`] until it succeeds or the token expires.
 pub(crate) async fn record_later(link: Arc<Link>, token: Token) {
+    let mut retry = Retry::new(retry::SERVICE);
     while link.clock.now_ms() < token.expires_ms && record(&link, &token).await.is_err() {
-        tokio::time::sleep(RECORD_TIMEOUT).await;
+        retry.wait().await;
     }
 }
 
 /// Revokes a token, which is given whole or by its id.
 pub(crate) async fn revoke(link: &Link, token: &str) -> Result<TokenRecord, ClusterError> {
     link.master("revoke join tokens")?;
-    let why = "there is no such join token, or it has expired; 'ipfs-kit cluster token list' shows the ids";
+
+    let unknown = || {
+        let why = "there is no such join token, or it has expired; run \
+     `ipfs-kit cluster token list` to see the ids";
+        refused(Kind::NotFound, why)
+    };
     let whole = token.parse::<Token>().ok();
-    let unknown = || refused(Kind::NotFound, why);
-    let id = whole
-        .as_ref()
-        .map(|whole| whole.id)
-        .or_else(|| HEX.decode(token.trim().as_bytes()).ok()?.try_into().ok());
-    link.update::<Tokens, _>(
-        &HEX.encode(&id.ok_or_else(unknown)?),
-        REQUEST_TIMEOUT,
-        |row, _| {
-            // One that an older build has made, or a master without a leader, has no record.
-            let record = row.take().or_else(|| new_record(link, whole.as_ref()?));
-            let record = record
-                .filter(|record| record.expires_ms > link.clock.now_ms())
-                .ok_or_else(unknown)?;
-            Ok(row
-                .insert(TokenRecord {
-                    revoked: true,
-                    ..record
-                })
-                .clone())
-        },
-    )
+    let id: [u8; 16] = match &whole {
+        Some(whole) => whole.id,
+        None => {
+            let bytes = HEX.decode(token.trim().as_bytes()).map_err(|_| unknown())?;
+            bytes.try_into().map_err(|_| unknown())?
+        }
+    };
+
+    link.update::<Tokens, _>(&HEX.encode(&id), REQUEST_TIMEOUT, |row, _| {
+        // A token has no record if an older build, or a master without a leader, created it.
+        let record = row.take().or_else(|| new_record(link, whole.as_ref()?));
+        let mut record = record
+            .filter(|record| record.expires_ms > link.clock.now_ms())
+            .ok_or_else(unknown)?;
+
+        record.revoked = true;
+        *row = Some(record.clone());
+        Ok(record)
+    })
     .await
 }

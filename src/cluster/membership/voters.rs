@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::base::NodeId;
 
-/// Most voters.
+/// The maximum number of voters.
 pub const MAX_VOTERS: usize = 5;
 /// A voter that is lost for longer is lost for good, in milliseconds.
 pub const LOST_FOR_GOOD_MS: u64 = 60_000;
@@ -28,22 +28,22 @@ pub enum VoteLoss {
 /// A master in Raft's membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftMaster {
-    /// Its number.
+    /// The master's node number.
     pub node: NodeId,
-    /// Whether it votes.
+    /// Whether the master is a voter.
     pub votes: bool,
-    /// Whether it answers the leader.
+    /// Whether the master answers the leader.
     pub live: bool,
-    /// Whether it may be promoted: it is alive in the log and has [`CaughtUp`].
+    /// Whether the master may be promoted: it is alive in the log and has [`CaughtUp`].
     pub ready: bool,
-    /// Set when it should lose its vote.
+    /// Why the master should lose its vote, if it should.
     pub gone: Option<VoteLoss>,
 }
 
 /// The next set of voters: one step from the current one, which is a replacement, a removal, or
 /// growth to an odd number.
 pub fn target_voters(masters: &[RaftMaster]) -> BTreeSet<NodeId> {
-    let majority_lives = |voters: &BTreeSet<NodeId>| {
+    let has_live_majority = |voters: &BTreeSet<NodeId>| {
         let live = masters
             .iter()
             .filter(|m| m.live && voters.contains(&m.node))
@@ -51,40 +51,43 @@ pub fn target_voters(masters: &[RaftMaster]) -> BTreeSet<NodeId> {
         live * 2 > voters.len()
     };
     let mut voters: BTreeSet<NodeId> = masters.iter().filter(|m| m.votes).map(|m| m.node).collect();
-    if !majority_lives(&voters) {
+    if !has_live_majority(&voters) {
         return voters;
     }
+
     // The master admitted first has the lowest number.
     let spare: BTreeSet<NodeId> = masters
         .iter()
         .filter(|m| !m.votes && m.live && m.ready && m.gone.is_none())
         .map(|m| m.node)
         .collect();
-    let mut gone: Vec<&RaftMaster> = masters
+
+    let mut departing: Vec<&RaftMaster> = masters
         .iter()
         .filter(|m| m.votes && m.gone.is_some())
         .collect();
     // Unreachable voters first: replacing one lets the cluster survive another failure.
-    gone.sort_by_key(|m| (m.live, m.node));
-    for master in gone {
+    departing.sort_by_key(|m| (m.live, m.node));
+    for master in departing {
         if spare.is_empty() && master.gone == Some(VoteLoss::Replaceable) {
             continue;
         }
         let mut target = voters.clone();
         target.remove(&master.node);
         target.extend(spare.first());
-        if majority_lives(&target) {
+        if has_live_majority(&target) {
             return target;
         }
     }
-    let more = match voters.len() {
+
+    let promotions = match voters.len() {
         MAX_VOTERS.. => 0,
         // A removal left an even number.
         n if n % 2 == 0 => 1,
         _ => 2,
     };
-    if spare.len() >= more {
-        voters.extend(spare.into_iter().take(more));
+    if spare.len() >= promotions {
+        voters.extend(spare.into_iter().take(promotions));
     }
     voters
 }
@@ -102,7 +105,7 @@ pub struct CaughtUp {
 
 #[derive(Clone, Copy, Debug)]
 struct Round {
-    /// The committed index at its start.
+    /// The committed index at the start of the round.
     goal: u64,
     checks: u32,
     /// Whether the previous round was short enough.
@@ -114,32 +117,35 @@ impl CaughtUp {
     pub fn look(&mut self, learners: &[(NodeId, Option<u64>)], committed: u64) -> BTreeSet<NodeId> {
         self.rounds
             .retain(|node, _| learners.iter().any(|(learner, _)| learner == node));
-        let mut out = BTreeSet::new();
+
+        let mut caught_up = BTreeSet::new();
         for (node, stored) in learners {
-            let begun = Round {
+            let new_round = Round {
                 goal: committed,
                 checks: 0,
                 caught_up: false,
             };
             let Some(round) = self.rounds.get_mut(node) else {
-                self.rounds.insert(*node, begun);
+                self.rounds.insert(*node, new_round);
                 continue;
             };
+
             round.checks = round.checks.saturating_add(1);
             let in_time = round.checks <= MAX_ROUND_CHECKS;
             if stored.is_some_and(|stored| stored >= round.goal) {
                 *round = Round {
                     caught_up: in_time,
-                    ..begun
+                    ..new_round
                 };
             } else {
                 round.caught_up &= in_time;
             }
+
             if round.caught_up {
-                out.insert(*node);
+                caught_up.insert(*node);
             }
         }
-        out
+        caught_up
     }
 }
 
@@ -199,6 +205,7 @@ mod tests {
             target_voters(&[voter(1), spare(4), spare(2), spare(3)]),
             set(&[1, 2, 3])
         );
+
         let three = [voter(1), voter(2), voter(3)];
         assert_eq!(
             target_voters(&[&three[..], &[spare(4), spare(5)]].concat()),
@@ -211,6 +218,7 @@ mod tests {
             set(&[1, 2, 3]),
             "one makes the number odd"
         );
+
         for unready in [
             RaftMaster {
                 ready: false,
@@ -229,6 +237,7 @@ mod tests {
     fn a_voter_loses_its_vote_by_replacement_or_removal_only() {
         let two = [voter(1), voter(2)];
         let with = |more: &[RaftMaster]| target_voters(&[&two[..], more].concat());
+
         assert_eq!(
             with(&[lost(3)]),
             set(&[1, 2, 3]),
@@ -252,6 +261,7 @@ mod tests {
         );
         assert_eq!(with(&[removed(3, false)]), set(&[1, 2]));
         assert_eq!(with(&[removed(3, false), spare(4)]), set(&[1, 2, 4]));
+
         // The removed master still answers, and without it there would be no majority.
         let dead = RaftMaster {
             live: false,
@@ -270,6 +280,7 @@ mod tests {
             set(&[1]),
             "the last voter stays"
         );
+
         // The unreachable voter is replaced first.
         assert_eq!(
             target_voters(&[removed(1, true), voter(2), lost(3), spare(4)]),
@@ -278,7 +289,11 @@ mod tests {
     }
 
     fn any_masters() -> impl Strategy<Value = Vec<RaftMaster>> {
-        let gone = prop_oneof![4 => Just(None), 1 => Just(Some(VoteLoss::Replaceable)), 1 => Just(Some(VoteLoss::Removed))];
+        let gone = prop_oneof![
+            4 => Just(None),
+            1 => Just(Some(VoteLoss::Replaceable)),
+            1 => Just(Some(VoteLoss::Removed)),
+        ];
         let one = (
             any::<bool>(),
             prop::bool::weighted(0.7),
@@ -317,13 +332,15 @@ mod tests {
         fn every_step_is_small_and_safe_and_the_steps_end(mut masters in any_masters()) {
             // At most all of them are replaced or removed, and some pairs added.
             for _ in 0..=masters.len() + 2 {
-                let (now, target) = (voting(&masters), target_voters(&masters));
+                let now = voting(&masters);
+                let target = target_voters(&masters);
                 if target == now {
                     break;
                 }
+
                 let of = |node: &NodeId| *masters.iter().find(|m| m.node == *node).unwrap();
-                let (came, left): (Vec<_>, Vec<_>) =
-                    (target.difference(&now).map(of).collect(), now.difference(&target).map(of).collect());
+                let came: Vec<_> = target.difference(&now).map(of).collect();
+                let left: Vec<_> = now.difference(&target).map(of).collect();
                 prop_assert!(is_live_majority(&masters, &now) && is_live_majority(&masters, &target));
                 prop_assert!(came.iter().all(|m| m.live && m.ready && m.gone.is_none()));
                 match (came.len(), left.as_slice()) {
@@ -332,6 +349,7 @@ mod tests {
                     (1 | 2, []) => prop_assert!(target.len() % 2 == 1 && target.len() <= MAX_VOTERS),
                     other => prop_assert!(false, "{:?}", other),
                 }
+
                 for master in &mut masters {
                     master.votes = target.contains(&master.node);
                 }
@@ -345,21 +363,29 @@ mod tests {
         fn a_learner_under_constant_load_catches_up(
             grows in 1u64..1_000, hundreds in 1u64..30, behind in 0u64..50_000, delay in 1u64..500,
         ) {
-            let (mut caught_up, mut committed, mut stored) = (CaughtUp::default(), behind, None::<u64>);
+            let mut caught_up = CaughtUp::default();
+            let mut committed = behind;
+            let mut stored = None::<u64>;
             let mut history = vec![committed];
             let mut found = false;
+
             for look in 0..1_500 {
                 found = caught_up.look(&[(NodeId(2), stored)], committed).contains(&NodeId(2));
                 if found {
                     let before = history.len().saturating_sub(MAX_ROUND_CHECKS as usize + 1);
-                    prop_assert!(stored >= Some(history[before]), "look {}: {:?} of {}", look, stored, committed);
+                    prop_assert!(
+                        stored >= Some(history[before]),
+                        "look {}: {:?} of {}", look, stored, committed
+                    );
                     break;
                 }
+
                 committed += grows;
                 history.push(committed);
                 let reached = stored.unwrap_or(0) + hundreds * 100;
                 stored = Some(reached.min(committed.saturating_sub(delay.min(grows))));
             }
+
             // One that stores hardly faster than the log grows may take longer.
             prop_assert!(found || hundreds * 100 <= grows * 2);
         }
@@ -375,6 +401,7 @@ mod tests {
                     .is_empty()
             );
         }
+
         assert!(
             caught_up
                 .look(&[(NodeId(2), None), (NodeId(3), Some(3))], 3)
@@ -385,6 +412,7 @@ mod tests {
             caught_up.look(&[(NodeId(2), None), (NodeId(3), Some(3))], 3),
             set(&[3])
         );
+
         // A learner that falls behind again stops being caught up.
         let mut counts = Vec::new();
         for _ in 0..20 {
