@@ -9,8 +9,8 @@ use crate::{
     cluster::catalog::REQUESTS,
 };
 
-/// Tokens are created and revoked without a leader too, after this wait for one.
-const LEADER_WAIT: Duration = Duration::from_secs(5);
+/// How long creating or revoking a token waits for a leader before it continues without one.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A token's name, and its quota.
 pub struct Account {
@@ -20,6 +20,7 @@ pub struct Account {
 }
 
 impl Account {
+    /// The owner of the account's entries in the catalog.
     pub(super) fn owner(&self) -> String {
         format!("{REQUESTS}{}", self.name)
     }
@@ -33,7 +34,7 @@ impl Pinning {
 
     /// Reserves or frees a name if a leader answers. Fails only if another member has it.
     pub async fn try_set_claim(&self, name: &str, is_claimed: bool) -> Result<(), PinningError> {
-        match tokio::time::timeout(LEADER_WAIT, self.set_claim(name, is_claimed)).await {
+        match tokio::time::timeout(LEADER_TIMEOUT, self.set_claim(name, is_claimed)).await {
             Ok(Err(error)) if error.kind() == Kind::Denied => Err(error),
             _ => Ok(()),
         }
@@ -48,8 +49,8 @@ impl Pinning {
         };
 
         let why = format!(
-            "the pins of '{name}' belong to a token of the member {other}; choose another name, or for one user on \
-             all members revoke that token there and create it with --cluster"
+            "the pins of '{name}' belong to a token of the member {other}; choose another name. To \
+             share one user among all members, revoke the token there and create it with `--cluster`"
         );
         Err(PinningError::new(Kind::Denied, why))
     }

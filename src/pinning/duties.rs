@@ -1,27 +1,34 @@
-//! The background loops for pending pins, on a lone node and on the leader; and the one that
-//! publishes a member's site.
+//! Background loops: fetching a lone node's pin requests, completing the cluster's pending pins on
+//! the leader, and publishing a member's zone and capacity.
 
 use std::{sync::Arc, time::Duration};
 
 use super::{
     Pinning, PinningError,
-    schedule::{self, PAUSE},
+    schedule::{self, SCAN_INTERVAL},
 };
 use crate::{
-    base::Role,
+    base::{
+        Role,
+        retry::{self, Retry},
+    },
     cluster::{
         Cluster,
         catalog::{Change, Entry, EntryId, Progress, Site},
     },
 };
 
-/// A request of this age fails with its next failed attempt, in milliseconds.
-const GIVE_UP_MS: u64 = 24 * 3_600_000;
-/// The pause between two steps of a pending pin grows by a quarter each time, up to this.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
-const RETRY: Duration = Duration::from_secs(2);
-const TIDY_INTERVAL: Duration = Duration::from_secs(3_600);
+/// A request of this age fails for good with its next failed attempt.
+const REQUEST_TIMEOUT_MS: u64 = 24 * 3_600_000;
+/// The factor by which the interval between two checks of a pending pin grows.
+const STEP_INTERVAL_GROWTH: f64 = 1.25;
+const MAX_STEP_INTERVAL: Duration = Duration::from_secs(60);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(3_600);
+/// How often a member checks whether its capacity has changed.
 const SITE_INTERVAL: Duration = Duration::from_secs(60);
+/// The delay before the first check after publishing. A new member gets the storage limit of its
+/// role a moment after it has joined.
+const SITE_RECHECK_DELAY: Duration = Duration::from_secs(2);
 
 /// Fetches the content of a lone node's requests.
 pub(super) async fn fetch_requests(pinning: Arc<Pinning>) {
@@ -32,12 +39,12 @@ pub(super) async fn fetch_requests(pinning: Arc<Pinning>) {
     }
 }
 
-/// Has a lone node's requests fetch the blocks that they lose.
+/// Reopens a lone node's requests when their content loses blocks.
 pub(super) async fn audit_requests(pinning: Arc<Pinning>) {
     pinning.local.keep_auditing().await;
 }
 
-/// Ends the waits of the cluster's requests and updates.
+/// On the leader: marks pending requests and updates as complete or failed.
 pub(super) async fn settle(pinning: Arc<Pinning>) {
     let list = |limit| {
         pinning
@@ -50,9 +57,10 @@ pub(super) async fn settle(pinning: Arc<Pinning>) {
     }
 }
 
-/// Pauses, and waits until this node is a master. False when the node stops.
+/// Sleeps for [`SCAN_INTERVAL`], then waits until this node is a master. Returns false when the
+/// node stops.
 pub(super) async fn next_turn_as_master(cluster: &Cluster) -> bool {
-    tokio::time::sleep(PAUSE).await;
+    tokio::time::sleep(SCAN_INTERVAL).await;
     cluster
         .watch_role()
         .wait_for(|role| *role == Some(Role::Master))
@@ -61,9 +69,10 @@ pub(super) async fn next_turn_as_master(cluster: &Cluster) -> bool {
 }
 
 impl Pinning {
+    /// Makes one attempt to fetch a request. Returns the delay before the next one.
     async fn fetch_step(&self, id: EntryId, steps: u32) -> Result<Duration, PinningError> {
         let Some(entry) = self.local.catalog().get(&id)? else {
-            return Ok(PAUSE);
+            return Ok(SCAN_INTERVAL);
         };
         let damage = self.content.repo().blocks().watch_damage();
         let mut progress = self.local.fetch(&entry).await?;
@@ -72,6 +81,7 @@ impl Pinning {
         if progress.error.is_some() && self.local.was_pinned(entry.cid)? {
             progress.error = None;
         }
+
         if self.is_settled(&entry, &progress, self.local.catalog().allowance(&entry)?) {
             self.local
                 .change(Change::Settle {
@@ -80,29 +90,20 @@ impl Pinning {
                     progress,
                 })
                 .await?;
-            // The audit of a loss during the fetch has passed this request by.
+            // If blocks were lost during the fetch, the audit has skipped this request.
             if damage.has_changed().unwrap_or(false) {
                 self.local.audit(vec![entry.cid]).await?;
             }
         }
-        Ok(pause_after(steps))
+        Ok(step_interval(steps))
     }
 
+    /// Checks the copies of a pending entry once. Returns the delay before the next check.
     async fn settle_step(&self, id: EntryId, steps: u32) -> Result<Duration, PinningError> {
-        let read = self.cluster.state_as_leader().map(|state| {
-            let entry = state.catalog().get(&id)?;
-            entry
-                .map(|entry| {
-                    state
-                        .catalog()
-                        .allowance(&entry)
-                        .map(|allowance| (entry, allowance))
-                })
-                .transpose()
-        });
-        let Some((entry, allowance)) = read.transpose()?.flatten() else {
-            return Ok(PAUSE);
+        let Some((entry, allowance)) = self.entry_as_leader(&id)? else {
+            return Ok(SCAN_INTERVAL);
         };
+
         let progress = self.cluster.progress(&entry).await?;
         if self.is_settled(&entry, &progress, allowance) {
             self.cluster
@@ -113,51 +114,65 @@ impl Pinning {
                 })
                 .await?;
         }
-        Ok(pause_after(steps))
+        Ok(step_interval(steps))
     }
 
+    /// A catalog entry and the bytes that its quota allows. Returns `None` if the entry is gone, or
+    /// this node is not the leader.
+    fn entry_as_leader(&self, id: &EntryId) -> Result<Option<(Entry, u64)>, PinningError> {
+        let Some(state) = self.cluster.state_as_leader() else {
+            return Ok(None);
+        };
+        let Some(entry) = state.catalog().get(id)? else {
+            return Ok(None);
+        };
+
+        let allowance = state.catalog().allowance(&entry)?;
+        Ok(Some((entry, allowance)))
+    }
+
+    /// Whether a pending entry has an outcome: it is complete, over its quota, or has timed out.
     fn is_settled(&self, entry: &Entry, progress: &Progress, allowance: u64) -> bool {
         let is_old = self
             .cluster
             .time_in(Duration::ZERO)
             .saturating_sub(entry.created_ms)
-            >= GIVE_UP_MS;
+            >= REQUEST_TIMEOUT_MS;
         let gives_up = entry.request.is_some() && is_old && progress.error.is_some();
         progress.is_complete || progress.bytes > allowance || gives_up
     }
 }
 
-fn pause_after(steps: u32) -> Duration {
-    Duration::from_secs_f64(
-        (PAUSE.as_secs_f64() * 1.25f64.powf(steps.into())).min(LONGEST_PAUSE.as_secs_f64()),
-    )
+fn step_interval(steps: u32) -> Duration {
+    let seconds = SCAN_INTERVAL.as_secs_f64() * STEP_INTERVAL_GROWTH.powf(steps.into());
+    Duration::from_secs_f64(seconds.min(MAX_STEP_INTERVAL.as_secs_f64()))
 }
 
 /// Hands a node's own requests over once it is in a cluster, and ends the holds that no request
 /// needs.
-pub(super) async fn tidy_requests(pinning: Arc<Pinning>) {
+pub(super) async fn clean_up_requests(pinning: Arc<Pinning>) {
     let mut role = pinning.cluster.watch_role();
     let mut tries = 0;
     loop {
         let is_shared = pinning.is_shared();
-        let tidying = async {
+        let cleanup = async {
             if is_shared {
                 pinning.local.hand_over().await?;
             }
             pinning.local.release_unused().await
         };
-        let remains = tidying
-            .await
-            .inspect_err(|error| tracing::debug!(%error, "pin requests are tidied later"));
-        tries = if is_shared && remains.unwrap_or(true) {
-            tries + 1
+        let remains = cleanup.await.inspect_err(
+            |error| tracing::debug!(%error, "failed to clean up pin requests; will retry"),
+        );
+
+        // In a cluster, the remaining holds are polled until the cluster has copied their
+        // roots.
+        let pause = if is_shared && remains.unwrap_or(true) {
+            tries += 1;
+            step_interval(tries)
         } else {
-            0
-        };
-        let pause = if tries > 0 {
-            pause_after(tries)
-        } else {
-            TIDY_INTERVAL
+            tries = 0;
+            CLEANUP_INTERVAL
         };
         let _ = tokio::time::timeout(pause, role.changed()).await;
     }
@@ -168,6 +183,8 @@ pub(super) async fn tidy_requests(pinning: Arc<Pinning>) {
 pub(super) async fn publish_site(cluster: Cluster, zone: Option<String>) {
     let mut role = cluster.watch_role();
     let mut published = None::<Site>;
+    let mut retry = Retry::new(retry::SERVICE);
+
     while role
         .wait_for(|role| role.is_some_and(|role| role != Role::Leecher))
         .await
@@ -177,15 +194,18 @@ pub(super) async fn publish_site(cluster: Cluster, zone: Option<String>) {
         let mut pause = SITE_INTERVAL;
         if published.as_ref() != Some(&site) {
             match cluster.publish_site(site.clone()).await {
-                Ok(()) => published = Some(site),
+                Ok(()) => {
+                    published = Some(site);
+                    retry.reset();
+                    pause = SITE_RECHECK_DELAY;
+                }
                 Err(error) => {
-                    tracing::debug!(%error, "the zone and the capacity are published later")
+                    tracing::debug!(%error, "failed to publish the zone and capacity; will retry");
+                    pause = retry.next_delay();
                 }
             }
-            // Also after a success: a new member gets the storage limit of its role a moment after
-            // its join.
-            pause = RETRY;
         }
+
         if tokio::time::timeout(pause, role.changed()).await.is_ok() {
             published = None;
         }

@@ -33,18 +33,17 @@ impl HasKind for PinningError {
 
 impl From<tokio::task::JoinError> for PinningError {
     fn from(error: tokio::task::JoinError) -> Self {
-        PinningError::new(
-            if error.is_panic() {
-                Kind::Bug
-            } else {
-                Kind::Offline
-            },
-            error.to_string(),
-        )
+        let kind = if error.is_panic() {
+            Kind::Bug
+        } else {
+            Kind::Offline
+        };
+        PinningError::new(kind, error.to_string())
     }
 }
 
-macro_rules! passed_on {
+/// Converts the errors of lower layers, keeping their kind and message.
+macro_rules! impl_from {
     ($($source:ty),*) => {$(
         impl From<$source> for PinningError {
             fn from(error: $source) -> Self {
@@ -54,7 +53,7 @@ macro_rules! passed_on {
     )*};
 }
 
-passed_on!(
+impl_from!(
     CidError,
     ClusterError,
     ContentError,

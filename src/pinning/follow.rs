@@ -12,16 +12,18 @@ use crate::{
     names::{ContentPath, Name, Record, Root},
 };
 
-/// The bounds of the pause between two lookups.
-const SHORTEST_PAUSE: Duration = Duration::from_secs(2);
-const LONGEST_PAUSE: Duration = Duration::from_secs(600);
-const AFTER_FAILURE: Duration = Duration::from_secs(30);
-/// A record is republished before one in so many lookups.
+/// The interval between two lookups is the record's TTL, within these bounds.
+const MIN_LOOKUP_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_LOOKUP_INTERVAL: Duration = Duration::from_secs(600);
+/// The interval for a name that does not resolve, and so has no TTL of its own.
+const NEGATIVE_TTL: Duration = Duration::from_secs(30);
+/// A record is republished once in this many lookups.
 const LOOKUPS_PER_PUBLISHING: u32 = 4;
 
-/// Where a name leads now.
+/// The result of resolving a followed name.
 struct Target {
     cid: Cid,
+    /// The signed IPNS record, if the name has one.
     record: Option<Bytes>,
     ttl: Option<Duration>,
 }
@@ -37,14 +39,15 @@ pub(super) async fn run(pinning: Arc<Pinning>) {
 }
 
 impl Pinning {
-    /// The entry that follows a path below a name, at its current content.
+    /// Resolves an `/ipns/` path, and builds the catalog entry that follows it.
     pub async fn following(&self, text: &str) -> Result<Entry, PinningError> {
         if !ContentPath::is_named(text) {
             return Err(PinningError::new(
                 Kind::Invalid,
-                "a pin can follow only a name: write /ipns/NAME",
+                "a pin can follow only a name: expected `/ipns/NAME`",
             ));
         }
+
         let path = ContentPath::parse(text)?;
         let id = EntryId::new(FOLLOWED, &path);
         let Target { cid, record, .. } = self.target(path).await?;
@@ -55,6 +58,8 @@ impl Pinning {
         })
     }
 
+    /// Resolves a followed name once, and updates its pin. Returns the delay before the next
+    /// lookup.
     async fn follow_step(&self, id: EntryId, steps: u32) -> Result<Duration, PinningError> {
         let entry = self
             .cluster
@@ -63,24 +68,31 @@ impl Pinning {
             .transpose()?
             .flatten();
         let Some(entry) = entry else {
-            return Ok(SHORTEST_PAUSE);
+            return Ok(MIN_LOOKUP_INTERVAL);
         };
+
         let path = ContentPath::parse(&id.key)?;
         if steps.is_multiple_of(LOOKUPS_PER_PUBLISHING)
             && let Some(record) = entry.record.clone()
             && let Some(name) = self.key_of(&path).await
             && let Err(error) = self.names.put(name, record).await
         {
-            tracing::debug!(%path, %error, "the record of a followed name has expired or is outdated");
+            tracing::debug!(%path, %error, "failed to republish the record of a followed name");
         }
+
         let is_key = matches!(path.root, Root::Name(Name::Key(_)));
         let Target { cid, record, ttl } = match self.target(path).await {
             Ok(target) => target,
             Err(error) => {
-                tracing::warn!(path = id.key, %error, "a followed name does not resolve; its pin stays as it is");
-                return Ok(AFTER_FAILURE);
+                tracing::warn!(
+                    path = id.key,
+                    %error,
+                    "failed to resolve a followed name; keeping its current pin"
+                );
+                return Ok(NEGATIVE_TTL);
             }
         };
+
         // An older record may outlive the one that has replaced it.
         let sequence =
             |record: &Option<Bytes>| Some(Record::decode(record.as_ref()?).ok()?.sequence());
@@ -95,9 +107,10 @@ impl Pinning {
                 })
                 .await?;
         }
+
         Ok(ttl
-            .unwrap_or(LONGEST_PAUSE)
-            .clamp(SHORTEST_PAUSE, LONGEST_PAUSE))
+            .unwrap_or(MAX_LOOKUP_INTERVAL)
+            .clamp(MIN_LOOKUP_INTERVAL, MAX_LOOKUP_INTERVAL))
     }
 
     async fn target(&self, path: ContentPath) -> Result<Target, PinningError> {
@@ -113,6 +126,7 @@ impl Pinning {
                 .map(|record| record.bytes().clone()),
             None => None,
         };
+
         let content = self.content.for_purpose(crate::content::Purpose::Cluster);
         Ok(Target {
             cid: content.resolve_path(&resolved.path).await?.cid,
@@ -124,7 +138,10 @@ impl Pinning {
     /// The IPNS name of a path, or the one that its DNSLink points to.
     async fn key_of(&self, path: &ContentPath) -> Option<PeerId> {
         let root = match &path.root {
-            Root::Name(Name::Domain(_)) => self.names.step(path.clone()).await.ok()?.0.root,
+            Root::Name(Name::Domain(_)) => {
+                let (next, ..) = self.names.step(path.clone()).await.ok()?;
+                next.root
+            }
             root => root.clone(),
         };
         if let Root::Name(Name::Key(name)) = root {

@@ -27,14 +27,30 @@ use crate::{
 
 const TABLE: &str = "pin_requests";
 /// How often a fetch checks that its request still exists and is within its quota.
-const CHECK: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The wait for one block, after which other requests get their turn.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(20);
+/// The number of holds that are read at once.
 const PAGE: usize = 1_000;
 
 /// The catalog's rows in [`TABLE`].
 #[derive(Clone)]
 struct Rows(KvTables);
+
+impl Rows {
+    /// Durably stores the changes in `view`. This blocks.
+    fn commit(&self, view: Overlay<'_>) -> Result<(), PinningError> {
+        let changes = view
+            .into_changes()
+            .into_iter()
+            .map(|(_, key, value)| (TABLE, key, value));
+        let mut batch = Batch::new();
+        tables::fill(&mut batch, changes.collect());
+
+        let Rows(KvTables(state)) = self;
+        Ok(state.commit(batch, Durability::Immediate)?)
+    }
+}
 
 impl StateRead for Rows {
     fn get(&self, _: &'static str, key: &[u8]) -> Result<Option<Vec<u8>>, StateError> {
@@ -58,10 +74,12 @@ pub(super) struct LocalRequests {
     net: Net,
     cluster: Cluster,
     rows: Rows,
-    writing: Arc<Mutex<()>>,
-    /// Keeps a new request's hold from coming between the decision to release a root and its
-    /// release.
-    holding: tokio::sync::RwLock<()>,
+    /// Serializes changes of the catalog.
+    write_lock: Arc<Mutex<()>>,
+    /// Taken for reading to add a hold, and for writing to release one, so that no new request's
+    /// hold comes between the decision to release a root and its release.
+    hold_lock: tokio::sync::RwLock<()>,
+    /// Notified after each change of the catalog.
     pub changed: Arc<Notify>,
     /// Whether the requests were compared with the stored blocks since the start.
     is_audited: watch::Sender<bool>,
@@ -69,24 +87,21 @@ pub(super) struct LocalRequests {
 
 impl LocalRequests {
     pub fn new(content: Content, net: Net, cluster: Cluster) -> Self {
-        let (rows, (writing, holding, changed)) = (
-            Rows(KvTables(content.repo().state().clone())),
-            Default::default(),
-        );
+        let rows = Rows(KvTables(content.repo().state().clone()));
         let content = content
             .for_purpose(Purpose::Cluster)
             .with_timeout(BLOCK_TIMEOUT);
-        let is_audited = watch::Sender::new(false);
+
         LocalRequests {
             copier: Copier::new(&content),
             content,
             net,
             cluster,
             rows,
-            writing,
-            holding,
-            changed,
-            is_audited,
+            write_lock: Arc::default(),
+            hold_lock: Default::default(),
+            changed: Arc::default(),
+            is_audited: watch::Sender::new(false),
         }
     }
 
@@ -108,31 +123,27 @@ impl LocalRequests {
         .await
     }
 
+    /// Commits an edit of the catalog, then releases the roots that the edit has dropped.
     async fn write(
         &self,
         edit: impl FnOnce(&mut Writer<'_, '_>) -> Result<(), PinningError> + Send + 'static,
     ) -> Result<(), PinningError> {
         let rows = self.rows.clone();
-        let writing = self.writing.clone();
+        let write_lock = self.write_lock.clone();
         let changed = self.changed.clone();
+
         let committing = spawn_blocking(move || {
-            let _writing = writing.lock();
+            let _writing = write_lock.lock();
             let mut view = Overlay::new(&rows);
-            let mut batch = Batch::new();
             let mut writer = Writer::new(&mut view, time::unix_ms());
             edit(&mut writer)?;
             let released = writer.released;
-            tables::fill(
-                &mut batch,
-                view.into_changes()
-                    .into_iter()
-                    .map(|(_, key, value)| (TABLE, key, value))
-                    .collect(),
-            );
-            rows.0.0.commit(batch, Durability::Immediate)?;
+
+            rows.commit(view)?;
             changed.notify_one();
             Ok::<_, PinningError>(released)
         });
+
         for root in committing.await?? {
             self.release(root).await?;
         }
@@ -147,12 +158,10 @@ impl LocalRequests {
             .iter()
             .flat_map(|request| request.origins.clone())
             .collect();
-        self.net
-            .peers()
-            .connect_all(origins)
-            .await
-            .into_iter()
-            .for_each(|peer| self.content.hint(&entry.cid, peer));
+        for peer in self.net.peers().connect_all(origins).await {
+            self.content.hint(&entry.cid, peer);
+        }
+
         let repo = self.content.repo();
         let fetched = PinProgress::default();
         let quota = std::future::ready(self.catalog().allowance(entry)?);
@@ -160,20 +169,20 @@ impl LocalRequests {
             while self.catalog().get(&entry.id)?.is_some()
                 && fetched.bytes() <= self.catalog().allowance(entry)?
             {
-                tokio::time::sleep(CHECK).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
             }
             Ok::<_, PinningError>(())
         };
-        let (until_held, error) = tokio::select! {
+        let (temporary_hold, error) = tokio::select! {
             result = self.copier.fetch(entry.cid, quota, &fetched) => match result {
                 Ok(hold) => (Some(hold), None),
                 Err(failure) => (None, Some(failure)),
             },
             result = unwanted => result.map(|()| (None, None))?,
         };
-        let is_complete = until_held.is_some();
+        let is_complete = temporary_hold.is_some();
 
-        let _holding = self.holding.read().await;
+        let _holding = self.hold_lock.read().await;
         if is_complete && self.catalog().keeps(&entry.cid)? {
             repo.pins()
                 .hold_for(&Owner::new(OwnerKind::Request, entry.cid), &entry.cid)
@@ -208,7 +217,8 @@ impl LocalRequests {
         {
             return Ok(false);
         }
-        let _releasing = self.holding.write().await;
+
+        let _releasing = self.hold_lock.write().await;
         let is_unused = !self.catalog().keeps(&root)?;
         if is_unused {
             self.content
@@ -234,6 +244,7 @@ impl LocalRequests {
             for hold in &page {
                 remains |= !self.release(hold.root).await?;
             }
+
             after = page.pop();
             if after.is_none() {
                 return Ok(remains);
@@ -255,16 +266,15 @@ impl LocalRequests {
             let holds = self.catalog().get(&id)?.ok_or_else(missing)?.history();
             let ids = holds.iter().map(|hold| hold.id.clone()).collect();
 
-            // A replacement goes after the request that it replaces, unless an earlier try has
-            // brought both.
+            // A replacement is sent after the request that it replaces. Both are skipped if an
+            // earlier attempt has sent them.
             if self.cluster.entry(id).await?.is_none() {
                 let mut replaces = None;
                 for mut entry in holds.into_iter().map(Box::new) {
                     entry.downgrade();
-                    entry
-                        .request
-                        .iter_mut()
-                        .for_each(|request| request.max_bytes = None);
+                    if let Some(request) = &mut entry.request {
+                        request.max_bytes = None;
+                    }
                     let key = entry.id.key.clone();
                     self.cluster
                         .change_catalog(Change::Request {
@@ -276,6 +286,7 @@ impl LocalRequests {
                     replaces = Some(key);
                 }
             }
+
             self.change(Change::Remove(ids)).await?;
         }
         Ok(())

@@ -1,6 +1,6 @@
-//! Looks after pins while a node runs: requests of the Pinning Service API, followed names, updates
-//! that wait for their copies, the scrub, reclaiming; and [`remote`], the client of other pinning
-//! services.
+//! The pin services of a running node: requests of the Pinning Service API, followed names, updates
+//! that wait for their copies, scrubbing and reclaiming blocks. [`remote`] is the client of other
+//! pinning services.
 //!
 //! The HTTP API calls it. Invariants: a request is durable before it is acknowledged; content that
 //! an update or a replacement supersedes stays until its successor is stored. Start with
@@ -40,7 +40,7 @@ pub struct Pinning {
 }
 
 impl Pinning {
-    /// Runs until `tasks` stop.
+    /// Starts the background loops, which run until `tasks` stop.
     pub fn start(
         content: Content,
         names: Names,
@@ -60,6 +60,7 @@ impl Pinning {
             "zone and capacity",
             duties::publish_site(cluster.clone(), options.zone),
         );
+
         let local = LocalRequests::new(content.clone(), net.clone(), cluster.clone());
         let pinning = Arc::new(Pinning {
             content,
@@ -68,6 +69,7 @@ impl Pinning {
             cluster,
             local,
         });
+
         tasks.spawn("pin requests", duties::fetch_requests(pinning.clone()));
         tasks.spawn(
             "audit of pin requests",
@@ -75,7 +77,7 @@ impl Pinning {
         );
         tasks.spawn(
             "holds of pin requests",
-            duties::tidy_requests(pinning.clone()),
+            duties::clean_up_requests(pinning.clone()),
         );
         tasks.spawn("pending pins", duties::settle(pinning.clone()));
         tasks.spawn("followed names", follow::run(pinning.clone()));

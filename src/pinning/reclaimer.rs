@@ -19,28 +19,31 @@ use crate::{
     },
 };
 
-const TICK: Duration = Duration::from_secs(1);
-/// A pause is at least so many times as long as the work before it, which may walk all holds.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between rounds is at least this multiple of the last one's duration, since a round
+/// may walk all holds.
 const PAUSE_FACTOR: u32 = 10;
 const ROUNDS_PER_GRACE: u32 = 4;
-/// How long a put waits for the copies of uploads, whose space it would get, and the pause between
-/// two looks at them.
+/// How long a put waits for the cluster to copy uploads, whose space it would then get.
 const COPIES_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often those copies are polled.
 const COPIES_INTERVAL: Duration = Duration::from_millis(100);
+/// The maximum number of requests for space that are served together.
 const MAX_REQUESTS: usize = 256;
 
 pub(super) struct Reclaimer {
     content: Content,
     cluster: Cluster,
+    /// How long released blocks are kept if no put needs their space.
     grace: Duration,
     requests: mpsc::Receiver<SpaceRequest>,
     next_round: Instant,
-    /// After a request that could not be met: the count of releases, and until when a further
-    /// attempt is useless.
+    /// Set when space could not be freed: the release counter at that point, and the time until
+    /// which no attempt is made unless the counter changes.
     exhausted: Option<(u64, Instant)>,
     /// The log against which the inherited roots were checked.
     checked_history: Option<String>,
-    /// Whether archived blocks were removed whose packs have not been looked at.
+    /// Whether archived blocks were removed since their packs were last reclaimed.
     has_archived_garbage: bool,
 }
 
@@ -65,19 +68,20 @@ impl Reclaimer {
         loop {
             let result = tokio::select! {
                 1.. = self.requests.recv_many(&mut waiting, MAX_REQUESTS) => {
-                    let wanted = waiting.iter().map(|request| request.bytes).fold(0, u64::saturating_add);
+                    let sizes = waiting.iter().map(|request| request.bytes);
+                    let wanted = sizes.fold(0, u64::saturating_add);
                     self.make_space(wanted.max(1)).await
                 }
                 () = tokio::time::sleep_until(next_tick) => {
                     let result = self.tick().await;
-                    next_tick = time::timer_now() + TICK;
+                    next_tick = time::timer_now() + TICK_INTERVAL;
                     result
                 }
             };
 
             waiting.clear();
             if let Err(error) = result {
-                tracing::debug!(%error, "released blocks are reclaimed later");
+                tracing::debug!(%error, "failed to reclaim released blocks; will retry");
             }
         }
     }
@@ -104,7 +108,7 @@ impl Reclaimer {
         let took = self.reclaim(self.grace).await?;
         self.next_round = time::now() + (self.grace / ROUNDS_PER_GRACE).max(took * PAUSE_FACTOR);
 
-        // Also when nothing was removed now: a crash may have come between a sweep and its
+        // Compact even if nothing was removed now: a crash may have come between a sweep and its
         // compaction.
         if self.pins().may_reclaim()? {
             self.content.compact_for(0).await?;
@@ -118,31 +122,31 @@ impl Reclaimer {
 
     /// Tries to free `wanted` bytes. On a node that is simply full, puts fail without a wait.
     async fn make_space(&mut self, wanted: u64) -> Result<(), PinningError> {
-        let began = time::now();
+        let started = time::now();
         let releases = self.pins().releases();
         let is_useless = self
             .exhausted
-            .is_some_and(|(seen, until)| seen == releases && began < until);
+            .is_some_and(|(seen, until)| seen == releases && started < until);
         if is_useless || self.fits(wanted) {
             return Ok(());
         }
 
         let result = self.reclaim_until_it_fits(wanted).await;
-        let retry_at = time::now() + TICK.max(began.elapsed() * 2);
+        let retry_at = time::now() + TICK_INTERVAL.max(started.elapsed() * 2);
         self.exhausted = (!self.fits(wanted)).then_some((releases, retry_at));
         result
     }
 
     async fn reclaim_until_it_fits(&mut self, wanted: u64) -> Result<(), PinningError> {
-        let began = time::now();
-        // The archive frees space for what remains.
+        let started = time::now();
+        // With an archive one pass is enough: archiving frees the rest of the space.
         let has_archive = self.content.repo().blocks().has_archive();
-        let mut tried = None;
+        let mut tried_releases = None;
 
         loop {
             let is_copying = self.cluster.settle_uploads().await?;
             let releases = self.pins().releases();
-            if tried.replace(releases) != Some(releases) {
+            if tried_releases.replace(releases) != Some(releases) {
                 self.reclaim(Duration::ZERO).await?;
                 if has_archive {
                     return Ok(());
@@ -150,7 +154,7 @@ impl Reclaimer {
                 self.content.compact_for(wanted).await?;
             }
 
-            if self.fits(wanted) || !is_copying || began.elapsed() >= COPIES_TIMEOUT {
+            if self.fits(wanted) || !is_copying || started.elapsed() >= COPIES_TIMEOUT {
                 return Ok(());
             }
             tokio::time::sleep(COPIES_INTERVAL).await;
@@ -191,16 +195,16 @@ impl Reclaimer {
             return Ok(Duration::ZERO);
         }
 
-        let began = time::now();
+        let started = time::now();
         let reclaimed = self
             .content
             .reclaim(due, verdicts.uncopied)
             .await
             .unwrap_or_else(|error| {
-                tracing::warn!(%error, "released blocks cannot be reclaimed");
+                tracing::warn!(%error, "failed to reclaim released blocks");
                 Default::default()
             });
-        let took = began.elapsed();
+        let took = started.elapsed();
 
         if reclaimed.blocks > 0 {
             self.has_archived_garbage |= reclaimed.frees_packs;

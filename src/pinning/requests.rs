@@ -8,26 +8,27 @@ use jiff::Timestamp;
 
 use super::{
     Account, Pinning, PinningError,
-    wire::{MAX_ADDRS, Pin, PinResults, PinStatus},
+    wire::{MAX_ADDRS, Pin, PinResults, PinStatus, RequestStatus},
 };
 use crate::{
     base::{Cid, Kind, Multiaddr, Role, cid, random},
     cluster::{
         Cluster,
         catalog::{Change, Entry, EntryId, PinRequest, RequestQuery, RequestState},
+        state::stored_errors::pin_request_message,
     },
 };
 
-/// The most requests of a token without a quota of its own.
+/// The maximum number of requests for a token without a quota of its own.
 const DEFAULT_MAX_PINS: u64 = 100_000;
 const MAX_ORIGIN_BYTES: usize = 512;
 /// The first pin of a cluster has no holders at first; its reply waits this long for their
 /// addresses.
-const HOLDERS_WAIT: Duration = Duration::from_secs(2);
-const HOLDERS_PAUSE: Duration = Duration::from_millis(100);
+const HOLDERS_TIMEOUT: Duration = Duration::from_secs(2);
+const HOLDERS_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Whether the cluster keeps this node's requests. The repo also knows that while the node switches
-/// its role.
+/// Whether the cluster keeps this node's requests. While the node switches its role, the role is
+/// read from the repo.
 pub(super) fn is_shared(cluster: &Cluster, repo: &std::path::Path) -> bool {
     let role = *cluster.watch_role().borrow();
     role.or_else(|| Cluster::role_on_disk(repo).ok().flatten())
@@ -44,33 +45,34 @@ impl Pinning {
     ) -> Result<PinStatus, PinningError> {
         let root = cid::parse(&pin.cid)?;
         let created_ms = self.cluster.time_in(Duration::ZERO);
-        // In the order of their times, in which a node hands them over to a cluster.
+        // Keys sort by creation time, which is the order in which a node hands them over to a
+        // cluster.
         let key = format!(
             "{created_ms:012x}{}",
             HEXLOWER.encode(&random::bytes::<10>())
         );
-        let state = RequestState::Pinning;
-        let origins = origins(&pin.origins)?;
         let entry = Entry {
             id: EntryId::new(&account.owner(), &key),
             created_ms,
             name: pin.name,
             labels: pin.meta,
             request: Some(PinRequest {
-                state,
-                origins,
+                state: RequestState::Pinning,
+                origins: origins(&pin.origins)?,
                 bytes: 0,
                 max_bytes: account.max_bytes,
                 reason: None,
             }),
             ..Entry::new("", root)
         };
+
         entry
             .check()
             .map_err(|why| PinningError::new(Kind::Invalid, why))?;
         if let Some(old) = &replaces {
             self.entry(account, old).await?;
         }
+
         let max_pins = account.max_pins.unwrap_or(DEFAULT_MAX_PINS);
         self.change(Change::Request {
             entry: Box::new(entry),
@@ -88,20 +90,17 @@ impl Pinning {
 
     async fn status_of(&self, account: &Account, key: &str) -> Result<PinStatus, PinningError> {
         let entry = self.entry(account, key).await?;
+
         let mut delegates = Vec::new();
         if entry.is_pending() && self.is_shared() {
-            delegates = tokio::time::timeout(HOLDERS_WAIT, self.holders(entry.cid))
+            delegates = tokio::time::timeout(HOLDERS_TIMEOUT, self.holders(entry.cid))
                 .await
                 .unwrap_or_default();
         }
-        Ok(status(
-            entry,
-            &if delegates.is_empty() {
-                self.addresses()
-            } else {
-                delegates
-            },
-        ))
+        if delegates.is_empty() {
+            delegates = self.addresses();
+        }
+        Ok(status(entry, &delegates))
     }
 
     pub async fn remove(&self, account: &Account, key: &str) -> Result<(), PinningError> {
@@ -115,14 +114,17 @@ impl Pinning {
         query: RequestQuery,
     ) -> Result<PinResults, PinningError> {
         self.local.audited().await?;
+
         let query = RequestQuery {
             owner: account.owner(),
             ..query
         };
-        let page = match self.is_shared() {
-            true => self.cluster.pin_requests(query).await?,
-            false => self.local.requests(query).await?,
+        let page = if self.is_shared() {
+            self.cluster.pin_requests(query).await?
+        } else {
+            self.local.requests(query).await?
         };
+
         let delegates = self.addresses();
         let results = page
             .entries
@@ -148,11 +150,12 @@ impl Pinning {
             .collect()
     }
 
+    /// The addresses of a pin's holders. Waits until the leader has chosen some.
     async fn holders(&self, root: Cid) -> Vec<Multiaddr> {
         loop {
             match self.cluster.pin_details(root).await {
                 Ok(Some(pin)) if pin.status.replicas.is_empty() => {
-                    tokio::time::sleep(HOLDERS_PAUSE).await
+                    tokio::time::sleep(HOLDERS_POLL_INTERVAL).await
                 }
                 Ok(Some(pin)) => return pin.addrs,
                 _ => return Vec::new(),
@@ -183,15 +186,16 @@ impl Pinning {
     }
 }
 
-/// Kubo sends all its addresses, also more than the specification allows, and may know transports
-/// that this node does not.
+/// Parses origins, skipping surplus and unknown ones: Kubo sends all its addresses, even more than
+/// the specification allows, and may know transports that this node does not.
 fn origins(texts: &[String]) -> Result<Vec<Multiaddr>, PinningError> {
     if texts.iter().any(|text| !text.starts_with('/')) {
         return Err(PinningError::new(
             Kind::Invalid,
-            "an origin is a multiaddr such as /ip4/HOST/tcp/4001/p2p/PEER",
+            "invalid origin: expected a multiaddr such as `/ip4/HOST/tcp/4001/p2p/PEER`",
         ));
     }
+
     let fitting = texts.iter().filter(|text| text.len() <= MAX_ORIGIN_BYTES);
     Ok(fitting
         .filter_map(|text| text.parse().ok())
@@ -208,21 +212,26 @@ fn status(entry: Entry, delegates: &[Multiaddr]) -> PinStatus {
         .as_ref()
         .map(|request| texts(&request.origins))
         .unwrap_or_default();
+
     let (status, info) = match entry.request {
         Some(PinRequest {
             state: RequestState::Pinned,
             bytes,
             ..
-        }) => ("pinned", Some(("dag_size", bytes.to_string()))),
+        }) => (RequestStatus::Pinned, Some(("dag_size", bytes.to_string()))),
         Some(PinRequest {
             reason: Some(reason),
             ..
-        }) => ("failed", Some(("status_details", reason))),
-        _ => ("pinning", None),
+        }) => (
+            RequestStatus::Failed,
+            Some(("status_details", pin_request_message(reason))),
+        ),
+        _ => (RequestStatus::Pinning, None),
     };
+
     PinStatus {
         requestid: entry.id.key,
-        status: status.into(),
+        status: status.name().into(),
         created: format!(
             "{:.3}",
             Timestamp::from_millisecond(entry.created_ms as i64).unwrap_or(Timestamp::MAX)

@@ -10,27 +10,46 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered}
 
 use super::PinningError;
 use crate::{
-    base::time,
+    base::{random, retry, time},
     cluster::{catalog::EntryId, state::StateError},
 };
 
-/// The most entries that are scheduled; the rest follow as these end.
+/// The maximum number of scheduled entries. The rest follow as these end.
 const MAX_LISTED: usize = 500_000;
 const MAX_RUNNING: usize = 128;
 const MAX_RUNNING_PER_OWNER: usize = 32;
-/// The list is read again after this pause, or after so many times as long as reading it took.
-pub(super) const PAUSE: Duration = Duration::from_millis(250);
+/// The shortest interval between two reads of the list.
+pub(super) const SCAN_INTERVAL: Duration = Duration::from_millis(250);
+/// The interval is at least this multiple of the duration of the last read.
 const PAUSE_FACTOR: u32 = 20;
-const AFTER_ERROR: Duration = Duration::from_secs(5);
 
 /// A step, which yields the pause before the entry's next one.
 pub(super) type Step<'a> = BoxFuture<'a, Result<Duration, PinningError>>;
 
+/// The schedule of one entry.
 #[derive(Clone, Copy, Default)]
 struct Turn {
-    /// As time since boot.
+    /// When the next step is due, as time since boot.
     due: Duration,
+    /// The number of finished steps.
     steps: u32,
+    /// The number of consecutive failed steps.
+    failures: u32,
+}
+
+impl Turn {
+    /// Schedules the next step after `pause`, or with a backoff if the last one has failed
+    /// (`None`).
+    fn advance(&mut self, pause: Option<Duration>) {
+        self.steps = self.steps.wrapping_add(1);
+        self.failures = match pause {
+            Some(_) => 0,
+            None => self.failures.saturating_add(1),
+        };
+
+        let backoff = || retry::BACKGROUND.wait(self.failures, random::fraction());
+        self.due = time::since_boot() + pause.unwrap_or_else(backoff);
+    }
 }
 
 /// Runs until the list is empty. `list` takes a limit, and `step` the number of the entry's earlier
@@ -42,36 +61,37 @@ pub(super) async fn run<'a>(
     let mut turns = HashMap::<EntryId, Turn>::new();
     let mut running = HashSet::<EntryId>::new();
     let mut steps = FuturesUnordered::new();
+
     loop {
-        let began = time::now();
+        let started = time::now();
         let ids = list(MAX_LISTED)
-            .inspect_err(|error| tracing::error!(%error, "the catalog of pins cannot be read"));
+            .inspect_err(|error| tracing::error!(%error, "failed to read the catalog of pins"));
         let with_turn = |id: EntryId| turns.remove_entry(&id).unwrap_or((id, Turn::default()));
         turns = ids.unwrap_or_default().into_iter().map(with_turn).collect();
         if turns.is_empty() && running.is_empty() {
             return;
         }
+
         let mut queues = due(&turns, &running, time::since_boot());
-        let deadline = time::timer_now() + PAUSE.max(began.elapsed() * PAUSE_FACTOR);
+        let deadline = time::timer_now() + SCAN_INTERVAL.max(started.elapsed() * PAUSE_FACTOR);
         loop {
             while let Some(id) = next(&mut queues, &running) {
                 running.insert(id.clone());
                 steps.push(step(id.clone(), turns[&id].steps).map(move |pause| (id, pause)));
             }
+
             let (id, pause) = tokio::select! {
                 Some(ended) = steps.next() => ended,
                 () = tokio::time::sleep_until(deadline) => break,
             };
-            let pause =
-                pause.inspect_err(|error| tracing::debug!(?id, %error, "a pin is tried again"));
+            if let Err(error) = &pause {
+                tracing::debug!(?id, %error, "failed to process a pin; will retry");
+            }
+
             running.remove(&id);
-            let due = time::since_boot() + pause.unwrap_or(AFTER_ERROR);
-            turns.entry(id).and_modify(|turn| {
-                *turn = Turn {
-                    due,
-                    steps: turn.steps.wrapping_add(1),
-                }
-            });
+            if let Some(turn) = turns.get_mut(&id) {
+                turn.advance(pause.ok());
+            }
         }
     }
 }
@@ -86,10 +106,11 @@ fn due(turns: &HashMap<EntryId, Turn>, running: &HashSet<EntryId>, now: Duration
             .filter(|(id, turn)| turn.due <= now && !running.contains(id)),
     );
     due.sort_unstable_by_key(|(id, turn)| (turn.due, *id));
+
     let mut queues = Queues::new();
-    due.into_iter()
-        .rev()
-        .for_each(|(id, _)| queues.entry(id.owner.clone()).or_default().push(id.clone()));
+    for (id, _) in due.into_iter().rev() {
+        queues.entry(id.owner.clone()).or_default().push(id.clone());
+    }
     queues
 }
 

@@ -20,15 +20,16 @@ const TABLE: &str = "scrub";
 const KEY: &[u8] = b"position";
 /// Blocks that are read between two pauses.
 const PAGE: usize = 16;
-/// The least that reading a block costs of the rate: a page of the disk.
+/// The minimum size at which a block counts against the rate limit: one disk page.
 const MIN_BLOCK_BYTES: u64 = 4_096;
 const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 /// How often the repair of blocks that no peer had is tried again.
-const RETRY: Duration = Duration::from_secs(600);
+const REPAIR_INTERVAL: Duration = Duration::from_secs(600);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
 const CONCURRENT_REPAIRS: usize = 64;
 
-/// Stored, so that restarts neither postpone a pass nor begin it anew.
+/// The progress of the scrub. It is stored, so that restarts neither postpone a pass nor start it
+/// over.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 struct Position {
     /// When the last pass ended, or the daemon first ran.
@@ -39,6 +40,7 @@ struct Position {
 
 pub(super) struct Scrub {
     content: Content,
+    /// The rate limit in bytes per second; 0 turns the scrub off.
     rate: u64,
     interval: Duration,
     bytes: Counter,
@@ -54,6 +56,7 @@ impl Scrub {
             net.metrics().lock().register(name, about, counter.clone());
             counter
         };
+
         Scrub {
             content,
             rate: options.scrub_rate,
@@ -68,11 +71,11 @@ impl Scrub {
             ),
             repaired: counter(
                 "ipfs_kit_scrub_repaired_blocks",
-                "Damaged blocks that it has replaced",
+                "Damaged blocks that the scrub has replaced",
             ),
             passes: counter(
                 "ipfs_kit_scrub_passes",
-                "Its completed passes over all blocks",
+                "Completed passes of the scrub over all blocks",
             ),
         }
     }
@@ -81,35 +84,32 @@ impl Scrub {
         if self.rate == 0 {
             return;
         }
+
         loop {
             let pause = self
-                .turn()
+                .pass_if_due()
                 .await
-                .inspect_err(|error| tracing::warn!(%error, "the scrub continues later"));
-            tokio::time::sleep(pause.unwrap_or(RETRY).min(RETRY)).await;
-            // With those that reads have found. Right after a start there would be no peer to ask.
-            self.repair(
-                self.content
-                    .repo()
-                    .blocks()
-                    .lost()
-                    .await
-                    .unwrap_or_default(),
-            )
-            .await;
+                .inspect_err(|error| tracing::warn!(%error, "failed to scrub blocks; will retry"));
+            tokio::time::sleep(pause.unwrap_or(REPAIR_INTERVAL).min(REPAIR_INTERVAL)).await;
+
+            // This includes damage that reads have found. It comes after the sleep, because right
+            // after a start there would be no peer to ask.
+            let lost = self.content.repo().blocks().lost().await;
+            self.repair(lost.unwrap_or_default()).await;
             if let Err(error) = Box::pin(self.content.heal_archived(FETCH_TIMEOUT)).await {
-                tracing::warn!(%error, "archived content is not repaired");
+                tracing::warn!(%error, "failed to repair archived content");
             }
         }
     }
 
     /// Makes a pass if one is due. Returns the time until the next.
-    async fn turn(&self) -> Result<Duration, PinningError> {
+    async fn pass_if_due(&self) -> Result<Duration, PinningError> {
         let stored = self.content.repo().soft().get(TABLE, KEY)?;
         let position =
             stored.and_then(|bytes| cbor::from_slice::<Position>(&bytes, bytes.len()).ok());
         if let Some(position) = position {
-            // A clock that was set back does not postpone it for long.
+            // With the absolute difference, a clock that was set back does not postpone the pass
+            // for long.
             let waited = Duration::from_millis(time::unix_ms().abs_diff(position.ended_ms));
             if position.next.is_none() && waited < self.interval {
                 return Ok(self.interval - waited);
@@ -117,6 +117,7 @@ impl Scrub {
             self.content.repo().blocks().check_archive().await;
             self.pass(position).await?;
         }
+
         self.save(Position {
             ended_ms: time::unix_ms(),
             next: None,
@@ -131,6 +132,7 @@ impl Scrub {
         let mut next = Some(Cursor { segment, offset });
         let end = blocks.end();
         let mut saved = time::now();
+
         while let Some(from) = next.filter(|next| *next < end) {
             if saved.elapsed() >= SAVE_INTERVAL {
                 self.save(Position {
@@ -140,18 +142,21 @@ impl Scrub {
                 .await?;
                 saved = time::now();
             }
-            let began = time::timer_now();
-            let report;
-            (report, next) = blocks.verify_page(from, PAGE).await?;
+
+            let started = time::timer_now();
+            let (report, following) = blocks.verify_page(from, PAGE).await?;
+            next = following;
             self.bytes.inc_by(report.bytes);
             self.damaged.inc_by(report.damaged.len() as u64);
             self.repair(report.damaged).await;
+
             let cost = report.bytes.max(PAGE as u64 * MIN_BLOCK_BYTES);
             tokio::time::sleep_until(
-                began + Duration::from_secs_f64(cost as f64 / self.rate as f64),
+                started + Duration::from_secs_f64(cost as f64 / self.rate as f64),
             )
             .await;
         }
+
         self.passes.inc();
         Ok(())
     }
@@ -164,10 +169,10 @@ impl Scrub {
                     tracing::warn!(
                         file = fault.file,
                         reason = fault.reason,
-                        "a damaged block is not repaired"
+                        "failed to repair a damaged block"
                     )
                 }
-                Err(error) => tracing::warn!(%error, "a damaged block is not repaired"),
+                Err(error) => tracing::warn!(%error, "failed to repair a damaged block"),
             }
         };
         stream::iter(damaged)

@@ -5,16 +5,38 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize};
 
-/// The states of a request.
+/// The state of a pin request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestStatus {
+    Queued,
+    Pinning,
+    Pinned,
+    Failed,
+}
+
+impl RequestStatus {
+    pub const ALL: [Self; 4] = [Self::Queued, Self::Pinning, Self::Pinned, Self::Failed];
+
+    pub fn name(self) -> &'static str {
+        STATUSES[self as usize]
+    }
+
+    /// Returns `None` for a name that is not in the specification.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|status| status.name() == name)
+    }
+}
+
+/// The names of the variants of [`RequestStatus`], in their order.
 pub const STATUSES: [&str; 4] = ["queued", "pinning", "pinned", "failed"];
-/// The most origins, and the most delegates.
+/// The maximum number of origins, and of delegates.
 pub const MAX_ADDRS: usize = 20;
-/// The most CIDs in a filter.
+/// The maximum number of CIDs in a filter.
 pub const MAX_CIDS: usize = 10;
-/// The most requests in a page.
+/// The maximum number of requests in a page.
 pub const MAX_LIMIT: usize = 1_000;
 
-/// What a client asks to be pinned.
+/// The content that a client asks to have pinned.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "PinningPin")]
 pub struct Pin {
@@ -38,7 +60,7 @@ pub struct PinStatus {
     pub requestid: String,
     /// `queued`, `pinning`, `pinned` or `failed`.
     pub status: String,
-    /// When it was made, by RFC 3339; no two requests of a token have the same time.
+    /// The creation time in RFC 3339 format. No two requests of a token have the same time.
     pub created: String,
     pub pin: Pin,
     /// Addresses of the peers that fetch the content.
@@ -74,7 +96,7 @@ pub struct FailureReason {
     pub details: String,
 }
 
-/// Go writes an empty list or map as `null`.
+/// Reads `null` as the default value, because Go writes an empty list or map as `null`.
 fn nullable<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
     from: D,
 ) -> Result<T, D::Error> {

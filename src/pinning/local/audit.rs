@@ -4,38 +4,46 @@ use std::time::Duration;
 
 use super::{LocalRequests, PAGE};
 use crate::{
-    base::{Cid, Kind},
+    base::{Cid, Kind, backoff::Backoff, retry::Retry},
     pinning::PinningError,
     store::pins::{Owner, OwnerKind},
 };
 
 /// The pause after an audit: one loss tends to be followed by more.
-const PAUSE: Duration = Duration::from_secs(1);
-const RETRY: Duration = Duration::from_secs(30);
-/// How long an answer waits for the first audit.
+const AUDIT_COOLDOWN: Duration = Duration::from_secs(1);
+/// The wait after a failed audit. It is long because each attempt walks the DAGs of all requests.
+const AUDIT_BACKOFF: Backoff = Backoff {
+    base: Duration::from_secs(30),
+    max: Duration::from_secs(60),
+};
+/// How long a status request waits for the first audit.
 const FIRST_AUDIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl LocalRequests {
     /// Checks all requests now, and after each loss.
     pub async fn keep_auditing(&self) {
         let mut damage = self.content.repo().blocks().watch_damage();
+        let mut retry = Retry::new(AUDIT_BACKOFF);
+
         loop {
             let result = self.audit_all().await;
             self.is_audited.send_replace(true);
             if let Err(error) = result {
-                tracing::warn!(%error, "the content of pin requests is checked later");
-                tokio::time::sleep(RETRY).await;
+                tracing::warn!(%error, "failed to check the content of pin requests; will retry");
+                retry.wait().await;
                 continue;
             }
+            retry.reset();
 
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(AUDIT_COOLDOWN).await;
             if damage.changed().await.is_err() {
                 return;
             }
         }
     }
 
-    /// After a start with known damage, waits until `pinned` is true.
+    /// After a start with known damage, waits for the first audit, so that no damaged request is
+    /// reported as `pinned`.
     pub async fn audited(&self) -> Result<(), PinningError> {
         let is_audited = *self.is_audited.borrow();
         if is_audited || !self.content.repo().blocks().may_lack_blocks().await {
@@ -72,6 +80,7 @@ impl LocalRequests {
         }
     }
 
+    /// Reopens the requests for those of `roots` that lack blocks.
     pub async fn audit(&self, roots: Vec<Cid>) -> Result<(), PinningError> {
         let mut damaged = Vec::new();
         for root in roots {
@@ -85,7 +94,7 @@ impl LocalRequests {
 
         tracing::warn!(
             roots = damaged.len(),
-            "pin requests have lost blocks, which are fetched again"
+            "pin requests have lost blocks; fetching them again"
         );
         self.write(move |writer| {
             Ok(damaged

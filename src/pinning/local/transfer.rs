@@ -2,17 +2,17 @@
 
 use futures::future::{OptionFuture, try_join_all};
 
-use super::{Rows, TABLE};
+use super::Rows;
 use crate::{
     base::{Cid, Kind, spawn_blocking, time},
     cluster::{
         catalog::{Catalog, Entry, EntryId, RequestState, Writer},
-        state::{KvTables, Overlay, tables},
+        state::{KvTables, Overlay},
     },
     content::{Content, ContentError},
     pinning::{Pinning, PinningError},
     store::{
-        Batch, Durability, Repo,
+        Repo,
         pins::{Owner, OwnerKind},
     },
 };
@@ -47,30 +47,22 @@ pub(crate) async fn import_requests(
         .map_err(|why| PinningError::new(Kind::Invalid, why))?;
     let local = running.map(|pinning| &pinning.local);
 
-    // The holds come first, so that `pinned` is true after a crash too.
-    let holding = OptionFuture::from(local.map(|local| local.holding.read())).await;
+    // The holds are stored first, so that a `pinned` request has its content after a crash too.
+    let holding = OptionFuture::from(local.map(|local| local.hold_lock.read())).await;
     let offline = content.offline();
     let entries =
         try_join_all(entries.into_iter().map(|entry| hold_roots(&offline, entry))).await?;
 
     let rows = rows_of(content.repo());
-    let writing = local.map(|local| local.writing.clone()).unwrap_or_default();
+    let write_lock = local
+        .map(|local| local.write_lock.clone())
+        .unwrap_or_default();
     let commit = move || {
-        let _writing = writing.lock();
+        let _writing = write_lock.lock();
         let mut view = Overlay::new(&rows);
         let mut writer = Writer::new(&mut view, time::unix_ms());
         entries.iter().try_for_each(|entry| writer.import(entry))?;
-
-        let mut batch = Batch::new();
-        tables::fill(
-            &mut batch,
-            view.into_changes()
-                .into_iter()
-                .map(|(_, key, value)| (TABLE, key, value))
-                .collect(),
-        );
-        let Rows(KvTables(state)) = &rows;
-        Ok::<_, PinningError>(state.commit(batch, Durability::Immediate)?)
+        rows.commit(view)
     };
     spawn_blocking(commit).await??;
     drop(holding);
@@ -84,6 +76,7 @@ pub(crate) async fn import_requests(
     Ok(())
 }
 
+/// Holds an entry's complete roots, and resets its request to `pinning` if blocks are missing.
 async fn hold_roots(content: &Content, mut entry: Entry) -> Result<Entry, PinningError> {
     for replaced in Vec::from_iter(entry.replaced_roots()) {
         hold_if_complete(content, replaced).await?;

@@ -13,10 +13,10 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 
 use crate::{
-    base::{Cid, HasKind, Kind},
+    base::{Cid, HasKind, Kind, backoff::Backoff},
     pinning::{
         PinningError,
-        wire::{Failure, MAX_LIMIT, Pin, PinResults, PinStatus},
+        wire::{Failure, MAX_LIMIT, Pin, PinResults, PinStatus, RequestStatus},
     },
     web::{self, Body, Client},
 };
@@ -24,15 +24,22 @@ use crate::{
 const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_RESPONSE_BYTES: usize = 32 << 20;
 const MAX_MESSAGE_CHARS: usize = 500;
-/// How often a throttled call is repeated, and the longest `Retry-After` that is waited for, in
-/// seconds.
-const RETRIES: u32 = 4;
-const MAX_RETRY_AFTER: u64 = 30;
-/// The pauses between two looks at a request grow from the first to the second.
-const POLL: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// The maximum number of retries of a throttled call.
+const MAX_RETRIES: u32 = 4;
+/// A call fails at once if the service's `Retry-After` is longer than this.
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(30);
+/// The wait after a 429 without `Retry-After`. It is long enough for a rate limit to reset.
+const THROTTLE_BACKOFF: Backoff = Backoff {
+    base: Duration::from_secs(1),
+    max: MAX_RETRY_DELAY,
+};
+/// The interval at which a pending request is polled grows between these bounds.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// The characters that are percent-encoded in paths and queries.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b',');
 
-/// A service.
+/// A client of one remote pinning service.
 #[derive(Clone)]
 pub struct Remote {
     pub name: String,
@@ -41,19 +48,21 @@ pub struct Remote {
     pub(super) http: Client,
 }
 
-/// Which requests are meant.
+/// A filter on a service's pin requests.
 #[derive(Clone)]
 pub struct Selection {
     pub name: Option<String>,
     pub cids: Vec<Cid>,
-    pub statuses: Vec<&'static str>,
+    pub statuses: Vec<RequestStatus>,
 }
 
 impl Selection {
     fn query(&self, limit: usize, before: Option<Timestamp>) -> String {
         let cids = Some(Vec::from_iter(self.cids.iter().map(Cid::to_string)).join(","))
             .filter(|cids| !cids.is_empty());
-        let mut query = format!("?limit={limit}&status={}", self.statuses.join(","));
+        let statuses = Vec::from_iter(self.statuses.iter().map(|status| status.name())).join(",");
+
+        let mut query = format!("?limit={limit}&status={statuses}");
         for (name, value) in [
             ("cid", cids),
             ("name", self.name.clone()),
@@ -67,11 +76,11 @@ impl Selection {
     }
 }
 
-/// Where a list continues.
+/// The position from which a listing continues.
 #[derive(Default)]
 struct Cursor {
     before: Option<Timestamp>,
-    /// The requests of the last page.
+    /// The request ids of the previous page, which the next one may repeat.
     seen: HashSet<String>,
 }
 
@@ -84,20 +93,24 @@ impl Remote {
     /// Waits until a request is pinned.
     pub async fn wait(&self, mut status: PinStatus) -> Result<PinStatus, PinningError> {
         let path = path_of(&status.requestid);
-        let mut pause = POLL.0;
-        while ["queued", "pinning"].contains(&status.status.as_str()) {
-            tokio::time::sleep(pause).await;
-            pause = POLL.1.min(pause * 3 / 2);
+        let mut interval = MIN_POLL_INTERVAL;
+        loop {
+            match RequestStatus::from_name(&status.status) {
+                Some(RequestStatus::Pinned) => return Ok(status),
+                Some(RequestStatus::Queued | RequestStatus::Pinning) => {}
+                Some(RequestStatus::Failed) | None => break,
+            }
+
+            tokio::time::sleep(interval).await;
+            interval = MAX_POLL_INTERVAL.min(interval * 3 / 2);
             status = self.parse(&self.call(Method::GET, &path, Bytes::new()).await?)?;
         }
-        if status.status == "pinned" {
-            return Ok(status);
-        }
+
         let why = status
             .info
             .get("status_details")
             .and_then(|why| why.as_str())
-            .unwrap_or("it gives no reason");
+            .unwrap_or("no reason given");
         Err(self.error(
             Kind::Conflict,
             &format!("failed to pin {}: {why}", status.pin.cid),
@@ -111,13 +124,9 @@ impl Remote {
     }
 
     pub async fn count(&self, selection: &Selection) -> Result<u64, PinningError> {
-        Ok(self
-            .parse::<PinResults>(
-                &self
-                    .call(Method::GET, &selection.query(1, None), Bytes::new())
-                    .await?,
-            )?
-            .count)
+        let query = selection.query(1, None);
+        let body = self.call(Method::GET, &query, Bytes::new()).await?;
+        Ok(self.parse::<PinResults>(&body)?.count)
     }
 
     /// All selected requests, the newest first.
@@ -139,7 +148,8 @@ impl Remote {
         pages.try_flatten().fuse().boxed()
     }
 
-    /// Pages overlap by a millisecond, because some services give several requests the same time.
+    /// Reads one page. Pages overlap by a millisecond, because some services give several requests
+    /// the same time.
     async fn page(
         &self,
         selection: &Selection,
@@ -153,6 +163,7 @@ impl Remote {
             )
             .await?;
         let PinResults { count, mut results } = self.parse(&body)?;
+
         let is_last = results.is_empty() || count <= results.len() as u64;
         let oldest = results
             .iter()
@@ -164,9 +175,10 @@ impl Remote {
         {
             return Err(self.error(
                 Kind::Corrupt,
-                "does not continue its list; select fewer pins by name or CID",
+                "failed to paginate its list; select fewer pins by name or CID",
             ));
         }
+
         let seen = results
             .iter()
             .map(|status| status.requestid.clone())
@@ -175,6 +187,7 @@ impl Remote {
         Ok((results, (!is_last).then_some(Cursor { before, seen })))
     }
 
+    /// Calls `path` below `/pins`, and retries if the service throttles the call.
     async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, PinningError> {
         let mut retries = 0;
         loop {
@@ -184,21 +197,25 @@ impl Remote {
             );
             let response = exchange
                 .await
-                .map_err(|_| self.error(Kind::Timeout, "does not answer"))??;
-            let asked = response
+                .map_err(|_| self.error(Kind::Timeout, "did not respond in time"))??;
+            let status = response.status();
+            if status.is_success() {
+                return Ok(response.into_body());
+            }
+
+            retries += 1;
+            let delay = response
                 .headers()
                 .get(header::RETRY_AFTER)
-                .and_then(|after| after.to_str().ok()?.parse().ok());
-            match (response.status(), asked.unwrap_or(1 << retries)) {
-                (status, _) if status.is_success() => return Ok(response.into_body()),
-                (StatusCode::TOO_MANY_REQUESTS, seconds @ ..=MAX_RETRY_AFTER)
-                    if retries < RETRIES =>
-                {
-                    tokio::time::sleep(Duration::from_secs(seconds)).await;
-                }
-                (status, _) => return Err(self.refusal(status, response.body())),
+                .and_then(|after| after.to_str().ok()?.parse().ok())
+                .map_or(THROTTLE_BACKOFF.wait(retries, 0.0), Duration::from_secs);
+            if status != StatusCode::TOO_MANY_REQUESTS
+                || retries > MAX_RETRIES
+                || delay > MAX_RETRY_DELAY
+            {
+                return Err(self.refusal(status, response.body()));
             }
-            retries += 1;
+            tokio::time::sleep(delay).await;
         }
     }
 
@@ -218,24 +235,29 @@ impl Remote {
         let request = request.body(Body::from(body));
         let request = request
             .map_err(|error| self.error(Kind::Invalid, &format!("cannot be called: {error}")))?;
+
         let response = self.http.send(request).await;
         let (head, body) = response
             .map_err(|e| self.error(e.kind(), &format!("is unreachable: {e}")))?
             .into_parts();
         let body = web::to_bytes(body, MAX_RESPONSE_BYTES).await;
         let body = body.map_err(|error| {
-            self.error(Kind::Offline, &format!("sent no whole response: {error}"))
+            self.error(
+                Kind::Offline,
+                &format!("sent an incomplete response: {error}"),
+            )
         })?;
         Ok(hyper::Response::from_parts(head, body))
     }
 
     fn parse<T: DeserializeOwned>(&self, body: &[u8]) -> Result<T, PinningError> {
-        let foreign =
+        let message =
             |error| format!("does not speak the Pinning Service API; check its endpoint ({error})");
-        serde_json::from_slice(body).map_err(|error| self.error(Kind::Corrupt, &foreign(error)))
+        serde_json::from_slice(body).map_err(|error| self.error(Kind::Corrupt, &message(error)))
     }
 
-    /// Never [`Kind::Denied`], which would say that the caller's token for this node is wrong.
+    /// Converts an error response. Its kind is never [`Kind::Denied`], which would say that the
+    /// caller's token for this node is wrong.
     fn refusal(&self, status: StatusCode, body: &[u8]) -> PinningError {
         let kind = match status.as_u16() {
             404 => Kind::NotFound,
@@ -245,13 +267,14 @@ impl Remote {
             _ => Kind::Invalid,
         };
         let what = match serde_json::from_slice(body) {
-            Ok(Failure { error }) => format!("answers {}: {}", error.reason, error.details),
-            Err(_) => format!("answers {status}; check its endpoint and key"),
+            Ok(Failure { error }) => format!("responded with {}: {}", error.reason, error.details),
+            Err(_) => format!("responded with {status}; check its endpoint and key"),
         };
         self.error(kind, &what)
     }
 
-    /// `what` may have text of the service.
+    /// An error that names the service. `what` may quote the service, so it is truncated and
+    /// cleared of the key and of control characters.
     fn error(&self, kind: Kind, what: &str) -> PinningError {
         let what = what
             .replace(&self.key, "KEY")

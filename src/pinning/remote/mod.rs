@@ -11,28 +11,30 @@ use futures::future::join_all;
 pub use client::{Remote, Selection};
 pub use services::Services;
 
+use super::wire::RequestStatus;
 use crate::base::Cid;
 
 /// How long [`holders`] waits for a service.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The names of the repo's services that answer, and have pinned a CID.
 pub async fn holders(repo: &Path, cid: Cid) -> Vec<String> {
     let selection = &Selection {
         name: None,
         cids: vec![cid],
-        statuses: vec!["pinned"],
+        statuses: vec![RequestStatus::Pinned],
     };
-    let asked = Services::of(repo)
+
+    let queries = Services::of(repo)
         .all()
         .unwrap_or_default()
         .into_iter()
         .map(|remote| async move {
-            let count = tokio::time::timeout(ASK_TIMEOUT, remote.count(selection))
+            let count = tokio::time::timeout(QUERY_TIMEOUT, remote.count(selection))
                 .await
                 .ok()?
                 .ok()?;
             (count > 0).then_some(remote.name)
         });
-    join_all(asked).await.into_iter().flatten().collect()
+    join_all(queries).await.into_iter().flatten().collect()
 }

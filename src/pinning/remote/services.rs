@@ -39,7 +39,7 @@ impl Services {
         Services(repo.join(FILE))
     }
 
-    /// All, by name.
+    /// All services, sorted by name.
     pub fn all(&self) -> Result<Vec<Remote>, PinningError> {
         let http = Client::new(ClientOptions::default())?;
         let remote = |(name, Service { endpoint, key })| Remote {
@@ -52,8 +52,7 @@ impl Services {
     }
 
     pub fn get(&self, name: &str) -> Result<Remote, PinningError> {
-        let advice =
-            "service not known; 'ipfs-kit pin remote service ls' lists those that were added";
+        let advice = "service not known; list the services with `ipfs-kit pin remote service ls`";
         self.all()?
             .into_iter()
             .find(|remote| remote.name == name)
@@ -63,16 +62,17 @@ impl Services {
     pub async fn add(self, name: &str, endpoint: &str, key: &str) -> Result<(), PinningError> {
         if !(1..=MAX_NAME_BYTES).contains(&name.len()) || name.contains(char::is_control) {
             return Err(invalid(format!(
-                "a service's name has 1 to {MAX_NAME_BYTES} bytes, and no control character"
+                "invalid service name: expected 1 to {MAX_NAME_BYTES} bytes without control characters"
             )));
         }
         if !(1..=MAX_KEY_BYTES).contains(&key.len())
             || !key.bytes().all(|byte| byte.is_ascii_graphic())
         {
             return Err(invalid(format!(
-                "a service's key has 1 to {MAX_KEY_BYTES} ASCII characters, and no space"
+                "invalid service key: expected 1 to {MAX_KEY_BYTES} ASCII characters without spaces"
             )));
         }
+
         let name = name.to_owned();
         let service = Service {
             endpoint: normalized(endpoint)?,
@@ -84,14 +84,14 @@ impl Services {
                 "service already present; remove it first",
             )),
             None if services.len() > MAX_SERVICES => Err(invalid(format!(
-                "a repo has at most {MAX_SERVICES} services"
+                "too many services: a repo can have at most {MAX_SERVICES}"
             ))),
             None => Ok(()),
         })
         .await
     }
 
-    /// An unknown name is no error, as in Kubo.
+    /// Removes a service. As in Kubo, an unknown name is not an error.
     pub async fn remove(self, name: String) -> Result<(), PinningError> {
         self.edit(move |services| {
             services.remove(&name);
@@ -106,6 +106,7 @@ impl Services {
     ) -> Result<(), PinningError> {
         // The repo's lock excludes other processes.
         static WRITING: Mutex<()> = Mutex::new(());
+
         let editing = spawn_blocking(move || {
             let _writing = WRITING.lock();
             let mut services = self.read()?;
@@ -126,6 +127,7 @@ impl Services {
                 format!("{path} is damaged in line {line}; delete it and add the services again"),
             )
         };
+
         match std::fs::read(&self.0) {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(damaged),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(ByName::new()),
@@ -136,7 +138,7 @@ impl Services {
     fn failed(&self, error: &io::Error) -> PinningError {
         PinningError::new(
             HasKind::kind(error),
-            format!("cannot use {}: {error}", self.0.display()),
+            format!("failed to access {}: {error}", self.0.display()),
         )
     }
 }
@@ -145,21 +147,24 @@ fn invalid(message: impl Into<String>) -> PinningError {
     PinningError::new(Kind::Invalid, message)
 }
 
-/// The errors do not quote the text: it may be the key, given in the wrong position.
+/// Validates an endpoint, and removes trailing slashes. The errors do not quote it: it may be the
+/// key, given in the wrong position.
 fn normalized(endpoint: &str) -> Result<String, PinningError> {
     let url = Url::parse(endpoint)
         .ok()
         .filter(|url| ["http", "https"].contains(&url.scheme()));
     let url = url.ok_or_else(|| invalid("service endpoint must be a valid HTTP URL"))?;
+
     if url.query().or(url.fragment()).or(url.password()).is_some() || !url.username().is_empty() {
         return Err(invalid(
-            "a service's endpoint has no query, fragment or user",
+            "service endpoint must not have a query, a fragment or credentials",
         ));
     }
     if url.path().trim_end_matches('/').ends_with("/pins") {
         return Err(invalid(
-            "give the service's endpoint without /pins at its end",
+            "service endpoint must be given without /pins at its end",
         ));
     }
+
     Ok(url.as_str().trim_end_matches('/').to_owned())
 }
