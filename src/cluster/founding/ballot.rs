@@ -13,7 +13,7 @@ use crate::base::PeerId;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ballot {
     pub founder: PeerId,
-    /// The founder's place, by which its successor is known if its disk is wiped.
+    /// The founder's place, which identifies its successor if its disk is wiped.
     pub place: u64,
     /// Random, so that votes for a withdrawn ballot do not count for the next.
     pub id: u64,
@@ -25,19 +25,21 @@ pub struct Candidate {
     pub peer: PeerId,
     pub place: u64,
     pub vote: Option<Ballot>,
-    /// Whether the join list leads to it.
+    /// Whether the join list leads to this candidate.
     pub listed: bool,
 }
 
 impl Candidate {
+    /// The ballot in which this candidate offers itself as the founder, if any.
     fn open_ballot(&self) -> Option<&Ballot> {
         self.vote.as_ref().filter(|vote| vote.founder == self.peer)
     }
 }
 
-/// What a candidate has read since its last decision.
+/// The state that a candidate has read from the others since its last decision.
 #[derive(Clone, Debug)]
 pub struct View {
+    /// The setting `cluster.expect`.
     pub expect: usize,
     pub own: Candidate,
     pub others: Vec<Candidate>,
@@ -48,8 +50,9 @@ pub struct View {
 /// A candidate's next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Decision {
+    /// Found the cluster.
     Found,
-    /// Its vote from now on.
+    /// Save this vote.
     Vote(Option<Ballot>),
 }
 
@@ -67,18 +70,22 @@ impl View {
         self.size() >= 2 * self.expect
     }
 
-    /// The majority of the join list keeps candidates that it does not name from forming a second
-    /// quorum.
+    /// Whether the candidates that agree are a quorum: at least `expect`, including a majority of
+    /// the join list. The majority keeps unlisted candidates from forming a second quorum.
     fn is_quorum(&self, agrees: impl Fn(&Candidate) -> bool) -> bool {
-        let listed = self.all().filter(|one| one.listed).count() + self.silent;
-        let has_majority =
-            listed == 0 || 2 * self.all().filter(|one| one.listed && agrees(one)).count() > listed;
+        let listed = self.all().filter(|candidate| candidate.listed).count() + self.silent;
+        let has_majority = listed == 0
+            || 2 * self
+                .all()
+                .filter(|candidate| candidate.listed && agrees(candidate))
+                .count()
+                > listed;
         !self.is_crowded()
             && has_majority
-            && self.all().filter(|one| agrees(one)).count() >= self.expect
+            && self.all().filter(|candidate| agrees(candidate)).count() >= self.expect
     }
 
-    /// Whether another candidate's ballot can found no more.
+    /// Whether another candidate's ballot can no longer win.
     fn is_void(&self, ballot: &Ballot) -> bool {
         match self
             .others
@@ -86,7 +93,7 @@ impl View {
             .find(|other| other.peer == ballot.founder)
         {
             Some(founder) => founder.vote.as_ref() != Some(ballot),
-            // Its disk was wiped before any other master had joined it.
+            // The founder's disk may have been wiped before any other master had joined it.
             None => {
                 let successors = self
                     .others
@@ -97,20 +104,24 @@ impl View {
         }
     }
 
-    /// Decides; `id` must be random. Of competing ballots that of the lowest peer ID stays.
+    /// Decides the next step; `id` must be random. Among competing ballots, the one with the lowest
+    /// peer ID wins.
     pub fn decide(&self, id: u64) -> Decision {
         let Candidate {
             peer, place, vote, ..
         } = &self.own;
         let own = self.own.open_ballot();
-        if own.is_some() && self.is_quorum(|one| one.vote == *vote) {
+        if own.is_some() && self.is_quorum(|candidate| candidate.vote == *vote) {
             return Decision::Found;
         }
+
+        // A vote for another candidate is binding until that ballot is void.
         if own.is_none() && vote.as_ref().is_some_and(|vote| !self.is_void(vote)) {
             return Decision::Vote(vote.clone());
         }
-        let can_win = self.is_quorum(|one| {
-            one.peer == *peer || one.vote.as_ref().is_none_or(|v| v.founder >= *peer)
+
+        let can_win = self.is_quorum(|candidate| {
+            candidate.peer == *peer || candidate.vote.as_ref().is_none_or(|v| v.founder >= *peer)
         });
         let open = self
             .others
@@ -120,11 +131,17 @@ impl View {
         let lowest = open
             .min_by_key(|ballot| ballot.founder)
             .filter(|_| !self.is_crowded());
-        Decision::Vote(lowest.cloned().or(can_win.then_some(Ballot {
-            founder: *peer,
-            place: *place,
-            id,
-        })))
+
+        let next_vote = match lowest {
+            Some(ballot) => Some(ballot.clone()),
+            None if can_win => Some(Ballot {
+                founder: *peer,
+                place: *place,
+                id,
+            }),
+            None => None,
+        };
+        Decision::Vote(next_vote)
     }
 
     /// Why there is no cluster yet, for the operator.
@@ -132,22 +149,27 @@ impl View {
         let expect = self.expect;
         let size = self.size();
         let present = self.all().count();
+
         match &self.own.vote {
             _ if self.is_crowded() => format!(
-                "{size} masters could found two clusters of {expect}; set cluster.expect to at least {}",
+                "{size} masters could found two clusters of {expect}; set `cluster.expect` to at \
+                 least {}",
                 size / 2 + 1
             ),
-            Some(vote) if self.all().all(|one| one.peer != vote.founder) => {
+            Some(vote) if self.all().all(|candidate| candidate.peer != vote.founder) => {
                 format!(
-                    "this master has voted for {}, which may have founded the cluster; start it again",
+                    "this master has voted for {}, which may have founded the cluster; restart \
+                     that master",
                     vote.founder
                 )
             }
             _ if present < expect => {
-                format!("{present} of {expect} masters are there to found the cluster")
+                format!(
+                    "only {present} of {expect} masters needed to found the cluster are reachable"
+                )
             }
             _ if !self.is_quorum(|_| true) => {
-                "no majority of cluster.join is there to found the cluster".into()
+                "a majority of `cluster.join` must be reachable to found the cluster".into()
             }
             _ => "the masters are choosing the founder".into(),
         }

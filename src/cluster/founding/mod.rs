@@ -29,32 +29,35 @@ use crate::base::{Kind, Multiaddr, PeerId, Role, cbor};
 use crate::net::Net;
 use ballot::Ballot;
 
-/// The largest file of secrets, and of a vote.
+/// The size limit of the secret file and of the saved vote.
 const MAX_FILE_BYTES: usize = 16 * 1024;
 
 /// The settings by which a node founds or finds its cluster.
 #[derive(Clone, Debug)]
 pub struct FoundingOptions {
-    /// Read at each use. A master that founds alone needs none.
+    /// The file with the cluster's secrets, read at each use. A master that founds alone needs
+    /// none.
     pub secret_file: Option<PathBuf>,
     pub join: Vec<Multiaddr>,
     /// How many masters found the cluster; without it this node only joins.
     pub expect: Option<usize>,
     pub timing: Timing,
-    /// `None` = that of the secret.
+    /// The role to join in; `None` for the secret's role.
     pub role: Option<Role>,
-    /// Whether the node takes a lesser role if its secret admits no more.
+    /// Whether the node accepts a lesser role if its secret does not admit `role`.
     pub or_lesser: bool,
-    /// The same for a node and for its successor with an empty disk.
+    /// An id that a node shares with its successor after its disk is wiped.
     pub place: u64,
 }
 
 impl FoundingOptions {
-    /// A missing or empty file is an error of the kind `Offline`: it may yet be written.
+    /// Reads the secret file. A missing or empty file is an error of the kind `Offline`, since it
+    /// may still be written.
     pub fn secrets(&self) -> Result<Vec<Secret>, ClusterError> {
         let Some(path) = &self.secret_file else {
             return Ok(Vec::new());
         };
+
         File::open(path)
             .and_then(|mut file| read_secrets(&mut file))
             .map_err(|error| {
@@ -65,7 +68,10 @@ impl FoundingOptions {
                 };
                 refused(
                     kind,
-                    format!("cluster.secret_file {}: {error}", path.display()),
+                    format!(
+                        "failed to read `cluster.secret_file` {}: {error}",
+                        path.display()
+                    ),
                 )
             })
     }
@@ -78,11 +84,14 @@ impl FoundingOptions {
             .map(|secret| secret.role)
             .min()
             .unwrap_or(Role::Master);
+
         match self.role.unwrap_or(highest) {
             role if role >= highest || self.or_lesser => Ok(role.max(highest)),
             role => Err(refused(
                 Kind::Denied,
-                format!("cluster.secret_file has a {highest}'s secret, which admits no {role}"),
+                format!(
+                    "`cluster.secret_file` has a {highest}'s secret, which does not admit a {role}"
+                ),
             )),
         }
     }
@@ -91,19 +100,18 @@ impl FoundingOptions {
 /// Reads a file of secrets; one without any counts as missing.
 pub fn read_secrets(file: &mut dyn Read) -> io::Result<Vec<Secret>> {
     let mut bytes = Vec::new();
-    if file
-        .take(MAX_FILE_BYTES as u64 + 1)
-        .read_to_end(&mut bytes)?
-        > MAX_FILE_BYTES
-    {
+    file.take(MAX_FILE_BYTES as u64 + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() > MAX_FILE_BYTES {
         return Err(io::Error::other(format!(
-            "it has more than {} KiB",
+            "the file is larger than {} KiB",
             MAX_FILE_BYTES / 1024
         )));
     }
+
     let secrets = Secret::parse_all(&bytes).map_err(io::Error::other)?;
     if secrets.is_empty() {
-        Err(io::Error::new(io::ErrorKind::NotFound, "it is empty"))
+        Err(io::Error::new(io::ErrorKind::NotFound, "the file is empty"))
     } else {
         Ok(secrets)
     }
@@ -113,7 +121,7 @@ pub fn read_secrets(file: &mut dyn Read) -> io::Result<Vec<Secret>> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
-    /// It knows of no cluster, and has this vote.
+    /// The node knows of no cluster, and has cast this vote.
     Voting(Option<Ballot>),
     /// The cluster exists.
     Founded,
@@ -127,7 +135,7 @@ pub struct Founding {
     stage: Mutex<Stage>,
     /// Masters that have proved the secret here; the join list need not name them.
     callers: Mutex<BTreeSet<PeerId>>,
-    /// Notified of each new one.
+    /// Notified when a master is added to `callers`.
     pub called: Notify,
     /// The last logged error of the file of secrets.
     secrets_error: Mutex<Option<String>>,
@@ -142,6 +150,7 @@ impl Founding {
                 .map_err(|e| member_file::damaged(&path, e))?,
             None => Stage::Voting(None),
         };
+
         let founding = Founding {
             options,
             net,
@@ -151,6 +160,7 @@ impl Founding {
             called: Notify::new(),
             secrets_error: Mutex::default(),
         };
+
         if member_file::load(repo)?.is_some() || member_file::is_log_ended(repo) {
             founding.save(Stage::Founded)?;
         }
@@ -164,7 +174,7 @@ impl Founding {
         let error = secrets.as_ref().err().map(ToString::to_string);
         let previous = std::mem::replace(&mut *self.secrets_error.lock(), error.clone());
         if let Some(error) = error.filter(|error| previous.as_ref() != Some(error)) {
-            tracing::warn!("no node can join by a secret here: {error}");
+            tracing::warn!("nodes cannot join through this master with a secret: {error}");
         }
         secrets.unwrap_or_default()
     }

@@ -18,21 +18,31 @@ use crate::cluster::membership::meeting::{Dialled, address_of};
 use crate::cluster::model::{ClusterError, Token, secret::Secret};
 use crate::net::{NetError, resolve_host};
 
-/// Time limit for dialling an address and for its answer.
+/// The timeout for dialling an address and getting its answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The result of a round.
 #[derive(Default)]
 pub struct Survey {
-    /// A master of the cluster, and its token. The round ends with the first.
+    /// The first master of the cluster that answered, and its join token. It ends the round.
     pub master: Option<(PeerId, Token)>,
-    /// Whether a node that is no master knows of the cluster.
+    /// Whether a node that is not a master knows of the cluster.
     pub is_founded: bool,
     /// Why addresses led to no master and no candidate.
     pub errors: BTreeSet<String>,
     candidates: BTreeMap<PeerId, Candidate>,
+    /// Whether the join list leads to this node itself.
     is_listed: bool,
+    /// The number of listed nodes that did not answer as candidates.
     silent: usize,
+}
+
+/// The result of asking one address.
+struct Probe {
+    addr: Multiaddr,
+    /// The peer at the address, if it is known.
+    peer: Option<PeerId>,
+    answer: Result<Answer, ClusterError>,
 }
 
 impl Founding {
@@ -42,18 +52,18 @@ impl Founding {
             .secrets_of(role)
             .ok()
             .filter(|secrets| !secrets.is_empty())?;
+
         for master in masters {
-            if let (.., Ok(Answer::Master(token))) =
-                self.ask_at(None, address_of(master), role, &secrets).await
-            {
+            let probe = self.ask_at(None, address_of(master), role, &secrets).await;
+            if let Ok(Answer::Master(token)) = probe.answer {
                 return Some(token);
             }
         }
         None
     }
 
-    /// Tells the master of another cluster at this member's join addresses, if there is one, of
-    /// this membership.
+    /// If this member's join addresses lead to a master of another cluster, reports this membership
+    /// to that master.
     pub async fn report_stranding(&self, link: &Link) {
         let Some((master, _)) = *link.foreign_master.lock() else {
             return;
@@ -69,7 +79,7 @@ impl Founding {
             Some(Outsider::MemberOf(link.cluster)),
         );
         if let Ok(Err(error)) = tokio::time::timeout(ASK_TIMEOUT, asking).await {
-            tracing::debug!(%error, "the other cluster was not told of this member");
+            tracing::debug!(%error, "failed to report this member to the other cluster");
         }
     }
 
@@ -86,6 +96,7 @@ impl Founding {
     pub async fn survey(&self, role: Role, dialled: &mut Dialled) -> Result<Survey, ClusterError> {
         let secrets = self.secrets_of(role)?;
         let mut survey = Survey::default();
+
         let mut listed = BTreeSet::<Multiaddr>::new();
         for resolved in join_all(self.options.join.iter().map(resolve_host)).await {
             match resolved {
@@ -96,12 +107,14 @@ impl Founding {
                 }
             }
         }
+
         dialled.retain(|addr, peer| listed.contains(addr) && self.net.peers().is_connected(peer));
         self.callers
             .lock()
             .retain(|peer| self.net.peers().is_connected(peer));
         let mut unlisted = self.callers.lock().clone();
         unlisted.retain(|peer| !dialled.values().any(|known| known == peer));
+
         let mut asking = FuturesUnordered::new();
         for addr in listed
             .iter()
@@ -110,9 +123,11 @@ impl Founding {
         {
             asking.push(self.ask_at(dialled.get(&addr).copied(), addr, role, &secrets));
         }
-        while let Some((addr, peer, answer)) = asking.next().await {
+
+        while let Some(Probe { addr, peer, answer }) = asking.next().await {
             let listed = listed.contains(&addr);
             dialled.extend(peer.map(|peer| (addr.clone(), peer)));
+
             let error = match (answer, peer) {
                 (Ok(Answer::Master(token)), Some(peer)) => {
                     return Ok(Survey {
@@ -130,18 +145,15 @@ impl Founding {
                 ) => {
                     if role == Role::Master && self.options.expect.is_some_and(|own| own != expect)
                     {
-                        format!("its cluster.expect is {expect}")
+                        format!("its `cluster.expect` is {expect}")
                     } else {
-                        survey
-                            .candidates
-                            .entry(peer)
-                            .or_insert(Candidate {
-                                peer,
-                                place,
-                                vote,
-                                listed,
-                            })
-                            .listed |= listed;
+                        let candidate = Candidate {
+                            peer,
+                            place,
+                            vote,
+                            listed,
+                        };
+                        survey.candidates.entry(peer).or_insert(candidate).listed |= listed;
                         continue;
                     }
                 }
@@ -151,11 +163,12 @@ impl Founding {
                 }
                 (Ok(Answer::Founded), _) => {
                     survey.is_founded = true;
-                    "it knows of the cluster, but is no master of it".into()
+                    "the node knows of the cluster, but is not one of its masters".into()
                 }
-                (Ok(_), _) => "it is no master with cluster.expect".into(),
+                (Ok(_), _) => "the node is not a master with `cluster.expect`".into(),
                 (Err(error), _) => error.to_string(),
             };
+
             survey.silent += usize::from(listed);
             survey.errors.insert(if error.contains(&addr.to_string()) {
                 error
@@ -163,6 +176,7 @@ impl Founding {
                 format!("{addr}: {error}")
             });
         }
+
         Ok(survey)
     }
 
@@ -172,7 +186,7 @@ impl Founding {
         addr: Multiaddr,
         role: Role,
         secrets: &[Secret],
-    ) -> (Multiaddr, Option<PeerId>, Result<Answer, ClusterError>) {
+    ) -> Probe {
         let asking = async {
             let reached = self
                 .net
@@ -183,17 +197,18 @@ impl Founding {
             self.ask(*peer.insert(reached), role, secrets, outsider)
                 .await
         };
-        let late = ClusterError::Timeout {
+
+        let timed_out = ClusterError::Timeout {
             what: "an answer".into(),
             limit: ASK_TIMEOUT,
         };
         let answer = tokio::time::timeout(ASK_TIMEOUT, Box::pin(asking))
             .await
-            .unwrap_or(Err(late));
-        (addr, peer, answer)
+            .unwrap_or(Err(timed_out));
+        Probe { addr, peer, answer }
     }
 
-    /// What this candidate decides on.
+    /// This candidate's view after a survey, the input of [`View::decide`].
     pub fn view(&self, survey: &Survey, expect: usize, vote: Option<Ballot>) -> View {
         let own = Candidate {
             peer: self.net.local_peer(),

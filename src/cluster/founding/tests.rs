@@ -29,7 +29,7 @@ struct World {
     seed: u64,
     random: SmallRng,
     nodes: Vec<Node>,
-    /// So many of the first nodes are in the join list.
+    /// The number of nodes, from the first, that are in the join list.
     listed: usize,
     expect: usize,
     foundings: usize,
@@ -79,6 +79,7 @@ impl World {
                 Process::Decided(view.decide(self.random.random()))
             };
         };
+
         let own = &self.nodes[n];
         let other = &self.nodes[at];
         if matches!(other.process, Process::Off)
@@ -109,6 +110,7 @@ impl World {
                 };
                 let mut unread: Vec<_> = (0..known).filter(|other| *other != n).collect();
                 unread.shuffle(&mut self.random);
+
                 let view = View {
                     expect: self.expect,
                     own: self.candidate(n),
@@ -153,9 +155,10 @@ impl World {
     }
 
     fn start_all(&mut self) {
-        self.nodes
-            .iter_mut()
-            .for_each(|node| (node.process, node.side) = (Process::Idle, 0));
+        for node in &mut self.nodes {
+            node.process = Process::Idle;
+            node.side = 0;
+        }
     }
 
     /// Kills, restarts and partitions, while some nodes run far ahead of others.
@@ -194,6 +197,7 @@ fn every_start_order_founds_with_the_third_master() {
             let mut world = World::new(1, size, 3);
             let mut off = Vec::from_iter(0..size);
             let mut rest = order;
+
             for started in 1..=size {
                 let choices = off.len();
                 world.nodes[off.remove(rest % choices)].process = Process::Idle;
@@ -217,11 +221,13 @@ fn any_master_may_be_killed_or_wiped_at_any_step() {
         let mut world = World::new(2, 3, 3);
         world.start_all();
         world.run(steps);
+
         world.nodes[n].process = Process::Off;
         // A cluster ends with the disk of its only master.
         if wiped && (world.members() > 1 || world.nodes[n].cluster.is_none()) {
             world.nodes[n] = fresh(&mut world.random);
         }
+
         world.run(60);
         world.start_all();
         world.expect_members(3);
@@ -262,6 +268,7 @@ fn candidates_outside_the_join_list_form_no_second_quorum() {
         .iter_mut()
         .step_by(2)
         .for_each(|node| node.side = 1);
+
     world.run(2_000);
     assert_eq!(world.foundings, 0);
 }
@@ -287,6 +294,7 @@ fn a_vote_for_a_withdrawn_ballot_does_not_count_for_the_next() {
         .decide(3)
             == Decision::Found
     };
+
     assert_eq!([1, 2].map(founds), [false, true]);
 }
 
@@ -296,6 +304,7 @@ fn wiped_masters_that_are_cut_off_wait_and_then_join() {
         let mut world = World::new(seed, size, 3);
         world.start_all();
         world.expect_members(size);
+
         for n in 0..2 {
             world.nodes[n] = Node {
                 side: 1,
@@ -305,6 +314,7 @@ fn wiped_masters_that_are_cut_off_wait_and_then_join() {
         }
         world.run(300);
         assert_eq!(world.members(), size - 2);
+
         world.disturb();
         world.start_all();
         world.expect_members(size);
@@ -319,6 +329,7 @@ fn a_wrong_secret_does_not_count_and_twice_the_expected_number_founds_nothing() 
             world.nodes[..wrong]
                 .iter_mut()
                 .for_each(|node| node.secret = 1);
+
             world.disturb();
             world.start_all();
             world.run(1_000);

@@ -1,5 +1,5 @@
-//! `/ipfs-kit/founding/1.0.0`: one question and one answer a stream, each with a proof of the
-//! cluster's secret.
+//! `/ipfs-kit/founding/1.0.0`: a stream carries one question and one answer, each with a proof of
+//! the cluster's secret.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,18 +23,19 @@ use crate::net::{Class, Inbound, NetError};
 
 const PROTOCOL: &str = "/ipfs-kit/founding/1.0.0";
 const MAX_MESSAGE_BYTES: usize = 2048;
-/// Concurrent questions of one peer, and of all.
-const MAX_STREAMS: (usize, usize) = (8, 256);
+const MAX_STREAMS_PER_PEER: usize = 8;
+const MAX_STREAMS: usize = 256;
+/// The limit of calling masters that are remembered for the next survey.
 const MAX_CALLERS: usize = 64;
-/// Time limit for reading a question and answering it.
+/// The timeout for reading a question and answering it.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lifetime of the join token in an answer, in milliseconds.
-const TOKEN_MS: u64 = 10 * 60_000;
+const TOKEN_TTL_MS: u64 = 10 * 60_000;
 
 #[derive(Serialize, Deserialize)]
 struct Question {
     role: Role,
-    /// One for each secret of the caller.
+    /// One proof for each secret of the caller.
     proofs: Vec<ByteArray<32>>,
     #[serde(default)]
     outsider: Option<Outsider>,
@@ -47,20 +48,20 @@ enum Reply {
     Proved { signature: ByteBuf, answer: Answer },
 }
 
-/// What a holder of the masters' secret knows.
+/// The state of a node that holds the masters' secret.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Answer {
-    /// It is a master of the cluster, and admits the caller with this token.
+    /// The node is a master of the cluster, and admits the caller with this token.
     Master(Token),
     Candidate {
         expect: usize,
         place: u64,
         vote: Option<Ballot>,
     },
-    /// The cluster exists, but it is no master of it.
+    /// The cluster exists, but the node is not one of its masters.
     Founded,
-    /// It knows of no cluster, and founds none.
+    /// The node knows of no cluster, and does not found one.
     Waiting,
 }
 
@@ -83,24 +84,23 @@ impl Founding {
             Err(NetError::Unsupported { .. }) => {
                 return Err(refused(
                     Kind::Offline,
-                    "it is starting, or has no cluster.secret_file",
+                    "the node is still starting, or has no `cluster.secret_file`",
                 ));
             }
             opened => opened?,
         };
+
         let proofs = secrets
             .iter()
             .map(|secret| ByteArray::new(secret.prove(&own, &peer)))
             .collect();
-        frame::write(
-            &mut stream,
-            &Question {
-                role,
-                proofs,
-                outsider,
-            },
-        )
-        .await?;
+        let question = Question {
+            role,
+            proofs,
+            outsider,
+        };
+        frame::write(&mut stream, &question).await?;
+
         match frame::read(&mut stream, MAX_MESSAGE_BYTES)
             .await?
             .ok_or(NetError::Closed { peer })?
@@ -114,27 +114,29 @@ impl Founding {
             }
             _ => Err(refused(
                 Kind::Denied,
-                "it has another secret, cannot read its secret file, or is no master",
+                "the node has another secret, cannot read its secret file, or is not a master",
             )),
         }
     }
 
-    /// Answers questions until the node stops; `link` returns that of the current membership.
+    /// Answers questions until the node stops; `link` returns the link of the current membership.
     pub async fn serve(self: Arc<Self>, link: impl Fn() -> Option<Arc<Link>> + Send + Sync) {
         let inbound = ReceiverStream::new(self.net.streams().accept(
             &[PROTOCOL],
             Class::Control,
-            MAX_STREAMS.1,
+            MAX_STREAMS,
         ));
         let founding = &self;
         let link = &link;
-        let limits = &PeerLimits::new(MAX_STREAMS.0, MAX_STREAMS.1);
+        let limits = &PeerLimits::new(MAX_STREAMS_PER_PEER, MAX_STREAMS);
+
         let serve_one = |Inbound {
                              peer, mut stream, ..
                          }| async move {
             let Some(_permit) = limits.try_acquire(peer, false) else {
                 return;
             };
+
             let serving = async {
                 let question: Question =
                     frame::read(&mut stream, MAX_MESSAGE_BYTES).await.ok()??;
@@ -142,36 +144,30 @@ impl Founding {
                 frame::write(&mut stream, &reply).await.ok()?;
                 let closed = stream.close().await.ok();
 
-                if let (
-                    Reply::Proved {
-                        answer: Answer::Master(_),
-                        ..
-                    },
-                    Some(link),
-                ) = (&reply, link())
+                if let Reply::Proved {
+                    answer: Answer::Master(_),
+                    ..
+                } = &reply
+                    && let Some(link) = link()
                 {
                     note_outsider(&link, peer, &question).await;
                 }
                 closed
             };
+
             if !matches!(
                 tokio::time::timeout(SERVE_TIMEOUT, serving).await,
                 Ok(Some(()))
             ) {
-                tracing::debug!(%peer, "a question about founding was not answered");
+                tracing::debug!(%peer, "failed to answer a founding request");
             }
         };
-        inbound.for_each_concurrent(MAX_STREAMS.1, serve_one).await;
+
+        inbound.for_each_concurrent(MAX_STREAMS, serve_one).await;
     }
 
-    fn reply(
-        &self,
-        peer: PeerId,
-        &Question {
-            role, ref proofs, ..
-        }: &Question,
-        link: Option<Arc<Link>>,
-    ) -> Reply {
+    fn reply(&self, peer: PeerId, question: &Question, link: Option<Arc<Link>>) -> Reply {
+        let role = question.role;
         let own = self.net.local_peer();
         let secrets = self.admitting_secrets();
         let check = |proof: &ByteArray<32>| {
@@ -179,9 +175,10 @@ impl Founding {
                 .iter()
                 .find_map(|secret| secret.countersign(role, proof, &peer, &own))
         };
-        let Some(signature) = proofs.iter().take(MAX_SECRETS).find_map(check) else {
+        let Some(signature) = question.proofs.iter().take(MAX_SECRETS).find_map(check) else {
             return Reply::Denied;
         };
+
         let expect = self
             .options
             .expect
@@ -203,6 +200,7 @@ impl Founding {
                 .and_then(|link| token(&link, role))
                 .map_or(Answer::Founded, Answer::Master),
         };
+
         Reply::Proved {
             signature: signature.into(),
             answer,
@@ -210,8 +208,8 @@ impl Founding {
     }
 }
 
-/// Passes on what a caller with a valid proof has said about itself. A leecher's secret opens no
-/// alert.
+/// Forwards the self-description of a caller with a valid proof. Leechers are ignored, so that
+/// their secret cannot open an alert.
 async fn note_outsider(link: &Link, peer: PeerId, question: &Question) {
     let Some(outsider) = question.outsider else {
         return;
@@ -233,6 +231,6 @@ fn token(link: &Link, role: Role) -> Option<Token> {
         &link.master.as_ref()?.key,
         random::bytes(),
         role,
-        link.clock.now_ms() + TOKEN_MS,
+        link.clock.now_ms() + TOKEN_TTL_MS,
     ))
 }
