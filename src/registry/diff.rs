@@ -14,7 +14,7 @@ use crate::{
     store::pins::same_root,
 };
 
-/// The most differing files and folders that are compared.
+/// The maximum number of differing files and folders that are compared.
 const MAX_CHANGES: usize = 100_000;
 const MAX_FOLDER_ENTRIES: usize = 1_000_000;
 const MAX_PATH_BYTES: usize = 4_096;
@@ -37,29 +37,29 @@ pub struct Diff {
     pub truncated: bool,
     /// Whether the leader could not be asked, so that a reference may mean another version by now
     pub stale: bool,
-    /// What to tell the user
+    /// Warnings to show to the user
     pub warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "RegistryFileChange")]
 pub struct FileChange {
-    /// Its path; `.` for a version that is one file
+    /// Path of the file; `.` for a version that is one file
     pub path: String,
-    /// Its bytes in the first version; null if it was added
+    /// Size in bytes in the first version; null if the file was added
     pub from_size: Option<u64>,
-    /// Its bytes in the second version; null if it was removed
+    /// Size in bytes in the second version; null if the file was removed
     pub to_size: Option<u64>,
 }
 
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "RegistryChange_{T}")]
 pub struct ValueChange<T> {
-    /// Its name
+    /// Name of the metric or parameter
     pub name: String,
-    /// Its value in the first version; null if it was added
+    /// Value in the first version; null if it was added
     pub from: Option<T>,
-    /// Its value in the second version; null if it was removed
+    /// Value in the second version; null if it was removed
     pub to: Option<T>,
 }
 
@@ -75,6 +75,13 @@ struct Pair {
 struct Side {
     file_size: Option<u64>,
     folder: Option<Cid>,
+}
+
+/// A [`Pair`] whose two root blocks have been read.
+struct Comparison {
+    path: String,
+    from: Side,
+    to: Side,
 }
 
 impl Registry {
@@ -93,6 +100,7 @@ impl Registry {
                 "more than {MAX_CHANGES} files and folders differ; the rest is not listed"
             ));
         }
+
         Ok(Diff {
             files,
             metrics: changed_values(&from.metrics, &to.metrics),
@@ -122,7 +130,8 @@ fn changed_values<T: Clone + PartialEq>(
         .collect()
 }
 
-/// Compares level by level. Also returns whether [`MAX_CHANGES`] was exceeded.
+/// Compares two trees breadth first. Returns the changed files, and whether [`MAX_CHANGES`] was
+/// exceeded.
 async fn changed_files(
     content: &Content,
     from: &Version,
@@ -148,7 +157,7 @@ async fn changed_files(
             .try_collect()
             .await?;
 
-        for (path, from, to) in sides {
+        for Comparison { path, from, to } in sides {
             if !truncated {
                 let mut children = changed_children(content, &path, &from, &to).await?;
                 truncated = children.len() > allowance;
@@ -191,7 +200,11 @@ async fn changed_children(
                 "cannot compare paths of over {MAX_PATH_BYTES} bytes"
             )));
         }
-        children.extend(Some(Pair { path, from, to }).filter(Pair::differs));
+
+        let child = Pair { path, from, to };
+        if child.differs() {
+            children.push(child);
+        }
     }
     Ok(children)
 }
@@ -203,12 +216,12 @@ impl Pair {
             .is_none_or(|(from, to)| !same_root(&from, &to))
     }
 
-    async fn read(self, content: &Content) -> Result<(String, Side, Side)> {
-        Ok((
-            self.path,
-            Side::read(content, self.from).await?,
-            Side::read(content, self.to).await?,
-        ))
+    async fn read(self, content: &Content) -> Result<Comparison> {
+        Ok(Comparison {
+            path: self.path,
+            from: Side::read(content, self.from).await?,
+            to: Side::read(content, self.to).await?,
+        })
     }
 }
 
@@ -249,7 +262,8 @@ impl Side {
                 let why = format!("cannot compare folders of over {MAX_FOLDER_ENTRIES} entries");
                 return Err(RegistryError::Invalid(why));
             }
-            // Names that are not UTF-8 may read the same.
+
+            // Different names that are not UTF-8 may decode to the same string.
             let is_taken = entries.contains_key(&entry.name);
             let name = if is_taken {
                 format!("{} ({})", entry.name, entry.cid)

@@ -15,17 +15,19 @@ pub enum RegistryError {
     #[error("{0}")]
     NotFound(String),
     #[error(
-        "several nodes gave the number {name}@{number}; push again, or write one of these after the @: {ids}"
+        "{name}@{number} is ambiguous: several nodes assigned that number. Push again, or put one \
+         of these ids after the `@`: {ids}"
     )]
     Ambiguous {
         name: String,
         number: u32,
         ids: String,
     },
-    #[error("a leecher only reads datasets and models; change them on a master or a worker")]
+    #[error("a leecher can only read datasets and models; change them on a master or a worker")]
     Leecher,
     #[error(
-        "this repo is a member of a cluster, which it reaches only through its daemon; start 'ipfs-kit daemon'"
+        "this repo is a member of a cluster, which it reaches only through its daemon; start \
+         `ipfs-kit daemon`"
     )]
     NoDaemon,
     #[error("{name}@{number} has the alias '{alias}'; move the alias first, or pass `--force`")]
@@ -37,16 +39,17 @@ pub enum RegistryError {
     #[error("versions can be removed once all masters of the cluster are upgraded")]
     Upgrading,
     #[error(
-        "nothing was pushed: the files got {complete} of the {min} copies that `pins.min_copies` asks for: {reason}"
+        "nothing was pushed: the files got {complete} of the {min} copies that `pins.min_copies` \
+         requires: {reason}"
     )]
     TooFewCopies {
         complete: usize,
         min: usize,
         reason: String,
     },
-    #[error("{0} uploads wait for their push; try again in a minute")]
+    #[error("too many uploads are waiting to be pushed ({0}); try again in a minute")]
     TooManyUploads(usize),
-    #[error("the table of datasets and models cannot be read: {0}")]
+    #[error("failed to read the table of datasets and models: {0}")]
     Damaged(String),
     #[error("the node is stopping")]
     Stopped,
@@ -64,7 +67,7 @@ pub enum RegistryError {
 
 impl RegistryError {
     /// Adds the warning of a stale read: the missing version may exist by now.
-    pub(super) fn noting(self, staleness: Option<&str>) -> Self {
+    pub(super) fn with_staleness(self, staleness: Option<&str>) -> Self {
         match (self, staleness) {
             (RegistryError::NotFound(what), Some(warning)) => {
                 RegistryError::NotFound(format!("{what} ({warning})"))

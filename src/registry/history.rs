@@ -13,7 +13,7 @@ use super::{
 };
 use crate::base::{Cid, PeerId};
 
-/// Who makes a change, and when.
+/// The node that makes a change, and the time of the change.
 #[derive(Clone, Copy)]
 pub(super) struct Author {
     pub peer: PeerId,
@@ -23,9 +23,9 @@ pub(super) struct Author {
 pub(super) struct History {
     collection: Collection,
     name: String,
-    /// The newest first.
+    /// The versions, newest first.
     pub versions: Vec<VersionRow>,
-    /// The newest first.
+    /// The changes of aliases, newest first.
     pub moves: Vec<Move>,
     /// The id that each alias points to.
     aliases: BTreeMap<String, String>,
@@ -73,6 +73,7 @@ impl History {
                 None => aliases.remove(&moved.alias),
             };
         }
+
         History {
             collection,
             name: name.into(),
@@ -84,12 +85,13 @@ impl History {
         }
     }
 
+    /// Returns the latest version, or an error if the name has none.
     pub fn require_versions(&self) -> Result<&VersionRow> {
         let History {
             collection, name, ..
         } = self;
         let absent =
-            || format!("there is no {collection} '{name}'; 'ipfs-kit {collection} ls' lists them");
+            || format!("there is no {collection} '{name}'; see `ipfs-kit {collection} ls`");
         self.versions
             .first()
             .ok_or_else(|| RegistryError::NotFound(absent()))
@@ -133,7 +135,7 @@ impl History {
             (None, Selector::Alias(_)) => format!("'{name}' has no such alias"),
             (None, _) => format!("'{name}' has no such version"),
         };
-        RegistryError::NotFound(format!("{problem}; see 'ipfs-kit {collection} log {name}'"))
+        RegistryError::NotFound(format!("{problem}; see `ipfs-kit {collection} log {name}`"))
     }
 
     pub fn aliases_of(&self, version: &VersionRow) -> Vec<String> {
@@ -150,13 +152,15 @@ impl History {
         let mut version = Version::new(self.collection, &self.name, row, self.aliases_of(row));
         if self.unheld.contains(&row.id) {
             version.warnings.push(format!(
-                "{} was migrated or imported without its files; push them again, or remove the version",
+                "{} was migrated or imported without its files; push them again, or remove the \
+                 version",
                 version.reference
             ));
         }
         version
     }
 
+    /// The number for a new version. The numbers of removed versions are never reused.
     pub fn next_number(&self) -> Result<u32> {
         let numbers = self
             .versions
@@ -173,7 +177,8 @@ impl History {
             return Ok(None);
         }
 
-        // Not by time: a member whose clock is behind must be able to move it too.
+        // Moves are ordered by sequence, not by time, so that a member whose clock is behind can
+        // move an alias too.
         let sequence = self.successor(self.moves.first().map(|last| last.sequence))?;
         let moved = Move {
             alias: alias.into(),
@@ -204,6 +209,7 @@ impl History {
                 }
                 rows.extend(self.move_alias(&alias, None, author)?);
             }
+
             rows.push(self.row(Item::Removed {
                 id: version.id,
                 number: version.number,

@@ -21,13 +21,13 @@ use crate::{
 const RECORD_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Registry {
-    /// Keeps the records that a user is about to write or remove from changing any version.
+    /// Marks records that a user is about to write as search-only, and finishes the migration
+    /// first, so that neither writing nor removing a record can change a version.
     pub async fn shield_from(&self, records: &mut [(Cid, Option<Record>)]) -> Result<()> {
         self.migrate_once().await?;
-        records
-            .iter_mut()
-            .filter_map(|(_, record)| record.as_mut())
-            .for_each(records::mark_search_only);
+        for record in records.iter_mut().filter_map(|(_, record)| record.as_mut()) {
+            records::mark_search_only(record);
+        }
         Ok(())
     }
 
@@ -40,6 +40,7 @@ impl Registry {
         self.migrated.get_or_try_init(migrating).await.copied()
     }
 
+    /// Adds a row for each record within `scope` that has none yet.
     pub(super) fn migrate<'a>(
         &'a self,
         writer: &'a Writer,
@@ -49,19 +50,22 @@ impl Registry {
             let repo = self.content.repo();
             let is_lone = self.role()?.is_none();
             let mut entries = self.find_records(scope).await?;
-            // Of members that pushed the same manifest, the first is its author.
+            // If several members pushed the same manifest, the first one is its author.
             entries.sort_by_key(|entry| (entry.stamp, entry.author));
 
             let mut seen = HashSet::new();
             let mut rows = Vec::new();
             for entry in entries {
-                let origin = match is_lone {
+                let origin = if is_lone && entry.author != repo.peer_id() {
                     // Nodes that share a space have no leader, and know each other's versions by
                     // the records alone.
-                    true if entry.author != repo.peer_id() => Origin::Foreign,
-                    _ if records::is_search_only(&entry) => continue,
-                    true => Origin::Lone,
-                    false => Origin::Unsent,
+                    Origin::Foreign
+                } else if records::is_search_only(&entry) {
+                    continue;
+                } else if is_lone {
+                    Origin::Lone
+                } else {
+                    Origin::Unsent
                 };
                 let Some(mut row) = records::read(&entry) else {
                     continue;
@@ -86,7 +90,8 @@ impl Registry {
         })
     }
 
-    /// Pages overlap by a millisecond, so some records may be there twice.
+    /// The registry's metadata records within `scope`. Pages overlap by a millisecond, so the
+    /// result may have duplicates.
     async fn find_records(&self, scope: Scope<'_>) -> Result<Vec<Entry>> {
         let mut entries = Vec::new();
         if !self.metadata.exists() {
@@ -100,6 +105,7 @@ impl Registry {
                 format!("name=\"{name}\" type={}*", records::media_type(collection))
             }
         };
+
         let mut until_ms = None::<u64>;
         loop {
             let page = if until_ms.is_some() { "time<=0s" } else { "" };
@@ -115,7 +121,8 @@ impl Registry {
 
             let oldest_ms = found.get(MAX_LIMIT - 1).map(|oldest| oldest.stamp.ms);
             entries.extend(found);
-            // A millisecond may fill a page. The query for one name still finds the rest.
+            // If one millisecond fills a page, its other records are skipped. The query for one
+            // name still finds them.
             until_ms = if oldest_ms == until_ms {
                 oldest_ms.and_then(|ms| ms.checked_sub(1))
             } else {

@@ -85,8 +85,8 @@ impl Registry {
         }
     }
 
-    /// Points an alias to a version; with `remove` to none. Returns the version that gets or loses
-    /// it.
+    /// Points an alias to a version, or deletes the alias if `remove` is set. Returns the version
+    /// that gets or loses it.
     pub async fn tag(
         &self,
         collection: Collection,
@@ -127,8 +127,8 @@ impl Registry {
     ) -> Result<Vec<Version>> {
         self.check_may_write()?;
 
-        // Chosen once: after a conflict, `latest` or an alias may mean a version that the user has
-        // never seen.
+        // The versions are chosen only once: after a conflict, `latest` or an alias may mean a
+        // version that the user has never seen.
         let mut ids = HashSet::new();
         let mut removed = Vec::new();
         let mut plan = |history: &History, authority: Authority<'_>| {
@@ -167,7 +167,7 @@ impl Registry {
         let (history, staleness) = self.read(collection, reference).await?;
         let row = history
             .select(&reference.selector)
-            .map_err(|error| error.noting(staleness.as_deref()))?;
+            .map_err(|error| error.with_staleness(staleness.as_deref()))?;
 
         let mut version = self.describe(&history, row)?;
         version.stale = staleness.is_some();
@@ -179,7 +179,7 @@ impl Registry {
         let (history, staleness) = self.read(collection, &Reference::latest(name)?).await?;
         history
             .require_versions()
-            .map_err(|error| error.noting(staleness.as_deref()))?;
+            .map_err(|error| error.with_staleness(staleness.as_deref()))?;
 
         let stale = staleness.is_some();
         let mut versions = Vec::new();
@@ -228,6 +228,7 @@ impl Registry {
         })
     }
 
+    /// The history of a name, as current as the leader's reachability allows.
     async fn read(
         &self,
         collection: Collection,
@@ -297,8 +298,8 @@ impl Registry {
         Ok(version)
     }
 
-    /// From the disk, because a member is one also without its daemon, and while it changes its
-    /// role.
+    /// This node's role in its cluster. It is read from disk, because a node stays a member without
+    /// its daemon, and while it changes its role.
     fn role(&self) -> Result<Option<Role>> {
         Ok(Cluster::role_on_disk(self.content.repo().dir())?)
     }

@@ -25,15 +25,15 @@ use crate::{
     store::pins::HoldGuard,
 };
 
-/// The life of the cluster's hold for a push that is not committed yet. So long an interrupted push
-/// leaves it behind.
-const LEASE: Duration = Duration::from_secs(60);
+/// The lifetime of a lease, which is the cluster's hold for a push that is not committed yet. An
+/// interrupted push leaves its lease behind for this long.
+const LEASE_TTL: Duration = Duration::from_secs(60);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(15);
 /// How long an upload waits for its push.
-const UPLOAD_LEASE: Duration = Duration::from_secs(60);
+const UPLOAD_TTL: Duration = Duration::from_secs(60);
 const MAX_UPLOADS: usize = 4_096;
 
-/// A root that is kept for a push until this is dropped, or [`UPLOAD_LEASE`] has passed.
+/// A root that is kept for a push until this is dropped, or [`UPLOAD_TTL`] has passed.
 pub(super) struct Upload {
     root: Cid,
     release: oneshot::Sender<()>,
@@ -47,7 +47,8 @@ struct Candidate<'a> {
     content: Cid,
     /// `None` if the push repeats the existing version `id`.
     record: Option<Record>,
-    /// Whether its content is a part of it, which this node need not have.
+    /// Whether the version is a spread pin with its content as a part, which this node need not
+    /// fetch.
     is_in_parts: bool,
 }
 
@@ -65,19 +66,25 @@ impl Registry {
         uploads.push(Upload { root, release });
 
         tasks.spawn("upload for a push", async move {
-            let _ = tokio::time::timeout(UPLOAD_LEASE, released).await;
+            let _ = tokio::time::timeout(UPLOAD_TTL, released).await;
             drop(hold);
         });
         Ok(())
     }
 
-    /// False if `root` was not uploaded for a push.
+    /// Ends the hold of [`Registry::expect_push`]. Returns false if `root` was not uploaded for a
+    /// push.
     fn release_upload(&self, root: Cid) -> bool {
         let mut uploads = self.uploads.lock();
         let found = uploads
             .iter()
             .position(|upload| upload.root == root && !upload.release.is_closed());
-        found.map(|at| uploads.remove(at)).is_some()
+        let Some(index) = found else {
+            return false;
+        };
+
+        uploads.remove(index);
+        true
     }
 
     /// Gives `root` to the cluster if it was uploaded for it, so that it is reclaimed once the
@@ -90,8 +97,8 @@ impl Registry {
         Ok(hold)
     }
 
-    /// On a member, what a push fetches or writes is the cluster's, so that an interrupted push
-    /// leaves nothing.
+    /// The content handle for a push. On a member, the blocks that it fetches or writes belong to
+    /// the cluster, so that an interrupted push leaves nothing behind.
     pub fn content_for_push(&self) -> Result<Content> {
         Ok(self.content.for_purpose(if self.role()?.is_some() {
             Purpose::Job
@@ -139,6 +146,7 @@ impl Registry {
             Authority::Lone => None,
             Authority::Leader(cluster) | Authority::Upgrading(cluster) => Some(cluster),
         };
+
         let is_in_parts = match authority {
             Authority::Leader(cluster) => {
                 self.is_for_parts(cluster, root, record.size.unwrap_or(0), wait)
@@ -219,6 +227,8 @@ impl Registry {
         Ok(id)
     }
 
+    /// Holds a version in the cluster under a lease, waits for its copies if `wait` is set, and
+    /// commits it.
     async fn copy_and_commit(
         &self,
         cluster: &Cluster,
@@ -229,7 +239,8 @@ impl Registry {
         let id = candidate.id;
         let owner = Owner::Versions(format!("{}:{}", candidate.collection, candidate.draft.name))
             .to_string();
-        // It has a key of its own, so that a late renewal cannot give the version's hold an expiry.
+        // The lease has its own key, so that a late renewal cannot give the version's hold an
+        // expiry.
         let lease = Entry {
             id: EntryId::new(&owner, format!("push/{id}")),
             ..Entry::new(&owner, id)
@@ -239,12 +250,13 @@ impl Registry {
             self.hold_in_parts(
                 cluster,
                 Entry {
-                    expires_ms: Some(cluster.time_in(LEASE)),
+                    expires_ms: Some(cluster.time_in(LEASE_TTL)),
                     ..lease.clone()
                 },
             )
             .await?;
         }
+
         let is_leased = match (renew(cluster, &lease).await, authority) {
             (Ok(()), _) => true,
             // The masters are of a release that has no owners of pins.
@@ -260,7 +272,7 @@ impl Registry {
                 .hand_over(vec![candidate.content])
                 .await?;
 
-            let lack = if wait && is_leased {
+            let shortfall = if wait && is_leased {
                 // Other numbers of copies would move every part.
                 let may_substitute =
                     matches!(authority, Authority::Leader(_)) && !candidate.is_in_parts;
@@ -273,14 +285,15 @@ impl Registry {
             };
 
             let mut version = self.commit_version(candidate).await?;
-            if let Some(lack) = lack {
+            if let Some(shortfall) = shortfall {
                 version.warnings.push(format!(
-                    "{} {lack}; see 'ipfs-kit cluster pin status {id}'",
+                    "{} {shortfall}; see `ipfs-kit cluster pin status {id}`",
                     version.reference
                 ));
             }
             Ok::<_, RegistryError>(version)
         };
+
         let committed = tokio::select! {
             committed = committing => committed,
             error = keep_renewing(cluster, &lease), if is_leased => return Err(error.into()),
@@ -289,7 +302,7 @@ impl Registry {
         if is_leased
             && let Err(error) = cluster.change_catalog(Change::Remove(vec![lease.id])).await
         {
-            tracing::debug!(%error, "the lease of a push is left to expire");
+            tracing::debug!(%error, "failed to release the lease of a push; it will expire");
         }
         committed
     }
@@ -330,7 +343,7 @@ impl Registry {
         let mut version = self.describe(&history, history.select(&selector)?)?;
         if is_upgrading {
             version.warnings.push(
-                "until all masters are upgraded, another member may give the same number".into(),
+                "until all masters are upgraded, another member may assign the same number".into(),
             );
         }
         Ok(version)
@@ -338,24 +351,24 @@ impl Registry {
 
     /// The CID of a source: the id of `dataset:REFERENCE` or `model:REFERENCE`, or the text itself.
     async fn source(&self, text: &str) -> Result<Cid> {
-        let wrong = || {
+        let invalid = || {
             RegistryError::Invalid(format!(
-                "{text:?} is no source; write dataset:NAME, model:NAME@3 or a CID"
+                "invalid source {text:?}: expected `dataset:NAME`, `model:NAME@3` or a CID"
             ))
         };
         let Some((collection, reference)) = text.split_once(':') else {
-            return cid::parse(text).map_err(|_| wrong());
+            return cid::parse(text).map_err(|_| invalid());
         };
 
         let version = self
             .get(
-                collection.parse().map_err(|_| wrong())?,
+                collection.parse().map_err(|_| invalid())?,
                 &reference.parse()?,
             )
             .await?;
         if version.stale {
             return Err(ClusterError::NoLeader {
-                reason: format!("the source {text} cannot be looked up"),
+                reason: format!("failed to look up the source {text}"),
             }
             .into());
         }
@@ -376,17 +389,17 @@ async fn wait_for_copies(
     // A holder that is away is replaced at once only below the minimum, so the lease asks for the
     // target as its minimum.
     if status.complete() < status.target as usize
-        && status.replicas.iter().any(|copy| copy.state == "away")
+        && status.replicas.iter().any(|copy| copy.is_away())
         && may_substitute
         && let Ok(pool) = Pool::new(Some(status.target as u8), status.target as u8, None)
     {
         let entry = Entry {
-            expires_ms: Some(cluster.time_in(LEASE)),
+            expires_ms: Some(cluster.time_in(LEASE_TTL)),
             ..lease.clone()
         };
         match cluster.put_entries(vec![entry], Some(pool)).await {
             Ok(()) => status = cluster.wait_for_copies(lease.cid).await?,
-            Err(error) => tracing::debug!(%error, "no member stands in for a holder that is away"),
+            Err(error) => tracing::debug!(%error, "failed to replace a holder that is away"),
         }
     }
 
@@ -395,7 +408,7 @@ async fn wait_for_copies(
         let reason = status
             .replicas
             .into_iter()
-            .filter(|copy| copy.state == "failed")
+            .filter(|copy| copy.is_failed())
             .find_map(|copy| copy.reason);
         let reason = reason.unwrap_or_else(|| "too few members are alive".into());
         return Err(RegistryError::TooFewCopies {
@@ -409,21 +422,22 @@ async fn wait_for_copies(
 
 async fn renew(cluster: &Cluster, lease: &Entry) -> Result<(), ClusterError> {
     let entry = Entry {
-        expires_ms: Some(cluster.time_in(LEASE)),
+        expires_ms: Some(cluster.time_in(LEASE_TTL)),
         ..lease.clone()
     };
     Box::pin(cluster.put_entries(vec![entry], None)).await
 }
 
-/// Ends when the lease has expired all the same.
+/// Renews a lease periodically. Returns the last error once renewals have failed for so long that
+/// the lease has expired.
 async fn keep_renewing(cluster: &Cluster, lease: &Entry) -> ClusterError {
     let mut renewed = time::now();
     loop {
         tokio::time::sleep(RENEWAL_INTERVAL).await;
         match renew(cluster, lease).await {
             Ok(()) => renewed = time::now(),
-            Err(error) if renewed.elapsed() >= LEASE => return error,
-            Err(error) => tracing::debug!(%error, "the lease of a push is renewed later"),
+            Err(error) if renewed.elapsed() >= LEASE_TTL => return error,
+            Err(error) => tracing::debug!(%error, "failed to renew a push's lease; will retry"),
         }
     }
 }

@@ -14,10 +14,10 @@ use crate::{
     metadata::{Entry, Property, Record},
 };
 
-/// The start of the records' media types.
+/// The common prefix of the records' media types.
 pub(super) const MEDIA_TYPES: &str = "application/vnd.ipfs-kit.";
 const MOVE_SUFFIX: &str = "-alias";
-/// The property that tells a record from those of earlier releases, which are migrated.
+/// The property that marks a record as derived from a row. Records without it are migrated.
 const SEARCH_ONLY: &str = "search_only";
 const NUMBER: &str = "version";
 const TARGET: &str = "target";
@@ -33,7 +33,8 @@ fn type_of(record: &Record) -> Option<(Collection, bool)> {
     Some((of_move.unwrap_or(name).parse().ok()?, of_move.is_some()))
 }
 
-/// Leaves records of other types as they are.
+/// Excludes the record of a version or move from migration. Leaves records of other types
+/// unchanged.
 pub(super) fn mark_search_only(record: &mut Record) {
     if type_of(record).is_some() {
         record
@@ -49,9 +50,9 @@ pub(super) fn is_search_only(entry: &Entry) -> bool {
         .is_some_and(|record| record.properties.contains_key(SEARCH_ONLY))
 }
 
-/// A version's manifest in DAG-JSON. Sources are no links: holding a model must not fetch its
-/// training data. It is copied before the version has a number, so the `nonce` gives equal content
-/// an id for each push.
+/// A version's manifest in DAG-JSON. Sources are strings, not links: holding a model must not fetch
+/// its training data. The manifest is copied before the version has a number, so the `nonce` gives
+/// each push of equal content its own id.
 pub(super) fn manifest(record: &Record, root: Cid, nonce: [u8; 16]) -> Vec<u8> {
     let manifest = json!({
         "type": record.media_type,
@@ -73,7 +74,7 @@ pub(super) fn of_version(version: &VersionRow) -> (Cid, Record) {
     (version.id, record)
 }
 
-/// The record of a move. It is about a hash of its own, so that it replaces no earlier move.
+/// The record of a move, keyed by a hash of the move so that it replaces no earlier one.
 pub(super) fn of_move(row: &Row, moved: &Move) -> (Cid, Record) {
     let Move {
         alias,
@@ -131,7 +132,7 @@ pub(super) fn merged(mut own: Record, derived: Record) -> Record {
     }
 }
 
-/// An import from a table may have changed the type of a property.
+/// A property as text. An import from a table may have changed its type.
 pub(super) fn text(property: &Property) -> String {
     match property {
         Property::Text(text) => text.clone(),

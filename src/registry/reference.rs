@@ -9,7 +9,7 @@ use super::{RegistryError, Result};
 use crate::base::cid;
 
 const MAX_NAME_BYTES: usize = 128;
-/// Shorter than an id.
+/// Aliases are shorter than any id, so the length of a selector tells them apart.
 const MAX_ALIAS_BYTES: usize = 40;
 
 /// Datasets and models, which have separate names.
@@ -43,7 +43,9 @@ impl FromStr for Collection {
         let found = Collection::ALL
             .into_iter()
             .find(|collection| collection.name() == text);
-        found.ok_or_else(|| RegistryError::Invalid("the kind is dataset or model".into()))
+        found.ok_or_else(|| {
+            RegistryError::Invalid("invalid kind: expected `dataset` or `model`".into())
+        })
     }
 }
 
@@ -69,7 +71,7 @@ impl Reference {
         })
     }
 
-    /// Also takes the form `model:NAME@3` that replies have.
+    /// Parses a reference. Also accepts the prefixed form `model:NAME@3` that replies use.
     pub fn parse_in(collection: Collection, text: &str) -> Result<Self> {
         text.strip_prefix(&format!("{collection}:"))
             .unwrap_or(text)
@@ -104,13 +106,14 @@ fn is_word(text: &str) -> bool {
             .all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }
 
-/// Names are safe in queries, in terminals and as file names.
+/// Validates a name. Valid names are safe in queries, in terminals and as file names.
 pub fn check_name(name: &str) -> Result<String> {
     if name.len() <= MAX_NAME_BYTES && name.split('/').all(is_word) {
         return Ok(name.into());
     }
     Err(RegistryError::Invalid(format!(
-        "{name:?} is no name: use up to {MAX_NAME_BYTES} of a-z, A-Z, 0-9, '.', '_' and '-', as in iris or acme/resnet-50"
+        "invalid name {name:?}: expected up to {MAX_NAME_BYTES} characters of a-z, A-Z, 0-9, `.`, \
+         `_` and `-`, as in `iris` or `acme/resnet-50`"
     )))
 }
 
@@ -120,6 +123,7 @@ pub fn check_alias(alias: &str) -> Result<String> {
         return Ok(alias.into());
     }
     Err(RegistryError::Invalid(format!(
-        "{alias:?} is no alias: use up to {MAX_ALIAS_BYTES} of a-z, A-Z, 0-9, '.', '_' and '-', but no number and not 'latest'"
+        "invalid alias {alias:?}: expected up to {MAX_ALIAS_BYTES} characters of a-z, A-Z, 0-9, \
+         `.`, `_` and `-`, other than a number or `latest`"
     )))
 }

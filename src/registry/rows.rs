@@ -19,7 +19,7 @@ pub(super) struct Row {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) enum Item {
     Version(Box<VersionRow>),
-    /// Replaces a version for good, so that neither its number nor its id returns.
+    /// The tombstone of a version, which keeps its number and its id from being used again.
     Removed {
         id: Cid,
         number: u32,
@@ -39,7 +39,7 @@ pub(super) struct VersionRow {
     pub created_ms: u64,
     /// False for a version that was migrated or imported without its files.
     pub is_held: bool,
-    /// Whether it also has the user's pins by which earlier releases kept a version.
+    /// Whether the version also has the user pins by which earlier releases kept it.
     pub has_old_pins: bool,
 }
 
@@ -48,7 +48,7 @@ pub(super) struct VersionRow {
 pub(super) enum Origin {
     /// Written outside a cluster. It becomes `Unsent` or `Foreign` when the node is in one.
     Lone,
-    /// The cluster has yet to get it.
+    /// Not yet sent to the cluster.
     Unsent,
     /// A copy of the cluster's row with this number.
     Cluster(u64),
@@ -71,7 +71,7 @@ pub(super) enum Scope<'a> {
 }
 
 impl Scope<'_> {
-    /// The start of its rows' keys.
+    /// The common prefix of the keys within the scope.
     pub fn prefix(self) -> String {
         match self {
             Scope::All => String::new(),
@@ -82,17 +82,17 @@ impl Scope<'_> {
 }
 
 impl Row {
-    /// As `model:NAME`.
+    /// The name with its collection, as in `model:NAME`.
     pub fn full_name(&self) -> String {
         format!("{}:{}", self.collection, self.name)
     }
 
-    /// As `model:NAME@3`.
+    /// The reference to a version of this name, as in `model:NAME@3`.
     pub fn reference(&self, number: u32) -> String {
         format!("{}@{number}", self.full_name())
     }
 
-    /// The same on every node. A removal has the key of its version.
+    /// The row's key, which is the same on every node. A removal has the key of its version.
     pub fn key(&self) -> String {
         let name = self.full_name();
         match &self.item {
@@ -124,7 +124,8 @@ impl Row {
         }
     }
 
-    /// Whether it has the files of a version that `known`, a row with the same key, only describes.
+    /// Whether this row holds the files of a version that `known`, a row with the same key, only
+    /// describes.
     pub fn completes(&self, known: &Row) -> bool {
         self.version()
             .zip(known.version())

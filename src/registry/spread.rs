@@ -14,8 +14,9 @@ use crate::{
 const SMALL_BYTES: u64 = 2 << 20;
 
 impl Registry {
-    /// Whether a version is to have `root` as a part. Only a push that waits learns whether new
-    /// content can be found.
+    /// Whether a version should have `root` as a part, so that this node need not fetch it. Content
+    /// that is new to the cluster qualifies only with `wait`, since only a waiting push learns
+    /// whether it can be found.
     pub(super) async fn is_for_parts(
         &self,
         cluster: &Cluster,
@@ -37,9 +38,9 @@ impl Registry {
         Ok(is_kept || (wait && will_be_spread))
     }
 
-    /// For a node that has left its cluster. No member has all of a spread version, so those that
-    /// held its top block bring it to the next cluster, where it is whole again once the other
-    /// members have followed.
+    /// Marks a spread version as held if this node, which has left its cluster, holds its top
+    /// block. No member has all of such a version, so these nodes bring it to the next cluster,
+    /// where it is complete again once the other members have followed.
     pub(super) async fn keep_if_spread(&self, row: &mut Row) -> Result<bool> {
         let Item::Version(version) = &mut row.item else {
             return Ok(false);

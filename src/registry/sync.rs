@@ -18,7 +18,7 @@ use super::{
     table::{Cursor, Writer},
 };
 use crate::{
-    base::{Role, cbor, random},
+    base::{Role, backoff::Backoff, cbor, random},
     cluster::{
         Cluster, ClusterError, ClusterId,
         catalog::{Entry, EntryId, Owner, USER},
@@ -26,21 +26,28 @@ use crate::{
     },
 };
 
-/// Changes of other members that may come first.
+/// How often a change may lose the race against those of other members before it fails.
 const MAX_CONFLICTS: u32 = 64;
-const CONFLICT_PAUSE: Duration = Duration::from_millis(10);
+/// The wait after a conflict. It starts at about the time of one commit, and grows far enough to
+/// spread many concurrent writers.
+const CONFLICT_BACKOFF: Backoff = Backoff {
+    base: Duration::from_millis(10),
+    max: Duration::from_millis(250),
+};
 /// Half of a log entry. The rows of one push always fit.
 const MAX_APPEND_BYTES: usize = 128 * 1024;
-/// The most that a row's holds add to a log entry.
+/// An upper bound on the bytes that a row's holds add to a log entry.
 const HOLD_BYTES: usize = 768;
 
 /// Where changes are decided.
 #[derive(Clone, Copy)]
 pub(super) enum Authority<'a> {
+    /// This node is in no cluster, and its own table decides.
     Lone,
+    /// The cluster's leader orders the changes.
     Leader(&'a Cluster),
-    /// Some masters are of an earlier release. Until they are upgraded, members exchange metadata
-    /// records, as it does.
+    /// Some masters run an earlier release. Until they are upgraded, members exchange metadata
+    /// records, as that release does.
     Upgrading(&'a Cluster),
 }
 
@@ -76,11 +83,11 @@ impl Registry {
             let authority = self.exchange(&writer, scope).await?;
             let history = self.history(collection, name).await?;
             let mut rows = plan(&history, authority)?;
-            let is_whole = truncate_to_entry(&mut rows);
+            let all_rows_fit = truncate_to_entry(&mut rows);
 
             if !self.commit(&writer, authority, rows).await? {
                 pause_after_conflict(&mut conflicts).await?;
-            } else if is_whole {
+            } else if all_rows_fit {
                 break;
             }
         }
@@ -93,13 +100,16 @@ impl Registry {
         } else {
             Scope::All
         };
-        if let Err(error) = self.tidy(scope).await {
-            tracing::warn!(%error, "the records and local holds of datasets and models are updated later");
+        if let Err(error) = self.reconcile(scope).await {
+            tracing::warn!(
+                %error,
+                "failed to update the records and local holds of datasets and models; will retry"
+            );
         }
         Ok(history)
     }
 
-    /// False after a conflict.
+    /// Commits rows to the table that `authority` names. Returns false after a conflict.
     async fn commit(
         &self,
         writer: &Writer,
@@ -138,6 +148,7 @@ impl Registry {
                 Origin::Unsent
             }
         };
+
         let rows: Vec<_> = rows
             .into_iter()
             .map(|row| StoredRow { row, origin })
@@ -220,8 +231,8 @@ impl Registry {
                 }
                 truncate_to_entry(&mut rows);
 
-                // A hold of files that were deleted under an earlier release would lack its copies
-                // for good.
+                // A migrated version gets a hold only if the cluster still pins it. A hold on files
+                // that an earlier release has deleted would lack its copies forever.
                 for row in &mut rows {
                     if let Item::Version(version) = &mut row.item
                         && !version.is_held
@@ -281,6 +292,7 @@ impl Registry {
                     });
                 }
             }
+
             if known != Some(cursor) {
                 writer.put_with_cursor(&rows, Some(cursor)).await?;
             }
@@ -302,8 +314,8 @@ impl Registry {
         )))
     }
 
-    /// The rows that the cluster lacks. What a node did before it joined moves no alias that
-    /// another member has set.
+    /// The rows that the cluster lacks. A move from before this node joined is left out if another
+    /// member has set that alias.
     async fn unsent_rows(&self, writer: &Writer, scope: Scope<'_>) -> Result<Vec<Row>> {
         let rows = self.table.rows(scope).await?;
 
@@ -325,7 +337,11 @@ impl Registry {
                         .get(&(name.clone(), moved.alias.clone()))
                         .is_some_and(|last| *last != moved.author)
                 {
-                    tracing::warn!(%name, alias = %moved.alias, "the cluster has this alias too, and keeps its own");
+                    tracing::warn!(
+                        %name,
+                        alias = %moved.alias,
+                        "ignoring this node's alias: the cluster already has one of that name"
+                    );
                     stored.origin = Origin::Foreign;
                 }
                 decided.push(stored.clone());
@@ -374,6 +390,7 @@ impl Registry {
                 kept_names.insert(stored.row.full_name());
             }
         }
+
         for StoredRow { row, origin } in &mut rows {
             let is_kept = kept_names.contains(&row.full_name())
                 && row.version().is_none_or(|version| version.is_held);
@@ -398,14 +415,16 @@ fn truncate_to_entry(rows: &mut Vec<Row>) -> bool {
     excess.is_none()
 }
 
+/// Counts a conflict and waits before the next attempt. Fails after [`MAX_CONFLICTS`].
 async fn pause_after_conflict(conflicts: &mut u32) -> Result<()> {
     *conflicts += 1;
     if *conflicts > MAX_CONFLICTS {
         return Err(ClusterError::Busy {
-            what: "datasets and models, which others change at the same time",
+            what: "too many concurrent changes of datasets and models",
         }
         .into());
     }
-    tokio::time::sleep((CONFLICT_PAUSE * *conflicts).mul_f64(random::fraction())).await;
+
+    tokio::time::sleep(CONFLICT_BACKOFF.wait(*conflicts, random::fraction())).await;
     Ok(())
 }

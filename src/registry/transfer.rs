@@ -13,7 +13,7 @@ use crate::{base::cbor, cluster::Cluster, content::Content, store::Repo};
 pub struct Imported {
     /// The versions that were new to the repo.
     pub versions: u64,
-    /// Those of them whose files the repo lacks.
+    /// The new versions whose files the repo lacks.
     pub without_files: u64,
 }
 
@@ -109,7 +109,7 @@ fn check(row: &Row) -> Result<()> {
     }
 }
 
-/// As `model:NAME@ALIAS`.
+/// The alias that a row moves, as in `model:NAME@ALIAS`.
 fn moved_alias(row: &Row) -> Option<String> {
     let Item::Move(moved) = &row.item else {
         return None;

@@ -1,4 +1,4 @@
-//! What follows from the rows on each node: its own holds, and the metadata records for search.
+//! Reconciles each node's own holds, and the metadata records for search, with the rows.
 //! Every step compares the wanted state with the actual one, so a daemon completes whatever an
 //! interrupted command has left.
 
@@ -16,25 +16,31 @@ use super::{
     table::Cursor,
 };
 use crate::{
-    base::{Cid, HasKind, Kind, Role, spawn_blocking, time},
+    base::{
+        Cid, HasKind, Kind, Role,
+        retry::{self, Retry},
+        spawn_blocking, time,
+    },
     metadata::{MetadataError, Record},
     store::pins::OwnerKind,
 };
 
-const MIN_PAUSE: Duration = Duration::from_secs(2);
-/// A pause is this many times as long as the work before it, so a large registry takes little of a
-/// core.
+const MIN_INTERVAL: Duration = Duration::from_secs(2);
+/// The interval between rounds is this multiple of the last one's duration, so that a large
+/// registry takes little CPU time.
 const PAUSE_FACTOR: u32 = 20;
-const MAX_PAUSE: Duration = Duration::from_secs(30);
-/// A member also asks the leader whenever metadata records arrive, which most changes bring.
+const MAX_INTERVAL: Duration = Duration::from_secs(30);
+/// How often a member polls the leader for new rows. It also does so whenever metadata records
+/// arrive, which most changes cause.
 const POLL_INTERVAL: Duration = Duration::from_secs(15);
 /// The time that a row's author gets to publish its record, before the leader does; in
 /// milliseconds.
 const AUTHOR_GRACE_MS: u64 = 60_000;
 
-/// While these stay the same, finished upkeep need not be repeated.
+/// The inputs of a round of upkeep. A finished round is not repeated while they stay the same.
 #[derive(PartialEq)]
 struct Inputs {
+    /// The digest of all metadata records.
     records: Option<[u8; 32]>,
     cursor: Option<Cursor>,
     role: Option<Role>,
@@ -42,36 +48,40 @@ struct Inputs {
 }
 
 impl Registry {
-    /// Runs until the node stops.
+    /// Reconciles the registry in the background until the node stops.
     pub async fn keep_up(self: Arc<Self>) {
         let mut finished = None;
         let mut polled = time::now();
+        let mut retry = Retry::new(retry::SERVICE);
 
         loop {
-            let began = time::now();
-            let polls = polled.elapsed() >= POLL_INTERVAL;
-            if polls {
-                polled = began;
+            let started = time::now();
+            let should_poll = polled.elapsed() >= POLL_INTERVAL;
+            if should_poll {
+                polled = started;
             }
 
-            let pause = match self.upkeep_step(&mut finished, polls).await {
-                Ok(()) => (began.elapsed() * PAUSE_FACTOR).clamp(MIN_PAUSE, MAX_PAUSE),
+            let pause = match self.upkeep_step(&mut finished, should_poll).await {
+                Ok(()) => {
+                    retry.reset();
+                    (started.elapsed() * PAUSE_FACTOR).clamp(MIN_INTERVAL, MAX_INTERVAL)
+                }
                 Err(error @ RegistryError::Cluster(_)) if error.kind() != Kind::Corrupt => {
-                    tracing::debug!(%error, "datasets and models are synchronised later");
-                    MIN_PAUSE
+                    tracing::debug!(%error, "failed to sync datasets and models; will retry");
+                    retry.next_delay()
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "datasets and models cannot be kept up to date");
-                    MAX_PAUSE
+                    tracing::warn!(%error, "failed to keep datasets and models up to date");
+                    MAX_INTERVAL
                 }
             };
             tokio::time::sleep(pause).await;
         }
     }
 
-    async fn upkeep_step(&self, finished: &mut Option<Inputs>, polls: bool) -> Result<()> {
+    async fn upkeep_step(&self, finished: &mut Option<Inputs>, should_poll: bool) -> Result<()> {
         self.migrate_once().await?;
-        if polls {
+        if should_poll {
             let writer = self.table.writer().await;
             self.follow(&writer).await?;
         }
@@ -96,14 +106,15 @@ impl Registry {
 
         *finished = None;
         let is_upgrading = matches!(self.sync(Scope::All).await?, Authority::Upgrading(_));
-        if self.tidy(Scope::All).await? && !is_upgrading {
+        if self.reconcile(Scope::All).await? && !is_upgrading {
             *finished = Some(inputs);
         }
         Ok(())
     }
 
-    /// False if something has to wait.
-    pub(super) fn tidy<'a>(&'a self, scope: Scope<'a>) -> BoxFuture<'a, Result<bool>> {
+    /// Brings the records and this node's holds in line with the rows. Returns false if some work
+    /// has to wait.
+    pub(super) fn reconcile<'a>(&'a self, scope: Scope<'a>) -> BoxFuture<'a, Result<bool>> {
         Box::pin(async move {
             let role = self.role()?;
             let mut is_finished = true;
@@ -146,7 +157,8 @@ impl Registry {
         Ok(())
     }
 
-    /// Writes a row's record if it is missing. False if its author still has time to do that.
+    /// Writes a row's record if it is missing, and this node is its author or `stands_in` for other
+    /// authors. Returns false if the author still has time to write it.
     async fn publish(&self, stored: &StoredRow, stands_in: bool) -> Result<bool> {
         let me = self.content.repo().peer_id();
         let (is_author, created_ms, (cid, mut record)) = match &stored.row.item {
@@ -186,17 +198,11 @@ impl Registry {
             .into_iter()
             .find(|entry| entry.author == me)
             .and_then(|entry| entry.record);
-        match self
-            .metadata
-            .put(vec![(
-                cid,
-                Some(records::merged(own.unwrap_or_default(), record)),
-            )])
-            .await
-        {
+        let merged = records::merged(own.unwrap_or_default(), record);
+        match self.metadata.put(vec![(cid, Some(merged))]).await {
             Ok(_) => {}
             Err(error @ MetadataError::Invalid { .. }) => {
-                tracing::warn!(%error, "queries do not find a version")
+                tracing::warn!(%error, "failed to index a version; queries will not find it")
             }
             Err(error) => return Err(error.into()),
         }
@@ -214,7 +220,7 @@ impl Registry {
 
         let mut is_finished = true;
         for hold in holds {
-            // A push has the writer from its hold to its row.
+            // A push keeps the writer from adding its hold until it has stored its row.
             let writer = self.table.writer().await;
             let mut stored = self.table.row(&hold.owner.name)?;
             if stored.is_none() {

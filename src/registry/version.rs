@@ -15,7 +15,7 @@ use crate::{
     metadata::{Property, Record},
 };
 
-/// Most metrics and parameters together, most sources, and most aliases of a push.
+/// The limit for each of a push's lists: metrics and parameters together, sources, and aliases.
 const MAX_ITEMS: usize = 60;
 
 /// The description of a new version.
@@ -25,18 +25,19 @@ const MAX_ITEMS: usize = 60;
 pub struct Draft {
     /// Name of the dataset or model
     pub name: String,
-    /// What has changed
+    /// Description of the changes
     pub message: Option<String>,
     /// Measured numbers by name
     #[serde(default)]
     pub metrics: BTreeMap<String, f64>,
-    /// Settings that it was made with, by name
+    /// Parameters that the version was made with, by name
     #[serde(default)]
     pub params: BTreeMap<String, String>,
-    /// What it was made from: `dataset:NAME[@VERSION]`, `model:NAME[@VERSION]` or CIDs
+    /// Inputs that the version was made from: `dataset:NAME[@VERSION]`, `model:NAME[@VERSION]` or
+    /// CIDs
     #[serde(default)]
     pub sources: Vec<String>,
-    /// Aliases to move to it
+    /// Aliases to point to the new version
     #[serde(default)]
     pub aliases: BTreeSet<String>,
 }
@@ -47,36 +48,36 @@ pub struct Draft {
 pub struct Version {
     /// Name of the dataset or model
     pub name: String,
-    /// Its number, from 1
+    /// Version number, starting at 1
     pub version: u32,
     /// Kind, name and number, as `model:NAME@3`
     pub reference: String,
-    /// CID of its manifest, which is held; `NAME@ID` always means this version
+    /// CID of the version's manifest, which is pinned; `NAME@ID` always means this version
     pub id: String,
-    /// CID of its files
+    /// CID of the version's files
     pub cid: String,
-    /// Bytes of its blocks
+    /// Size of the version's blocks in bytes
     pub size: Option<u64>,
-    /// What has changed
+    /// Description of the changes
     pub message: Option<String>,
-    /// The aliases that point to it
+    /// Aliases that point to this version
     pub aliases: Vec<String>,
     /// Measured numbers by name
     #[schemars(with = "serde_json::Value")]
     pub metrics: BTreeMap<String, f64>,
-    /// Settings that it was made with, as texts by name
+    /// Parameters that the version was made with, as strings by name
     #[schemars(with = "serde_json::Value")]
     pub params: BTreeMap<String, String>,
-    /// What it was made from
+    /// Inputs that the version was made from
     pub sources: Vec<Source>,
     /// Peer ID of the node that pushed it
     pub author: String,
-    /// When, in milliseconds since 1970
+    /// Time of the push, in milliseconds since 1970
     pub created_ms: u64,
     /// Whether the leader could not be asked, so that later changes may be missing
     #[serde(default)]
     pub stale: bool,
-    /// What to tell the user, such as that copies are lacking
+    /// Warnings to show to the user, such as missing copies
     #[serde(default)]
     pub warnings: Vec<String>,
 }
@@ -84,9 +85,9 @@ pub struct Version {
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "RegistrySource")]
 pub struct Source {
-    /// The id of a version that it was made from, or another CID
+    /// The id of the source version, or another CID
     pub cid: String,
-    /// That version, as `dataset:NAME@3`
+    /// The source version, as `dataset:NAME@3`
     pub reference: Option<String>,
 }
 
@@ -96,13 +97,13 @@ pub struct Source {
 pub struct Move {
     /// The alias that was moved
     pub alias: String,
-    /// The id of its new version; null if it was removed
+    /// The id of the version that the alias now points to; null if the alias was removed
     pub id: Option<String>,
-    /// One more than that of the previous move; the highest counts
+    /// Sequence number of the move; the highest one wins
     pub sequence: u32,
     /// Peer ID of the node that moved it
     pub author: String,
-    /// When, in milliseconds since 1970
+    /// Time of the move, in milliseconds since 1970
     pub created_ms: u64,
 }
 
@@ -114,7 +115,7 @@ pub struct List {
     /// Whether the leader could not be asked, so that later changes may be missing
     #[serde(default)]
     pub stale: bool,
-    /// What to tell the user
+    /// Warnings to show to the user
     #[serde(default)]
     pub warnings: Vec<String>,
 }
@@ -129,27 +130,28 @@ pub struct Log {
     /// Whether the leader could not be asked, so that later changes may be missing
     #[serde(default)]
     pub stale: bool,
-    /// What to tell the user
+    /// Warnings to show to the user
     #[serde(default)]
     pub warnings: Vec<String>,
 }
 
 impl Draft {
-    /// Its record, still without number, size and sources.
+    /// Validates the draft and builds its record, still without number, size and sources.
     pub(super) fn record(&self, collection: Collection, root: Cid) -> Result<Record> {
         if (self.metrics.len() + self.params.len())
             .max(self.sources.len())
             .max(self.aliases.len())
             > MAX_ITEMS
         {
-            let what = "metrics and parameters together, as many sources, and as many aliases";
             return Err(RegistryError::Invalid(format!(
-                "a push has at most {MAX_ITEMS} {what}"
+                "a push can have at most {MAX_ITEMS} metrics and parameters together, {MAX_ITEMS} \
+                 sources and {MAX_ITEMS} aliases"
             )));
         }
         self.aliases
             .iter()
             .try_for_each(|alias| check_alias(alias).map(drop))?;
+
         let metrics = self
             .metrics
             .iter()
@@ -161,6 +163,7 @@ impl Draft {
         let texts = metrics
             .chain(params)
             .chain([("content".to_owned(), root.to_string())]);
+
         Ok(Record {
             name: Some(check_name(&self.name)?),
             description: self.message.clone(),
@@ -181,7 +184,7 @@ impl Version {
         aliases: Vec<String>,
     ) -> Version {
         let record = &row.record;
-        let below = |prefix: &'static str| {
+        let with_prefix = |prefix: &'static str| {
             let properties = record.properties.iter();
             properties.filter_map(move |(name, value)| {
                 Some((name.strip_prefix(prefix)?.to_owned(), text(value)))
@@ -198,10 +201,10 @@ impl Version {
             size: record.size,
             message: record.description.clone(),
             aliases,
-            metrics: below("metrics.")
+            metrics: with_prefix("metrics.")
                 .filter_map(|(name, value)| Some((name, finite(value)?)))
                 .collect(),
-            params: below("params.").collect(),
+            params: with_prefix("params.").collect(),
             sources: record
                 .derived_from
                 .iter()
