@@ -10,9 +10,9 @@ use crate::cluster::model::{
     alerts::{Alert, Alerts, problems},
 };
 
-/// The leader looks for problems once in this time.
-const PAUSE: Duration = Duration::from_secs(1);
-/// Time limit of a call to the leader.
+/// The interval between polls, which matches that of the leader's checks.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The timeout of a call to the leader.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this many failed calls in a row the alert `no-leader` opens. An election ends sooner.
 const MAX_FAILURES: u32 = 3;
@@ -25,19 +25,21 @@ pub enum AlertEvent {
     Opened(Alert),
     /// An alert has closed.
     Closed(Alert),
-    /// The heartbeat, which follows the changes of each check: so many alerts are open.
+    /// A heartbeat with the number of open alerts. It follows the changes of each check.
     Checked(usize),
 }
 
+/// Polls the leader for its alerts, and turns the differences into events.
 struct Watcher {
     link: Arc<Link>,
     alerts: Alerts,
+    /// Consecutive calls to the leader that have failed.
     failures: u32,
 }
 
 impl Watcher {
     async fn check(&mut self) -> Vec<AlertEvent> {
-        let found = match self
+        let current = match self
             .link
             .call_leader(RpcRequest::Alerts, CALL_TIMEOUT)
             .await
@@ -53,22 +55,24 @@ impl Watcher {
             }
             _ => {
                 self.failures = self.failures.saturating_add(1);
-                let no_leader = problems(self.failures != MAX_FAILURES, &[]);
-                self.alerts.open().into_iter().chain(no_leader).collect()
+                let mut alerts = self.alerts.open();
+                if self.failures == MAX_FAILURES {
+                    // Opens `no-leader`, which later failures carry over with the other alerts.
+                    alerts.extend(problems(false, &[]));
+                }
+                alerts
             }
         };
-        let (opened, closed) = self.alerts.update(found, self.link.clock.now_ms());
-        let changes = closed
-            .into_iter()
-            .map(AlertEvent::Closed)
-            .chain(opened.into_iter().map(AlertEvent::Opened));
-        changes
-            .chain([AlertEvent::Checked(self.alerts.open().len())])
-            .collect()
+
+        let (opened, closed) = self.alerts.update(current, self.link.clock.now_ms());
+        let mut events: Vec<_> = closed.into_iter().map(AlertEvent::Closed).collect();
+        events.extend(opened.into_iter().map(AlertEvent::Opened));
+        events.push(AlertEvent::Checked(self.alerts.open().len()));
+        events
     }
 }
 
-/// The events until the membership ends.
+/// Streams the alert events until the membership ends.
 pub fn watch(link: Arc<Link>) -> impl Stream<Item = AlertEvent> + Send {
     let tasks = link.tasks.clone();
     let watcher = Watcher {
@@ -80,9 +84,13 @@ pub fn watch(link: Arc<Link>) -> impl Stream<Item = AlertEvent> + Send {
         (watcher, Duration::ZERO),
         |(mut watcher, pause)| async move {
             tokio::time::sleep(pause).await;
-            Some((stream::iter(watcher.check().await), (watcher, PAUSE)))
+            Some((
+                stream::iter(watcher.check().await),
+                (watcher, POLL_INTERVAL),
+            ))
         },
     );
+
     checks
         .flatten()
         .take_until(async move { tasks.stopped().await })

@@ -15,10 +15,9 @@ use crate::cluster::raft::State;
 use crate::cluster::state::{Command, MAX_MEMBERS, StateError};
 use crate::cluster::tasks::leader::LeaderMsg;
 
-/// The interval between checks.
-const CHECK: Duration = Duration::from_secs(10);
-/// Pins read at once.
-const PAGE: usize = 1_000;
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The number of pins that are read at once.
+const PAGE_SIZE: usize = 1_000;
 
 /// The workers that can be evicted, longest lost first.
 fn evictable(
@@ -33,10 +32,12 @@ fn evictable(
 pub(super) fn unneeded(state: &State, mut plan: EvictionPlan) -> Result<Vec<NodeId>, StateError> {
     let mut after = None;
     while !plan.is_empty() {
-        let page = state.pins(after.as_ref(), PAGE)?;
-        page.iter().for_each(|(_, pin)| plan.pinned(pin));
+        let page = state.pins(after.as_ref(), PAGE_SIZE)?;
+        for (_, pin) in &page {
+            plan.pinned(pin);
+        }
         match page.last() {
-            Some((id, _)) if page.len() == PAGE => after = Some(*id),
+            Some((id, _)) if page.len() == PAGE_SIZE => after = Some(*id),
             _ => break,
         }
     }
@@ -47,38 +48,40 @@ impl Monitor {
     /// Keeps [`FREE_SLOTS`] free, on the leader.
     pub async fn keep_slots_free(&self) {
         loop {
-            let began = time::now();
+            let started = time::now();
             if let Err(e) = self.free_slots(MAX_MEMBERS).await {
-                tracing::error!(kind = ?e.kind(), "lost workers that could be evicted cannot be read: {e}");
+                tracing::error!(kind = ?e.kind(), "failed to find lost workers to evict: {e}");
             }
+
             // Reading millions of pins takes a while: at most a tenth of the time goes into it.
-            self.raft.next_turn(CHECK.max(10 * began.elapsed())).await;
+            self.raft
+                .next_turn(CHECK_INTERVAL.max(10 * started.elapsed()))
+                .await;
         }
     }
 
-    /// How many members have to go, if there may be `most`.
-    fn excess_members(&self, most: u64) -> usize {
-        (self.raft.state().meta().map_or(0, |meta| meta.members) + FREE_SLOTS).saturating_sub(most)
-            as usize
+    /// The number of members to evict so that [`FREE_SLOTS`] of `max_members` are free.
+    fn excess_members(&self, max_members: u64) -> usize {
+        let members = self.raft.state().meta().map_or(0, |meta| meta.members);
+        (members + FREE_SLOTS).saturating_sub(max_members) as usize
     }
 
-    async fn free_slots(&self, most: u64) -> Result<(), StateError> {
-        let (status, state, now_ms) = (
-            self.raft.status(),
-            self.raft.state().clone(),
-            self.raft.now_ms(),
-        );
+    async fn free_slots(&self, max_members: u64) -> Result<(), StateError> {
+        let status = self.raft.status();
+        let state = self.raft.state().clone();
+        let now_ms = self.raft.now_ms();
         let masters = status
             .voters
             .iter()
             .chain(&status.learners)
             .map(|(node, _)| *node)
             .collect();
-        if self.excess_members(most) > 0
+
+        if self.excess_members(max_members) > 0
             && let Ok(nodes) =
                 crate::base::spawn_blocking(move || evictable(&state, &masters, now_ms)).await
         {
-            self.evict(nodes?, most).await;
+            self.evict(nodes?, max_members).await;
         }
         Ok(())
     }
@@ -94,38 +97,41 @@ impl Monitor {
             .collect()
     }
 
-    /// Removes as many of `nodes` as needed, if they are still lost, run nothing and have no only
-    /// copy.
-    async fn evict(&self, nodes: Vec<NodeId>, most: u64) {
+    /// Removes as many of `nodes` as needed. Skips those that are no longer lost, run a task, or
+    /// may hold the only copy of a pin.
+    async fn evict(&self, nodes: Vec<NodeId>, max_members: u64) {
         let mut nodes = self
             .tasks
             .ask(|answer| LeaderMsg::Idle(nodes, answer))
             .await
             .unwrap_or_default();
+
         let needed = self.needed_holders();
         nodes.retain(|node| {
-            let lost = matches!(self.raft.state().member(*node), Ok(Some(m)) if m.state == MemberState::Lost);
-            lost && self.members.health(*node, boot_ms()) == MemberHealth::Lost && !needed.contains(node)
+            let is_lost_in_log = matches!(
+            self.raft.state().member(*node),
+            Ok(Some(member)) if member.state == MemberState::Lost
+                    );
+            is_lost_in_log
+                && self.members.health(*node, boot_ms()) == MemberHealth::Lost
+                && !needed.contains(node)
         });
-        nodes.truncate(self.excess_members(most).min(MAX_CHANGES));
+        nodes.truncate(self.excess_members(max_members).min(MAX_CHANGES));
         if nodes.is_empty() {
             return;
         }
+
         tracing::warn!(
             removed = nodes.len(),
-            "the cluster is nearly full; the workers that were lost longest are removed and have to join again"
+            "the cluster is near its member limit; removing the workers that have been lost \
+             longest, which will have to join again"
         );
-        if let Err(e) = self
-            .raft
-            .propose_all(
-                nodes
-                    .into_iter()
-                    .map(|node| Command::Remove { node })
-                    .collect(),
-            )
-            .await
-        {
-            tracing::debug!("no lost worker was removed: {e}");
+        let removals = nodes
+            .into_iter()
+            .map(|node| Command::Remove { node })
+            .collect();
+        if let Err(e) = self.raft.propose_all(removals).await {
+            tracing::debug!("failed to evict lost workers: {e}");
         }
     }
 }
@@ -174,6 +180,7 @@ mod tests {
         master.cluster.init().await.unwrap();
         let link = master.cluster.link().unwrap();
         let propose = async |command| link.propose_one(command, TIMEOUT).await.unwrap();
+
         let mut nodes = Vec::new();
         for n in 1..=5 {
             let member = MemberInfo {
@@ -195,6 +202,7 @@ mod tests {
         let [holds, runs, first, second, _here] = nodes[..] else {
             unreachable!()
         };
+
         let day = Duration::from_secs(24 * 3600);
         let task = master
             .cluster
@@ -211,6 +219,7 @@ mod tests {
         for node in [holds, runs, first, second] {
             propose(Command::Lost { node }).await;
         }
+
         // Only now, or the placement could make all of them holders.
         let cid = *Block::new(Codec::Raw, Hash::Sha2_256, vec![1])
             .unwrap()
@@ -231,10 +240,12 @@ mod tests {
                 .collect::<Vec<_>>()
         };
         until_idle(&master, second).await;
-        let look = async |most| master.services().free_slots(most).await.unwrap();
+        let look = async |max_members| master.services().free_slots(max_members).await.unwrap();
+
         // Six members, and one slot too few; but no member was lost for long.
         look(5 + FREE_SLOTS).await;
         assert_eq!(removed(), []);
+
         link.clock.wall().set_wrong(2 * 3_600_000);
         look(6 + FREE_SLOTS).await;
         assert_eq!(removed(), [], "below the limit");
@@ -251,6 +262,7 @@ mod tests {
         master.cluster.init().await.unwrap();
         let link = master.cluster.link().unwrap();
         let propose = async |command| link.propose_one(command, TIMEOUT).await.unwrap();
+
         let mut nodes = Vec::new();
         for n in 1..=2 {
             let member = MemberInfo {
@@ -270,6 +282,7 @@ mod tests {
             propose(Command::Lost { node }).await;
             nodes.push(node);
         }
+
         let group = Group::of(&PinId([0; 32]));
         let value = group::to_text(&[(group, vec![nodes[0]])].into());
         propose(Command::SetSetting {
@@ -287,6 +300,7 @@ mod tests {
         let leader = master.services();
         until_idle(&master, nodes[1]).await;
         leader.evict(nodes.clone(), FREE_SLOTS).await;
+
         let removed: Vec<_> = nodes
             .iter()
             .map(|node| leader.raft.state().is_removed(*node).unwrap())

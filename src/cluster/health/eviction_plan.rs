@@ -13,9 +13,11 @@ pub const LOST_MS: u64 = 3_600_000;
 /// Lost workers, and which of them hold the only copies of pinned content.
 #[derive(Clone, Debug, Default)]
 pub struct EvictionPlan {
-    /// Longest lost first.
+    /// The candidates for eviction, longest lost first.
     lost: Vec<NodeId>,
+    /// The members that are not lost.
     present: BTreeSet<NodeId>,
+    /// The holders of pins that no present member holds.
     needed: BTreeSet<NodeId>,
 }
 
@@ -23,13 +25,14 @@ impl EvictionPlan {
     /// Finds the lost workers among `members` at `now_ms`, the log's time. Nodes in `masters`, the
     /// Raft membership, stay.
     pub fn new(members: &[Member], masters: &BTreeSet<NodeId>, now_ms: u64) -> Self {
-        let lost = members.iter().filter(|m| m.state == MemberState::Lost);
-        let long = |m: &&Member| {
-            m.role == Role::Worker
-                && !masters.contains(&m.node)
-                && now_ms.saturating_sub(m.since_ms) >= LOST_MS
+        let is_candidate = |member: &&Member| {
+            member.state == MemberState::Lost
+                && member.role == Role::Worker
+                && !masters.contains(&member.node)
+                && now_ms.saturating_sub(member.since_ms) >= LOST_MS
         };
-        let mut lost: Vec<&Member> = lost.filter(long).collect();
+
+        let mut lost: Vec<&Member> = members.iter().filter(is_candidate).collect();
         lost.sort_by_key(|m| (m.since_ms, m.node));
         EvictionPlan::of(members, lost.into_iter().map(|m| m.node).collect())
     }
@@ -115,12 +118,14 @@ mod tests {
             member(8, Role::Worker, Lost, 4),
             member(9, Role::Worker, Lost, 4),
         ];
+
         let mut plan = EvictionPlan::new(&members, &BTreeSet::from([NodeId(9)]), T);
         assert_eq!(
             plan.evictable(),
             [7, 8, 4, 3].map(NodeId),
             "9 is in the Raft membership"
         );
+
         // A copy at a present member is enough; the only copies stay, even if two lost workers hold
         // them.
         plan.pinned(&pin(&[8, 6]));

@@ -10,24 +10,25 @@ use crate::cluster::state::{Command, HOLDS_LEVEL, admission::Cause, facts::Membe
 use crate::cluster::tasks::leader::LeaderMsg;
 use crate::cluster::{pins, settings};
 
-/// Also the time that a new leader has to hear from the members and to count the copies.
+/// The interval between checks. A new leader also waits this long before its first check, to hear
+/// from the members and count the copies.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The most workers that one log entry removes.
 const MAX_REMOVED: usize = 100;
 
 impl Monitor {
-    /// A duty of the leader.
+    /// Periodically removes the expired workers. Runs on the leader.
     pub async fn forget_lost_workers(&self) {
         let mut pause = CHECK_INTERVAL;
         loop {
             self.raft.next_turn(pause).await;
 
-            let began = time::now();
+            let started = time::now();
             if let Err(error) = self.forget_expired().await {
-                tracing::warn!(%error, "lost workers cannot be removed now");
+                tracing::warn!(%error, "failed to remove expired workers; will retry");
             }
             // A check may read millions of pins.
-            pause = CHECK_INTERVAL.max(10 * began.elapsed());
+            pause = CHECK_INTERVAL.max(10 * started.elapsed());
         }
     }
 
@@ -39,13 +40,13 @@ impl Monitor {
             return Ok(());
         }
 
-        // The results of tasks name their holders themselves.
+        // Pins of task results list their own holders, outside the placement groups.
         let plan = EvictionPlan::of(&members, expired.into_iter().collect());
         let reader = state.clone();
-        let read = spawn_blocking(move || unneeded(&reader, plan))
+        let nodes = spawn_blocking(move || unneeded(&reader, plan))
             .await
-            .map_err(|_| ClusterError::Stopped)?;
-        let nodes = read.map_err(storage)?;
+            .map_err(|_| ClusterError::Stopped)?
+            .map_err(storage)?;
         let idle = self
             .tasks
             .ask(|answer| LeaderMsg::Idle(nodes, answer))
@@ -53,13 +54,17 @@ impl Monitor {
             .unwrap_or_default();
 
         let mut commands = Vec::new();
-        let is_gone =
+        let is_removable =
             |member: &&Member| idle.contains(&member.node) && self.members.is_silent(member.node);
-        for member in members.iter().filter(is_gone).take(MAX_REMOVED) {
-            tracing::info!(peer = %member.peer, "a worker was lost for members.forget_after, and is removed");
+        for member in members.iter().filter(is_removable).take(MAX_REMOVED) {
+            tracing::info!(
+                peer = %member.peer,
+                "removing a worker that has been lost for longer than `members.forget_after`"
+            );
             commands.push(readmission::permit(&self.link, member, Cause::Expired));
             commands.push(Command::Remove { node: member.node });
         }
+
         self.raft
             .propose_all(commands)
             .await

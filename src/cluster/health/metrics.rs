@@ -11,19 +11,21 @@ use prometheus_client::{
 };
 use tokio::sync::broadcast::error::RecvError;
 
-use super::{Monitor, status::shown_state};
+use super::Monitor;
 use crate::base::alongside;
+use crate::cluster::model::view::ShownState;
 use crate::cluster::state::{Event, MAX_LIVE_TASKS, StateError};
 
 impl Monitor {
-    /// Adds the present values to `registry`. Only the leader has those of the whole cluster, so
-    /// that sums count them once.
+    /// Adds the current values to `registry`. Only the leader reports cluster-wide values, so that
+    /// a sum over the masters counts them once.
     pub fn sample(&self, registry: &mut Registry) -> Result<(), StateError> {
         let raft = self.raft.status();
         let state = self.raft.state();
         let mut gauge = |name: &str, help: &str, value: u64| {
             registry.register(name, help, ConstGauge::new(value as i64))
         };
+
         gauge(
             "raft_is_leader",
             "Whether this master leads",
@@ -53,6 +55,7 @@ impl Monitor {
         if !raft.is_leader {
             return Ok(());
         }
+
         let lag = raft
             .matched
             .iter()
@@ -63,6 +66,7 @@ impl Monitor {
             "Committed entries that the slowest master lacks, on the leader",
             lag.unwrap_or(0),
         );
+
         let meta = state.meta()?;
         gauge(
             "pins",
@@ -85,9 +89,11 @@ impl Monitor {
             "The most tasks that may be open, on the leader",
             MAX_LIVE_TASKS,
         );
+
         let members = Family::<[(&str, String); 2], Gauge>::default();
         for member in state.members()? {
-            let shown = shown_state(member.state, self.members.is_silent(member.node));
+            let shown =
+                ShownState::new(member.state, self.members.is_silent(member.node)).to_string();
             members
                 .get_or_create(&[("role", member.role.to_string()), ("state", shown)])
                 .inc();
@@ -104,11 +110,8 @@ impl Monitor {
     pub async fn time_tasks(self: Arc<Self>) {
         let mut leads = self.raft.watch_leads();
         while leads.wait_for(|leads| *leads).await.is_ok() {
-            alongside(
-                async { drop(leads.wait_for(|leads| !leads).await) },
-                Some(self.record_ends()),
-            )
-            .await;
+            let leadership_lost = async { drop(leads.wait_for(|leads| !leads).await) };
+            alongside(leadership_lost, Some(self.record_ends())).await;
         }
     }
 
@@ -118,9 +121,9 @@ impl Monitor {
             match events.recv().await {
                 Ok((_, Event::TaskEnded { id, state, .. })) => {
                     if let Ok(Some(task)) = self.raft.state().task(&id) {
-                        let took =
+                        let duration =
                             Duration::from_millis(task.changed_ms.saturating_sub(task.accepted_ms));
-                        self.link.metrics.task_ended(state, took);
+                        self.link.metrics.task_ended(state, duration);
                     }
                 }
                 Ok(_) | Err(RecvError::Lagged(_)) => {}

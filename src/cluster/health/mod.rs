@@ -1,5 +1,5 @@
-//! The cluster's [`status`] and [`alerts`], read from the features, and the [`eviction`] of members
-//! that none of them needs.
+//! The cluster's [`status`] and [`alerts`], gathered from membership, pins and tasks, and the
+//! [`eviction`] of lost workers that no pin or task needs.
 
 pub mod alert_events;
 mod alerts;

@@ -1,6 +1,6 @@
-//! Nodes that have proved the cluster's secret but are no members: those of an earlier cluster, and
-//! masters with empty repos that wait to join. They call every few seconds, so nothing of this is
-//! in the log.
+//! Outsiders: nodes that have proved the cluster's secret but are not members. They are members of
+//! an earlier cluster, or masters with empty repos that wait to join. They call every few seconds,
+//! so they are tracked in memory and not in the Raft log.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,10 +17,10 @@ use crate::cluster::model::{
 };
 
 /// A node that does not call again within this time is forgotten.
-const LIFETIME_MS: u64 = 30_000;
+const OUTSIDER_TTL_MS: u64 = 30_000;
 const MAX_OUTSIDERS: usize = 1_000;
 
-/// Each node with the time of its last call.
+/// The outsiders, each with the time of its last call in milliseconds since boot.
 type Calls = BTreeMap<PeerId, (u64, Outsider)>;
 
 /// The outsiders that a master knows of.
@@ -31,11 +31,11 @@ impl Monitor {
     fn recent_outsiders(&self) -> MutexGuard<'_, Calls> {
         let now_ms = boot_ms();
         let mut calls = self.outsiders.0.lock();
-        calls.retain(|_, (at_ms, _)| now_ms < *at_ms + LIFETIME_MS);
+        calls.retain(|_, (at_ms, _)| now_ms < *at_ms + OUTSIDER_TTL_MS);
         calls
     }
 
-    /// Takes the word of the master that has checked the node's proof.
+    /// Records an outsider. The reporting master has checked the node's proof, and is trusted.
     pub fn record_outsider(
         &self,
         from: &Certificate,
@@ -62,10 +62,11 @@ impl Monitor {
         calls
             .into_iter()
             .filter(|(peer, _)| !self.link.is_member(peer))
-            .map(|(peer, (_, is))| (peer, is))
+            .map(|(peer, (_, outsider))| (peer, outsider))
             .collect()
     }
 
+    /// The alert `members-stranded`, if members of another cluster are calling this one.
     pub(super) fn stranded_alert(&self) -> Option<Alert> {
         let mut members = self
             .current_outsiders()
@@ -78,7 +79,7 @@ impl Monitor {
         Some(stranded(1 + members.count(), peer, cluster))
     }
 
-    /// The facts of the members in whose places other nodes wait to join as masters.
+    /// The facts of the masters whose place is claimed by a node with an empty repo.
     pub fn wiped_masters(&self) -> Response {
         let outsiders = self.current_outsiders();
         let is_claimed = |place| {

@@ -1,5 +1,6 @@
-//! The cluster's status. Only a leader changes the members' states in the log, so without one this
-//! master asks them: that is when an operator decides on a recovery.
+//! The cluster's status. Only a leader updates the members' states in the log. Without one, this
+//! master probes the members itself, because the operator needs current states to decide on a
+//! recovery.
 
 use std::time::Duration;
 
@@ -10,48 +11,63 @@ use crate::base::{PeerId, Role, tasks::alongside};
 use crate::cluster::link::{
     Link, Response, RpcRequest, RpcResponse, rpc::StatusResponse, server::status_limit,
 };
-use crate::cluster::model::{MemberState, storage, view::MemberStatus};
+use crate::cluster::model::{
+    MemberState, storage,
+    view::{MemberStatus, ShownState},
+};
 
-/// The status; if no leader vouches for it, with the states by what this master can reach.
+/// Answers a status request. Without a leader, member states reflect what this master can reach.
 pub async fn status(monitor: &Monitor) -> Response {
     let link = &monitor.link;
-    let limit = status_limit(&monitor.link);
-    // It begins while a silent leader is still waited for, or both waits would outlast the caller's
-    // patience.
-    let early = tokio::time::sleep(limit / 4)
-        .then(|()| answering_masters(link, limit))
+    let timeout = status_limit(&monitor.link);
+
+    // The probe starts during the wait for a silent leader. In sequence, the two waits would exceed
+    // the caller's timeout.
+    let early_probe = tokio::time::sleep(timeout / 4)
+        .then(|()| answering_masters(link, timeout))
         .boxed()
         .shared();
-    let mut status = match alongside(logged(monitor), Some(early.clone().map(drop))).await? {
+    let mut status = match alongside(
+        status_from_log(monitor),
+        Some(early_probe.clone().map(drop)),
+    )
+    .await?
+    {
         RpcResponse::Status(status) if status.leader.is_none() => status,
         response => return Ok(response),
     };
+
     let masters = tokio::select! {
         biased;
-        masters = early => masters,
-        masters = answering_masters(link, limit) => masters,
+        masters = early_probe => masters,
+        masters = answering_masters(link, timeout) => masters,
     };
+
     for member in &mut status.members {
         let reached = match member.role {
             Role::Master => member.peer == link.peer || masters.contains(&member.peer),
             // Workers are too many to call, and each keeps a connection to every master.
             _ => link.net.peers().is_connected(&member.peer),
         };
-        match (reached, member.state.as_str()) {
-            (true, "lost" | "suspect") if member.role == Role::Master => {
-                member.state = MemberState::Alive.to_string()
+        let is_master = member.role == Role::Master;
+        match member.shown_state() {
+            Some(state) if reached && is_master && state.is_unresponsive() => {
+                member.state = MemberState::Alive.to_string();
             }
-            (false, "alive" | "draining") => member.state = "suspect".into(),
+            Some(ShownState::Logged(MemberState::Alive | MemberState::Draining)) if !reached => {
+                member.state = ShownState::Suspect.to_string();
+            }
             _ => {}
         }
     }
     Ok(RpcResponse::Status(status))
 }
 
-async fn answering_masters(link: &Link, limit: Duration) -> Vec<PeerId> {
+/// The other masters that answer a call within `timeout`.
+async fn answering_masters(link: &Link, timeout: Duration) -> Vec<PeerId> {
     let call = |peer| async move {
         matches!(
-            link.call_member(peer, RpcRequest::Level, limit).await,
+            link.call_member(peer, RpcRequest::Level, timeout).await,
             Ok(RpcResponse::Level(_))
         )
         .then_some(peer)
@@ -63,53 +79,64 @@ async fn answering_masters(link: &Link, limit: Duration) -> Vec<PeerId> {
         .collect()
 }
 
-async fn logged(monitor: &Monitor) -> Response {
+/// The leader's status if it answers, else the status by this master's applied state.
+async fn status_from_log(monitor: &Monitor) -> Response {
     let link = &monitor.link;
-    let limit = status_limit(&monitor.link);
+    let timeout = status_limit(&monitor.link);
     let raft = monitor.raft.watch().borrow().clone();
-    if let (false, Some(leader)) = (raft.is_leader, raft.leader_info.as_ref()) {
+
+    if !raft.is_leader
+        && let Some(leader) = &raft.leader_info
+    {
         // Only the leader knows which members are suspect; without its response, use the applied
         // state.
         if leader.peer != link.peer
             && let Ok(answer @ RpcResponse::Status(_)) =
-                link.call(leader.peer, RpcRequest::Status, limit).await
+                link.call(leader.peer, RpcRequest::Status, timeout).await
         {
             return Ok(answer);
         }
     }
+
     // The read barrier proves that this master still leads.
     let barrier = async {
         raft.is_leader
-            && tokio::time::timeout(limit, monitor.raft.read_barrier())
+            && tokio::time::timeout(timeout, monitor.raft.read_barrier())
                 .await
                 .is_ok_and(|r| r.is_ok())
     };
-    // Three voters promise that one may fail, which holds only after the change that adds them has
-    // ended.
-    let (leads, _) = tokio::join!(barrier, tokio::time::timeout(limit, monitor.raft.settled()));
-    let known = link.masters();
+    // A status with three voters implies that one may fail. That is true only once the membership
+    // change has completed, so wait for it.
+    let (leads, _) = tokio::join!(
+        barrier,
+        tokio::time::timeout(timeout, monitor.raft.settled())
+    );
+
+    let masters = link.masters();
     let members = monitor
         .raft
         .state()
         .members()
         .map_err(storage)?
         .into_iter()
-        .map(|m| {
-            let state = shown_state(m.state, monitor.members.is_silent(m.node));
-            let addresses = match known.iter().find(|info| info.peer == m.peer) {
+        .map(|member| {
+            let state =
+                ShownState::new(member.state, monitor.members.is_silent(member.node)).to_string();
+            let addresses = match masters.iter().find(|info| info.peer == member.peer) {
                 Some(info) => info.addrs.clone(),
-                None => link.net.peers().addresses_of(&m.peer),
+                None => link.net.peers().addresses_of(&member.peer),
             };
-            let voter = raft.voters.iter().any(|(node, _)| *node == m.node);
+            let voter = raft.voters.iter().any(|(node, _)| *node == member.node);
             MemberStatus {
-                peer: m.peer,
-                node: m.node,
-                role: m.role,
+                peer: member.peer,
+                node: member.node,
+                role: member.role,
                 state,
                 voter,
                 addresses,
             }
         });
+
     Ok(RpcResponse::Status(StatusResponse {
         leader: leads.then_some(link.peer),
         term: raft.term,
@@ -118,12 +145,4 @@ async fn logged(monitor: &Monitor) -> Response {
         applied: raft.applied,
         members: members.collect(),
     }))
-}
-
-pub(super) fn shown_state(state: MemberState, is_silent: bool) -> String {
-    if state == MemberState::Alive && is_silent {
-        "suspect".into()
-    } else {
-        state.to_string()
-    }
 }
