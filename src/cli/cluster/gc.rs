@@ -16,29 +16,24 @@ use crate::{
 };
 
 pub async fn run(client: &Client, context: &Context) -> Result<(), Failure> {
-    let patient = client.clone().with_timeout(context.timeout_or(None));
+    // A collection can take long, so only an explicit `--timeout` limits it.
+    let gc_client = client.clone().with_timeout(context.timeout_or(None));
     let body = json!({});
-    let collecting = patient.post_json::<ClusterGcReply>("/api/v1/cluster/gc", &body);
+    let collecting = gc_client.post_json::<ClusterGcReply>("/api/v1/cluster/gc", &body);
     let reply = with_waiting_line(context, "the members' collections", collecting).await?;
 
     let names = Names::read(client).await;
     context.show(&reply, || {
-        names.annotate(
-            &reply
-                .members
-                .iter()
-                .map(line)
-                .collect::<Vec<_>>()
-                .join("\n"),
-        )
+        let lines: Vec<_> = reply.members.iter().map(line).collect();
+        names.annotate(&lines.join("\n"))
     })?;
     if reply.failed.is_empty() {
         return Ok(());
     }
 
-    let all = reply.members.len() + reply.failed.len();
+    let total = reply.members.len() + reply.failed.len();
     let mut message = format!(
-        "failed to collect garbage on {} of {all} members:",
+        "failed to collect garbage on {} of {total} members:",
         reply.failed.len()
     );
     for member in &reply.failed {

@@ -19,8 +19,9 @@ use crate::{
 /// Changes of the cluster's members. All but `leave` need a master's daemon.
 #[derive(Subcommand, Debug)]
 pub enum MemberCommand {
-    /// Stop giving tasks to a member, as before maintenance or its removal
-    #[command(after_help = json_help::<ChangedMember>("A drained master also gives up its vote as soon as another one can take it.
+    /// Stop assigning tasks to a member, for maintenance or before removing it
+    #[command(after_help = json_help::<ChangedMember>("\
+A drained master also gives up its vote as soon as another one can take it.
 
 Examples:
   ipfs-kit cluster drain 12D3Koo..."))]
@@ -29,7 +30,7 @@ Examples:
         #[arg(value_name = "MEMBER")]
         member: String,
     },
-    /// Give tasks to a drained member again
+    /// Resume assigning tasks to a drained member
     #[command(after_help = json_help::<ChangedMember>("Examples:
   ipfs-kit cluster undrain 12D3Koo..."))]
     Undrain {
@@ -37,11 +38,14 @@ Examples:
         #[arg(value_name = "MEMBER")]
         member: String,
     },
-    /// End the membership of nodes, running or lost
-    #[command(after_help = json_help::<ChangedMember>("A member's tasks run elsewhere, and its copies become its own pins, named 'cluster'. It joins again if it is started
-with a valid secret or token. Several members are removed in turn, up to the first failure, with one output each.
-A lost member is removed even if it has the only copy of a pin: keep its repo while 'cluster pin ls --state under-replicated' lists any.
-Leechers are in no list: 'task status ID' shows the peer ID of a task's author.
+    /// Remove running or lost members from the cluster
+    #[command(after_help = json_help::<ChangedMember>("\
+A removed member's tasks run elsewhere, and its copies become local pins named `cluster`. It joins
+again if it is started with a valid secret or token. Several members are removed in turn, with one
+output each, until one fails.
+A lost member is removed even if it has the only copy of a pin: keep its repo while
+`cluster pin ls --state under-replicated` lists any pins.
+Leechers are not listed as members: `task status ID` shows the peer ID of a task's author.
 
 Examples:
   ipfs-kit cluster remove 12D3Koo..."))]
@@ -49,12 +53,13 @@ Examples:
         /// Name, peer ID or node ID of each member
         #[arg(value_name = "MEMBER", required = true)]
         members: Vec<String>,
-        /// Remove it although it has the only copy of a pin, or is a leecher that does not answer
+        /// Remove a member even if it has the only copy of a pin, or is an unreachable leecher
         #[arg(long)]
         force: bool,
     },
-    /// Give a running member another role
-    #[command(after_help = json_help::<ChangedMember>("It keeps its content and gets a new node ID.
+    /// Change the role of a running member
+    #[command(after_help = json_help::<ChangedMember>("\
+The member keeps its content and gets a new node ID.
 
 Examples:
   ipfs-kit cluster set-role 12D3Koo... master"))]
@@ -62,11 +67,11 @@ Examples:
         /// Name, peer ID or node ID of the member
         #[arg(value_name = "MEMBER")]
         member: String,
-        /// Its new role: master, worker or leecher
+        /// New role: master, worker or leecher
         #[arg(value_parser = |text: &str| text.parse().map(RoleChoice::Plain))]
         role: RoleChoice,
     },
-    /// Let another master lead, as before maintenance of the leader
+    /// Transfer leadership to another master, for example before maintenance
     #[command(after_help = json_help::<LeaderReply>("Examples:
   ipfs-kit cluster transfer-leader
   ipfs-kit cluster transfer-leader 12D3Koo..."))]
@@ -75,14 +80,15 @@ Examples:
         #[arg(value_name = "MEMBER")]
         member: Option<String>,
     },
-    /// End this node's own membership; its copies become its own pins
-    #[command(after_help = json_help::<LeaveReply>("With --force, a worker or leecher needs neither a leader nor its own daemon.
+    /// Leave the cluster; this node keeps its copies as local pins
+    #[command(after_help = json_help::<LeaveReply>("\
+With `--force`, a worker or leecher needs neither a leader nor its own daemon.
 
 Examples:
   ipfs-kit cluster leave"))]
     Leave {
-        /// Leave although this is the only master, which ends the cluster, or has the only copy of
-        /// a pin
+        /// Leave even if this node has the only copy of a pin, or is the only master (which ends
+        /// the cluster)
         #[arg(long)]
         force: bool,
     },
@@ -108,6 +114,7 @@ pub async fn run(
         }
         MemberCommand::Leave { force } => return leave(*force, context).await,
     };
+
     let names = Names::read(client).await;
     match command {
         MemberCommand::TransferLeader { .. } => {
@@ -152,7 +159,7 @@ async fn remove(
     client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
-    // A removal takes the name along.
+    // The names are read first, because a removal deletes the member's name.
     let names = Names::read(client).await;
 
     for (done, member) in members.iter().enumerate() {
@@ -177,8 +184,8 @@ async fn remove(
     }
 
     context.note(
-        "a removed node keeps its copies as its own pins, named 'cluster', and joins again if it is started with a valid \
-         secret or token",
+        "a removed node keeps its copies as its own pins, named 'cluster', and joins again if it \
+         is started with a valid secret or token",
     );
     Ok(())
 }

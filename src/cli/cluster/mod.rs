@@ -44,8 +44,8 @@ use crate::{
     },
 };
 
-/// The leader looks for problems once in this time.
-const ALERTS_PAUSE: Duration = Duration::from_secs(1);
+/// How often `alerts --watch` polls. The leader checks for problems at the same interval.
+const ALERTS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Creates a cluster, shows its state, makes join tokens and changes its members.
 #[derive(Args, Debug)]
@@ -67,14 +67,14 @@ pub enum ClusterCommand {
   ipfs-kit cluster init
   ipfs-kit cluster init --timing wan     masters far apart"))]
     Init {
-        /// Raft's timeouts: for masters on one network or far apart
+        /// Raft timeouts, to suit the latency between the masters
         #[arg(long, value_enum, default_value_t = TimingName::Lan)]
         timing: TimingName,
-        /// Give content to members only; by default any peer that knows a CID can read it
+        /// Serve content to members only; by default any peer that knows a CID can read it
         #[arg(long)]
         private: bool,
     },
-    /// Make a secret with which nodes found and join a cluster by themselves
+    /// Generate a secret with which nodes create and join a cluster automatically
     Secret(secret::SecretArgs),
     /// Show the leader and the members
     #[command(after_help = json_help::<NamedStatus>("Examples:
@@ -85,13 +85,14 @@ pub enum ClusterCommand {
         #[arg(long)]
         check: bool,
     },
-    /// Show problems that need an operator, and since when there are any
-    #[command(after_help = json_help::<AlertsReply>("The leader logs them too, and /metrics counts them as cluster_alerts.
+    /// Show problems that need an operator, and when they began
+    #[command(after_help = json_help::<AlertsReply>("\
+The leader also logs alerts, and `/metrics` counts them as `cluster_alerts`.
 
 Examples:
   ipfs-kit cluster alerts"))]
     Alerts {
-        /// Show them again whenever one opens or closes, until Ctrl-C
+        /// Print the alerts again whenever one opens or closes, until Ctrl-C
         #[arg(long)]
         watch: bool,
     },
@@ -106,7 +107,8 @@ Examples:
   ipfs-kit cluster peers --role master"))]
     Peers,
     /// Show the bytes that the cluster keeps, by owner and by member
-    #[command(after_help = json_help::<usage::UsageReply>("Each root counts in full, so roots that share blocks take less disk space than their sum.
+    #[command(after_help = json_help::<usage::UsageReply>("\
+Each root counts in full, so roots that share blocks take less disk space than their sum.
 
 Examples:
   ipfs-kit cluster usage"))]
@@ -125,8 +127,9 @@ Examples:
         command: ClusterPinCommand,
     },
     /// Collect garbage on all masters and workers; needs a master's daemon
-    #[command(after_help = json_help::<ClusterGcReply>("Runs 'repo gc' on each, so it also removes what users have added or fetched there without a pin.
-Exits with 1 if it fails on a member.
+    #[command(after_help = json_help::<ClusterGcReply>("\
+Runs `repo gc` on each member, so it also removes content that users have added or fetched there
+without pinning it. Exits with 1 if it fails on any member.
 
 Examples:
   ipfs-kit cluster gc"))]
@@ -138,7 +141,7 @@ Examples:
         #[command(subcommand)]
         command: ClusterConfigCommand,
     },
-    /// Make, list and revoke join tokens
+    /// Create, list and revoke join tokens
     #[command(after_help = "Examples:
   ipfs-kit cluster token create --role worker")]
     Token {
@@ -150,7 +153,7 @@ Examples:
 /// The subcommands of `cluster token`.
 #[derive(Subcommand, Debug)]
 pub enum TokenCommand {
-    /// Make a token for joining the cluster; needs a master's daemon
+    /// Create a token for joining the cluster; needs a master's daemon
     #[command(after_help = json_help::<TokenReply>("Examples:
   ipfs-kit cluster token create --role worker
   ipfs-kit cluster token create --role master --ttl 1h"))]
@@ -170,7 +173,7 @@ pub enum TokenCommand {
     #[command(after_help = json_help::<ListedToken>("Examples:
   ipfs-kit cluster token revoke TOKEN"))]
     Revoke {
-        /// The token, or its ID as 'cluster token list' shows it
+        /// The token, or its ID from `cluster token list`
         #[arg(value_name = "TOKEN")]
         token: String,
     },
@@ -179,9 +182,9 @@ pub enum TokenCommand {
 /// The values of `--timing`.
 #[derive(ValueEnum, Debug, Clone, Copy)]
 pub enum TimingName {
-    /// Masters up to 150 ms of round trip apart
+    /// Round-trip times of up to 150 ms between masters
     Lan,
-    /// Masters up to 400 ms apart
+    /// Round-trip times of up to 400 ms between masters
     Wan,
 }
 
@@ -192,24 +195,25 @@ struct PeersOutput {
 
 #[derive(Serialize, JsonSchema)]
 struct ClusterPeer {
-    /// Peer ID of a master or worker, lost ones too
+    /// Peer ID of a master or worker, including lost ones
     id: String,
-    /// Its setting `node.name`; null until it has told the cluster
+    /// The member's `node.name`; null until it has reported one
     name: Option<String>,
-    /// Its node ID in the cluster
+    /// Node ID in the cluster
     node: String,
     /// `master` or `worker`
     #[schemars(with = "String")]
     role: Role,
     /// `alive`, `suspect`, `lost` or `draining`
     state: String,
-    /// Whether it votes in Raft
+    /// Whether the member votes in Raft
     voter: bool,
-    /// Multiaddresses on which it listens, as far as known
+    /// Known multiaddresses on which the member listens
     addresses: Vec<String>,
 }
 
 pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
+    // These subcommands can run without a daemon.
     if let ClusterCommand::Recovery(command) = args.command {
         return recovery::run(command, context).await;
     }
@@ -219,32 +223,13 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
     if let ClusterCommand::Members(MemberCommand::Leave { force }) = args.command {
         return members::leave(force, context).await;
     }
+
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
     let listed = |role: Role| context.common.role.is_none_or(|only| only.role() == role);
+
     match args.command {
-        ClusterCommand::Init { timing, private } => {
-            let timing = match timing {
-                TimingName::Lan => "lan",
-                TimingName::Wan => "wan",
-            };
-            let mut request = serde_json::json!({"timing": timing});
-            // Earlier releases refuse keys that they do not know.
-            if private {
-                request["private"] = true.into();
-            }
-            let founding = client.post_json("/api/v1/cluster/init", &request);
-            let _: serde_json::Value =
-                with_waiting_line(context, "the cluster's log", founding).await?;
-            let created = client.cluster().await?;
-            context.show(&created, || {
-                format!(
-                    "cluster {} created; this node is its first master\n\
-                     to add nodes: ipfs-kit cluster token create --role worker",
-                    created.status.cluster
-                )
-            })
-        }
+        ClusterCommand::Init { timing, private } => init(timing, private, client, context).await,
         ClusterCommand::OkToStop(args) => ok_to_stop::run(args, client, context).await,
         ClusterCommand::Gc => gc::run(client, context).await,
         ClusterCommand::Status { check } => status::run(check, client, context).await,
@@ -285,9 +270,46 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
                 Ok(())
             }
         }
-        ClusterCommand::Token {
-            command: TokenCommand::List,
-        } => {
+        ClusterCommand::Token { command } => run_token(command, client, context).await,
+    }
+}
+
+async fn init(
+    timing: TimingName,
+    private: bool,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
+    let timing = match timing {
+        TimingName::Lan => "lan",
+        TimingName::Wan => "wan",
+    };
+    let mut request = json!({"timing": timing});
+    // Earlier releases refuse keys that they do not know.
+    if private {
+        request["private"] = true.into();
+    }
+
+    let founding = client.post_json("/api/v1/cluster/init", &request);
+    let _: serde_json::Value = with_waiting_line(context, "the cluster's log", founding).await?;
+
+    let created = client.cluster().await?;
+    context.show(&created, || {
+        format!(
+            "cluster {} created; this node is its first master\n\
+             to add nodes: ipfs-kit cluster token create --role worker",
+            created.status.cluster
+        )
+    })
+}
+
+async fn run_token(
+    command: TokenCommand,
+    client: &Client,
+    context: &Context,
+) -> Result<(), Failure> {
+    match command {
+        TokenCommand::List => {
             let reading = client.get_json("/api/v1/cluster/tokens", &[]);
             let output: TokensReply =
                 with_waiting_line(context, "the leader's answer", reading).await?;
@@ -300,18 +322,14 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
                     .join("\n")
             })
         }
-        ClusterCommand::Token {
-            command: TokenCommand::Revoke { token: text },
-        } => {
+        TokenCommand::Revoke { token: text } => {
             let body = json!({"token": text});
             let revoking = client.post_json("/api/v1/cluster/token/revoke", &body);
             let output: ListedToken =
                 with_waiting_line(context, "the cluster's log", revoking).await?;
             context.show(&output, || token(&output))
         }
-        ClusterCommand::Token {
-            command: TokenCommand::Create { role, ttl },
-        } => {
+        TokenCommand::Create { role, ttl } => {
             let request = TokenRequest {
                 role: role.role(),
                 ttl_seconds: Some(ttl.as_secs()),
@@ -323,7 +341,8 @@ pub async fn run(args: ClusterArgs, context: &Context) -> Result<(), Failure> {
     }
 }
 
-/// Shows the alerts whenever they are others than those `shown`; it outlasts an election.
+/// Prints the alerts whenever the set of open ones differs from `shown`. Errors, as during an
+/// election, do not end it.
 async fn watch_alerts(
     client: &Client,
     context: &Context,
@@ -336,8 +355,9 @@ async fn watch_alerts(
             .map(|alert| (alert.name.clone(), alert.peer.clone()))
             .collect()
     };
+
     loop {
-        tokio::time::sleep(ALERTS_PAUSE).await;
+        tokio::time::sleep(ALERTS_POLL_INTERVAL).await;
         match client.get_json("/api/v1/cluster/alerts", &[]).await {
             Ok(now) if open(&now) == open(&shown) => {}
             Ok(now) => {
@@ -356,6 +376,7 @@ fn alerts(reply: &AlertsReply) -> String {
     if reply.alerts.is_empty() {
         return "no alerts".into();
     }
+
     let lines = reply
         .alerts
         .iter()
@@ -384,8 +405,10 @@ fn resources(member: &MemberResourcesReply) -> String {
         .iter()
         .map(|label| format!(", {}", printable(label)))
         .collect();
+
     format!(
-        "{peer} {role}: {tasks} tasks, load {load:.2} of {cores}, memory {} free, disk {} free{}{labels}{}",
+        "{peer} {role}: {tasks} tasks, load {load:.2} of {cores}, memory {} free, \
+         disk {} free{}{labels}{}",
         bytes(*memory_free),
         bytes(*disk_free),
         trend.unwrap_or_default(),
@@ -393,7 +416,7 @@ fn resources(member: &MemberResourcesReply) -> String {
     )
 }
 
-/// A name at the end of a line.
+/// Formats a member's name for the end of a line.
 fn suffix(name: Option<&str>) -> String {
     name.map(|name| format!(" ({})", printable(name)))
         .unwrap_or_default()
@@ -415,27 +438,14 @@ fn token(token: &ListedToken) -> String {
 
 impl From<Vec<Named<MemberReply>>> for PeersOutput {
     fn from(members: Vec<Named<MemberReply>>) -> Self {
-        let peer = |Named {
-                        name,
-                        member:
-                            MemberReply {
-                                peer: id,
-                                node,
-                                role,
-                                state,
-                                voter,
-                                addresses,
-                            },
-                    }| {
-            ClusterPeer {
-                name,
-                id,
-                node,
-                role,
-                state,
-                voter,
-                addresses,
-            }
+        let peer = |Named { name, member }: Named<MemberReply>| ClusterPeer {
+            id: member.peer,
+            name,
+            node: member.node,
+            role: member.role,
+            state: member.state,
+            voter: member.voter,
+            addresses: member.addresses,
         };
         PeersOutput {
             peers: members.into_iter().map(peer).collect(),

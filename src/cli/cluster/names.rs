@@ -11,7 +11,7 @@ use crate::{
 pub struct Names(HashMap<String, String>);
 
 impl Names {
-    /// None if the daemon knows none.
+    /// Reads the names from the daemon. The result is empty if that fails.
     pub async fn read(client: &Client) -> Names {
         let reply: NamesReply = client
             .get_json("/api/v1/cluster/names", &[])
@@ -26,7 +26,8 @@ impl Names {
         )
     }
 
-    fn found<'a>(&'a self, text: &'a str) -> impl Iterator<Item = (&'a String, &'a String)> {
+    /// The peer ID and name of each known member that `text` mentions.
+    fn mentioned_in<'a>(&'a self, text: &'a str) -> impl Iterator<Item = (&'a String, &'a String)> {
         text.split(|c: char| !c.is_ascii_alphanumeric())
             .filter_map(|word| self.0.get_key_value(word))
     }
@@ -35,18 +36,18 @@ impl Names {
     /// positions.
     pub fn annotate(&self, text: &str) -> String {
         let line = |line| {
-            self.found(line)
+            self.mentioned_in(line)
                 .next()
                 .map_or_else(|| line.to_owned(), |(_, name)| format!("{line} ({name})"))
         };
         text.lines().map(line).collect::<Vec<_>>().join("\n")
     }
 
-    /// Replaces the peer IDs in sentences by names that are unique, and so work in the commands
-    /// that they advise.
+    /// Replaces peer IDs with names. Only unique names are used, so that commands suggested in the
+    /// text still work.
     pub fn substitute(&self, text: &str) -> String {
         let unique = self
-            .found(text)
+            .mentioned_in(text)
             .filter(|(_, name)| self.0.values().filter(|other| other == name).count() == 1);
         unique.fold(text.to_owned(), |text, (peer, name)| {
             replace_outside_paths(&text, peer, name)
@@ -54,7 +55,8 @@ impl Names {
     }
 }
 
-/// In an address or the key of an object, a name would not work.
+/// Replaces `peer` with `name`, except after a slash: a name would not work in a multiaddr or an
+/// object key.
 fn replace_outside_paths(text: &str, peer: &str, name: &str) -> String {
     let in_path = format!("/{peer}");
     text.split(&in_path)

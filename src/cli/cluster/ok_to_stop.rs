@@ -14,8 +14,9 @@ use crate::{
 };
 
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<OkToStopReply>("Exits with 1 unless the masters keep their majority and every pin of the cluster stays readable.
-It reserves nothing: name all members that will be down together.
+#[command(after_help = json_help::<OkToStopReply>("\
+Exits with 1 unless the masters keep their majority and every pin of the cluster stays readable. The
+check reserves nothing, so name all members that will be down together.
 
 Examples:
   ipfs-kit cluster ok-to-stop worker-1 worker-2
@@ -24,7 +25,7 @@ pub struct OkToStopArgs {
     /// Name, peer ID or node ID of a master or worker
     #[arg(value_name = "MEMBER", required = true)]
     members: Vec<String>,
-    /// Check that their disks can go too: their pins have all copies on other members
+    /// Also check that their disks can be wiped: their pins must have all copies on other members
     #[arg(long)]
     destroy: bool,
 }
@@ -42,8 +43,10 @@ pub async fn run(args: OkToStopArgs, client: &Client, context: &Context) -> Resu
 
     if reply.ok {
         if request.destroy {
-            context
-                .note("not checked: a member's own pins and files tree, and task results without tasks.copy_results");
+            context.note(
+                "not checked: a member's own pins and files tree, and task results without \
+                 `tasks.copy_results`",
+            );
         }
         return context.show(&reply, || format!("ok to {action} {members}"));
     }
@@ -55,6 +58,7 @@ pub async fn run(args: OkToStopArgs, client: &Client, context: &Context) -> Resu
         .collect();
     context.show(&reply, || reasons.join("\n"))?;
     Err(Failure::new(format!(
-        "it is not safe to {action} {members}; start the members that are down, or move copies with 'ipfs-kit cluster drain'"
+        "it is not safe to {action} {members}; start the members that are down, or move copies \
+         with `ipfs-kit cluster drain`"
     )))
 }

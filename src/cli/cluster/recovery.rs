@@ -27,47 +27,52 @@ use crate::{
 #[derive(Subcommand, Debug)]
 pub enum RecoveryCommand {
     /// Write the cluster's state and key into a new file; needs a master's daemon
-    #[command(after_help = json_help::<BackupOutput>("The file lets any node join as a master: keep it secret. It has members, settings, tokens, pins, pin requests, tasks,
-jobs, and the versions and aliases of datasets and models. Content and metadata records are in the members' 'repo export'.
+    #[command(after_help = json_help::<BackupOutput>("\
+Keep the file secret: it lets any node join as a master. It contains members, settings, tokens,
+pins, pin requests, tasks, jobs, and the versions and aliases of datasets and models. To back up
+content and metadata records, run `repo export` on the members.
 
 Examples:
   ipfs-kit cluster backup monday.cluster"))]
     Backup {
-        /// The new file
+        /// File to create
         file: PathBuf,
     },
-    /// Continue with this master alone, after the majority of the masters was lost for good
-    #[command(after_help = json_help::<RecoveryOutput>("Stop this master's daemon first, and never start the lost masters together again: they would continue as the old cluster.
-Changes that only they had are gone. Then start the daemon, and let other masters join.
+    /// Continue with this master alone, after permanently losing the majority of the masters
+    #[command(after_help = json_help::<RecoveryOutput>("\
+Stop this master's daemon first. Afterwards start it again, and let other masters join. Changes that
+only the lost masters had are gone. Never start the lost masters together again: they would continue
+as the old cluster.
 
 Examples:
   ipfs-kit cluster recover --confirm
   ipfs-kit cluster recover --confirm --timing wan     masters are too far apart to keep a leader"))]
     Recover {
-        /// Confirm that the other masters are lost for good
+        /// Confirm that the other masters are permanently lost
         #[arg(long)]
         confirm: bool,
-        /// Raft's timeouts from now on [default: unchanged]
+        /// New Raft timeouts [default: unchanged]
         #[arg(long, value_enum)]
         timing: Option<TimingName>,
     },
     /// Make this node the first master of the cluster in a backup, after all masters were lost
-    #[command(after_help = json_help::<RecoveryOutput>("The repo must be in no cluster, and no daemon may run on it. Workers find the new master when they are started with
-'daemon --join ADDR' and a new token.
+    #[command(after_help = json_help::<RecoveryOutput>("\
+The repo must not belong to a cluster, and its daemon must be stopped. Workers find the new master
+when they are started with `daemon --join ADDR` and a new token.
 
 Examples:
   ipfs-kit cluster restore monday.cluster"))]
     Restore {
-        /// A file that 'cluster backup' wrote
+        /// File written by `cluster backup`
         file: PathBuf,
     },
 }
 
 #[derive(Serialize, JsonSchema)]
 struct BackupOutput {
-    /// The file
+    /// Path of the backup
     file: String,
-    /// Its size in bytes
+    /// Size of the backup in bytes
     size: u64,
 }
 
@@ -75,19 +80,20 @@ struct BackupOutput {
 struct RecoveryOutput {
     /// ID of the cluster
     cluster: String,
-    /// Its new epoch, the first part of the node IDs of members that join from now on
+    /// The cluster's new epoch, which is the first part of the node IDs of members that join from
+    /// now on
     epoch: u16,
-    /// Peer ID of a master that is no member any more
+    /// Peer ID of a master that was removed
     removed: Vec<String>,
 }
 
 pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Failure> {
     match command {
         RecoveryCommand::Backup { file } => backup(&file, context).await,
-        RecoveryCommand::Recover { confirm: false, .. } => {
-            let why = "this ends the membership of all other masters; if they are lost for good, repeat it with --confirm";
-            Err(Failure::new(why))
-        }
+        RecoveryCommand::Recover { confirm: false, .. } => Err(Failure::new(
+            "recovery removes all other masters from the cluster; if they are permanently lost, \
+             run the command again with `--confirm`",
+        )),
         RecoveryCommand::Recover {
             confirm: true,
             timing,
@@ -105,11 +111,14 @@ pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Fail
             let repo = open(context).await?;
             let restored = Cluster::restore(&repo, &file).await;
             finish(repo, restored, context).await?;
-            context
-                .note("a backup has no content or metadata records; 'ipfs-kit repo import' adds those of lost members");
+
             context.note(
-                "members, tokens and privacy are as at the time of the backup; repeat later removals and revocations, \
-                 and check 'ipfs-kit cluster status'",
+                "a backup has no content or metadata records; restore those of lost members with \
+                 `ipfs-kit repo import`",
+            );
+            context.note(
+                "members, tokens and privacy are as at the time of the backup; repeat later \
+                 removals and revocations, and check `ipfs-kit cluster status`",
             );
             Ok(())
         }
@@ -118,7 +127,8 @@ pub async fn run(command: RecoveryCommand, context: &Context) -> Result<(), Fail
 
 async fn backup(file: &Path, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let failed = |e: std::io::Error| Failure::new(format!("{}: {e}", file.display()));
+    let failed =
+        |e: std::io::Error| Failure::new(format!("failed to write {}: {e}", file.display()));
     if file.exists() {
         return Err(Failure::new(format!(
             "{} exists; choose another name",
@@ -126,6 +136,7 @@ async fn backup(file: &Path, context: &Context) -> Result<(), Failure> {
         )));
     }
     let part = PartFile::new(file, PRIVATE).map_err(failed)?;
+
     // The master writes a snapshot before it sends the first byte.
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let mut reply = client.get_bytes("/api/v1/cluster/backup").await?;
@@ -135,6 +146,7 @@ async fn backup(file: &Path, context: &Context) -> Result<(), Failure> {
         size += piece.len() as u64;
     }
     part.commit(false).map_err(failed)?;
+
     let output = BackupOutput {
         file: file.display().to_string(),
         size,
@@ -142,7 +154,10 @@ async fn backup(file: &Path, context: &Context) -> Result<(), Failure> {
     context.show(&output, || {
         format!("{}: {}", output.file, output::bytes(output.size))
     })?;
-    context.note("not in this backup: content, metadata records and names; run 'ipfs-kit repo export' on each member");
+    context.note(
+        "not in this backup: content, metadata records and names; run `ipfs-kit repo export` on \
+         each member",
+    );
     Ok(())
 }
 
@@ -153,9 +168,10 @@ async fn open(context: &Context) -> Result<Repo, Failure> {
     Ok(opening.await.map_err(|e| Failure::new(e.to_string()))??)
 }
 
+/// Closes the repo, and prints the result of a recovery or restore.
 async fn finish(
     repo: Repo,
-    done: Result<Recovery, ClusterError>,
+    result: Result<Recovery, ClusterError>,
     context: &Context,
 ) -> Result<(), Failure> {
     repo.close().await;
@@ -163,7 +179,8 @@ async fn finish(
         cluster,
         epoch,
         removed,
-    } = done?;
+    } = result?;
+
     let removed = removed.iter().map(ToString::to_string).collect();
     let output = RecoveryOutput {
         cluster: cluster.to_string(),

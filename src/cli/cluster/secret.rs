@@ -14,24 +14,25 @@ use crate::{
 };
 
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<SecretOutput>("Save it in the file that cluster.secret_file names, readable by the daemon only.
-A derived secret admits its role and lesser ones, and is the same each time.
+#[command(after_help = json_help::<SecretOutput>("\
+Save the secret in the file that `cluster.secret_file` names, readable only by the daemon. A derived
+secret admits its role and lesser ones, and is the same each time.
 
 Examples:
   ipfs-kit cluster secret > master.secret
   ipfs-kit cluster secret | tee master.secret | ipfs-kit cluster secret --role worker --from -"))]
 pub struct SecretArgs {
-    /// Derive it from each secret in this file; - is standard input
+    /// Derive a secret from each secret in this file; `-` is standard input
     #[arg(long, value_name = "FILE", requires = "role")]
     from: Option<PathBuf>,
-    /// Role that it admits: master, worker or leecher [default: master]
+    /// Role that the secret admits: master, worker or leecher [default: master]
     #[arg(long, value_name = "ROLE")]
     role: Option<RoleChoice>,
 }
 
 #[derive(Serialize, JsonSchema)]
 struct SecretOutput {
-    /// Highest role that they admit: `master`, `worker` or `leecher`
+    /// Highest role that the secrets admit: `master`, `worker` or `leecher`
     role: String,
     /// The new secret, or one for each secret of `--from`
     secrets: Vec<String>,
@@ -43,18 +44,22 @@ pub fn run(args: &SecretArgs, context: &Context) -> Result<(), Failure> {
         None if role == Role::Master => vec![Secret::new(random::bytes())],
         None => {
             return Err(Failure::new(format!(
-                "a {role}'s secret derives from the masters'; add --from FILE"
+                "a {role}'s secret must be derived from the masters' secret; pass `--from FILE`"
             )));
         }
         Some(path) => {
             context.note_stdin(std::slice::from_ref(path));
-            let read = match path.as_os_str() == "-" {
-                true => read_secrets(&mut std::io::stdin()),
-                false => File::open(path).and_then(|mut file| read_secrets(&mut file)),
+            let read = if path.as_os_str() == "-" {
+                read_secrets(&mut std::io::stdin())
+            } else {
+                File::open(path).and_then(|mut file| read_secrets(&mut file))
             };
-            read.map_err(|error| Failure::new(format!("{}: {error}", path.display())))?
+            read.map_err(|error| {
+                Failure::new(format!("failed to read {}: {error}", path.display()))
+            })?
         }
     };
+
     let derive = |source: &Secret| match source.derive(role) {
         Some(secret) => Ok(secret.reveal()),
         None => Err(Failure::new(format!(

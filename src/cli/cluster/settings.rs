@@ -6,6 +6,7 @@ use serde_json::json;
 use crate::{
     base::time,
     cli::{Context, Failure, json_help, tasks::task::with_waiting_line},
+    cluster::view::ShownState,
     config::{LIVE, cluster_keys, keys},
     http::{
         Client,
@@ -21,8 +22,10 @@ pub enum ClusterConfigCommand {
   ipfs-kit cluster config show"))]
     Show,
     /// Change a setting on all members at once
-    #[command(after_help = json_help::<SettingReply>("Besides the settings of the cluster, those of 'ipfs-kit config show' that are numbers, sizes, times, or true or false,
-but for import.…, can be set for all members. What a member's own file, environment or flag says goes first there.
+    #[command(after_help = json_help::<SettingReply>("\
+Besides the cluster's own settings, you can set those of `ipfs-kit config show` that are numbers,
+sizes, durations or booleans, except `import.*`. A member's own file, environment and flags take
+precedence.
 
 Examples:
   ipfs-kit cluster config set pins.max_copies 4
@@ -32,28 +35,29 @@ Examples:
     Set {
         /// Name of the setting
         key: String,
-        /// New value, or 'default'
+        /// New value, or `default`
         value: String,
     },
-    /// Propose a value to the other masters; it holds once a majority agrees
-    #[command(after_help = json_help::<ProposalReply>("Settings marked as guarded are changed only in this way while there are several masters.
+    /// Propose a value to the other masters; it takes effect once a majority agrees
+    #[command(after_help = json_help::<ProposalReply>("\
+In a cluster with several masters, guarded settings can be changed only by a proposal.
 
 Examples:
   ipfs-kit cluster config propose pins.min_copies 2"))]
     Propose {
         /// Name of the setting
         key: String,
-        /// New value, or 'default'
+        /// New value, or `default`
         value: String,
     },
-    /// Agree or disagree with a proposal, for this master
+    /// Cast this master's vote on a proposal
     #[command(after_help = json_help::<ProposalReply>("Examples:
   ipfs-kit cluster config vote 1
   ipfs-kit cluster config vote 1 --against"))]
     Vote {
-        /// Number of the proposal, as 'cluster config show' lists it
+        /// Number of the proposal, from `cluster config show`
         proposal: u64,
-        /// Disagree
+        /// Vote against the proposal
         #[arg(long)]
         against: bool,
     },
@@ -65,16 +69,18 @@ Examples:
     #[command(after_help = json_help::<RollbackReply>("Examples:
   ipfs-kit cluster config rollback 1"))]
     Rollback {
-        /// The revision, as 'cluster config history' lists it; 0 is before the first change
+        /// Revision from `cluster config history`; 0 is the state before the first change
         revision: u64,
     },
 }
 
-fn is_of_members(name: &str) -> bool {
+/// Whether `name` is a node setting that the cluster can set for all members.
+fn is_member_setting(name: &str) -> bool {
     cluster_keys().iter().any(|key| key.name == name)
 }
 
-/// Names the members that a cluster cannot close now.
+/// When a privacy setting is turned on, warns about the unreachable members that cannot apply it
+/// yet.
 async fn warn_of_absent_members(key: &str, value: Option<u64>, client: &Client, context: &Context) {
     if !key.starts_with("cluster.private") || value != Some(1) {
         return;
@@ -86,19 +92,20 @@ async fn warn_of_absent_members(key: &str, value: Option<u64>, client: &Client, 
     for absent in status
         .members
         .iter()
-        .filter(|one| matches!(&*one.member.state, "suspect" | "lost"))
+        .filter(|one| ShownState::parse(&one.member.state).is_some_and(ShownState::is_unresponsive))
     {
         context.note(&format!(
-            "warning: {} does not answer; it serves every peer until it runs this release and reaches the leader",
+            "warning: {} does not answer; it serves every peer until it runs this release and \
+             reaches the leader",
             absent.member.peer
         ));
     }
 }
 
 /// A value as users write it, such as 10MiB.
-fn shown(key: &str, value: u64) -> String {
+fn format_value(key: &str, value: u64) -> String {
     let value_of_member = keys::find(key)
-        .filter(|_| is_of_members(key))
+        .filter(|_| is_member_setting(key))
         .and_then(|key| key.shape.value(value));
     value_of_member.map_or_else(|| value.to_string(), |value| value.to_string())
 }
@@ -108,12 +115,13 @@ fn line(setting: &SettingReply) -> String {
         .revision
         .map_or("default".into(), |revision| format!("revision {revision}"));
     let guarded = if setting.guarded { ", guarded" } else { "" };
-    let is_unset = setting.revision.is_none() && is_of_members(&setting.key);
+    let is_unset = setting.revision.is_none() && is_member_setting(&setting.key);
     let value = if is_unset {
         "each member's own".into()
     } else {
-        shown(&setting.key, setting.value)
+        format_value(&setting.key, setting.value)
     };
+
     format!(
         "{} {value} ({origin}{guarded}): {}",
         setting.key, setting.about
@@ -133,7 +141,7 @@ fn proposal(reply: &ProposalReply) -> String {
     let votes = format!("{} for it, {} against", agree.len(), disagree.len());
     format!(
         "proposal {proposal}: {key} {} ({state}, {votes})",
-        value.map_or("default".into(), |value| shown(key, value))
+        value.map_or("default".into(), |value| format_value(key, value))
     )
 }
 
@@ -141,7 +149,7 @@ fn lines(settings: &[SettingReply]) -> String {
     settings.iter().map(line).collect::<Vec<_>>().join("\n")
 }
 
-fn all(reply: &SettingsReply) -> String {
+fn settings_text(reply: &SettingsReply) -> String {
     let proposals: String = reply
         .proposals
         .iter()
@@ -151,8 +159,9 @@ fn all(reply: &SettingsReply) -> String {
 }
 
 fn history(reply: &HistoryReply) -> String {
-    let value =
-        |key: &str, value: Option<u64>| value.map_or("default".into(), |value| shown(key, value));
+    let value = |key: &str, value: Option<u64>| {
+        value.map_or("default".into(), |value| format_value(key, value))
+    };
     let mut lines = Vec::new();
     for change in &reply.changes {
         for setting in &change.settings {
@@ -165,6 +174,7 @@ fn history(reply: &HistoryReply) -> String {
             ));
         }
     }
+
     if lines.is_empty() {
         "no setting was changed yet".into()
     } else {
@@ -179,20 +189,22 @@ pub async fn run(
 ) -> Result<(), Failure> {
     const ROUTE: &str = "/api/v1/cluster/config";
     let log = "the cluster's log";
+
     match command {
         ClusterConfigCommand::Show => {
             let reading = client.get_json(ROUTE, &[]);
             let reply = with_waiting_line(context, "the leader's answer", reading).await?;
-            context.show(&reply, || all(&reply))
+            context.show(&reply, || settings_text(&reply))
         }
         ClusterConfigCommand::Set { key, value } => {
             let body = json!({"key": key, "value": value});
             let reply: SettingReply =
                 with_waiting_line(context, log, client.post_json(ROUTE, &body)).await?;
             context.show(&reply, || line(&reply))?;
+
             warn_of_absent_members(&reply.key, Some(reply.value), client, context).await;
-            if is_of_members(&reply.key) && !LIVE.contains(&reply.key.as_str()) {
-                context.note("note: a member adopts it when its daemon starts again");
+            if is_member_setting(&reply.key) && !LIVE.contains(&reply.key.as_str()) {
+                context.note("note: each member applies this setting when its daemon restarts");
             }
             Ok(())
         }

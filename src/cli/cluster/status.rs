@@ -9,7 +9,7 @@ use crate::{
 
 const WIDTH: usize = 100;
 const LABEL_WIDTH: usize = 11;
-/// What a member's line leaves for its name.
+/// The columns that a member's line leaves for its name.
 const NAME_WIDTH: usize = 23;
 
 pub async fn read(client: &Client, context: &Context) -> Result<NamedStatus, Failure> {
@@ -27,11 +27,11 @@ pub async fn run(check: bool, client: &Client, context: &Context) -> Result<(), 
     let mut notes = status.notes.clone();
     if !warnings.is_empty() || !notes.is_empty() {
         let names = Names::read(client).await;
-        warnings
-            .iter_mut()
-            .chain(&mut notes)
-            .for_each(|text| *text = names.substitute(text));
+        for text in warnings.iter_mut().chain(&mut notes) {
+            *text = names.substitute(text);
+        }
     }
+
     context.show(&status, || text(&status, &warnings, &notes))?;
     if check && !status.healthy {
         Err(Failure::new("the cluster needs attention"))
@@ -56,7 +56,8 @@ fn field(label: &str, text: &str) -> String {
     out
 }
 
-/// A long name loses its middle: those of one cluster differ at either end.
+/// Shortens a long name in the middle, because the names in one cluster tend to differ at either
+/// end.
 fn shortened(name: Option<&str>) -> String {
     let name: Vec<char> = printable(name.unwrap_or("-")).chars().collect();
     match name.len() {
@@ -82,13 +83,15 @@ fn text(status: &NamedStatus, warnings: &[String], notes: &[String]) -> String {
         }
         Privacy::Private => "private: only members get content and hear the topics",
     };
-    let whole = |name: Option<&str>| printable(name.unwrap_or_default());
+
+    let full_name = |name: Option<&str>| printable(name.unwrap_or_default());
     let leader = status
         .members
         .iter()
         .find(|one| Some(&one.member.peer) == status.leader.as_ref());
     let me = &status.me;
-    let leader_name = whole(leader.and_then(|leader| leader.name.as_deref()));
+    let leader_name = full_name(leader.and_then(|leader| leader.name.as_deref()));
+
     let mut lines = vec![
         field("health", &health),
         field("cluster", &status.cluster),
@@ -98,7 +101,7 @@ fn text(status: &NamedStatus, warnings: &[String], notes: &[String]) -> String {
                 "{} ({}) {}",
                 me.member.peer,
                 me.member.role,
-                whole(me.name.as_deref())
+                full_name(me.name.as_deref())
             ),
         ),
         field(
@@ -115,6 +118,7 @@ fn text(status: &NamedStatus, warnings: &[String], notes: &[String]) -> String {
         field("privacy", privacy),
         "members".into(),
     ];
+
     let names: Vec<_> = status
         .members
         .iter()
@@ -134,6 +138,7 @@ fn text(status: &NamedStatus, warnings: &[String], notes: &[String]) -> String {
             if *voter { " voter" } else { "" }
         ));
     }
+
     lines.extend(
         warnings
             .iter()

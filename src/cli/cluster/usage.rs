@@ -9,6 +9,7 @@ use crate::{
         output::{bytes, printable::printable},
         tasks::task::with_waiting_line,
     },
+    cluster::{model::MemberState, view::ShownState},
     http::Client,
 };
 
@@ -39,11 +40,12 @@ fn text(usage: &UsageReply) -> String {
     lines.extend([String::new(), row("COPIES", "SIZE", "FREE", "MEMBER")]);
     for member in &usage.members {
         let free = member.disk_free.map_or_else(|| "unknown".into(), bytes);
-        let state = if member.state == "alive" {
-            String::new()
-        } else {
-            format!(" ({})", member.state)
-        };
+        let state =
+            if ShownState::parse(&member.state) == Some(ShownState::Logged(MemberState::Alive)) {
+                String::new()
+            } else {
+                format!(" ({})", member.state)
+            };
         lines.push(row(
             &member.roots.to_string(),
             &bytes(member.bytes),

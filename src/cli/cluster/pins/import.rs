@@ -22,18 +22,19 @@ use crate::{
 };
 
 const CONCURRENT_REQUESTS: usize = 4;
-const FORMATS: &str = "this reads one CID a line, or the output of 'cluster pin ls --format json' or 'ipfs-cluster-service state export'";
+const FORMATS: &str = "expected one CID per line, or the output of `cluster pin ls --format json` \
+    or `ipfs-cluster-service state export`";
 
 #[derive(Default, Serialize, JsonSchema)]
 pub struct ImportOutput {
-    /// Pins that were made or updated
+    /// Pins that were created or updated
     imported: u64,
-    /// Of these, direct pins; they are now recursive
+    /// Imported pins that were direct, and are now recursive
     direct: u64,
-    /// Of these, pins for every peer, which now follow the cluster's settings, or for more than 16
+    /// Imported pins that asked for a copy on every peer (now the cluster's default) or for more
+    /// than 16 (now 16)
     fewer_copies: u64,
-    /// Of these, pins that had an owner or followed a name; they are now the user's pins of their
-    /// CIDs
+    /// Imported pins that had an owner or followed a name, and are now plain pins of their CIDs
     owned: u64,
     /// Pins that were left out because they have expired
     expired: u64,
@@ -56,6 +57,7 @@ impl ImportOutput {
             (self.expired, "expired, left out"),
             (self.shards, "shards, covered by the pins of their roots"),
         ];
+
         let remarks = remarks
             .iter()
             .filter(|(count, _)| *count > 0)
@@ -77,6 +79,7 @@ pub async fn run(file: PathBuf, client: &Client, context: &Context) -> Result<()
         )))
     };
     let (output, requests) = prepare(&file).map_err(unreadable)?;
+
     let post = |line: std::io::Result<String>| async move {
         let body = line
             .and_then(|line| Ok(RawValue::from_string(line)?))
@@ -90,6 +93,7 @@ pub async fn run(file: PathBuf, client: &Client, context: &Context) -> Result<()
     let posts = stream::iter(BufReader::new(requests).lines())
         .map(post)
         .buffered(CONCURRENT_REQUESTS);
+
     let stopped = |error| {
         Failure::new(format!(
             "{error}; the import is incomplete, and can be run again"
@@ -108,12 +112,14 @@ fn prepare(file: &Path) -> Result<(ImportOutput, File), Box<dyn Error>> {
     } else {
         Box::new(BufReader::new(File::open(file)?))
     };
+
     let mut output = ImportOutput::default();
     let mut pools = BTreeSet::new();
     let mut batch = String::new();
     let mut requests = BufWriter::new(tempfile::tempfile()?);
     let mut write =
         |batch: String| writeln!(requests, r#"{{"pins":[{}]}}"#, batch.trim_end_matches(','));
+
     for (number, pin) in (1u64..).zip(pin_set::read(input)?) {
         let pin = pin.map_err(|error| format!("{error}; {FORMATS}"))?;
         let is_shard = pin.is_shard();
@@ -123,36 +129,39 @@ fn prepare(file: &Path) -> Result<(ImportOutput, File), Box<dyn Error>> {
         let pin = pin
             .converted()
             .map_err(|why| format!("pin {number}: {why}"))?;
+
         if is_shard {
             output.shards += 1;
         } else if pin.expires_ms.is_some_and(|at| at <= time::unix_ms()) {
             output.expired += 1;
         } else {
-            pools.extend(
-                pin.checked()
-                    .map_err(|why| format!("pin {number}: {why}"))?
-                    .0,
-            );
+            let (pool, ..) = pin
+                .checked()
+                .map_err(|why| format!("pin {number}: {why}"))?;
+            pools.extend(pool);
             output.imported += 1;
             output.owned += u64::from(is_owned);
             output.direct += u64::from(is_direct);
             output.fewer_copies += u64::from(has_too_many);
             batch.extend([&serde_json::to_string(&pin)?, ","]);
         }
+
         if batch.len() > BODY_LIMIT_BYTES / 2 {
             write(std::mem::take(&mut batch))?;
         }
     }
+
     if output.imported + output.expired + output.shards == 0 {
-        return Err(format!("it has no pins; {FORMATS}").into());
+        return Err(format!("the file has no pins; {FORMATS}").into());
     }
     if pools.len() > MAX_POOLS {
         return Err(format!(
-            "it has {} pairs of replication factors, and a cluster can have {MAX_POOLS}",
+            "the file has {} pairs of replication factors, but a cluster supports {MAX_POOLS}",
             pools.len()
         )
         .into());
     }
+
     write(batch)?;
     let mut requests = requests.into_inner()?;
     requests.rewind()?;

@@ -16,28 +16,28 @@ use crate::{
 
 #[derive(Args, Debug)]
 pub struct ListArgs {
-    /// Only pins with this name; 'START*' for all that begin so, sorted by name
+    /// Only pins with this name; `PREFIX*` matches by prefix, and sorts by name
     #[arg(long)]
     name: Option<String>,
-    /// Only pins with this label; the value may end with '*'; may be repeated
+    /// Only pins with this label; the value may end with `*`; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     label: Vec<String>,
-    /// Only pins of this owner; it may end with '*'
+    /// Only pins of this owner; the owner may end with `*`
     #[arg(long)]
     owner: Option<String>,
     /// Only pins that expire within this time
     #[arg(long, value_name = "TIME")]
     expires_within: Option<String>,
-    /// Only pins with their target of copies, with fewer, with none, or with a copy in this state
+    /// Only pins in this state; `queued`, `copying` and `failed` match the state of any copy
     #[arg(long, value_parser = PossibleValuesParser::new(PinState::NAMES))]
     state: Option<String>,
-    /// Stop after this many, and say how to continue
+    /// Stop after this many pins, and print a cursor for `--after`
     #[arg(long, value_name = "N")]
     limit: Option<NonZeroUsize>,
-    /// Continue a list that --limit has stopped
+    /// Continue a listing that `--limit` has stopped
     #[arg(long, value_name = "CURSOR")]
     after: Option<String>,
-    /// Print names and other details into a pipe or file too
+    /// Print names and other details even if the output is not a terminal
     #[arg(long)]
     long: bool,
 }
@@ -46,7 +46,7 @@ impl Item for ClusterPin {
     const LIST: &'static str = "pins";
 }
 
-/// All but the CID, each part after two spaces.
+/// Formats an entry's fields other than its CID, each preceded by two spaces.
 pub fn details(entry: &EntryReply) -> String {
     let mut parts = Vec::from_iter(entry.name.clone());
     parts.extend(
@@ -68,6 +68,7 @@ pub fn details(entry: &EntryReply) -> String {
             .iter()
             .map(|old| format!("replaces {old} once copied")),
     );
+
     parts
         .iter()
         .flat_map(|part| ["  ".into(), printable(part)])
@@ -86,13 +87,15 @@ pub async fn run(args: ListArgs, client: &Client, context: &Context) -> Result<(
             .filter_map(|(name, value)| Some((name, value.as_deref()?))),
     );
     filters.extend(args.label.iter().map(|label| ("label", label.as_str())));
+
     let mut listing = Listing::new(context);
     let mut after = args.after;
-    let mut left = args.limit.map(NonZeroUsize::get);
+    let mut remaining = args.limit.map(NonZeroUsize::get);
     // Scripts read one CID a line.
     let is_bare = context.common.quiet || !(args.long || std::io::stdout().is_terminal());
-    while left != Some(0) {
-        let limit = left.map(|left| left.to_string());
+
+    while remaining != Some(0) {
+        let limit = remaining.map(|remaining| remaining.to_string());
         let mut query = [&filters[..], &[("details", "true")]].concat();
         let paging = [("after", &after), ("state", &args.state), ("limit", &limit)];
         query.extend(
@@ -100,13 +103,15 @@ pub async fn run(args: ListArgs, client: &Client, context: &Context) -> Result<(
                 .into_iter()
                 .filter_map(|(name, value)| Some((name, value.as_deref()?))),
         );
+
         let ClusterPinPage { roots, pins } =
             client.get_json("/api/v1/cluster/pins", &query).await?;
-        if pins.is_none() && (!filters.is_empty() || left.is_some()) {
+        if pins.is_none() && (!filters.is_empty() || remaining.is_some()) {
             return Err(Failure::new(
                 "the daemon or the leader runs an earlier release, which can only list all pins",
             ));
         }
+
         let plain = |cid| ClusterPin {
             entry: EntryReply {
                 cid,
@@ -124,16 +129,18 @@ pub async fn run(args: ListArgs, client: &Client, context: &Context) -> Result<(
                     format!("{}{}", entry.cid, details(entry))
                 }
             })?;
-            left = left.map(|left| left.saturating_sub(1));
+            remaining = remaining.map(|remaining| remaining.saturating_sub(1));
         }
+
         after = roots.next;
         if after.is_none() {
             break;
         }
     }
+
     listing.end()?;
-    after
-        .iter()
-        .for_each(|after| context.note(&format!("more may follow: --after {after}")));
+    if let Some(after) = after {
+        context.note(&format!("more may follow: --after {after}"));
+    }
     Ok(())
 }

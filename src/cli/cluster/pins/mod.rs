@@ -22,7 +22,7 @@ use crate::{
         output::{printable::printable, write_stderr},
         tasks::task::with_waiting_line,
     },
-    cluster::replication::Pool,
+    cluster::replication::{CopyFailure, Pool, ReplicaState},
     http::{
         Client,
         client::ClientError,
@@ -34,12 +34,13 @@ use crate::{
     },
 };
 
-/// Longest wait of one request for copies, in milliseconds. The leader chooses substitutes for full
-/// members within it.
-const WAIT_MS: u64 = 2_500;
+/// How long one status request waits for copies. It is long enough for the leader to choose
+/// substitutes for full members.
+const POLL_TIMEOUT_MS: u64 = 2_500;
+/// The maximum number of under-replicated paths in a text status.
 const SHOWN_PATHS: usize = 20;
 const CIDS_PER_REQUEST: usize = 500;
-/// Pins whose status is asked at once; each answer takes two round trips to the leader.
+/// The number of concurrent status requests. Each takes two round trips to the leader.
 const CONCURRENT_STATUS: usize = 32;
 
 /// The numbers of copies of a pin, as the route takes them.
@@ -48,10 +49,11 @@ pub struct CopyOptions {
     /// Keep this many copies in the cluster, 1 to 16 [default: the cluster's pins.target_copies]
     #[arg(long, value_name = "N")]
     pub copies: Option<u8>,
-    /// With fewer copies it is copied at once [default: the cluster's pins.min_copies]
+    /// Replace unreachable copies at once when fewer than this remain [default: the cluster's
+    /// pins.min_copies]
     #[arg(long, value_name = "N", requires = "copies")]
     pub min_copies: Option<u8>,
-    /// Most copies while one moves to another member [default: one more than --copies]
+    /// Maximum number of copies while one moves to another member [default: one more than --copies]
     #[arg(long, value_name = "N", requires = "copies")]
     pub max_copies: Option<u8>,
 }
@@ -66,13 +68,13 @@ impl CopyOptions {
     }
 }
 
-/// What a pin can have beside its numbers of copies.
+/// The options of a pin other than its numbers of copies.
 #[derive(Args, Debug)]
 pub struct Details {
-    /// A name, by which 'ls' finds the pin; '' removes it
+    /// Name by which `ls` finds the pin; an empty string removes the name
     #[arg(long)]
     name: Option<String>,
-    /// A label; may be repeated; 'KEY=' removes it
+    /// Set a label; may be repeated; `KEY=` removes the label
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     label: Vec<(String, String)>,
     /// Remove the pin after this time, such as 12h or 30d [default: never]
@@ -89,25 +91,23 @@ pub struct Details {
 impl Details {
     /// The request, without the keys that are not given: earlier releases refuse them.
     fn request(self, copies: &CopyOptions) -> serde_json::Value {
-        let labels = (!self.label.is_empty()).then(|| self.label.into_iter().collect());
+        let mut request = json!(copies);
         let texts = [
             ("name", self.name),
             ("expire_in", self.expire_in),
             ("owner", self.owner),
         ];
-        let others = [
-            ("labels", labels),
-            ("follow", self.follow.then_some(json!(true))),
-        ];
-        let mut request = json!(copies);
-        for (key, value) in texts
-            .map(|(key, text)| (key, text.map(Into::into)))
-            .into_iter()
-            .chain(others)
-        {
-            if let Some(value) = value {
-                request[key] = value;
+        for (key, text) in texts {
+            if let Some(text) = text {
+                request[key] = text.into();
             }
+        }
+
+        if !self.label.is_empty() {
+            request["labels"] = self.label.into_iter().collect();
+        }
+        if self.follow {
+            request["follow"] = true.into();
         }
         request
     }
@@ -117,10 +117,12 @@ impl Details {
 #[derive(Subcommand, Debug)]
 pub enum ClusterPinCommand {
     /// Pin content in the cluster: its members copy it
-    #[command(after_help = json_help::<AddOutput>("Members fetch it from this node or from others that provide it.
-Pinning a CID again changes its numbers of copies; the old copies stay until the new ones are complete.
-It keeps its name and labels, and expires only if --expire-in is given again. An add under another name that would
-shorten the life of a pin, or lower its copies, makes a second pin instead.
+    #[command(after_help = json_help::<AddOutput>("\
+Members fetch the content from this node or from other providers.
+Pinning a CID again changes its number of copies; the old copies stay until the new ones are
+complete. The pin keeps its name and labels, and expires only if `--expire-in` is given again. If an
+add under another name would shorten a pin's life or lower its copies, it creates a second pin
+instead.
 
 Examples:
   ipfs-kit cluster pin add CID
@@ -128,27 +130,33 @@ Examples:
   ipfs-kit cluster pin add CID --copies 5  with more copies than the cluster's settings say
   ipfs-kit cluster pin add CID --wait      until it has the minimum of copies"))]
     Add {
-        /// Roots of what is pinned
-        #[arg(value_name = "CID[/PATH]", required = true, value_parser = NonEmptyStringValueParser::new())]
+        /// Content to pin
+        #[arg(
+            value_name = "CID[/PATH]",
+            required = true,
+            value_parser = NonEmptyStringValueParser::new()
+        )]
         cids: Vec<String>,
         #[command(flatten)]
         copies: CopyOptions,
         #[command(flatten)]
         details: Details,
-        /// Wait until each has its minimum of copies
+        /// Wait until each pin has its minimum number of copies
         #[arg(long)]
         wait: bool,
     },
     /// Move a pin to another CID in one step, with its name, labels, expiry and numbers of copies
-    #[command(after_help = json_help::<AddOutput>("The old content stays until the new has its copies. Removing the pin before that gives the old one back.
+    #[command(after_help = json_help::<AddOutput>("\
+The old content stays until the new content has its copies. Removing the pin before then restores
+the old pin.
 
 Examples:
   ipfs-kit cluster pin update CID CID2"))]
     Update {
-        /// Root that is pinned
+        /// CID that is pinned now
         #[arg(value_name = "FROM")]
         from: String,
-        /// Root that takes its place
+        /// CID to pin instead
         #[arg(value_name = "TO")]
         to: String,
         /// Move the pin of this owner
@@ -157,7 +165,7 @@ Examples:
         /// Move the pin with this name, if FROM has several
         #[arg(long)]
         name: Option<String>,
-        /// Wait until it has its minimum of copies
+        /// Wait until the new CID has its minimum number of copies
         #[arg(long)]
         wait: bool,
     },
@@ -166,16 +174,17 @@ Examples:
   ipfs-kit cluster pin rm CID
   ipfs-kit cluster pin rm --owner pinning:guest --all"))]
     Rm(remove::RemoveArgs),
-    /// List what the cluster pins
+    /// List the cluster's pins
     #[command(after_help = json_help::<Listing<ClusterPin>>("Examples:
   ipfs-kit cluster pin ls
   ipfs-kit cluster pin ls --long | sort      without --long a pipe gets only the CIDs
   ipfs-kit cluster pin ls --name 'reports/*' --label team=sales --limit 50
   ipfs-kit cluster pin ls --state under-replicated"))]
     Ls(list::ListArgs),
-    /// Add the pins in a file: a list of CIDs, or those of another cluster
-    #[command(after_help = json_help::<import::ImportOutput>("Reads the output of 'ipfs-cluster-service state export', with names, metadata, expiry and
-replication factors; that of 'cluster pin ls --format json'; or one CID a line.
+    /// Import pins from a list of CIDs, or from another cluster's export
+    #[command(after_help = json_help::<import::ImportOutput>("\
+Accepts the output of `ipfs-cluster-service state export` (with names, metadata, expiry and
+replication factors), the output of `cluster pin ls --format json`, or one CID per line.
 Members fetch the content, so keep the old peers running and connected.
 
 Examples:
@@ -188,11 +197,11 @@ Examples:
     #[command(after_help = json_help::<ReplicasReply>("Examples:
   ipfs-kit cluster pin status CID"))]
     Status {
-        /// Root of what is pinned
+        /// The pinned content
         #[arg(value_name = "CID[/PATH]")]
         cid: String,
     },
-    /// Try failed copies again now, and have all members check theirs for missing blocks
+    /// Retry failed copies now, and make all members check their copies for missing blocks
     #[command(after_help = json_help::<RecoverOutput>("Examples:
   ipfs-kit cluster pin recover"))]
     Recover,
@@ -232,17 +241,16 @@ async fn change(
     for part in cids.chunks(CIDS_PER_REQUEST) {
         body["cids"] = json!(part);
         let reply: ClusterPinsReply = client.post_json(route, &body).await?;
-        reply
-            .notes
-            .iter()
-            .for_each(|note| write_stderr(&format!("{}\n", printable(note))));
+        for note in &reply.notes {
+            write_stderr(&format!("{}\n", printable(note)));
+        }
         changed.extend(reply.cids);
     }
     Ok(changed)
 }
 
-/// Only a status without `wait_ms` has the buckets of the copies, for which their holders walk
-/// them.
+/// Reads the status of a pin, waiting up to `wait_ms` for its copies. Only a status without
+/// `wait_ms` has the copies' buckets, which costs each holder a walk of its copy.
 async fn status(
     client: &Client,
     cid: &str,
@@ -261,51 +269,49 @@ async fn find(
     cid: &str,
     wait_ms: Option<u64>,
 ) -> Result<ReplicasReply, ClientError> {
-    let v1 = cid::parse(cid)
+    let not_found = match status(client, cid, wait_ms).await {
+        Err(
+            error @ ClientError::Refused {
+                kind: Kind::NotFound,
+                ..
+            },
+        ) => error,
+        result => return result,
+    };
+
+    let v0 = cid::parse(cid)
         .ok()
-        .filter(|cid| cid.version() == ::cid::Version::V1 && cid.codec() == Codec::DagPb.code());
-    match (
-        status(client, cid, wait_ms).await,
-        v1.and_then(|cid| Cid::new_v0(*cid.hash()).ok()),
-    ) {
-        (
-            Err(
-                error @ ClientError::Refused {
-                    kind: Kind::NotFound,
-                    ..
-                },
-            ),
-            Some(v0),
-        ) => status(client, &v0.to_string(), wait_ms)
-            .await
-            .map_err(|other| {
-                if other.kind() == Kind::NotFound {
-                    error
-                } else {
-                    other
-                }
-            }),
-        (found, _) => found,
+        .filter(|cid| cid.version() == ::cid::Version::V1 && cid.codec() == Codec::DagPb.code())
+        .and_then(|cid| Cid::new_v0(*cid.hash()).ok());
+    let Some(v0) = v0 else {
+        return Err(not_found);
+    };
+
+    match status(client, &v0.to_string(), wait_ms).await {
+        // The first error names the CID as the user wrote it.
+        Err(error) if error.kind() == Kind::NotFound => Err(not_found),
+        result => result,
     }
 }
 
-/// Waits until a pin has its minimum of copies, at most until `--timeout` after the command
-/// `began`.
-async fn replicated(
+/// Waits until a pin has its minimum number of copies. Fails once `--timeout` has passed since the
+/// command `started`, or if the pin's holders stay full.
+async fn wait_until_replicated(
     client: &Client,
     context: &Context,
     cid: &str,
-    began: Instant,
+    started: Instant,
 ) -> Result<ReplicasReply, Failure> {
-    // Each request has the time limit too.
-    let wait_ms = context
-        .timeout()
-        .map_or(WAIT_MS, |limit| WAIT_MS.min(limit.as_millis() as u64 / 2));
+    // `--timeout` also limits each request, so a request waits for at most half of it.
+    let wait_ms = context.timeout().map_or(POLL_TIMEOUT_MS, |limit| {
+        POLL_TIMEOUT_MS.min(limit.as_millis() as u64 / 2)
+    });
+
     let mut full_before = None;
     loop {
         let left = context
             .timeout_or(None)
-            .map(|limit| limit.saturating_sub(began.elapsed()));
+            .map(|limit| limit.saturating_sub(started.elapsed()));
         let status = status(
             client,
             cid,
@@ -316,6 +322,7 @@ async fn replicated(
             return Ok(status);
         }
 
+        // The same count twice in a row means that the leader has found no substitute.
         let full = full_holders(&status);
         if full.is_some() && full == full_before {
             let advice = "the pin stays until `ipfs-kit cluster pin rm`";
@@ -328,7 +335,7 @@ async fn replicated(
 
         if let Some(limit) = context
             .timeout_or(None)
-            .filter(|limit| began.elapsed() >= *limit)
+            .filter(|limit| started.elapsed() >= *limit)
         {
             return Err(Failure::new(format!(
                 "too few copies after {limit:?}; the pin stays.\n{}",
@@ -342,11 +349,13 @@ async fn replicated(
 fn full_holders(status: &ReplicasReply) -> Option<usize> {
     let mut full = 0;
     for copy in &status.copies {
-        match (copy.state.as_str(), &copy.reason) {
-            // The reason is all that a status has, and members of every release name the setting in
-            // it.
-            ("failed", Some(reason)) if reason.contains("storage.max") => full += 1,
-            ("pinned", _) | ("away", None) => {}
+        match (copy.state(), &copy.reason) {
+            (ReplicaState::Failed, Some(reason))
+                if CopyFailure::from_reason(reason).is_out_of_space =>
+            {
+                full += 1
+            }
+            (ReplicaState::Pinned, _) | (ReplicaState::Away, None) => {}
             _ => return None,
         }
     }
@@ -365,7 +374,7 @@ async fn cids_of(
     Ok(cids)
 }
 
-/// Prints new pins; with `wait`, the time at which the command began, once they have their copies.
+/// Prints new pins. If `wait` has the start time of the command, first waits for their copies.
 async fn show_added(
     client: &Client,
     context: &Context,
@@ -375,7 +384,7 @@ async fn show_added(
     let waits = stream::iter(
         added
             .iter()
-            .filter_map(|cid| Some(replicated(client, context, cid, wait?))),
+            .filter_map(|cid| Some(wait_until_replicated(client, context, cid, wait?))),
     );
     let pins = with_waiting_line(
         context,
@@ -383,15 +392,19 @@ async fn show_added(
         waits.buffered(CONCURRENT_STATUS).try_collect(),
     )
     .await?;
+
     let output = AddOutput { pins, added };
-    context.show(&output, || match output.pins.is_empty() {
-        true => output
-            .added
-            .iter()
-            .map(|cid| format!("pinned {cid}"))
-            .collect::<Vec<_>>()
-            .join("\n"),
-        false => output.pins.iter().map(text).collect::<Vec<_>>().join("\n"),
+    context.show(&output, || {
+        let lines: Vec<_> = if output.pins.is_empty() {
+            output
+                .added
+                .iter()
+                .map(|cid| format!("pinned {cid}"))
+                .collect()
+        } else {
+            output.pins.iter().map(text).collect()
+        };
+        lines.join("\n")
     })
 }
 
@@ -400,7 +413,7 @@ pub async fn pin(
     client: &Client,
     context: &Context,
 ) -> Result<(), Failure> {
-    let began = time::now();
+    let started = time::now();
     match command {
         ClusterPinCommand::Add {
             cids,
@@ -420,7 +433,7 @@ pub async fn pin(
                 &cids,
             );
             let added = with_waiting_line(context, "the cluster's log", adding).await?;
-            show_added(client, context, added, wait.then_some(began)).await
+            show_added(client, context, added, wait.then_some(started)).await
         }
         ClusterPinCommand::Update {
             from,
@@ -446,7 +459,7 @@ pub async fn pin(
                     cids[0], cids[1]
                 ));
             }
-            show_added(client, context, added, wait.then_some(began)).await
+            show_added(client, context, added, wait.then_some(started)).await
         }
         ClusterPinCommand::Rm(args) => remove::run(args, client, context).await,
         ClusterPinCommand::Ls(args) => list::run(args, client, context).await,
@@ -463,7 +476,7 @@ pub async fn pin(
                 .post_json("/api/v1/cluster/pins/recover", &json!({}))
                 .await?;
             context.show(&RecoverOutput { told: true }, || {
-                "the members try failed copies again".into()
+                "the members are retrying their failed copies".into()
             })
         }
     }
@@ -531,12 +544,17 @@ fn text(status: &ReplicasReply) -> String {
             printable(&copy.remarks())
         ));
     }
+
     for note in &status.risk.notes {
         out.push_str(&format!("\n  {}", printable(note)));
     }
     if status.copies.len() < status.target as usize {
-        out.push_str("\n  no further holder is chosen; if that lasts, there are too few: 'ipfs-kit cluster peers'");
+        out.push_str(
+            "\n  no further holder is chosen; if this persists, the cluster has too few members \
+             (see `ipfs-kit cluster peers`)",
+        );
     }
+
     for entry in &status.entries {
         match list::details(entry) {
             details if entry.cid != status.cid => {

@@ -18,10 +18,15 @@ const MAX_UTF16_BYTES: u64 = 1 << 30;
 /// The longest line in a list of CIDs.
 const MAX_LINE_BYTES: u64 = 4_096;
 
+/// The numbers of the types `clusterdag-pin` and `shard-pin` before IPFS Cluster 1.0.
+const CLUSTER_DAG_TYPE: u64 = 8;
+const SHARD_TYPE: u64 = 16;
+
+/// A pin in any of the supported formats.
 #[derive(Default, Deserialize)]
 #[serde(expecting = "a pin as a JSON object")]
 pub struct Exported {
-    /// A text, or `{"/": CID}` before version 1.0.
+    /// A string, or `{"/": CID}` before IPFS Cluster 1.0.
     #[serde(default)]
     cid: Value,
     name: Option<String>,
@@ -32,7 +37,7 @@ pub struct Exported {
     #[serde(alias = "target")]
     replication_factor_max: Option<i64>,
     mode: Option<String>,
-    /// A word, or a number before version 1.0.
+    /// A string, or a number before IPFS Cluster 1.0.
     #[serde(rename = "type", default)]
     kind: Value,
 
@@ -40,18 +45,18 @@ pub struct Exported {
     expires_ms: Option<u64>,
     owner: Option<String>,
     follows: Option<String>,
-    /// The object is no pin, but the whole list.
+    /// Set if the object is a whole list instead of one pin.
     pins: Option<Vec<Exported>>,
 }
 
 impl Exported {
-    /// Whether it is a shard or a list of shards. The pin of their root covers the content.
+    /// Whether the pin is a shard or a list of shards. The pin of their root covers the content.
     pub fn is_shard(&self) -> bool {
         matches!(self.kind.as_str(), Some("shard-pin" | "clusterdag-pin"))
-            || matches!(self.kind.as_u64(), Some(8 | 16))
+            || matches!(self.kind.as_u64(), Some(CLUSTER_DAG_TYPE | SHARD_TYPE))
     }
 
-    /// Whether it has an owner or follows a name, which an imported pin does not.
+    /// Whether the pin has an owner or follows a name. The import drops both.
     pub fn is_owned(&self) -> bool {
         self.owner.is_some() || self.follows.is_some()
     }
@@ -60,7 +65,7 @@ impl Exported {
         self.mode.as_deref() == Some("direct")
     }
 
-    /// Whether it asks for a copy on every peer, or for more than a pin can have.
+    /// Whether the pin asks for a copy on every peer, or for more than [`MAX_COPIES`].
     pub fn has_too_many_copies(&self) -> bool {
         self.replication_factor_max
             .is_some_and(|max| max < 0 || max > MAX_COPIES.into())
@@ -71,19 +76,21 @@ impl Exported {
             .cid
             .as_str()
             .or(self.cid["/"].as_str())
-            .ok_or("its `cid` is missing or no text")?
+            .ok_or("`cid` is missing or not a string")?
             .to_owned();
+
         let expiry = self
             .expire_at
             .map(|text| text.parse::<Timestamp>())
             .transpose();
-        let expiry =
-            expiry.map_err(|_| "its 'expire_at' is no time such as 2030-01-31T12:00:00Z")?;
+        let expiry = expiry
+            .map_err(|_| "invalid `expire_at`: expected a time such as 2030-01-31T12:00:00Z")?;
         // The years 1 and 1970 both stand for no expiry.
         let expires_ms = expiry
             .and_then(|at| u64::try_from(at.as_millisecond()).ok())
             .filter(|at| *at > 0)
             .or(self.expires_ms);
+
         let number = |factor: Option<i64>| {
             factor
                 .filter(|n| *n > 0)
@@ -91,6 +98,7 @@ impl Exported {
         };
         let copies = number(self.replication_factor_max);
         let min_copies = copies.and(number(self.replication_factor_min));
+
         let name = self.name.filter(|name| !name.is_empty());
         let labels = self.metadata.unwrap_or_default();
         Ok(ImportedPin {
@@ -118,13 +126,14 @@ pub fn read(mut input: Box<dyn BufRead>) -> io::Result<Pins> {
             let text = encoding
                 .decode_without_bom_handling_and_without_replacement(&bytes)
                 .filter(|_| is_whole);
-            let wrong =
-                || io::Error::other("its UTF-16 is damaged or over 1 GiB; save it as UTF-8");
-            input = Box::new(Cursor::new(text.ok_or_else(wrong)?.into_owned()));
+            let invalid =
+                || io::Error::other("the UTF-16 text is invalid or over 1 GiB; save it as UTF-8");
+            input = Box::new(Cursor::new(text.ok_or_else(invalid)?.into_owned()));
         }
     }
 
-    // A pipe may deliver the leading white space alone. It is kept for the numbers of the lines.
+    // Read ahead to detect the format, since a pipe may deliver only white space at first. The
+    // bytes are put back, so that line numbers stay correct.
     let mut start = Vec::new();
     input
         .by_ref()
@@ -177,22 +186,22 @@ fn listed_cids(mut input: impl BufRead) -> impl Iterator<Item = io::Result<Expor
     lines.filter_map(Result::transpose)
 }
 
-/// `None` for an empty line or a comment.
+/// Parses one line of a list of CIDs. Returns `None` for an empty line or a comment.
 fn pin_in_line(line: &[u8]) -> Result<Option<Exported>, String> {
     if line.len() as u64 == MAX_LINE_BYTES {
-        return Err(format!("it has {MAX_LINE_BYTES} bytes or more"));
+        return Err(format!("too long: {MAX_LINE_BYTES} bytes or more"));
     }
 
     let line = String::from_utf8_lossy(line);
     let text = line.trim().trim_matches('"');
     if text.contains('\r') {
-        return Err("it ends with CR alone; save the file with LF or CRLF".into());
+        return Err("the line ends with CR alone; save the file with LF or CRLF".into());
     }
     if text.is_empty() || text.starts_with('#') {
         return Ok(None);
     }
     if text.contains(char::is_whitespace) {
-        return Err("it has more than one word".into());
+        return Err("expected one CID, found more than one word".into());
     }
 
     let root = cid::parse(text.strip_prefix("/ipfs/").unwrap_or(text))

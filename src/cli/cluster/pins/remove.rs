@@ -27,7 +27,7 @@ const ROUTE: &str = "/api/v1/cluster/pins/rm";
 
 #[derive(Args, Debug)]
 pub struct RemoveArgs {
-    /// Roots of what is pinned, or followed names
+    /// Pinned content or followed names to unpin
     #[arg(value_name = "CID[/PATH]", required_unless_present = "all")]
     cids: Vec<String>,
     /// Remove the pins of this owner
@@ -36,8 +36,8 @@ pub struct RemoveArgs {
     /// Remove all pins of the owner
     #[arg(long, requires = "owner", conflicts_with = "cids")]
     all: bool,
-    /// Remove only the pin with this name, '' for the one without [default: all the owner's pins of
-    /// the CID]
+    /// Remove only the pin with this name; an empty string selects the unnamed one [default: all
+    /// the owner's pins of the CID]
     #[arg(long, conflicts_with = "all")]
     name: Option<String>,
 }
@@ -48,8 +48,8 @@ pub struct RemoveOutput {
     removed: Vec<String>,
 }
 
-/// Removes pins, and fails afterwards if some were unknown. The route takes those silently, so that
-/// calls can be repeated.
+/// Removes pins, and fails afterwards if some were unknown. It has to look them up first: the route
+/// ignores unknown pins, so that calls can be repeated.
 pub async fn run(
     RemoveArgs {
         cids: arguments,
@@ -70,6 +70,7 @@ pub async fn run(
             "the owner has no pins now".into()
         });
     }
+
     for argument in arguments {
         if owner.is_none()
             && name.is_none()
@@ -81,6 +82,7 @@ pub async fn run(
             cids.push(cid_of(client, context, argument).await?);
         }
     }
+
     let mut unknown = Vec::new();
     let mut problems = Vec::new();
     let mut sent = Vec::new();
@@ -91,13 +93,14 @@ pub async fn run(
         entry.cid == pin.cid && entry.owner == owner && entry.follows.is_none() && has_name
     };
     let mut effects = Vec::new();
+
     let removing = async {
-        let asked = stream::iter(&cids).map(async |cid| match context.common.cid_base {
+        let lookups = stream::iter(&cids).map(async |cid| match context.common.cid_base {
             Some(_) => (cid, find(client, cid, Some(0)).await),
             // Otherwise a repeated command could remove the pin of the other version.
             None => (cid, status(client, cid, Some(0)).await),
         });
-        let mut answers = asked.buffered(CONCURRENT_STATUS);
+        let mut answers = lookups.buffered(CONCURRENT_STATUS);
         while let Some((cid, answer)) = answers.next().await {
             sent.push(answer.as_ref().map_or(cid, |pin| &pin.cid).clone());
             match answer {
@@ -136,6 +139,7 @@ pub async fn run(
         change(client, ROUTE, request, &sent).await
     };
     with_waiting_line(context, "the cluster's log", removing).await?;
+
     let output = RemoveOutput { removed };
     if !output.removed.is_empty() {
         let lines = || {
@@ -149,11 +153,12 @@ pub async fn run(
         context.show(&output, lines)?;
     }
     for effect in effects {
-        effect.tell(client, context).await;
+        effect.report(client, context).await;
     }
+
     if !unknown.is_empty() {
         problems.push(format!(
-            "the cluster does not pin {}; 'ipfs-kit cluster pin ls' lists its pins",
+            "the cluster does not pin {}; see `ipfs-kit cluster pin ls`",
             unknown.join(", ")
         ));
     }
@@ -164,7 +169,7 @@ pub async fn run(
     }
 }
 
-/// False if no pin follows the path.
+/// Removes the pin that follows an `/ipns/` path. Returns false if there is none.
 async fn unfollow(client: &Client, path: &str) -> Result<bool, ClientError> {
     match change(client, ROUTE, json!({}), &[path.into()]).await {
         Err(ClientError::Refused {
@@ -175,7 +180,7 @@ async fn unfollow(client: &Client, path: &str) -> Result<bool, ClientError> {
     }
 }
 
-/// What the removal of one CID did.
+/// The effects of unpinning one CID.
 struct Effect {
     cid: String,
     removed: Vec<EntryReply>,
@@ -183,7 +188,8 @@ struct Effect {
 }
 
 impl Effect {
-    async fn tell(self, client: &Client, context: &Context) {
+    /// Prints notes about the effects that the user may not expect.
+    async fn report(self, client: &Client, context: &Context) {
         let cid = &self.cid;
         if self.removed.len() > 1 {
             let names: Vec<_> = self
@@ -199,7 +205,7 @@ impl Effect {
         }
         if self.is_still_kept {
             context.note(&format!(
-                "other pins still keep {cid}; 'ipfs-kit why {cid}' lists them"
+                "other pins still keep {cid}; see `ipfs-kit why {cid}`"
             ));
         }
 
@@ -231,6 +237,6 @@ fn kept_by(cid: &str, other: &EntryReply) -> String {
         _ => format!("cluster pin rm {arguments}"),
     };
     printable(&format!(
-        "{cid} is kept by another pin, which 'ipfs-kit {command}' removes"
+        "{cid} is kept by another pin; remove that with `ipfs-kit {command}`"
     ))
 }
