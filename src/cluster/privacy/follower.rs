@@ -1,4 +1,4 @@
-//! Follows the roster: a master at the leader, another member at any master.
+//! Follows the roster: masters get it from the leader, other members from any master.
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
@@ -6,34 +6,36 @@ use futures::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::{timeout, timeout_at};
 
 use super::{
-    DELAY_PER_MEMBER, MAX_FRAME_BYTES, PROTOCOL, REVIEW, RosterFeed, SILENCE,
+    DELAY_PER_MEMBER, IDLE_TIMEOUT, MAX_FRAME_BYTES, PROTOCOL, REVIEW_INTERVAL, RosterFeed,
     roster::{Opening, Roster},
 };
-use crate::base::{PeerId, backoff::Backoff, cbor, frame, random, time};
+use crate::base::{PeerId, backoff::Backoff, cbor, frame, retry::Retry, time};
 use crate::cluster::link::Link;
 use crate::net::{Class, NetError};
 
-const RETRY: Backoff = Backoff {
+/// The first retries are quick, since a starting member of a private cluster exchanges content only
+/// with masters until it has a roster.
+const RECONNECT: Backoff = Backoff {
     base: Duration::from_millis(20),
     max: Duration::from_secs(1),
 };
 
-/// Runs until the membership ends.
+/// Follows the roster until the membership ends.
 pub async fn run(feed: Arc<RosterFeed>) {
-    let mut failures = 0u32;
+    let mut retry = Retry::new(RECONNECT);
     loop {
         let mut elections = feed.link.elections();
-        let began = time::now();
+        let started = time::now();
         let round = async {
             for master in sources(&feed.link) {
                 follow(&feed, master).await;
             }
-            failures = if began.elapsed() > SILENCE {
-                1
-            } else {
-                failures.saturating_add(1)
-            };
-            tokio::time::sleep(RETRY.wait(failures, random::fraction())).await;
+
+            // A round that lasted this long most likely had a working stream.
+            if started.elapsed() > IDLE_TIMEOUT {
+                retry.reset();
+            }
+            retry.wait().await;
         };
 
         tokio::select! {
@@ -44,6 +46,7 @@ pub async fn run(feed: Arc<RosterFeed>) {
     }
 }
 
+/// The connected masters from which this member may get the roster.
 fn sources(link: &Link) -> Vec<PeerId> {
     let mut masters = if link.master.is_some() {
         Vec::from_iter(link.leader())
@@ -54,10 +57,10 @@ fn sources(link: &Link) -> Vec<PeerId> {
     masters
 }
 
-/// Ends when the master refuses, or falls silent.
+/// Follows one master, until it refuses or falls silent.
 async fn follow(feed: &RosterFeed, master: PeerId) -> Option<()> {
     let opened = timeout(
-        SILENCE,
+        IDLE_TIMEOUT,
         feed.link
             .net
             .streams()
@@ -75,7 +78,7 @@ async fn follow(feed: &RosterFeed, master: PeerId) -> Option<()> {
         certificate: feed.link.certificate(),
         digest: known.digest,
     };
-    timeout(SILENCE, frame::write(&mut stream, &opening))
+    timeout(IDLE_TIMEOUT, frame::write(&mut stream, &opening))
         .await
         .ok()?
         .ok()?;
@@ -98,12 +101,16 @@ async fn receive_updates(
         } else {
             roster.members.len() as u32
         };
-        let silence = SILENCE + DELAY_PER_MEMBER * delayed_for;
-        let length = timeout(silence, frame::read_length(&mut reader, MAX_FRAME_BYTES))
-            .await
-            .ok()?
-            .ok()??;
-        let limit = SILENCE + frame::transfer_time(length);
+        let idle_timeout = IDLE_TIMEOUT + DELAY_PER_MEMBER * delayed_for;
+        let length = timeout(
+            idle_timeout,
+            frame::read_length(&mut reader, MAX_FRAME_BYTES),
+        )
+        .await
+        .ok()?
+        .ok()??;
+
+        let limit = IDLE_TIMEOUT + frame::transfer_time(length);
         let body = timeout(limit, frame::read_body(&mut reader, length))
             .await
             .ok()?
@@ -121,7 +128,7 @@ async fn report_leechers(feed: &RosterFeed, mut writer: impl AsyncWrite + Unpin)
     let mut added = feed.link.leechers.watch();
     loop {
         let mut reported = HashSet::new();
-        let next_review = time::timer_now() + REVIEW;
+        let next_review = time::timer_now() + REVIEW_INTERVAL;
 
         while time::timer_now() < next_review {
             let mut leechers = feed.seen_leechers();

@@ -1,14 +1,18 @@
-//! The leader's duty: makes the roster from the log and from the leechers that masters have seen.
+//! Builds the roster on the leader, from the log and from the leechers that masters have seen.
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
 use super::{
-    HEARTBEAT, REVIEW, RosterFeed,
+    HEARTBEAT_INTERVAL, REVIEW_INTERVAL, RosterFeed,
     roster::{Members, Roster},
 };
-use crate::base::{PeerId, time};
+use crate::base::{
+    PeerId,
+    retry::{self, Retry},
+    time,
+};
 use crate::cluster::membership::leechers;
 use crate::cluster::raft::{Raft, State};
 use crate::cluster::settings::privacy::{self, Policy};
@@ -16,19 +20,18 @@ use crate::cluster::state::{
     Event, StateError, admission::RemovedLeechers, rows::Table, settings::Settings,
 };
 
-/// The pause after a change, for each member and at most: in a large cluster, many changes share
-/// one update.
-const PAUSE_PER_MEMBER: Duration = Duration::from_millis(1);
-const MAX_PAUSE: Duration = Duration::from_secs(1);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The pause after a change grows by this for each member, so that in a large cluster many changes
+/// share one update.
+const COOLDOWN_PER_MEMBER: Duration = Duration::from_millis(1);
+const MAX_COOLDOWN: Duration = Duration::from_secs(1);
 
-/// Runs while this master leads.
+/// Maintains the roster while this master leads.
 pub async fn run(feed: &RosterFeed, raft: &Raft) {
     if let Err(error) = privacy::adopt_founders(&feed.link, raft.state()).await {
-        tracing::warn!(%error, "this master's privacy was not made the cluster's");
+        tracing::warn!(%error, "failed to apply this master's privacy level to the cluster");
     }
 
-    // Only the former leader may have seen these.
+    // Keep the leechers of the last roster, which only the former leader may have seen.
     for (peer, expires_ms) in &feed.roster().unwrap_or_default().members {
         if let Some(expires_ms) = expires_ms {
             feed.link.leechers.note(*peer, *expires_ms);
@@ -37,33 +40,37 @@ pub async fn run(feed: &RosterFeed, raft: &Raft) {
 
     let mut events = raft.events();
     let mut leechers = feed.link.leechers.watch();
+    let mut read_retry = Retry::new(retry::SERVICE);
     loop {
+        let mut barrier_retry = Retry::new(retry::REQUEST);
         while raft.read_barrier().await.is_err() {
-            tokio::time::sleep(RETRY_PAUSE).await;
+            barrier_retry.wait().await;
         }
 
         // The state that is read next includes the changes so far.
         events = events.resubscribe();
         leechers.mark_unchanged();
-        let outdated = shut_out(feed);
+        let outdated = excluded_peers(feed);
         let roster = match read(feed, raft.state(), &outdated) {
             Ok(roster) => feed
                 .roster()
                 .filter(|before| **before == roster)
                 .unwrap_or_else(|| Arc::new(roster)),
             Err(error) => {
-                tracing::error!(%error, "the cluster's members cannot be read");
-                tokio::time::sleep(HEARTBEAT).await;
+                tracing::error!(%error, "failed to read the members for the roster");
+                read_retry.wait().await;
                 continue;
             }
         };
+        read_retry.reset();
+
         feed.adopt(roster.clone());
         let earliest =
-            time::timer_now() + MAX_PAUSE.min(PAUSE_PER_MEMBER * roster.members.len() as u32);
+            time::timer_now() + MAX_COOLDOWN.min(COOLDOWN_PER_MEMBER * roster.members.len() as u32);
 
         let confirming = async {
-            while shut_out(feed) == outdated {
-                tokio::time::sleep(HEARTBEAT).await;
+            while excluded_peers(feed) == outdated {
+                tokio::time::sleep(HEARTBEAT_INTERVAL).await;
                 if raft.read_barrier().await.is_ok() {
                     feed.adopt(roster.clone());
                 }
@@ -72,14 +79,16 @@ pub async fn run(feed: &RosterFeed, raft: &Raft) {
         tokio::select! {
             () = changed(&mut events) => {}
             _ = leechers.changed() => {}
-            _ = tokio::time::timeout(REVIEW, confirming) => {}
+            _ = tokio::time::timeout(REVIEW_INTERVAL, confirming) => {}
         }
+
         tokio::time::sleep_until(earliest).await;
     }
 }
 
-/// The peers that would pass a private cluster's content on.
-fn shut_out(feed: &RosterFeed) -> Vec<PeerId> {
+/// The peers that a private cluster leaves out of the roster, because their release would serve its
+/// content to anyone.
+fn excluded_peers(feed: &RosterFeed) -> Vec<PeerId> {
     if feed.link.net.filter().is_private() {
         feed.link.outdated_peers()
     } else {

@@ -1,5 +1,5 @@
-//! Tells every member who the other members are, and what only they may get; `net` and `exchange`
-//! enforce it.
+//! Distributes the roster: the list of members, and the policy for what only they may access. `net`
+//! and `exchange` enforce it.
 //!
 //! The [`leader`] makes the [`roster`], masters pass it on ([`server`]), and every other member
 //! follows one of them ([`follower`]). Invariants: a roster comes from a leader that a majority has
@@ -25,21 +25,22 @@ use crate::net::Privacy;
 
 const PROTOCOL: &str = "/ipfs-kit/roster/1.0.0";
 /// How often the leader confirms an unchanged roster.
-const HEARTBEAT: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// A stream ends after this time without a frame.
-const SILENCE: Duration = Duration::from_secs(6);
-/// For each member, an unchanged roster is repeated this much later to workers and leechers, and
-/// they wait as much longer. A master thus sends at most 200 such frames a second.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
+/// The interval at which workers and leechers get an unchanged roster grows by this for each
+/// member, and so does their timeout. A master thus sends at most 200 such frames a second.
 const DELAY_PER_MEMBER: Duration = Duration::from_millis(5);
-/// How often leechers that have gone are dropped, and masters repeat the others to the leader.
-const REVIEW: Duration = Duration::from_secs(60);
+/// How often departed leechers are dropped, and masters report the remaining ones to the leader
+/// again.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_FRAME_BYTES: usize = 4 << 20;
 
 /// A roster with the time of its last confirmation, in milliseconds since boot.
 #[derive(Clone)]
 struct Confirmed {
     roster: Arc<Roster>,
-    /// On masters: from the roster before it.
+    /// On masters: the update from the previous roster.
     step: Option<Step>,
     at_ms: u64,
 }
@@ -58,13 +59,12 @@ impl RosterFeed {
         filter.set_peers(link.masters().iter().map(|master| master.peer).collect());
 
         // A master that was restored into a new repo has the setting, but no mark yet.
-        if let Some(Ok(policy)) = link
-            .master
-            .as_ref()
-            .map(|master| Policy::read(master.raft.state()))
+        if let Some(master) = &link.master
+            && let Ok(policy) = Policy::read(master.raft.state())
         {
             filter.set_privacy(filter.privacy().max(policy.applied_to(Privacy::Open)));
         }
+
         RosterFeed {
             link,
             latest: Default::default(),
@@ -79,7 +79,7 @@ impl RosterFeed {
             .map(|latest| latest.roster.clone())
     }
 
-    /// Puts a roster in force, and passes it on to those that follow this member.
+    /// Enforces a roster, and forwards it to this member's followers.
     fn adopt(&self, roster: Arc<Roster>) {
         let Link { net, repo, .. } = &*self.link;
         let before = self.roster();
@@ -93,14 +93,12 @@ impl RosterFeed {
                 // The members of a cluster that is not private would pass this node's content on.
                 let is_private_alone =
                     privacy == Privacy::Private && roster.policy.private.is_none();
-                net.filter().set_peers(
-                    roster
-                        .members
-                        .keys()
-                        .copied()
-                        .filter(|_| !is_private_alone)
-                        .collect(),
-                );
+                if is_private_alone {
+                    net.filter().set_peers(Default::default());
+                } else {
+                    net.filter()
+                        .set_peers(roster.members.keys().copied().collect());
+                }
 
                 // A leecher that has become a worker must not stay listed when that worker is
                 // removed.
@@ -109,15 +107,15 @@ impl RosterFeed {
                         .as_ref()
                         .is_none_or(|before| before.members.get(peer) != Some(&None))
                 };
-                let nodes = roster
-                    .members
-                    .iter()
-                    .filter(|(peer, end)| end.is_none() && has_new_role(peer));
-                nodes.for_each(|(peer, _)| self.link.leechers.forget(peer));
+                for (peer, expires_ms) in &roster.members {
+                    if expires_ms.is_none() && has_new_role(peer) {
+                        self.link.leechers.forget(peer);
+                    }
+                }
             }
 
             if privacy != net.filter().privacy() {
-                tracing::info!(?privacy, "the cluster's privacy is adopted");
+                tracing::info!(?privacy, "applying the cluster's privacy level");
             }
             // A failure is tried again with each heartbeat, and shows in `warnings`.
             let _ = privacy_marks::apply(net, repo.dir(), privacy);
@@ -138,7 +136,11 @@ impl RosterFeed {
     /// ignored.
     pub async fn until_listed(&self) {
         let mut answers = self.is_answered.subscribe();
-        let _ = tokio::time::timeout(HEARTBEAT, answers.wait_for(|is_answered| *is_answered)).await;
+        let _ = tokio::time::timeout(
+            HEARTBEAT_INTERVAL,
+            answers.wait_for(|is_answered| *is_answered),
+        )
+        .await;
     }
 
     fn seen_leechers(&self) -> Vec<(PeerId, u64)> {
@@ -156,7 +158,7 @@ impl RosterFeed {
         outdated
     }
 
-    /// Whether this member is closed, and has had no roster since its start.
+    /// Whether this member restricts access, but has not received a roster since its start.
     pub fn is_waiting(&self) -> bool {
         self.link.net.filter().privacy() != Privacy::Open && self.roster().is_none()
     }
@@ -164,16 +166,16 @@ impl RosterFeed {
     /// Repeats this member's warnings to the leader, which opens an alert.
     pub async fn report_gaps(self: Arc<Self>) {
         loop {
-            tokio::time::sleep(HEARTBEAT).await;
+            tokio::time::sleep(HEARTBEAT_INTERVAL).await;
             let warnings = self.warnings();
             if !warnings.is_empty() {
                 let request = RpcRequest::Members(MembersRequest::PrivacyGap(warnings.join(". ")));
-                let _ = self.link.call_leader(request, HEARTBEAT).await;
+                let _ = self.link.call_leader(request, HEARTBEAT_INTERVAL).await;
             }
         }
     }
 
-    /// What keeps a private member's content from staying private.
+    /// The problems that may expose a private member's content, each with its remedy.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
         if !self.link.net.filter().is_private() {
@@ -182,23 +184,27 @@ impl RosterFeed {
 
         if privacy_marks::load(self.link.repo.dir()) != Privacy::Private {
             warnings.push(
-                "this node cannot write cluster/private in its repo, and would serve every peer after a restart; free \
-                 some disk space"
+                "this node cannot write `cluster/private` in its repo, and would serve content to \
+                 every peer after a restart; free up disk space"
                     .into(),
             );
         }
+
         if self
             .roster()
             .is_some_and(|roster| roster.policy.private.is_none())
         {
             warnings.push(format!(
-                "this node is private but its cluster is not, so it exchanges no content with the members; decide with \
-                 'ipfs-kit cluster config propose {PRIVATE} true' or 'false'"
+                "this node is private but its cluster is not, so it exchanges no content with the \
+                 members; run `ipfs-kit cluster config propose {PRIVATE} true` to make the \
+                 cluster private, or propose `false` to open this node"
             ));
         }
+
         for peer in self.outdated_members() {
             warnings.push(format!(
-                "{peer} runs an earlier release, which serves its copies to every peer and gets no work; upgrade it"
+                "{peer} runs an earlier release that serves its copies to every peer, so it gets \
+                 no tasks; upgrade it"
             ));
         }
         warnings

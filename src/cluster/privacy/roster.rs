@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 use crate::base::{PeerId, cbor};
 use crate::cluster::{model::Certificate, settings::privacy::Policy};
 
-/// The members; a leecher has the end of its certificate, in milliseconds since 1970.
+/// The members. For a leecher, the value is its certificate's expiry in milliseconds since 1970.
 pub type Members = BTreeMap<PeerId, Option<u64>>;
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub struct Roster {
 #[derive(Serialize, Deserialize)]
 pub struct Opening {
     pub certificate: Certificate,
-    /// The digest of the roster that it has, which is then not sent again.
+    /// The digest of the member's current roster, so that the master need not send it again.
     #[serde(with = "serde_bytes")]
     pub digest: [u8; 32],
 }
@@ -82,28 +82,26 @@ impl Roster {
         let added = self
             .members
             .iter()
-            .filter(|(peer, end)| known.members.get(peer) != Some(end));
+            .filter(|(peer, expiry)| known.members.get(peer) != Some(expiry));
         let removed = known
             .members
             .keys()
             .filter(|peer| !self.members.contains_key(peer));
         Update {
-            added: added.map(|(peer, end)| (*peer, *end)).collect(),
+            added: added.map(|(peer, expiry)| (*peer, *expiry)).collect(),
             removed: removed.copied().collect(),
             ..unchanged
         }
     }
 
     /// The roster after an update; `None` after a heartbeat.
-    pub fn updated(
-        &self,
-        Update {
+    pub fn updated(&self, update: Update) -> Option<Roster> {
+        let Update {
             policy,
             is_whole,
             added,
             removed,
-        }: Update,
-    ) -> Option<Roster> {
+        } = update;
         if policy == self.policy && !is_whole && added.is_empty() && removed.is_empty() {
             return None;
         }

@@ -7,7 +7,8 @@ use futures::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio::time::timeout;
 
 use super::{
-    Confirmed, DELAY_PER_MEMBER, HEARTBEAT, MAX_FRAME_BYTES, PROTOCOL, RosterFeed, SILENCE,
+    Confirmed, DELAY_PER_MEMBER, HEARTBEAT_INTERVAL, IDLE_TIMEOUT, MAX_FRAME_BYTES, PROTOCOL,
+    RosterFeed,
     roster::{Opening, Roster},
 };
 use crate::base::{PeerId, Role, frame};
@@ -18,10 +19,10 @@ use crate::cluster::local::{
 use crate::cluster::membership::admission;
 use crate::net::{Class, Inbound};
 
-const QUEUE: usize = 256;
+const ACCEPT_BACKLOG: usize = 256;
 const MAX_OPENING_BYTES: usize = 4096;
-const MAX_STREAMS_OF_LEECHER: usize = 4;
-const MAX_STREAMS_OF_LEECHERS: usize = 20_000;
+const MAX_STREAMS_PER_LEECHER: usize = 4;
+const MAX_LEECHER_STREAMS: usize = 20_000;
 
 /// Serves until the membership ends. Streams are accepted before the first poll.
 pub fn run(feed: Arc<RosterFeed>) -> impl Future<Output = ()> {
@@ -29,9 +30,9 @@ pub fn run(feed: Arc<RosterFeed>) -> impl Future<Output = ()> {
         .link
         .net
         .streams()
-        .accept(&[PROTOCOL], Class::Control, QUEUE);
+        .accept(&[PROTOCOL], Class::Control, ACCEPT_BACKLOG);
     let unauthenticated = PeerLimits::unauthenticated();
-    let followers = PeerLimits::new(MAX_STREAMS_OF_LEECHER, MAX_STREAMS_OF_LEECHERS);
+    let followers = PeerLimits::new(MAX_STREAMS_PER_LEECHER, MAX_LEECHER_STREAMS);
 
     async move {
         while let Some(inbound) = streams.recv().await {
@@ -58,7 +59,7 @@ async fn serve(
     } = inbound;
     let link = &feed.link;
 
-    let opening: Opening = timeout(SILENCE, frame::read(&mut stream, MAX_OPENING_BYTES))
+    let opening: Opening = timeout(IDLE_TIMEOUT, frame::read(&mut stream, MAX_OPENING_BYTES))
         .await
         .ok()?
         .ok()??;
@@ -79,14 +80,15 @@ async fn serve(
     }
 }
 
-/// Ends when the member or the leader has been missing for a while.
+/// Sends roster updates. Ends when, for [`IDLE_TIMEOUT`], the leader has confirmed no roster that
+/// lists the member.
 async fn send_updates(
     feed: &RosterFeed,
     opening: &Opening,
     mut writer: impl AsyncWrite + Unpin,
 ) -> Option<()> {
     let may_be_sent = |Confirmed { roster, at_ms, .. }: &Confirmed| {
-        boot_ms() <= at_ms + HEARTBEAT.as_millis() as u64
+        boot_ms() <= at_ms + HEARTBEAT_INTERVAL.as_millis() as u64
             && roster.members.contains_key(&opening.certificate.peer)
     };
     let mut latest = feed.latest.subscribe();
@@ -94,13 +96,16 @@ async fn send_updates(
 
     loop {
         let waiting = latest.wait_for(|latest| latest.as_ref().is_some_and(may_be_sent));
-        let Confirmed { roster, step, .. } = timeout(SILENCE, waiting).await.ok()?.ok()?.clone()?;
+        let Confirmed { roster, step, .. } =
+            timeout(IDLE_TIMEOUT, waiting).await.ok()?.ok()?.clone()?;
 
         let known = sent
             .as_deref()
             .or((roster.digest == opening.digest).then_some(&*roster));
-        let step = step.filter(|step| known.is_some_and(|known| known.digest == step.from_digest));
-        let update = step.map_or_else(|| Arc::new(roster.since(known)), |step| step.update);
+        let update = match (step, known) {
+            (Some(step), Some(known)) if known.digest == step.from_digest => step.update,
+            _ => Arc::new(roster.since(known)),
+        };
         timeout(
             frame::transfer_time(MAX_FRAME_BYTES),
             frame::write(&mut writer, &*update),
@@ -110,20 +115,21 @@ async fn send_updates(
         .ok()?;
 
         if opening.certificate.role != Role::Master {
-            let is_news = |latest: &Option<Confirmed>| {
+            let has_changed = |latest: &Option<Confirmed>| {
                 latest
                     .as_ref()
                     .is_none_or(|latest| latest.roster.digest != roster.digest)
             };
             let delay = DELAY_PER_MEMBER * roster.members.len() as u32;
-            let _ = timeout(delay, feed.latest.subscribe().wait_for(is_news)).await;
+            let _ = timeout(delay, feed.latest.subscribe().wait_for(has_changed)).await;
         }
+
         sent = Some(roster);
-        timeout(SILENCE, latest.changed()).await.ok()?.ok()?;
+        timeout(IDLE_TIMEOUT, latest.changed()).await.ok()?.ok()?;
     }
 }
 
-/// Takes the leechers that another master has seen. Other members send nothing.
+/// Receives the leechers that another master has seen. Other members send nothing.
 async fn receive_leechers(
     feed: &RosterFeed,
     opening: &Opening,
@@ -134,6 +140,7 @@ async fn receive_leechers(
     } else {
         0
     };
+
     loop {
         let leechers: Vec<(PeerId, u64)> = frame::read(&mut reader, limit).await.ok()??;
         admission::refuse_removed(&feed.link, &opening.certificate)
