@@ -6,11 +6,11 @@ use tokio::sync::watch;
 
 use crate::cluster::{link::Link, local::member_values::MemberValues};
 
-/// Brings the cluster's values for settings of members to this one.
+/// Delivers the cluster-wide values of node settings to this member.
 pub struct ValueFeed {
     pub link: Arc<Link>,
-    /// Those in force here.
+    /// The values in effect on this member.
     pub adopted: watch::Sender<MemberValues>,
-    /// Those in this master's log; `None` until they are read.
+    /// The values in this master's log; `None` until they are read.
     pub logged: watch::Sender<Option<MemberValues>>,
 }

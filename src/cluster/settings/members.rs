@@ -7,7 +7,10 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::broadcast::{Receiver, error::RecvError};
 
 use super::{KEY, feed::ValueFeed, own_keys, read};
-use crate::base::{HasKind, Role};
+use crate::base::{
+    HasKind, Role,
+    retry::{self, Retry},
+};
 use crate::cluster::link::{RpcRequest, RpcResponse};
 use crate::cluster::model::ClusterError;
 use crate::cluster::raft::State;
@@ -17,26 +20,26 @@ pub use crate::cluster::local::member_values::MemberValues;
 
 /// How long the leader's answer may wait for a change, in milliseconds.
 const WAIT_MS: u32 = 20_000;
-/// The part of a call's limit beyond that.
+/// The time that a call may take in addition to [`WAIT_MS`].
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a leecher asks; there may be thousands.
-const LEECHER_PAUSE: Duration = Duration::from_secs(60);
+const LEECHER_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The pause after a response without a change, which comes at once while the leader changes.
-const PAUSE: Duration = Duration::from_millis(100);
-/// The pause after an error.
-const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const POLL_COOLDOWN: Duration = Duration::from_millis(100);
 
 /// Follows the log on a master.
 pub async fn follow_log(feed: Arc<ValueFeed>) {
-    let Some(side) = &feed.link.master else {
+    let Some(master) = &feed.link.master else {
         return;
     };
-    let mut events = side.raft.events();
+
+    let mut events = master.raft.events();
     loop {
-        match values(side.raft.state()) {
+        match values(master.raft.state()) {
             Ok(values) => drop(feed.logged.send_replace(Some(values))),
             Err(e) => {
-                return tracing::error!(kind = ?e.kind(), "the cluster's settings cannot be read: {e}");
+                tracing::error!(kind = ?e.kind(), "failed to read the cluster's settings: {e}");
+                return;
             }
         }
         if !changed(&mut events).await {
@@ -57,8 +60,8 @@ async fn changed(events: &mut Receiver<(u64, Event)>) -> bool {
     }
 }
 
-/// The leader's answer to a member that knows the revision `known`: the values once it differs, or
-/// after `wait_ms`, because a restored cluster counts its revisions again.
+/// Answers a member that knows the revision `known`, as soon as the revision differs. After
+/// `wait_ms` the values are sent anyway, because a restored cluster reuses revision numbers.
 pub async fn answer(
     feed: &ValueFeed,
     known: Option<u64>,
@@ -71,56 +74,71 @@ pub async fn answer(
             .is_some_and(|values| Some(values.revision) != known)
     });
     let mut leads = feed.link.master("serve settings")?.raft.watch_leads();
+    let wait = Duration::from_millis(u64::from(wait_ms.min(WAIT_MS)));
+
     let new = tokio::select! {
         biased;
         new = new => new.map_err(|_| ClusterError::Stopped)?.clone(),
-        lost = leads.wait_for(|leads| !leads) => lost.map(|_| None).map_err(|_| ClusterError::Stopped)?,
-        () = tokio::time::sleep(Duration::from_millis(u64::from(wait_ms.min(WAIT_MS)))) => feed.logged.borrow().clone(),
+        lost = leads.wait_for(|leads| !leads) => {
+            lost.map(|_| None).map_err(|_| ClusterError::Stopped)?
+        }
+        () = tokio::time::sleep(wait) => feed.logged.borrow().clone(),
     };
     Ok(new.map_or(RpcResponse::Done, |values| {
         RpcResponse::MemberValues(Box::new(values))
     }))
 }
 
-/// Keeps this member's values those of the cluster.
+/// Polls the leader for the cluster's values, and applies them to this member.
 pub async fn follow(feed: Arc<ValueFeed>) {
-    let leecher = feed.link.role == Role::Leecher;
+    let is_leecher = feed.link.role == Role::Leecher;
     let mut known = None;
+    let mut retry = Retry::new(retry::BACKGROUND);
+
     loop {
-        let wait_ms = if leecher { 0 } else { WAIT_MS };
+        let wait_ms = if is_leecher { 0 } else { WAIT_MS };
         let request = RpcRequest::MemberValues { known, wait_ms };
-        let asked = feed
+        let response = feed
             .link
             .call_leader(
                 request,
                 Duration::from_millis(wait_ms.into()) + CALL_TIMEOUT,
             )
             .await;
-        let pause = match asked {
+        if response.is_ok() {
+            retry.reset();
+        }
+
+        let pause = match response {
             Ok(RpcResponse::MemberValues(values)) => {
                 known = Some(values.revision);
                 adopt(&feed, *values);
                 Duration::ZERO
             }
-            Ok(_) => PAUSE,
+            Ok(_) => POLL_COOLDOWN,
             Err(e) => {
-                tracing::debug!("the cluster's settings for its members cannot be read: {e}");
-                RETRY_PAUSE
+                tracing::debug!("failed to get the cluster's settings from the leader: {e}");
+                retry.next_delay()
             }
         };
-        tokio::time::sleep(if leecher { LEECHER_PAUSE } else { pause }).await;
+        tokio::time::sleep(if is_leecher {
+            LEECHER_POLL_INTERVAL
+        } else {
+            pause
+        })
+        .await;
     }
 }
 
 fn values(state: &State) -> Result<MemberValues, StateError> {
     let document = read(state)?;
-    let of_members = document
+    let member_values = document
         .values
         .into_iter()
         .filter(|(name, _)| !own_keys().any(|key| key.name == name));
     Ok(MemberValues {
         revision: document.revision,
-        values: of_members.collect(),
+        values: member_values.collect(),
     })
 }
 
@@ -128,7 +146,9 @@ fn adopt(feed: &ValueFeed, values: MemberValues) {
     if *feed.adopted.borrow() != values {
         feed.link.while_member(|| {
             if let Err(e) = values.save(feed.link.repo.dir()) {
-                tracing::warn!("the cluster's settings cannot be saved, so that the next start may not know them: {e}");
+                tracing::warn!(
+                    "failed to save the cluster's settings; the next start may use old values: {e}"
+                );
             }
             feed.adopted.send_replace(values);
         });
@@ -147,15 +167,18 @@ mod tests {
             MemberValues::load(repo.path()).unwrap(),
             MemberValues::default()
         );
+
         let values = MemberValues {
             revision: 7,
             values: [("network.upload".into(), (1 << 20, 3))].into(),
         };
         values.save(repo.path()).unwrap();
         assert_eq!(MemberValues::load(repo.path()).unwrap(), values);
+
         std::fs::write(MemberValues::path(repo.path()), "{\"revision\": ").unwrap();
         let damaged = MemberValues::load(repo.path()).unwrap_err();
         assert!(damaged.to_string().contains("settings.json"), "{damaged}");
+
         member_file::remove(repo.path()).unwrap();
         assert!(
             !MemberValues::path(repo.path()).exists(),

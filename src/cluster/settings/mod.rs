@@ -39,8 +39,8 @@ const MAX_HISTORY: u64 = 10_000;
 const MIN: &str = document::MIN_COPIES;
 const TARGET: &str = document::TARGET_COPIES;
 const MAX: &str = document::MAX_COPIES;
-const DELAY: &str = "pins.repair_delay";
-const RATE: &str = "pins.copy_rate";
+const REPAIR_DELAY: &str = "pins.repair_delay";
+const COPY_RATE: &str = "pins.copy_rate";
 const PER_AUTHOR: &str = "tasks.per_author";
 const COPY_RESULTS: &str = "tasks.copy_results";
 const JOB_RETENTION: &str = "jobs.retention";
@@ -48,6 +48,8 @@ const JOB_QUOTA: &str = "jobs.quota";
 const FORGET_AFTER: &str = "members.forget_after";
 
 const DAY_SECONDS: u64 = 24 * 3600;
+/// The highest value of `pins.copy_rate`, in bytes per second.
+const MAX_COPY_RATE: u64 = 1 << 40;
 
 /// The settings of the cluster's pins and tasks. `Cluster::settings` lists all.
 pub const KEYS: [ClusterKey; 7] = [
@@ -56,49 +58,50 @@ pub const KEYS: [ClusterKey; 7] = [
         default: document::DEFAULT_COPIES.min as u64,
         allowed: Allowed::Range(1, 64),
         guarded: true,
-        about: "copies of a pin below which it is copied at once, and below which no member gives one up",
+        about: "minimum number of copies of a pin; below it, repair starts at once and no member \
+         drops its copy",
     },
     ClusterKey {
         name: TARGET,
         default: document::DEFAULT_COPIES.target as u64,
         allowed: Allowed::Range(1, 64),
         guarded: false,
-        about: "copies that the cluster keeps of a pin",
+        about: "number of copies that the cluster keeps of a pin",
     },
     ClusterKey {
         name: MAX,
         default: document::DEFAULT_COPIES.max as u64,
         allowed: Allowed::Range(1, 64),
         guarded: false,
-        about: "copies while one moves to another member",
+        about: "maximum number of copies of a pin while one moves to another member",
     },
     ClusterKey {
-        name: DELAY,
+        name: REPAIR_DELAY,
         default: 300,
         allowed: Allowed::Read(seconds),
         guarded: false,
-        about: "seconds after which the copies of a lost member are made elsewhere",
+        about: "seconds before the copies of a lost member are recreated on other members",
     },
     ClusterKey {
-        name: RATE,
+        name: COPY_RATE,
         default: 100 * 1024 * 1024,
         allowed: Allowed::Read(bytes),
         guarded: false,
-        about: "most bytes a second that a member fetches for its copies; 0 is no limit",
+        about: "maximum bytes per second that a member fetches for its copies; 0 is no limit",
     },
     ClusterKey {
         name: PER_AUTHOR,
         default: 50_000,
         allowed: Allowed::Range(1, 100_000),
         guarded: false,
-        about: "most unfinished tasks of one author, of the 100,000 that the cluster takes",
+        about: "maximum number of unfinished tasks per author; the cluster allows 100,000 in total",
     },
     ClusterKey {
         name: COPY_RESULTS,
         default: 0,
         allowed: Allowed::Range(0, 1),
         guarded: false,
-        about: "1 = the results of tasks are copied like pins, and outlive the worker that made them",
+        about: "1 = task results are replicated like pins, and outlive their worker",
     },
 ];
 
@@ -109,21 +112,23 @@ const LATER_KEYS: &[ClusterKey] = &[
         default: 30 * DAY_SECONDS,
         allowed: Allowed::Read(retention),
         guarded: false,
-        about: "seconds for which a detached job is kept after its end, with its input and results; 0 is no limit",
+        about: "seconds to keep a finished detached job with its input and results; 0 is no limit",
     },
     ClusterKey {
         name: JOB_QUOTA,
         default: 10 << 30,
         allowed: Allowed::Read(quota),
         guarded: false,
-        about: "most bytes that detached jobs keep for a leecher, or a token without the scope write; 0 is no limit",
+        about: "maximum bytes that detached jobs keep for a leecher, or for a token without the \
+         `write` scope; 0 is no limit",
     },
     ClusterKey {
         name: FORGET_AFTER,
         default: 3600,
         allowed: Allowed::Read(seconds),
         guarded: false,
-        about: "seconds after which a lost worker is removed, unless a pin may need its copies; 0 is never",
+        about: "seconds before a lost worker is removed, unless a pin may need its copies; 0 is \
+         never",
     },
     ClusterKey {
         name: privacy::PRIVATE,
@@ -137,7 +142,7 @@ const LATER_KEYS: &[ClusterKey] = &[
         default: 0,
         allowed: Allowed::Read(privacy::read_flag),
         guarded: true,
-        about: "1 = only members hear the cluster's topics; new clusters are founded with it",
+        about: "1 = only members receive the cluster's topics; on by default in new clusters",
     },
 ];
 
@@ -146,70 +151,74 @@ pub(crate) fn own_keys() -> impl Iterator<Item = &'static ClusterKey> {
     KEYS.iter().chain(LATER_KEYS)
 }
 
+/// The error for a value that the setting `name` does not allow.
+fn invalid_value(name: &str, text: &str, expected: &str) -> String {
+    format!("invalid value `{text}` for `{name}`: expected {expected}")
+}
+
+/// Parses a duration of whole seconds, up to `max_days`.
+fn whole_seconds(text: &str, max_days: u64) -> Option<u64> {
+    let span = read_duration(text)?;
+    let is_allowed = span.subsec_nanos() == 0 && span.as_secs() <= max_days * DAY_SECONDS;
+    is_allowed.then_some(span.as_secs())
+}
+
 fn retention(name: &str, text: &str) -> Result<u64, String> {
-    let span = read_duration(text)
-        .filter(|span| span.subsec_nanos() == 0 && span.as_secs() <= 3650 * DAY_SECONDS);
-    let wrong = || {
-        format!(
-            "{name} is a duration in whole seconds from 0 to 3650d, such as 12h or 30d, not '{text}'"
-        )
-    };
-    span.map(|span| span.as_secs()).ok_or_else(wrong)
+    let expected = "a duration in whole seconds from 0 to 3650d, such as 12h or 30d";
+    whole_seconds(text, 3650).ok_or_else(|| invalid_value(name, text, expected))
 }
 
 fn quota(name: &str, text: &str) -> Result<u64, String> {
-    read_size(text).ok_or_else(|| format!("{name} is a size such as 10GiB, not '{text}'"))
+    read_size(text).ok_or_else(|| invalid_value(name, text, "a size such as 10GiB"))
 }
 
 fn seconds(name: &str, text: &str) -> Result<u64, String> {
-    let span = read_duration(text)
-        .filter(|span| span.subsec_nanos() == 0 && span.as_secs() <= 30 * 24 * 3600);
-    let wrong = || {
-        format!(
-            "{name} is a duration in whole seconds from 0 to 30d, such as 10s or 5m, not '{text}'"
-        )
-    };
-    span.map(|span| span.as_secs()).ok_or_else(wrong)
+    let expected = "a duration in whole seconds from 0 to 30d, such as 10s or 5m";
+    whole_seconds(text, 30).ok_or_else(|| invalid_value(name, text, expected))
 }
 
 fn bytes(name: &str, text: &str) -> Result<u64, String> {
-    let size = read_size(text.strip_suffix("/s").unwrap_or(text)).filter(|size| *size <= 1 << 40);
-    size.ok_or_else(|| format!("{name} is a size from 0 to 1TiB, such as 50MiB, not '{text}'"))
+    read_size(text.strip_suffix("/s").unwrap_or(text))
+        .filter(|size| *size <= MAX_COPY_RATE)
+        .ok_or_else(|| invalid_value(name, text, "a size from 0 to 1TiB, such as 50MiB"))
 }
 
 /// Finds a setting of the cluster, or one of its members'.
 pub(crate) fn key(data: &dyn DataPlane, name: &str) -> Result<&'static ClusterKey, ClusterError> {
-    let own = own_keys();
-    let of_members = data.member_keys().iter();
-    own.chain(of_members).find(|key| key.name == name).ok_or_else(|| {
-        let known: Vec<&str> = own_keys().map(|key| key.name).collect();
-        let why = format!(
-            "'{name}' is no setting of the cluster; there are {}, and those of 'ipfs-kit config show' that are numbers, \
-             sizes, times, or true or false, but for import.…",
-            known.join(", ")
-        );
-        refused(Kind::Invalid, why)
-    })
+    let mut keys = own_keys().chain(data.member_keys());
+    if let Some(key) = keys.find(|key| key.name == name) {
+        return Ok(key);
+    }
+
+    let known: Vec<&str> = own_keys().map(|key| key.name).collect();
+    let why = format!(
+        "unknown cluster setting `{name}`: expected one of {}, or a node setting from \
+     `ipfs-kit config show` that is a number, size, duration or boolean, except `import.*` \
+     and `cluster.*`",
+        known.join(", ")
+    );
+    Err(refused(Kind::Invalid, why))
 }
 
-/// Reads a value; `None` for `default`.
+/// Parses a setting's value; `None` for `default`.
 pub(crate) fn number(key: &ClusterKey, text: &str) -> Result<Option<u64>, ClusterError> {
     if text == "default" {
         return Ok(None);
     }
+
     let number = match key.allowed {
-        Allowed::Range(least, most) => {
+        Allowed::Range(min, max) => {
             let number = text
                 .parse()
                 .ok()
-                .filter(|number| (least..=most).contains(number));
-            let wrong = || {
-                format!(
-                    "{} is a whole number from {least} to {most}, not '{text}'",
-                    key.name
+                .filter(|number| (min..=max).contains(number));
+            number.ok_or_else(|| {
+                invalid_value(
+                    key.name,
+                    text,
+                    &format!("a whole number from {min} to {max}"),
                 )
-            };
-            number.ok_or_else(wrong)
+            })
         }
         Allowed::Read(read) => read(key.name, text),
     };
@@ -218,10 +227,11 @@ pub(crate) fn number(key: &ClusterKey, text: &str) -> Result<Option<u64>, Cluste
 
 /// A text that [`number`] reads as `value`. A member's durations are stored in milliseconds, but
 /// read as seconds.
-fn spelling(key: &ClusterKey, value: Option<u64>) -> String {
+fn format_value(key: &ClusterKey, value: Option<u64>) -> String {
     let Some(value) = value else {
         return "default".into();
     };
+
     let texts = [
         value.to_string(),
         format!("{}s", value / 1_000),
@@ -242,12 +252,13 @@ fn value(document: &Document, name: &str) -> u64 {
     document.value(name).unwrap_or(default)
 }
 
-/// Checks what settings demand of each other.
+/// Checks the constraints between settings.
 pub(crate) fn check(document: &Document) -> Result<(), ClusterError> {
     let Copies { min, target, max } = document.copies();
     if min > target || target > max {
         let why = format!(
-            "{MIN} {min}, {TARGET} {target} and {MAX} {max} would not be in ascending order; change the others first"
+            "`{MIN}` ({min}), `{TARGET}` ({target}) and `{MAX}` ({max}) must be in ascending \
+             order; change the others first"
         );
         return Err(refused(Kind::Invalid, why));
     }
@@ -262,7 +273,7 @@ fn read(state: &State) -> Result<Document, StateError> {
 /// are made elsewhere.
 pub(super) fn placement(state: &State) -> Result<(Copies, u64), StateError> {
     let document = read(state)?;
-    Ok((document.copies(), value(&document, DELAY) * 1_000))
+    Ok((document.copies(), value(&document, REPAIR_DELAY) * 1_000))
 }
 
 /// How many unfinished tasks one author may have.
@@ -277,7 +288,7 @@ pub(super) fn copy_results(state: &State) -> Result<bool, StateError> {
 
 /// How many bytes a second a member may fetch for its copies.
 pub(super) fn copy_rate(state: &State) -> Result<u64, StateError> {
-    Ok(value(&read(state)?, RATE))
+    Ok(value(&read(state)?, COPY_RATE))
 }
 
 /// How long an ended job is kept, if there is a limit.
@@ -301,15 +312,15 @@ pub(super) fn job_quota(state: &State) -> Result<Option<u64>, StateError> {
 /// A setting of the cluster with its value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterSetting {
-    /// Its name.
+    /// The setting's name.
     pub name: &'static str,
-    /// Its value.
+    /// The current value.
     pub value: u64,
-    /// The revision that set it; `None` = it has its default.
+    /// The revision that set the value; `None` for the default.
     pub revision: Option<u64>,
     /// Whether a majority of the masters has to agree to a change.
     pub guarded: bool,
-    /// Its description.
+    /// The setting's description.
     pub about: &'static str,
 }
 
@@ -346,7 +357,7 @@ pub struct ClusterSettings {
     pub proposals: Vec<Proposal>,
 }
 
-/// Changes settings by the will of one master.
+/// Changes settings without a vote. With several masters, a change of a guarded setting is refused.
 pub(crate) fn set(
     data: &dyn DataPlane,
     document: &mut Document,
@@ -355,22 +366,27 @@ pub(crate) fn set(
     author: Author,
 ) -> Result<(), ClusterError> {
     let guarded = |name: &String| key(data, name).is_ok_and(|key| key.guarded);
-    let changes = values
+    let guarded_change = values
         .iter()
         .find(|(name, value)| guarded(name) && document.value(name) != **value);
-    if let (Some((name, value)), true) = (changes, masters.len() > 1) {
-        let value = spelling(key(data, name)?, *value);
+    if let Some((name, value)) = guarded_change
+        && masters.len() > 1
+    {
+        let value = format_value(key(data, name)?, *value);
         let why = format!(
-            "a majority of the masters has to agree to a change of {name}: ipfs-kit cluster config propose {name} {value}"
+            "changing `{name}` needs a majority of the masters; run \
+             `ipfs-kit cluster config propose {name} {value}`"
         );
         return Err(refused(Kind::Denied, why));
     }
+
     document.set(values, author);
     Ok(())
 }
 
 pub(crate) fn unknown_proposal(id: u64) -> ClusterError {
-    let why = format!("there is no open proposal {id}; 'ipfs-kit cluster config show' lists them");
+    let why =
+        format!("there is no open proposal {id}; run `ipfs-kit cluster config show` to list them");
     refused(Kind::NotFound, why)
 }
 
@@ -393,28 +409,29 @@ pub(super) async fn change<T>(
     link: &Link,
     edit: impl Fn(&mut Document, &BTreeSet<NodeId>, Author) -> Result<T, ClusterError>,
 ) -> Result<T, ClusterError> {
-    let side = link.master("change the cluster's settings")?;
+    let master = link.master("change the cluster's settings")?;
     link.catch_up(REQUEST_TIMEOUT).await?;
-    let members = side.raft.state().members().map_err(storage)?;
+
+    let members = master.raft.state().members().map_err(storage)?;
     let masters = members
         .iter()
         .filter(|member| member.role == Role::Master)
         .map(|member| member.node)
         .collect();
     let node = link.node.ok_or(ClusterError::NotMember)?;
+
     let updating = link.update::<Settings, _>("", REQUEST_TIMEOUT, |row, writes| {
         let document = row.get_or_insert_default();
         document.expire_proposals(link.clock.now_ms());
+
         let before = Policy::of(document);
-        let done = edit(
-            document,
-            &masters,
-            Author {
-                node,
-                time_ms: link.clock.now_ms(),
-            },
-        )?;
-        privacy::review(link, side.raft.state(), before, document)?;
+        let author = Author {
+            node,
+            time_ms: link.clock.now_ms(),
+        };
+        let output = edit(document, &masters, author)?;
+        privacy::review(link, master.raft.state(), before, document)?;
+
         for change in document.changes.drain(..) {
             writes.push(History::write(
                 &History::key(change.revision),
@@ -425,19 +442,21 @@ pub(super) async fn change<T>(
                 None,
             ));
         }
-        check(document).map(|()| (done, Policy::of(document)))
-    });
-    let (done, policy) = updating.await?;
 
-    // The caller's next command may add content.
+        check(document)?;
+        Ok((output, Policy::of(document)))
+    });
+    let (output, policy) = updating.await?;
+
+    // Wait until a new privacy level is enforced here: the caller's next command may add content.
     let mut filter = link.net.filter().watch();
     let in_force = filter.wait_for(|now| policy.applied_to(now.privacy) == now.privacy);
-    let late = |_| ClusterError::Timeout {
+    let timed_out = |_| ClusterError::Timeout {
         what: "the saved setting to take effect".into(),
         limit: REQUEST_TIMEOUT,
     };
     tokio::time::timeout(REQUEST_TIMEOUT, in_force)
         .await
-        .map(|_| done)
-        .map_err(late)
+        .map(|_| output)
+        .map_err(timed_out)
 }

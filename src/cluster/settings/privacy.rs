@@ -17,14 +17,14 @@ use crate::net::Privacy;
 
 pub const PRIVATE: &str = "cluster.private";
 pub const PRIVATE_TOPICS: &str = "cluster.private_topics";
-/// Most members in one message.
+/// The most members that one error message lists.
 const MAX_NAMED: usize = 8;
 
 pub(super) fn read_flag(name: &str, text: &str) -> Result<u64, String> {
     match text {
         "true" | "1" => Ok(1),
         "false" | "0" => Ok(0),
-        _ => Err(format!("{name} is true or false, not '{text}'")),
+        _ => Err(super::invalid_value(name, text, "true or false")),
     }
 }
 
@@ -48,7 +48,7 @@ impl Policy {
         Ok(Policy::of(&super::read(state)?))
     }
 
-    /// Refuses a rollback to `after` that would open the cluster in passing.
+    /// Refuses a rollback to `after` that would open the cluster as a side effect.
     pub fn check_rollback(self, after: &Document) -> Result<(), ClusterError> {
         let before = self.applied_to(Privacy::Open);
         if Policy::of(after).applied_to(Privacy::Open) >= before {
@@ -61,12 +61,13 @@ impl Policy {
             PRIVATE_TOPICS
         };
         let why = format!(
-            "this rollback would open the cluster to every peer; if you want that, first set {name} false"
+            "this rollback would open the cluster to every peer; if that is intended, first set \
+             `{name}` to false"
         );
         Err(refused(Kind::Conflict, why))
     }
 
-    /// The privacy of a member that had `before`.
+    /// The privacy level of a member under this policy. Unset values keep its level `before`.
     pub fn applied_to(self, before: Privacy) -> Privacy {
         if self.private.unwrap_or(before == Privacy::Private) {
             Privacy::Private
@@ -101,10 +102,13 @@ pub(super) fn review(
     if Policy::of(document).applied_to(Privacy::Open) <= before.applied_to(Privacy::Open) {
         return Ok(());
     }
+
     if state.level().map_err(storage)? < PRIVACY_LEVEL {
-        let why = format!("this needs feature level {PRIVACY_LEVEL}; upgrade all masters first");
+        let why =
+            format!("this setting needs feature level {PRIVACY_LEVEL}; upgrade all masters first");
         return Err(refused(Kind::Conflict, why));
     }
+
     let admitted = link.net.filter().admitted();
     let outdated = link
         .outdated_peers()
@@ -117,15 +121,16 @@ pub(super) fn review(
         .join(", ");
     if !named.is_empty() {
         let why = format!(
-            "upgrade or remove these workers or leechers first, whose release serves every peer: {named}"
+            "upgrade or remove these workers or leechers first, because their release serves \
+             content to every peer: {named}"
         );
         return Err(refused(Kind::Conflict, why));
     }
     Ok(())
 }
 
-/// Gives the only master's own privacy to a cluster that has no such setting: a new or a restored
-/// one. This is no revision, so no rollback reverts it.
+/// Makes the only master's privacy level that of a cluster without such a setting: a new or a
+/// restored one. This creates no revision, so no rollback reverts it.
 pub async fn adopt_founders(link: &Link, state: &State) -> Result<(), ClusterError> {
     let own = link.net.filter().privacy();
     let policy = Policy::read(state).map_err(storage)?;
