@@ -58,6 +58,7 @@ pub mod repo_transfer;
 mod size;
 mod stat;
 mod supplied;
+#[doc(hidden)]
 pub mod tar;
 #[cfg(test)]
 mod tests;
@@ -71,6 +72,7 @@ use std::{
     time::Duration,
 };
 
+pub use crate::exchange::ExchangeError;
 pub(crate) use add::CONCURRENT_PINS;
 pub(crate) use archived::{Incomplete, Lack, by_hash};
 pub(crate) use block_reader::BlockReader;
@@ -145,6 +147,7 @@ pub struct Content {
 impl Content {
     /// Content over a repo. Without an exchange it works offline, without routing nothing is
     /// announced.
+    #[doc(hidden)]
     pub fn new(repo: Repo, exchange: Option<Exchange>, routing: Option<Routing>) -> Self {
         Content {
             repo,
@@ -289,4 +292,5 @@ impl Content {
 }
 
 #[allow(deprecated)]
+#[doc(hidden)]
 pub use compat::{Found, Mend, News, Rules, Stamps, Verified, moving};

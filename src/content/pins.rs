@@ -43,8 +43,8 @@ const SAMPLED_DEPTH: usize = 4;
 const PAGE_SIZE: usize = 4096;
 
 // The hints for unpinning a CID that has no pin. They begin with Kubo's text, which clients match.
-const CLUSTER_COPY_HINT: &str = "is not pinned or pinned indirectly: this node keeps it as a copy of a cluster pin; \
-     run `ipfs-kit cluster pin rm` to remove it from all members";
+const CLUSTER_COPY_HINT: &str = "is not pinned or pinned indirectly: this node keeps it as a copy \
+    of a cluster pin; run `ipfs-kit cluster pin rm` to remove it from all members";
 const UNKEPT_HINT: &str =
     "is not pinned or pinned indirectly; run `ipfs-kit pin ls` to list the pins";
 const HELD_HINT: &str =

@@ -69,6 +69,7 @@ fn listing(root: &Path) -> Vec<(String, String)> {
                 .unwrap()
                 .to_string_lossy()
                 .into_owned();
+
             if path.is_symlink() {
                 out.push((
                     name,
