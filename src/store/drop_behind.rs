@@ -1,19 +1,21 @@
 //! Keeps a long download from filling the page cache.
 //!
-//! Taking fresh pages was a third of the time of a large fetch, and it evicts the blocks that other
-//! peers ask for. Pages that are dropped soon after they were written are used again at once.
+//! Allocating fresh pages takes a third of the time of a large fetch, and evicts the blocks that
+//! other peers request. Pages that are dropped soon after they were written are reused at once.
 
 use std::{fs::File, num::NonZeroU64};
 
 use crate::base::platform;
 
-/// So many bytes of a download stay cached, so that smaller ones are read back from memory.
+/// Bytes at the start of a download that stay cached, so that small downloads are read back from
+/// memory.
 const KEPT_BYTES: u64 = 64 << 20;
 /// Pages are dropped after this many bytes.
 const STEP_BYTES: u64 = 8 << 20;
-/// The latest bytes stay too: a reader may follow closely.
+/// Bytes at the end of a download that stay cached, because a reader may follow closely.
 const LAG_BYTES: u64 = 16 << 20;
-/// The kernel drops only pages that have reached the disk, so each range is named this many times.
+/// The kernel drops only pages that have reached the disk, so each range is passed to it this many
+/// times.
 const REPEATS: u64 = 4;
 
 /// The progress of a download.
@@ -23,20 +25,22 @@ pub(crate) struct DropBehind {
 }
 
 impl DropBehind {
-    /// Notes `bytes` that end at offset `end` of the file. It starts writes to the disk, but does
-    /// not wait for them.
+    /// Records a write of `bytes` that ends at offset `end` of the file. Starts writeback, but does
+    /// not wait for it.
     pub(crate) fn wrote(&mut self, file: &File, end: u64, bytes: u64) {
         if let Some((from, length)) = self.advance(end, bytes) {
             platform::drop_cached(file, from, Some(length));
         }
     }
 
+    /// Counts the bytes; returns the offset and length of the range to drop, if one is due.
     fn advance(&mut self, end: u64, bytes: u64) -> Option<(u64, NonZeroU64)> {
         let before = self.written;
         self.written += bytes;
         if self.written / STEP_BYTES == before / STEP_BYTES {
             return None;
         }
+
         let to = end.saturating_sub(LAG_BYTES);
         let length = self
             .written

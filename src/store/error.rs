@@ -2,7 +2,7 @@
 
 use std::{io, path::PathBuf};
 
-use crate::base::{HasKind, Kind};
+use crate::base::{HasKind, Kind, units::format_size};
 
 /// Errors of this module.
 #[derive(Debug, thiserror::Error)]
@@ -10,7 +10,8 @@ use crate::base::{HasKind, Kind};
 pub enum StoreError {
     /// Another process has the repo open.
     #[error(
-        "the repo {dir} is in use by process {pid}; talk to that daemon, stop it, or choose another folder with --repo"
+        "the repo {dir} is in use by process {pid}; connect to that daemon, stop it, or choose \
+         another folder with `--repo`"
     )]
     Locked {
         /// The repo's folder.
@@ -37,7 +38,7 @@ pub enum StoreError {
         reason: String,
     },
     /// The disk is full.
-    #[error("no space left while {doing}; free some space on its disk, then try again: {source}")]
+    #[error("no space left while {doing}: {source}; free some space on the disk, then try again")]
     Full {
         /// The failed operation.
         doing: &'static str,
@@ -46,8 +47,8 @@ pub enum StoreError {
     },
     /// Compaction needs free space before it can release that of removed blocks.
     #[error(
-        "the blocks are removed, but freeing their disk space takes about {} MiB for copies of others: free as much \
-         elsewhere on this disk, or unpin more, and run 'ipfs-kit repo gc' again ({source})",
+        "the blocks were removed, but reclaiming their space needs about {} MiB for compaction \
+         ({source}); free that much on this disk or unpin more, then run `ipfs-kit repo gc` again",
         live.div_ceil(1 << 20)
     )]
     Cramped {
@@ -57,9 +58,13 @@ pub enum StoreError {
         source: io::Error,
     },
     /// The storage limit is reached.
+    // Clients recognise this error by `storage.max` in its text.
     #[error(
-        "blocks take {used} of the {limit} bytes that they may, so {more} more were refused; free some by 'ipfs-kit unpin' \
-         and 'ipfs-kit repo gc', or raise the setting storage.max"
+        "storage is full: {} of {} used, {} needed. Run `ipfs-kit unpin` and `ipfs-kit repo gc`, \
+         or raise `storage.max`",
+        format_size(*used),
+        format_size(*limit),
+        format_size(*more)
     )]
     Limit {
         /// Bytes in use.
@@ -109,7 +114,8 @@ pub enum StoreError {
     },
     /// `pin update`: the old CID is not pinned recursively.
     #[error(
-        "{cid}, the 'from' of the update, was not recursively pinned already; use pin add for the new one"
+        "cannot update the pin: {cid} was not recursively pinned already; use `ipfs-kit pin add` \
+         for the new CID"
     )]
     UpdateFrom {
         /// The content id.
@@ -117,7 +123,8 @@ pub enum StoreError {
     },
     /// `pin update`: the new CID is pinned recursively already.
     #[error(
-        "{cid}, the 'to' of the update, was already recursively pinned; remove the old pin by pin rm"
+        "cannot update the pin: {cid} was already recursively pinned; use `ipfs-kit pin rm` for \
+         the old CID"
     )]
     UpdateTo {
         /// The content id.
@@ -163,6 +170,7 @@ impl StoreError {
                 io::Error::from_raw_os_error,
             )
         };
+
         match self {
             StoreError::Full { doing, source } => StoreError::Full {
                 doing,

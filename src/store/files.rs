@@ -12,7 +12,7 @@ use rustix::fs::{FlockOperation, flock, fstatvfs};
 use super::StoreError;
 use crate::base::platform;
 
-/// Most bytes read from a small file (keys, ids, versions).
+/// Limit on the bytes read from a small file (keys, ids, versions).
 const MAX_SMALL_BYTES: u64 = 64 * 1024;
 
 /// Creates `dir` and its parents with mode 0700, and syncs its parent.
@@ -39,6 +39,7 @@ pub(crate) fn sync_dir(dir: &Path) -> io::Result<()> {
 pub(crate) fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let tmp = path.with_extension("tmp");
     let _ = fs::remove_file(&tmp);
+
     let mut file = OpenOptions::new()
         .write(true)
         .create_new(true)
@@ -46,6 +47,7 @@ pub(crate) fn write_atomic(path: &Path, bytes: &[u8]) -> io::Result<()> {
         .open(&tmp)?;
     file.write_all(bytes)?;
     file.sync_all()?;
+
     fs::rename(&tmp, path)?;
     match path.parent() {
         Some(parent) => sync_dir(parent),
@@ -60,6 +62,7 @@ pub(crate) fn read_small(path: &Path) -> io::Result<Option<Vec<u8>>> {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(e),
     };
+
     let mut out = Vec::new();
     file.take(MAX_SMALL_BYTES).read_to_end(&mut out)?;
     Ok(Some(out))
@@ -102,12 +105,14 @@ pub(crate) fn check_free_space(file: &File, more: u64, usage: SpaceUse) -> io::R
         SpaceUse::Compaction => reserved(total) / 4,
         SpaceUse::Removal => reserved(total) / 8,
     };
+
     // Some filesystems report no sizes.
     if total == 0 || free >= more.saturating_add(reserved) {
         return Ok(());
     }
+
     let text = format!(
-        "{} MiB are free, of which {} MiB are kept for pins and logs",
+        "{} MiB free, with {} MiB reserved for pins and logs",
         free >> 20,
         reserved >> 20
     );
@@ -116,14 +121,15 @@ pub(crate) fn check_free_space(file: &File, more: u64, usage: SpaceUse) -> io::R
 
 /// Checks a name that becomes a file name: short, and without path separators.
 pub(crate) fn check_name(name: &str) -> Result<(), StoreError> {
-    let fine = !name.is_empty()
+    let is_valid = !name.is_empty()
         && name.len() <= 64
         && name
             .bytes()
             .all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-' || b == b'_');
-    if fine {
+    if is_valid {
         return Ok(());
     }
+
     Err(StoreError::Invalid {
         what: format!("the name {name:?}"),
         reason: "use 1 to 64 of a-z, 0-9, '-' and '_'".into(),
@@ -148,6 +154,7 @@ impl Lock {
             .mode(0o600)
             .open(dir.join("lock"))
             .map_err(StoreError::io(doing))?;
+
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
             Err(e) if e == rustix::io::Errno::WOULDBLOCK => {
@@ -164,6 +171,7 @@ impl Lock {
             }
             Err(e) => return Err(StoreError::io(doing)(e.into())),
         }
+
         // The process id is only information; flock is the lock.
         let write = |file: &mut File| {
             file.set_len(0)?;
@@ -171,7 +179,7 @@ impl Lock {
             write!(file, "{}", std::process::id())
         };
         if let Err(error) = write(&mut file) {
-            tracing::warn!(%error, "the process id could not be written into the lock file");
+            tracing::warn!(%error, "failed to write the process id to the lock file");
         }
         Ok(Lock { file })
     }
@@ -197,6 +205,7 @@ mod tests {
             Err(StoreError::Locked { pid, .. }) => assert_eq!(pid, std::process::id().to_string()),
             other => panic!("{other:?}"),
         }
+
         drop(first);
         Lock::take(dir.path()).unwrap();
     }
@@ -217,6 +226,7 @@ mod tests {
         let path = dir.path().join("key");
         assert_eq!(read_small(&path).unwrap(), None);
         fs::write(dir.path().join("key.tmp"), b"left by a crash").unwrap();
+
         write_atomic(&path, b"one").unwrap();
         write_atomic(&path, b"two").unwrap();
         assert_eq!(read_small(&path).unwrap().unwrap(), b"two");
@@ -229,11 +239,12 @@ mod tests {
             (reserved(1 << 40), reserved(32 << 20), reserved(0)),
             (64 << 20, 2 << 20, 0)
         );
+
         let file = tempfile::tempfile().unwrap();
         check_free_space(&file, 1, SpaceUse::Blocks).unwrap();
         let full = check_free_space(&file, u64::MAX, SpaceUse::Compaction).unwrap_err();
         assert_eq!(full.kind(), io::ErrorKind::StorageFull);
-        assert!(full.to_string().contains("kept for pins"), "{full}");
+        assert!(full.to_string().contains("reserved for pins"), "{full}");
     }
 
     #[test]

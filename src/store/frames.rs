@@ -15,6 +15,7 @@ pub(super) fn seal(bytes: &mut [u8], magic: [u8; 4], number: u64, salt: u64) {
     bytes[..4].copy_from_slice(&magic);
     bytes[8..16].copy_from_slice(&number.to_le_bytes());
     bytes[16..20].copy_from_slice(&body.to_le_bytes());
+
     let crc = salted_crc(&bytes[8..], salt);
     bytes[4..8].copy_from_slice(&crc.to_le_bytes());
 }
@@ -27,6 +28,7 @@ pub(super) fn open(bytes: &[u8], magic: [u8; 4], salt: u64, max: usize) -> Optio
     if head[..4] != magic || len > max {
         return None;
     }
+
     let whole = bytes.get(..HEAD_BYTES + len)?;
     (salted_crc(&whole[8..], salt) == u32_at(head, 4))
         .then(|| (u64_at(head, 8), &whole[HEAD_BYTES..]))
@@ -58,10 +60,9 @@ pub(super) fn without_padding(mut bytes: &[u8]) -> &[u8] {
     while let Some(rest) = bytes.strip_suffix(&ZEROS) {
         bytes = rest;
     }
-    &bytes[..bytes
-        .iter()
-        .rposition(|&byte| byte != 0)
-        .map_or(0, |last| last + 1)]
+
+    let last = bytes.iter().rposition(|&byte| byte != 0);
+    &bytes[..last.map_or(0, |last| last + 1)]
 }
 
 #[cfg(test)]
@@ -78,6 +79,7 @@ mod tests {
         ] {
             let mut bytes = vec![0; before + HEAD_BYTES + body + padding];
             assert!(without_padding(&bytes).is_empty());
+
             seal(&mut bytes[before..][..HEAD_BYTES + body], *b"TEST", 7, 1);
             assert!((before + 9..=before + HEAD_BYTES).contains(&without_padding(&bytes).len()));
             assert_eq!(

@@ -18,7 +18,7 @@ pub const MAX_KEY_NAME_BYTES: usize = 128;
 /// The reserved name of the node's identity key.
 pub const OWN_KEY: &str = "self";
 /// File name extension of keys.
-const ENDING: &str = ".key";
+const EXTENSION: &str = ".key";
 
 /// A folder of named keys. Reading needs no lock: every change of a file is atomic.
 #[derive(Clone, Debug)]
@@ -47,13 +47,14 @@ impl Keys {
             Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
             Err(e) => return Err(io(e)),
         };
+
         let mut names = Vec::new();
         for entry in entries {
             let file = entry.map_err(&io)?.file_name();
             // Skips other files, such as an interrupted write.
             names.extend(
                 file.to_str()
-                    .and_then(|file| name_of(file.strip_suffix(ENDING)?)),
+                    .and_then(|file| name_of(file.strip_suffix(EXTENSION)?)),
             );
         }
         names.sort();
@@ -88,11 +89,12 @@ impl Keys {
     /// already; a different key with this name is an error.
     pub fn put(&self, name: &str, encoded: &[u8]) -> Result<bool, StoreError> {
         let path = self.path(name)?;
-        let wrong = |e: &dyn std::fmt::Display| StoreError::Invalid {
-            what: format!("the key {name:?}"),
-            reason: e.to_string(),
-        };
-        let key = Keypair::from_protobuf_encoding(encoded).map_err(|e| wrong(&e))?;
+        let key =
+            Keypair::from_protobuf_encoding(encoded).map_err(|error| StoreError::Invalid {
+                what: format!("the key {name:?}"),
+                reason: error.to_string(),
+            })?;
+
         if let Some(old) = self.get(name)? {
             if old.public() == key.public() {
                 return Ok(false);
@@ -100,11 +102,12 @@ impl Keys {
             return Err(StoreError::Invalid {
                 what: format!("a second key called {name:?}"),
                 reason: format!(
-                    "{} holds another; move that file away first",
+                    "{} holds another key; move that file away first",
                     path.display()
                 ),
             });
         }
+
         make_dir(&self.dir)
             .and_then(|()| write_atomic(&path, encoded))
             .map_err(StoreError::io("writing a key"))?;
@@ -129,7 +132,7 @@ impl Keys {
     fn path(&self, name: &str) -> Result<PathBuf, StoreError> {
         check_key_name(name)?;
         Ok(self.dir.join(format!(
-            "{}{ENDING}",
+            "{}{EXTENSION}",
             BASE32_NOPAD.encode(name.as_bytes()).to_lowercase()
         )))
     }
@@ -138,12 +141,12 @@ impl Keys {
 /// Checks a key name.
 pub fn check_key_name(name: &str) -> Result<(), StoreError> {
     let reason = match name {
-        OWN_KEY => "it always means the node's own key".into(),
+        OWN_KEY => "it is reserved for the node's own key".into(),
         _ if name.is_empty() || name.len() > MAX_KEY_NAME_BYTES => {
             format!("use 1 to {MAX_KEY_NAME_BYTES} bytes")
         }
         _ if name.contains('/') || name.chars().any(char::is_control) => {
-            "use no '/' and nothing unprintable".into()
+            "it must not contain `/` or control characters".into()
         }
         _ => return Ok(()),
     };
@@ -153,6 +156,7 @@ pub fn check_key_name(name: &str) -> Result<(), StoreError> {
     })
 }
 
+/// Decodes a key's name from the stem of its file name.
 fn name_of(encoded: &str) -> Option<String> {
     let bytes = BASE32_NOPAD
         .decode(encoded.to_uppercase().as_bytes())
@@ -173,6 +177,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let keys = Keys::of(dir.path());
         assert!(keys.names().unwrap().is_empty());
+
         let new = || Keypair::generate_ed25519().to_protobuf_encoding().unwrap();
         let one = new();
         let two = new();
@@ -184,14 +189,16 @@ mod tests {
         assert!(error.contains("holds another"), "{error}");
         assert_eq!(keys.encoded("my site").unwrap().unwrap(), one);
         assert!(keys.get("other").unwrap().is_none());
+
         fs::write(dir.path().join("keys/left.tmp"), b"by a crash").unwrap();
         assert_eq!(keys.names().unwrap(), ["my site", "ünder-way"]);
         for file in fs::read_dir(dir.path().join("keys")).unwrap() {
             let file = file.unwrap();
-            if file.file_name().to_string_lossy().ends_with(ENDING) {
+            if file.file_name().to_string_lossy().ends_with(EXTENSION) {
                 assert_eq!(file.metadata().unwrap().permissions().mode() & 0o777, 0o600);
             }
         }
+
         let whole = keys.path("my site").unwrap();
         fs::write(&whole, b"cut").unwrap();
         assert!(

@@ -13,11 +13,11 @@ use super::{
 
 /// A migration from one version to the next.
 pub(super) struct Step {
-    /// The version it starts from.
+    /// The version that the step starts from.
     pub from: u32,
     /// A description for users.
     pub about: &'static str,
-    /// Runs it; blocks.
+    /// Runs the step. Blocking.
     pub run: fn(&Path) -> Result<(), StoreError>,
 }
 
@@ -42,14 +42,15 @@ pub struct Migration {
 }
 
 impl Repo {
-    /// Keeps out programs that know no archived blocks; blocks.
+    /// Changes the layout version, so that programs without support for archived blocks refuse the
+    /// repo. Blocking.
     pub(crate) fn allow_stubs(&self) -> Result<(), StoreError> {
         write_atomic(&self.dir().join(VERSION_FILE), LAYOUT_WITH_STUBS.as_bytes())
             .map_err(StoreError::io("migrating the repo"))
     }
 
-    /// Migrates the repo in `dir` to the layout version `to` (`None` = the newest); blocks. An
-    /// error if a daemon uses the repo, or if its layout is newer than this program.
+    /// Migrates the repo in `dir` to the layout version `to` (`None` = the newest). Blocking. Fails
+    /// if a daemon uses the repo, or if its layout is newer than this program.
     pub fn migrate(dir: &Path, to: Option<u32>) -> Result<Migration, StoreError> {
         migrate(dir, STEPS, to)
     }
@@ -57,12 +58,12 @@ impl Repo {
 
 /// Migrates a locked repo to the newest layout.
 pub(super) fn to_newest(dir: &Path) -> Result<(), StoreError> {
-    let done = run(dir, STEPS, None)?;
-    if !done.steps.is_empty() {
+    let migration = run(dir, STEPS, None)?;
+    if !migration.steps.is_empty() {
         tracing::info!(
-            from = done.from,
-            to = done.to,
-            "the repo's layout is the newest now; older programs cannot open it"
+            from = migration.from,
+            to = migration.to,
+            "migrated the repo to the newest layout; older versions of ipfs-kit cannot open it"
         );
     }
     Ok(())
@@ -72,9 +73,10 @@ fn migrate(dir: &Path, steps: &[Step], to: Option<u32>) -> Result<Migration, Sto
     if !dir.join(VERSION_FILE).exists() {
         return Err(layout(
             dir,
-            "there is no repo in it; make one with 'ipfs-kit init'".into(),
+            "there is no repo in it; create one with `ipfs-kit init`".into(),
         ));
     }
+
     super::owner::check_owner(dir)?;
     let _lock = Lock::take(dir)?;
     run(dir, steps, to)
@@ -85,34 +87,39 @@ fn run(dir: &Path, steps: &[Step], to: Option<u32>) -> Result<Migration, StoreEr
     debug_assert!(steps.iter().zip(1..).all(|(step, from)| step.from == from));
     let to = to.unwrap_or(newest);
     if to == 0 || to > newest {
-        let reason = format!("layout {to} is not known to this program, which knows 1 to {newest}");
+        let reason = format!("unknown layout version {to}: expected 1 to {newest}");
         return Err(layout(dir, reason));
     }
+
     let from = version(dir)?;
     if from > newest {
         let reason = format!(
-            "its layout is version {from}, this program knows up to {newest}; use a newer one"
+            "its layout is version {from}, but this program supports up to {newest}; use a newer \
+             ipfs-kit"
         );
         return Err(layout(dir, reason));
     }
     if from > to {
         let reason = format!(
-            "its layout is version {from} and cannot go back to {to}; restore a backup from before"
+            "its layout is version {from} and cannot go back to {to}; restore a backup from before \
+             the migration"
         );
         return Err(layout(dir, reason));
     }
-    let mut done = Vec::new();
+
+    let mut completed = Vec::new();
     for step in steps.iter().filter(|step| (from..to).contains(&step.from)) {
         (step.run)(dir)?;
         let version = (step.from + 1).to_string();
         write_atomic(&dir.join(VERSION_FILE), version.as_bytes())
             .map_err(StoreError::io("migrating the repo"))?;
-        done.push(step.about);
+        completed.push(step.about);
     }
+
     Ok(Migration {
         from,
         to,
-        steps: done,
+        steps: completed,
     })
 }
 
@@ -128,11 +135,15 @@ fn version(dir: &Path) -> Result<u32, StoreError> {
     } else {
         &text
     };
+
     let number = text.parse().ok().filter(|number| *number > 0);
     number.ok_or_else(|| {
         layout(
             dir,
-            format!("its version {text:?} is no number such as {LAYOUT}; restore it from a backup"),
+            format!(
+                "invalid layout version {text:?}: expected a number such as {LAYOUT}; restore the \
+             file `{VERSION_FILE}` from a backup"
+            ),
         )
     })
 }
@@ -213,9 +224,11 @@ mod tests {
             let dir = tempfile::tempdir().unwrap();
             first_layout(dir.path());
             fs::write(dir.path().join("note"), "abc").unwrap();
+
             LINES.set(lines);
             let first = migrate(dir.path(), TWO, None);
             assert_eq!(first.is_ok(), lines >= 8, "{lines}");
+
             LINES.set(u32::MAX);
             let then = migrate(dir.path(), TWO, None).unwrap();
             assert_eq!(then.to, 3);
@@ -233,6 +246,7 @@ mod tests {
                     steps: Vec::new()
                 }
             );
+
             // An older program refuses the newer layout and changes nothing.
             let text = Repo::migrate(dir.path(), None).unwrap_err().to_string();
             assert!(
@@ -251,6 +265,7 @@ mod tests {
                 .to_string()
                 .contains("init")
         );
+
         Repo::init(dir.path()).unwrap();
         let newest: u32 = LAYOUT.parse().unwrap();
         let nothing = Migration {
@@ -263,8 +278,9 @@ mod tests {
             Repo::migrate(dir.path(), Some(newest + 1))
                 .unwrap_err()
                 .to_string()
-                .contains("not known")
+                .contains("unknown layout version")
         );
+
         first_layout(dir.path());
         assert_eq!(
             migrate(dir.path(), TWO, Some(2)).unwrap().steps,
@@ -276,13 +292,15 @@ mod tests {
                 .to_string()
                 .contains("cannot go back")
         );
+
         fs::write(dir.path().join(VERSION_FILE), "one").unwrap();
         assert!(
             migrate(dir.path(), TWO, None)
                 .unwrap_err()
                 .to_string()
-                .contains("no number")
+                .contains("expected a number")
         );
+
         fs::write(dir.path().join(VERSION_FILE), "1").unwrap();
         let _lock = Lock::take(dir.path()).unwrap();
         assert!(matches!(

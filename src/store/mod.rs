@@ -5,28 +5,36 @@
 //! durable state, sled for data that can be relearnt), [`Pins`] are the garbage-collection roots,
 //! and [`Wal`] is the Raft log. `docs/internals/storage.md` says what is durable when.
 
+#[doc(hidden)]
 pub mod blocks;
 mod cache;
 mod compat;
 mod drop_behind;
 mod encoding;
+#[doc(hidden)]
 pub mod error;
 pub(crate) mod files;
 mod frames;
+#[doc(hidden)]
 pub mod keys;
+#[doc(hidden)]
 pub mod kv;
 mod migrate;
 pub(crate) mod owner;
+#[doc(hidden)]
 pub mod pins;
 mod remove_tree;
+#[doc(hidden)]
 pub mod repo;
 #[cfg(test)]
 mod repo_tests;
 mod verify;
+#[doc(hidden)]
 pub mod wal;
 
 pub use blocks::{
-    BlockStat, Blocks, Compacted, Cursor, Damage, NewBlock, RemovalGeneration, VerifyReport,
+    AddGuard, BlockStat, Blocks, Compacted, Cursor, Damage, NewBlock, RemovalGeneration,
+    VerifyReport,
 };
 pub use cache::CacheStat;
 pub(crate) use cache::{DiskCache, ReaderId};
@@ -40,6 +48,7 @@ pub use pins::{Pin, PinKind, Pins, TemporaryPin};
 pub(crate) use remove_tree::remove_tree;
 pub use repo::{BLOCK_CACHE_BYTES, InitReport, Repo, StoreOptions};
 pub use verify::Fault;
+#[doc(hidden)]
 pub use wal::{AppendDone, Recovered, Wal};
 
 #[allow(deprecated)]

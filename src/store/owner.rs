@@ -13,23 +13,24 @@ pub(crate) const SERVICE_HOME: &str = "/var/lib/ipfs-kit";
 /// The repo of that service.
 pub(crate) const SERVICE_REPO: &str = "/var/lib/ipfs-kit/.ipfs_kit";
 
-/// The user who made the repo. The folder does not tell: root in a container may use a folder of
-/// the host's user.
+/// The user who created the repo. That need not be the folder's owner: root in a container may use
+/// a folder of the host's user.
 pub(crate) fn repo_owner(dir: &Path) -> Option<u32> {
     let owner = |path: &Path| path.metadata().ok().map(|found| found.uid());
     let is_of_service =
         |user: &u32| dir == Path::new(SERVICE_REPO) || folder_owner(dir) == Some(*user);
+
     owner(&dir.join(KEY_FILE)).or_else(|| owner(Path::new(SERVICE_HOME)).filter(is_of_service))
 }
 
-/// The owner of a folder, or of the one in which it will be made.
+/// The owner of a folder, or of its nearest existing ancestor.
 fn folder_owner(dir: &Path) -> Option<u32> {
     dir.ancestors()
         .find_map(|folder| folder.metadata().ok())
         .map(|found| found.uid())
 }
 
-/// Fails if this process is root's and the repo is another user's.
+/// Fails if this process runs as root and the repo belongs to another user.
 pub(crate) fn check_owner(dir: &Path) -> Result<(), StoreError> {
     let is_root = rustix::process::geteuid().is_root();
     if is_root
@@ -38,7 +39,8 @@ pub(crate) fn check_owner(dir: &Path) -> Result<(), StoreError> {
     {
         let dir = dir.display();
         tracing::warn!(
-            "root makes this repo in a folder of user {user}, who needs 'chown -R {user} {dir}' to use it"
+            "creating the repo as root in a folder of user {user}; run `chown -R {user} {dir}` \
+             before using it as that user"
         );
     }
 
@@ -52,12 +54,13 @@ pub(crate) fn check_owner(dir: &Path) -> Result<(), StoreError> {
         return Ok(());
     }
 
-    let command = match dir == Path::new(SERVICE_REPO) {
-        true => "sudo -Hu ipfs-kit ipfs-kit".to_owned(),
-        false => format!("sudo -u '#{owner}' ipfs-kit --repo {}", dir.display()),
+    let command = if dir == Path::new(SERVICE_REPO) {
+        "sudo -Hu ipfs-kit ipfs-kit".to_owned()
+    } else {
+        format!("sudo -u '#{owner}' ipfs-kit --repo {}", dir.display())
     };
     let reason =
-        format!("it belongs to user {owner}, who could not open files that root writes there");
+        format!("it belongs to user {owner}, who would be unable to open files written by root");
     Err(layout(
         dir,
         format!("{reason}. Run this command as that user: {command} …"),

@@ -8,6 +8,8 @@ pub(crate) fn remove_tree(path: &Path) -> io::Result<()> {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
         removed => return removed,
     }
+
+    // Makes all folders writable, then tries again.
     let mut folders = vec![path.to_owned()];
     while let Some(folder) = folders.pop() {
         let _ = fs::set_permissions(&folder, fs::Permissions::from_mode(0o700));
@@ -31,11 +33,13 @@ mod tests {
         for (folder, mode) in [("a/b", 0), ("a", 0o555)] {
             fs::set_permissions(top.join(folder), fs::Permissions::from_mode(mode)).unwrap();
         }
+
         let as_user = std::thread::spawn(move || {
             // Modes do not hold for root otherwise.
             let mut sets = capabilities(None).unwrap();
             sets.effective = CapabilitySet::empty();
             set_capabilities(None, sets).unwrap();
+
             fs::remove_dir_all(&top).unwrap_err();
             remove_tree(&top).unwrap();
             assert!(!top.exists());

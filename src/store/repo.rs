@@ -96,45 +96,62 @@ pub(super) const ID_FILE: &str = "storage_id";
 pub(super) const VERSION_FILE: &str = "version";
 pub(super) const STATE_FILE: &str = "repo.redb";
 const SCRATCH: &str = "scratch";
-/// Table of named roots, and the key of the MFS root.
+/// The table of named roots.
 const ROOTS: &str = "roots";
+/// The key of the MFS root in [`ROOTS`].
 const FILES_KEY: &[u8] = b"files";
 
 impl Repo {
     /// Opens or creates the repo in `dir`.
     pub fn open(dir: &Path, options: StoreOptions) -> Result<Repo, StoreError> {
-        let (lock, keypair, storage_id, _) = prepare(dir)?;
+        let Prepared {
+            lock,
+            keypair,
+            storage_id,
+            ..
+        } = prepare(dir)?;
         let lock = Arc::new(lock);
+
         // Leftovers of the previous process.
         let scratch = dir.join(SCRATCH);
         match super::remove_tree(&scratch) {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
-                tracing::warn!(folder = %scratch.display(), error = %e, "old temporary files could not be removed");
+                tracing::warn!(
+                    folder = %scratch.display(),
+                    error = %e,
+                    "failed to remove old temporary files"
+                );
             }
             _ => {}
         }
-        let hold = || Some(Arc::clone(&lock));
+
         check_state(dir)?;
-        // Opened in parallel: after a crash both wait for a busy disk. The result is dropped if the
-        // other fails.
-        let soft = || SledKv::open(&dir.join("soft"), options.soft_cache_bytes, hold());
+
+        let share_lock = || Some(Arc::clone(&lock));
+        // sled opens in parallel with the other stores, because after a crash all of them wait for
+        // a busy disk. It is dropped if they fail.
+        let soft = || SledKv::open(&dir.join("soft"), options.soft_cache_bytes, share_lock());
         let (opened, soft) = thread::scope(|scope| {
             let soft = scope.spawn(soft);
             let open = || -> Result<(RedbKv, Blocks), StoreError> {
                 let state =
-                    RedbKv::journaled(&dir.join(STATE_FILE), options.kv_cache_bytes, hold())?;
+                    RedbKv::journaled(&dir.join(STATE_FILE), options.kv_cache_bytes, share_lock())?;
                 let cache = options.block_cache_bytes.unwrap_or(BLOCK_CACHE_BYTES);
-                Ok((
-                    state,
-                    Blocks::open(&dir.join("blocks"), options.segment_bytes, cache, hold())?,
-                ))
+                let blocks = Blocks::open(
+                    &dir.join("blocks"),
+                    options.segment_bytes,
+                    cache,
+                    share_lock(),
+                )?;
+                Ok((state, blocks))
             };
-            (
-                open(),
-                soft.join().unwrap_or_else(|panic| resume_unwind(panic)),
-            )
+
+            let opened = open();
+            let soft = soft.join().unwrap_or_else(|panic| resume_unwind(panic));
+            (opened, soft)
         });
         let (state, blocks) = opened?;
+
         let state: Arc<dyn Kv> = Arc::new(state);
         let soft: Arc<dyn Kv> = Arc::new(soft);
         let inner = Inner {
@@ -162,26 +179,24 @@ impl Repo {
             .is_some()
         {
             check_version(dir)?;
-            let peer_id = read_key(dir)?
-                .ok_or_else(|| no_key(dir))?
-                .public()
-                .to_peer_id();
+            let peer_id = own_key(dir)?.public().to_peer_id();
             return Ok(InitReport {
                 peer_id,
                 created: false,
             });
         }
-        let (_lock, keypair, _, created) = prepare(dir)?;
+
+        let prepared = prepare(dir)?;
         Ok(InitReport {
-            peer_id: keypair.public().to_peer_id(),
-            created,
+            peer_id: prepared.keypair.public().to_peer_id(),
+            created: prepared.created,
         })
     }
 
     /// Creates a repo in `dir` with the identity `key`; leaves an existing one unchanged, whatever
     /// its identity.
     pub fn init_as(dir: &Path, key: &Keypair) -> Result<InitReport, StoreError> {
-        let io = StoreError::io("making the repo");
+        let io = StoreError::io("creating the repo");
         if read_small(&dir.join(VERSION_FILE)).map_err(&io)?.is_none()
             && !dir.join("datastore_spec").exists()
         {
@@ -192,6 +207,7 @@ impl Repo {
                 write_own_key(dir, key)?;
             }
         }
+
         Repo::init(dir)
     }
 
@@ -203,7 +219,7 @@ impl Repo {
     /// A folder for temporary files; emptied when the repo is opened.
     pub fn scratch(&self) -> Result<PathBuf, StoreError> {
         let dir = self.inner.dir.join(SCRATCH);
-        make_dir(&dir).map_err(StoreError::io("making a folder"))?;
+        make_dir(&dir).map_err(StoreError::io("creating the folder for temporary files"))?;
         Ok(dir)
     }
 
@@ -217,8 +233,8 @@ impl Repo {
         self.inner.keypair.public().to_peer_id()
     }
 
-    /// A random number from the creation of the folder: it tells a repo from another one with a
-    /// copied key.
+    /// A random id chosen when the folder was created. It distinguishes repos that share a copied
+    /// key.
     pub fn storage_id(&self) -> [u8; 16] {
         self.inner.storage_id
     }
@@ -244,14 +260,13 @@ impl Repo {
         let Some(bytes) = self.inner.state.get(ROOTS, FILES_KEY)? else {
             return Ok(None);
         };
-        let damaged = |reason: String| StoreError::Damaged {
+
+        let root = cid::decode(&bytes).map_err(|error| StoreError::Damaged {
             what: "the root of the files tree".into(),
             offset: 0,
-            reason,
-        };
-        cid::decode(&bytes)
-            .map(Some)
-            .map_err(|e| damaged(e.to_string()))
+            reason: error.to_string(),
+        })?;
+        Ok(Some(root))
     }
 
     /// Sets the MFS root; durable on return. Everything below it must be durable already.
@@ -271,7 +286,7 @@ impl Repo {
         &self.inner.soft
     }
 
-    /// Total size of the files in the folder, in bytes; blocks.
+    /// Total size of the files in the folder, in bytes. Blocking.
     pub fn disk_bytes(&self) -> Result<u64, StoreError> {
         let mut folders = vec![self.inner.dir.clone()];
         let mut bytes = 0;
@@ -285,14 +300,16 @@ impl Repo {
                     let Some(found) = if_exists(entry.metadata())? else {
                         continue;
                     };
-                    match found.is_dir() {
-                        true => folders.push(entry.path()),
-                        false => bytes += found.len(),
+                    if found.is_dir() {
+                        folders.push(entry.path());
+                    } else {
+                        bytes += found.len();
                     }
                 }
             }
             Ok(())
         };
+
         measure().map_err(StoreError::io("measuring the repo"))?;
         Ok(bytes)
     }
@@ -300,17 +317,19 @@ impl Repo {
     /// Free space on the folder's disk, in bytes.
     pub fn free_bytes(&self) -> Result<u64, StoreError> {
         let disk = rustix::fs::statvfs(&self.inner.dir).map_err(io::Error::from);
-        let disk = disk.map_err(StoreError::io("asking how much is free on the disk"))?;
+        let disk = disk.map_err(StoreError::io("reading the free disk space"))?;
         Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
     /// Opens the write-ahead log `raft/NAME`; an error if it is open already.
+    #[doc(hidden)]
     pub fn open_wal(&self, name: &str) -> Result<(Wal, Recovered), StoreError> {
         check_name(name)?;
         let mut wals = self.inner.wals.lock();
         if wals.get(name).is_some_and(WeakWal::is_open) {
             return Err(already_open(name));
         }
+
         let dir = self.inner.dir.join("raft");
         make_dir(&dir).map_err(StoreError::io("opening the log"))?;
         let lock = Some(Arc::clone(&self.inner.lock));
@@ -335,22 +354,24 @@ impl Repo {
         if self.is_raft_open(name) {
             return Err(already_open(name));
         }
-        let removed = |result: io::Result<()>| match result {
+
+        let ignore_missing = |result: io::Result<()>| match result {
             Err(e) if e.kind() != io::ErrorKind::NotFound => {
                 Err(StoreError::io("removing the log")(e))
             }
             _ => Ok(()),
         };
         let log = self.inner.dir.join("raft");
-        let gone = self.inner.dir.join("raft.gone");
-        removed(fs::remove_dir_all(&gone))?;
-        removed(fs::remove_file(
+        let trash = self.inner.dir.join("raft.gone");
+
+        ignore_missing(fs::remove_dir_all(&trash))?;
+        ignore_missing(fs::remove_file(
             self.inner.dir.join(format!("{name}.journal")),
         ))?;
-        removed(fs::remove_file(self.inner.dir.join(format!("{name}.redb"))))?;
+        ignore_missing(fs::remove_file(self.inner.dir.join(format!("{name}.redb"))))?;
         // In one step: a folder with some of its files would pass for a damaged log.
-        removed(fs::rename(&log, &gone))?;
-        removed(fs::remove_dir_all(&gone))
+        ignore_missing(fs::rename(&log, &trash))?;
+        ignore_missing(fs::remove_dir_all(&trash))
     }
 
     /// Opens or creates the redb file `NAME.redb`; returns the same engine while it is open.
@@ -370,10 +391,12 @@ impl Repo {
         if name == "repo" {
             return Ok(Arc::clone(&self.inner.state));
         }
+
         let mut kvs = self.inner.kvs.lock();
         if let Some(kv) = kvs.get(name).and_then(Weak::upgrade) {
             return Ok(kv);
         }
+
         let path = self.inner.dir.join(format!("{name}.redb"));
         let lock = Some(Arc::clone(&self.inner.lock));
         let kv: Arc<dyn Kv> = Arc::new(WriteBehind::new(
@@ -387,8 +410,9 @@ impl Repo {
     /// Makes everything durable. The repo stays usable; dropping it unlocks the folder.
     pub async fn close(&self) {
         if let Err(e) = self.inner.blocks.flush().await {
-            tracing::warn!(error = %e, "the block store could not be flushed");
+            tracing::warn!(error = %e, "failed to flush the block store");
         }
+
         let kvs: Vec<Arc<dyn Kv>> = {
             let opened = self.inner.kvs.lock();
             opened.values().filter_map(Weak::upgrade).collect()
@@ -398,7 +422,7 @@ impl Repo {
         let flush = crate::base::spawn_blocking(move || {
             for kv in kvs.into_iter().chain([state, soft]) {
                 if let Err(e) = kv.sync() {
-                    tracing::warn!(error = %e, "a key-value store could not be flushed");
+                    tracing::warn!(error = %e, "failed to flush a key-value store");
                 }
             }
         });
@@ -406,16 +430,26 @@ impl Repo {
     }
 }
 
+/// A locked repo folder whose identity and version files exist.
+struct Prepared {
+    lock: Lock,
+    keypair: Keypair,
+    storage_id: [u8; 16],
+    /// False if the repo existed already.
+    created: bool,
+}
+
 /// Creates missing files in `dir` and reads the existing ones. After a crash at any line the next
 /// call completes the work, because the version file is written last.
-fn prepare(dir: &Path) -> Result<(Lock, Keypair, [u8; 16], bool), StoreError> {
-    let io = StoreError::io("making the repo");
+fn prepare(dir: &Path) -> Result<Prepared, StoreError> {
+    let io = StoreError::io("creating the repo");
     if dir.join("datastore_spec").exists() {
         return Err(layout(
             dir,
-            "it is a Kubo repo; choose another folder with --repo".into(),
+            "it is a Kubo repo; choose another folder with `--repo`".into(),
         ));
     }
+
     check_owner(dir)?;
     make_dir(dir).map_err(&io)?;
     let lock = Lock::take(dir)?;
@@ -423,6 +457,7 @@ fn prepare(dir: &Path) -> Result<(Lock, Keypair, [u8; 16], bool), StoreError> {
     if !created {
         migrate::to_newest(dir)?;
     }
+
     let keypair = match read_key(dir)? {
         Some(keypair) => keypair,
         None if created => {
@@ -432,6 +467,7 @@ fn prepare(dir: &Path) -> Result<(Lock, Keypair, [u8; 16], bool), StoreError> {
         }
         None => return Err(no_key(dir)),
     };
+
     let storage_id = match read_small(&dir.join(ID_FILE)).map_err(&io)? {
         Some(text) => decode_id(&text).ok_or_else(|| StoreError::Damaged {
             what: dir.join(ID_FILE).display().to_string(),
@@ -444,17 +480,23 @@ fn prepare(dir: &Path) -> Result<(Lock, Keypair, [u8; 16], bool), StoreError> {
             id
         }
     };
+
     if created {
         write_atomic(&dir.join(VERSION_FILE), LAYOUT.as_bytes()).map_err(&io)?;
     }
-    Ok((lock, keypair, storage_id, created))
+    Ok(Prepared {
+        lock,
+        keypair,
+        storage_id,
+        created,
+    })
 }
 
 /// Fails if a used repo has lost its file of pins: with an empty one, garbage collection would
 /// remove all content. The first opening creates that file before the journal and the blocks, so no
-/// crash leaves these alone.
+/// crash can leave those without it.
 fn check_state(dir: &Path) -> Result<(), StoreError> {
-    let io = StoreError::io("looking for the file of pins");
+    let io = StoreError::io("checking for repo.redb");
     let found = if_exists(fs::metadata(dir.join(STATE_FILE))).map_err(&io)?;
     let journal = if_exists(fs::metadata(dir.join("repo.journal"))).map_err(&io)?;
     if found.is_some_and(|found| found.len() > 0)
@@ -462,9 +504,11 @@ fn check_state(dir: &Path) -> Result<(), StoreError> {
     {
         return Ok(());
     }
-    let reason = "the file repo.redb, which says what is pinned, is missing or empty; restore it and repo.journal from one \
-                  backup. To continue without any pins: move repo.journal and the folder blocks away, run 'ipfs-kit repo \
-                  stat', put blocks back in place of the new one, and pin what you keep before garbage is collected";
+
+    let reason = "the file repo.redb, which holds the pins, is missing or empty; restore it and \
+     repo.journal from one backup. To continue without any pins: move repo.journal and \
+     the folder `blocks` away, run `ipfs-kit repo stat`, replace the new `blocks` by the \
+     old one, and pin the content that you need before garbage is collected";
     Err(layout(dir, reason.into()))
 }
 
@@ -475,13 +519,18 @@ pub(super) fn check_version(dir: &Path) -> Result<(), StoreError> {
     let text = String::from_utf8_lossy(bytes.as_deref().unwrap_or_default())
         .trim()
         .to_owned();
-    if text == LAYOUT_WITH_STUBS
-        || matches!((text.parse::<u32>(), LAYOUT.parse::<u32>()), (Ok(found), Ok(known)) if (1..=known).contains(&found))
-    {
+
+    let is_supported = match (text.parse::<u32>(), LAYOUT.parse::<u32>()) {
+        (Ok(found), Ok(newest)) => (1..=newest).contains(&found),
+        _ => false,
+    };
+    if is_supported || text == LAYOUT_WITH_STUBS {
         return Ok(());
     }
+
     let reason = format!(
-        "its layout is version {text:?}, this program knows 1 to {LAYOUT}; use the program that made it"
+        "its layout is version {text:?}, but this program supports 1 to {LAYOUT}; use the version \
+         of ipfs-kit that created it"
     );
     Err(layout(dir, reason))
 }
@@ -491,6 +540,7 @@ pub(super) fn read_key(dir: &Path) -> Result<Option<Keypair>, StoreError> {
     let Some(bytes) = read_small(&path).map_err(StoreError::io("reading the identity key"))? else {
         return Ok(None);
     };
+
     let key = Keypair::from_protobuf_encoding(&bytes).map_err(|e| StoreError::Damaged {
         what: path.display().to_string(),
         offset: 0,
@@ -521,7 +571,7 @@ pub(super) fn decode_id(text: &[u8]) -> Option<[u8; 16]> {
     HEXLOWER.decode(text.trim_ascii()).ok()?.try_into().ok()
 }
 
-/// `None` if the file was removed while the folder was being read.
+/// Turns a "not found" error into `None`.
 fn if_exists<T>(found: io::Result<T>) -> io::Result<Option<T>> {
     match found {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),

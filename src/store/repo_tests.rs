@@ -36,6 +36,7 @@ async fn a_repo_is_created_once_and_opened_by_one_process() {
             & 0o777,
         0o600
     );
+
     let repo = open(&dir).unwrap();
     assert_eq!(repo.peer_id(), made.peer_id);
     assert!(!Repo::init(&dir).unwrap().created);
@@ -43,6 +44,7 @@ async fn a_repo_is_created_once_and_opened_by_one_process() {
     let pid = std::process::id().to_string();
     assert!(matches!(open(&dir), Err(StoreError::Locked { pid: p, .. }) if p == pid));
     repo.close().await;
+
     // Clones of a store keep the folder locked.
     let blocks = repo.blocks().clone();
     drop(repo);
@@ -56,6 +58,7 @@ async fn the_mfs_root_is_durable() {
     let root = tempfile::tempdir().unwrap();
     let repo = open(root.path()).unwrap();
     assert_eq!(repo.files_root().unwrap(), None);
+
     for content in ["one", "two"] {
         let cid = *Block::new(Codec::Raw, Hash::Sha2_256, content)
             .unwrap()
@@ -63,6 +66,7 @@ async fn the_mfs_root_is_durable() {
         repo.set_files_root(cid).await.unwrap();
         assert_eq!(repo.files_root().unwrap(), Some(cid));
     }
+
     let last = repo.files_root().unwrap();
     drop(repo);
     assert_eq!(open(root.path()).unwrap().files_root().unwrap(), last);
@@ -86,6 +90,7 @@ fn an_interrupted_init_is_completed_by_the_next_one() {
     let made = Repo::init(whole.path()).unwrap();
     let order = ["lock", KEY_FILE, ID_FILE, VERSION_FILE];
     let bytes = |name: &str| fs::read(whole.path().join(name)).unwrap();
+
     for done in 0..order.len() {
         for half in halves(&bytes(order[done])) {
             let dir = tempfile::tempdir().unwrap();
@@ -102,6 +107,7 @@ fn an_interrupted_init_is_completed_by_the_next_one() {
             if let Some(half) = &half {
                 fs::write(at, half).unwrap();
             }
+
             let what = format!("stopped at {}, of which {half:?} was there", order[done]);
             let report = Repo::init(dir.path()).unwrap_or_else(|e| panic!("{what}: {e}"));
             assert!(report.created, "{what}");
@@ -137,6 +143,7 @@ proptest::proptest! {
         let dir = tempfile::tempdir().unwrap();
         let peer = Repo::init(dir.path()).unwrap().peer_id;
         drop(open(dir.path()).unwrap());
+
         let mut made = Vec::new();
         let mut folders = vec![dir.path().to_owned()];
         while let Some(folder) = folders.pop() {
@@ -152,6 +159,7 @@ proptest::proptest! {
             fs::remove_dir_all(dir.path().join("soft")).unwrap();
             made.retain(|path| path.exists());
         }
+
         // `repo.redb` is durable before all others, and the journal before `repo.redb` refers to
         // it.
         let redb = made.iter().position(|path| path.ends_with("repo.redb")).unwrap();
@@ -167,6 +175,7 @@ proptest::proptest! {
                 _ => {}
             }
         }
+
         let repo = open(dir.path()).unwrap();
         proptest::prop_assert_eq!(repo.peer_id(), peer);
         let mut batch = Batch::new();
@@ -184,9 +193,11 @@ fn folders_with_an_unknown_layout_are_refused() {
     Repo::init(dir.path()).unwrap();
     fs::write(dir.path().join(VERSION_FILE), "99").unwrap();
     assert!(matches!(open(dir.path()), Err(StoreError::Layout { .. })));
+
     fs::write(dir.path().join(VERSION_FILE), LAYOUT).unwrap();
     fs::remove_file(dir.path().join(KEY_FILE)).unwrap();
     assert!(matches!(open(dir.path()), Err(StoreError::Layout { .. })));
+
     let kubo = tempfile::tempdir().unwrap();
     fs::write(kubo.path().join("datastore_spec"), "{}").unwrap();
     assert!(matches!(
@@ -205,6 +216,7 @@ async fn logs_and_files_are_opened_once() {
     drop(wal);
     assert_eq!(repo.open_wal("cluster").unwrap().1.vote, Some(vec![1]));
     assert!(repo.open_wal("../x").is_err());
+
     let kv = repo.open_kv("cluster").unwrap();
     let mut batch = Batch::new();
     batch.put("t", b"k".to_vec(), b"v".to_vec());
@@ -224,6 +236,7 @@ fn used(dir: &Path) -> Cid {
     let repo = open(dir).unwrap();
     let block = Block::new(Codec::Raw, Hash::Sha2_256, "kept").unwrap();
     let cid = *block.cid();
+
     // Dropping the runtime ends the thread that wrote the pin, which would keep the folder locked.
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
@@ -254,6 +267,7 @@ fn a_repo_without_its_pins_is_refused_until_they_are_restored() {
     assert_eq!(repo.check_files().unwrap()[0].file, "repo.redb");
     fs::rename(at("away"), at("repo.redb")).unwrap();
     drop(repo);
+
     let whole = fs::read(at("repo.redb")).unwrap();
     let refused = |what: &str| {
         let text = open(dir.path())
@@ -265,6 +279,7 @@ fn a_repo_without_its_pins_is_refused_until_they_are_restored() {
             "{what}: {text}"
         );
     };
+
     fs::remove_file(at("repo.redb")).unwrap();
     refused("missing");
     fs::write(at("repo.redb"), "").unwrap();
@@ -276,6 +291,7 @@ fn a_repo_without_its_pins_is_refused_until_they_are_restored() {
     fs::rename(at("repo.journal"), at("away")).unwrap();
     refused("missing beside blocks alone");
     fs::rename(at("away"), at("repo.journal")).unwrap();
+
     // The refused openings changed nothing.
     fs::write(at("repo.redb"), whole).unwrap();
     assert!(
@@ -293,12 +309,14 @@ fn a_repo_without_its_pins_can_be_recovered_as_the_error_says() {
     let dir = tempfile::tempdir().unwrap();
     let at = |name: &str| dir.path().join(name);
     let cid = used(dir.path());
+
     fs::remove_file(at("repo.redb")).unwrap();
     fs::remove_file(at("repo.journal")).unwrap();
     fs::rename(at("blocks"), at("away")).unwrap();
     drop(open(dir.path()).unwrap());
     fs::remove_dir_all(at("blocks")).unwrap();
     fs::rename(at("away"), at("blocks")).unwrap();
+
     let repo = open(dir.path()).unwrap();
     assert_eq!(repo.blocks().stat().blocks, 1);
     assert!(repo.pins().get(&cid).unwrap().is_none());
@@ -310,15 +328,18 @@ fn a_redb_file_without_a_mark_for_its_journal_is_refused() {
     let other = tempfile::tempdir().unwrap();
     used(dir.path());
     let journal = fs::read(dir.path().join("repo.journal")).unwrap();
+
     // As in layout 1, or after a crash before the journal was used.
     drop(super::kv::RedbKv::open(&other.path().join("repo.redb"), 1 << 20, None).unwrap());
     fs::copy(other.path().join("repo.redb"), dir.path().join("repo.redb")).unwrap();
+
     let text = open(dir.path()).err().unwrap().to_string();
     assert!(
         text.contains("repo.journal") && text.contains("one backup"),
         "{text}"
     );
     assert_eq!(fs::read(dir.path().join("repo.journal")).unwrap(), journal);
+
     fs::write(dir.path().join("repo.journal"), vec![0; journal.len()]).unwrap();
     open(dir.path()).unwrap();
 }

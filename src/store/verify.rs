@@ -20,7 +20,7 @@ pub struct Fault {
     pub cid: Option<Cid>,
     /// The problem and its remedy.
     pub reason: String,
-    /// Whether it was repaired.
+    /// Whether the fault was repaired.
     pub mended: bool,
 }
 
@@ -38,50 +38,58 @@ impl Fault {
 }
 
 impl Repo {
-    /// Checks all files except block data, and rebuilds some; blocks. An error means that the check
-    /// itself failed.
+    /// Checks all files except block data, and rebuilds some. Blocking. An error means that the
+    /// check itself failed.
     pub fn check_files(&self) -> Result<Vec<Fault>, StoreError> {
-        let mut out = Vec::new();
+        let mut faults = Vec::new();
         let dir = self.dir();
-        let mut note = |file: &str, checked: Result<(), StoreError>| {
+        let mut report = |file: &str, checked: Result<(), StoreError>| {
             if let Err(error) = checked {
-                out.push(fault(dir, file, &error));
+                faults.push(fault(dir, file, &error));
             }
         };
-        note(VERSION_FILE, check_version(dir));
-        note(ID_FILE, check_id(self));
-        note(KEY_FILE, check_key(self));
+
+        report(VERSION_FILE, check_version(dir));
+        report(ID_FILE, check_id(self));
+        report(KEY_FILE, check_key(self));
         let keys = Keys::of(dir);
         for name in keys.names()? {
-            note("keys", keys.get(&name).map(drop));
+            report("keys", keys.get(&name).map(drop));
         }
-        note(STATE_FILE, self.check_tables());
+
+        report(STATE_FILE, self.check_tables());
         if !dir.join(STATE_FILE).exists() {
-            let reason = "it is missing; 'ipfs-kit repo export' still saves what it held, until this process ends";
-            note(STATE_FILE, Err(other(STATE_FILE, reason)));
+            let reason = "it is missing; run `ipfs-kit repo export` before this process ends to save \
+             its content";
+            report(STATE_FILE, Err(damaged(STATE_FILE, reason)));
         }
         for name in names(dir, ".redb")? {
             let checked = self.open_kv(&name).and_then(|kv| kv.check());
-            note(&format!("{name}.redb"), checked);
+            report(&format!("{name}.redb"), checked);
         }
+
         for name in names(&dir.join("raft"), "")? {
             let log = dir.join("raft").join(&name);
             if log.is_dir() {
-                note(&format!("raft/{name}"), wal::check(&log));
+                report(&format!("raft/{name}"), wal::check(&log));
             }
         }
-        out.extend(self.blocks().check_checkpoints()?);
-        Ok(out)
+
+        faults.extend(self.blocks().check_checkpoints()?);
+        Ok(faults)
     }
 
     /// Decodes all pins, holds and roots.
     fn check_tables(&self) -> Result<(), StoreError> {
+        const PAGE_PINS: usize = 4096;
+
         let mut after = None;
         loop {
-            let page = self.pins().list(after.as_ref(), 4096)?;
+            let page = self.pins().list(after.as_ref(), PAGE_PINS)?;
             let Some(last) = page.last() else { break };
             after = Some(last.cid);
         }
+
         self.pins().holds("")?;
         self.files_root().map(drop)
     }
@@ -92,7 +100,7 @@ fn check_id(repo: &Repo) -> Result<(), StoreError> {
         read_small(&repo.dir().join(ID_FILE)).map_err(StoreError::io("reading the storage id"))?;
     match text.as_deref().and_then(decode_id) {
         Some(id) if id == repo.storage_id() => Ok(()),
-        _ => Err(other(
+        _ => Err(damaged(
             ID_FILE,
             "it has changed since the repo was opened; restore it from a backup",
         )),
@@ -102,14 +110,14 @@ fn check_id(repo: &Repo) -> Result<(), StoreError> {
 fn check_key(repo: &Repo) -> Result<(), StoreError> {
     match read_key(repo.dir())? {
         Some(key) if key.public() == repo.keypair().public() => Ok(()),
-        _ => Err(other(
+        _ => Err(damaged(
             KEY_FILE,
             "it is not the key the repo was opened with; restore it from a backup",
         )),
     }
 }
 
-fn other(what: &str, reason: &str) -> StoreError {
+fn damaged(what: &str, reason: &str) -> StoreError {
     StoreError::Damaged {
         what: what.into(),
         offset: 0,
@@ -124,6 +132,7 @@ pub(super) fn names(dir: &Path, ending: &str) -> Result<Vec<String>, StoreError>
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(e) => return Err(StoreError::io("listing the repo")(e)),
     };
+
     let mut out = Vec::new();
     for entry in entries {
         let name = entry
@@ -151,6 +160,7 @@ fn fault(repo: &Path, file: &str, error: &StoreError) -> Fault {
                 .ok()
                 .and_then(Path::to_str);
             let file = named.unwrap_or(file).to_owned();
+
             Fault {
                 file,
                 offset: Some(*offset),

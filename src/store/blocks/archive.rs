@@ -2,8 +2,8 @@
 //! the data.
 //!
 //! A stub is indexed, marked, claimed, listed, compacted and removed like any record, so only a
-//! read of the data needs the [`Archive`]. A block's later record counts; after a crash it has the
-//! old one or the new one.
+//! read of the data needs the [`Archive`]. The later of two records of a block wins, so after a
+//! crash the block has either its old record or its new one.
 
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
@@ -15,7 +15,7 @@ use futures::future::BoxFuture;
 
 use super::{
     Blocks, NewBlock,
-    core::{CACHED_BYTES, Core},
+    core::{CACHED_BYTES, Core, MAX_LOOKUP_ATTEMPTS},
     locations::{BlockKey, Location},
     record::{self, CheckedRecord},
     scan::read_at,
@@ -28,7 +28,7 @@ use crate::{
 
 /// Stubs that one job writes: a concurrent put waits for no more than that.
 const STUBS_PER_JOB: usize = 4096;
-/// The most stubs that are in memory while packs are read.
+/// Limit on the stubs that [`Blocks::stub_batch`] holds in memory.
 const MAX_LISTED_STUBS: u64 = 1 << 19;
 
 /// Where the data of an archived block begins.
@@ -62,6 +62,7 @@ pub(crate) struct Amount {
 }
 
 impl Amount {
+    /// Adds one block of `size` bytes.
     pub(crate) fn count(&mut self, size: u32) {
         self.blocks += 1;
         self.bytes += u64::from(size);
@@ -70,24 +71,31 @@ impl Amount {
 
 /// Holds the data of archived blocks.
 pub(crate) trait Archive: Send + Sync {
-    /// Reads a block. [`Kind::Corrupt`] means that the pack is missing or has other bytes; its
-    /// stubs are broken then.
+    /// Reads a block. [`Kind::Corrupt`] means that the pack is missing or damaged; its stubs are
+    /// then marked as broken.
     fn read(&self, cid: Cid, at: PackOffset, size: u32)
     -> BoxFuture<'_, Result<Block, StoreError>>;
-    /// Whether this repo owns a pack and can read it now, by a cheap request or a recent answer. A
-    /// loss breaks its stubs.
+
+    /// Whether this repo owns the pack and can read it now, according to a cheap request or a
+    /// recent response. If the pack is lost, its stubs are marked as broken.
     fn has_pack(&self, pack: u64) -> BoxFuture<'_, bool>;
+
     /// Compares the archive with what it should hold, without reading intact packs.
     fn check(&self) -> BoxFuture<'_, Result<(), StoreError>>;
+
     /// The damaged packs that have stubs.
     fn faults(&self) -> Vec<Fault>;
+
     /// Frees the space of blocks that have no stub any more.
     fn reclaim(&self) -> BoxFuture<'_, Result<(), StoreError>>;
+
     /// The message of an open alert.
     fn problem(&self) -> Option<String>;
+
     /// The buckets of all tiers, each by its [`bucket_name`](super::bucket_name).
     fn buckets(&self) -> Vec<String>;
-    /// The one of them that has this pack.
+
+    /// The bucket that holds this pack.
     fn bucket_of(&self, pack: u64) -> Option<String>;
 }
 
@@ -106,7 +114,7 @@ impl Blocks {
             .is_some_and(|location| location.is_stub())
     }
 
-    /// All archived blocks.
+    /// The number and total size of the archived blocks.
     pub(crate) fn archived(&self) -> Amount {
         self.inner.core.index().archived
     }
@@ -116,6 +124,7 @@ impl Blocks {
         if !self.is_archived(cid) {
             return Ok(None);
         }
+
         let found = self
             .inner
             .core
@@ -132,6 +141,7 @@ impl Blocks {
         Box::pin(async move {
             let core = &self.inner.core;
             let key = self.key_of(cid);
+
             let is_small = self
                 .size(cid)
                 .await?
@@ -144,11 +154,13 @@ impl Blocks {
             {
                 return Ok(Some(found.data.clone()));
             }
+
             if let Some(cache) = self.disk_cache()
                 && let Some(data) = cache.get(cid, None).await
             {
                 return Ok(Some(data));
             }
+
             let Some(NewBlock { block, links }) = self.load(cid).await? else {
                 return Ok(None);
             };
@@ -159,6 +171,7 @@ impl Blocks {
             if !is_small {
                 return Ok(Some(block.into_data()));
             }
+
             // A slice would keep the whole download in memory.
             let data = Bytes::copy_from_slice(block.data());
             let meta = Bytes::from(meta(block.cid(), &links));
@@ -174,8 +187,8 @@ impl Blocks {
         })
     }
 
-    /// Reads and hashes a block wherever it is, under the CID of its put. No cache is used, and it
-    /// counts as no read.
+    /// Reads a block from the disk or the archive, and verifies it against the CID with which it
+    /// was put. Bypasses the caches, and does not count as a use of the block.
     pub(crate) fn load<'a>(
         &'a self,
         cid: &'a Cid,
@@ -184,21 +197,23 @@ impl Blocks {
             let core = &self.inner.core;
             let hash = cid.hash().to_bytes();
             let key = self.key_of(cid);
-            let mut failed = None;
+
+            let mut last_failure = None;
             while let Some((record, location)) = core.read_for(&hash, true, false).await? {
-                let block = match (record.archived, failed.take()) {
+                let block = match (record.archived, last_failure.take()) {
                     (None, _) => Block::verify(record.cid, record.data.clone()).ok(),
-                    (Some(at), Some((tried, damage))) if at == tried => return Err(damage),
+                    (Some(at), Some((failed_at, damage))) if at == failed_at => return Err(damage),
                     (Some(at), _) => match self.read_archive(record.cid, at, location.size()).await
                     {
                         // The block may have moved, and its old pack may be deleted.
                         Err(damage) if damage.kind() == Kind::Corrupt => {
-                            failed = Some((at, damage));
+                            last_failure = Some((at, damage));
                             continue;
                         }
                         read => Some(read?),
                     },
                 };
+
                 let Some((block, links)) = block.zip(record::meta_links(&record.meta)) else {
                     core.drop_damaged(&key, location, &hash, "the block does not match its CID");
                     break;
@@ -227,23 +242,21 @@ impl Blocks {
             .map(|(block, links)| NewBlock { block, links }))
     }
 
-    /// Checks the archive, if there is one, for a caller that goes on in any case.
+    /// Checks the archive, if there is one. A failure is only logged.
     pub(crate) async fn check_archive(&self) {
         if let Some(archive) = self.archive()
             && let Err(error) = archive.check().await
         {
-            tracing::warn!(%error, "a tier cannot be checked");
+            tracing::warn!(%error, "failed to check a tier");
         }
     }
 
     async fn read_archive(&self, cid: Cid, at: PackOffset, size: u32) -> Result<Block, StoreError> {
-        let absent = || {
-            StoreError::tier(
-                Kind::Offline,
-                format!("{cid} is archived, and this repo is open without its tiers"),
-            )
+        let Some(archive) = self.archive() else {
+            let message = format!("{cid} is archived, but the repo was opened without its tiers");
+            return Err(StoreError::tier(Kind::Offline, message));
         };
-        self.archive().ok_or_else(absent)?.read(cid, at, size).await
+        archive.read(cid, at, size).await
     }
 
     /// Replaces the records of stored blocks by stubs, durably. Their pack must be durable already.
@@ -258,10 +271,10 @@ impl Blocks {
     }
 
     async fn write_stubs(&self, stubs: &[ArchivedBlock], is_new: bool) -> Result<(), StoreError> {
-        for some in stubs.chunks(STUBS_PER_JOB) {
-            let records = Vec::from_iter(some.iter().map(|stub| {
+        for chunk in stubs.chunks(STUBS_PER_JOB) {
+            let records = Vec::from_iter(chunk.iter().map(|stub| {
                 let (data_len, data) = record::stub(stub.size, stub.at);
-                MovedRecord::Other {
+                MovedRecord::Tiered {
                     cid: stub.cid.into(),
                     meta: meta(&stub.cid, &stub.links),
                     data,
@@ -271,6 +284,7 @@ impl Blocks {
             }));
             self.job(|reply| Job::Move(records, reply)).await?;
         }
+
         self.sync().await
     }
 
@@ -279,10 +293,12 @@ impl Blocks {
         self.inner
             .core
             .admit(blocks.iter().map(super::disk_size).sum())?;
+
         let records = Vec::from_iter(blocks.into_iter().map(|NewBlock { block, links }| {
-            let (cid, data) = (*block.cid(), block.into_data());
+            let cid = *block.cid();
+            let data = block.into_data();
             self.inner.core.tiering.touch(&self.key_of(&cid));
-            MovedRecord::Other {
+            MovedRecord::Tiered {
                 cid: cid.into(),
                 meta: meta(&cid, &links),
                 data_len: data.len() as u32,
@@ -293,37 +309,38 @@ impl Blocks {
         self.job(|reply| Job::Move(records, reply)).await
     }
 
-    /// Counts the stubs of every pack, and lists those of the packs in `listed`. A pack without any
-    /// is not needed again, also after a crash, provided that the caller writes no stub meanwhile.
-    /// Fails if a stub may have been lost.
+    /// Counts the stubs of every pack, and lists those of the packs in `listed`. A pack without
+    /// stubs can be deleted, even if a crash follows, provided that the caller writes no stub
+    /// meanwhile. Fails if a stub may have been lost.
     pub(crate) async fn census(&self, listed: HashSet<u64>) -> Result<Census, StoreError> {
         // A cancelled caller may have left stubs in the queue.
         self.flush().await?;
+
         let core = Arc::clone(&self.inner.core);
         let census = spawn_blocking(move || core.census(&listed))
             .await
             .map_err(|_| StoreError::Closed)??;
+
         // Unlike a sync, this waits for the tombstones of blocks that have just left the index.
         self.flush().await?;
-        let mut is_exact = !self.has_unread()
-            && !self
-                .inner
-                .core
-                .tiering
-                .lacks_tombstones
-                .load(Ordering::Acquire);
+        let lacks_tombstones = &self.inner.core.tiering.lacks_tombstones;
+        let mut is_exact = !self.has_unread() && !lacks_tombstones.load(Ordering::Acquire);
         for damage in self.lost().await? {
             is_exact &= match damage.cid {
                 Some(cid) => self.has(&cid).await?,
                 None => false,
             };
         }
-        if is_exact { Ok(census) } else { Err(inexact()) }
+        if is_exact {
+            Ok(census)
+        } else {
+            Err(inexact_census())
+        }
     }
 
-    /// The readable stubs of as many of these packs as have [`MAX_LISTED_STUBS`] together, and of
-    /// one at least, by their offsets.
-    pub(crate) async fn stubs_of_some(
+    /// The readable stubs of some of `packs`, sorted by offset. The batch covers as many packs as
+    /// fit within [`MAX_LISTED_STUBS`], and at least one.
+    pub(crate) async fn stub_batch(
         &self,
         packs: HashSet<u64>,
     ) -> Result<BTreeMap<u64, Vec<Stub>>, StoreError> {
@@ -343,11 +360,12 @@ impl Blocks {
                 }
             }
 
-            listed
-                .values_mut()
-                .for_each(|stubs| stubs.sort_unstable_by_key(|stub| stub.at));
+            for stubs in listed.values_mut() {
+                stubs.sort_unstable_by_key(|stub| stub.at);
+            }
             listed
         };
+
         spawn_blocking(list).await.map_err(|_| StoreError::Closed)
     }
 
@@ -360,15 +378,17 @@ impl Blocks {
     }
 }
 
-/// See [`Blocks::census`].
+/// The result of [`Blocks::census`].
 #[derive(Default)]
 pub(crate) struct Census {
+    /// The blocks that have stubs, by pack.
     pub live: HashMap<u64, Amount>,
+    /// The stubs of the requested packs.
     pub listed: BTreeMap<PackOffset, Cid>,
 }
 
 impl Core {
-    /// The keys of all stubs, in the order of the disk.
+    /// The keys of all stubs, in file order.
     pub(super) fn stub_keys(&self) -> impl Iterator<Item = BlockKey> + use<> {
         let mut stubs = Vec::new();
         for shard in 0..=u8::MAX {
@@ -379,6 +399,7 @@ impl Core {
                     .map(|(key, at, _)| (at.segment, at.offset, key)),
             );
         }
+
         stubs.sort_unstable_by_key(|(segment, offset, _)| (*segment, *offset));
         stubs.into_iter().map(|(.., key)| key)
     }
@@ -402,11 +423,11 @@ impl Core {
         Ok(census)
     }
 
-    /// Reads a block's stub, if it still has one; blocks.
+    /// Reads a block's stub, if it still has one. Blocking.
     pub(super) fn stub(&self, key: &BlockKey) -> Result<Option<(Stub, Location)>, StoreError> {
         let io = StoreError::io("reading which packs are in use");
-        // Compaction may move the stub meanwhile, but not this often.
-        for _ in 0..8 {
+
+        for _ in 0..MAX_LOOKUP_ATTEMPTS {
             let Some(location) = self.index().get(key).filter(|location| location.is_stub()) else {
                 return Ok(None);
             };
@@ -418,6 +439,7 @@ impl Core {
             let Some((salt, file)) = salt.zip(self.file(location.segment).map_err(&io)?) else {
                 continue;
             };
+
             let mut bytes = vec![0; location.total() as usize];
             read_at(&file, &mut bytes, location.offset.into()).map_err(&io)?;
             if let Ok(CheckedRecord {
@@ -426,26 +448,22 @@ impl Core {
                 ..
             }) = record::check(&bytes.into(), salt, true)
             {
-                return Ok(Some((
-                    Stub {
-                        cid,
-                        size: location.size(),
-                        at,
-                    },
-                    location,
-                )));
+                let size = location.size();
+                return Ok(Some((Stub { cid, size, at }, location)));
             }
         }
-        Err(inexact())
+        Err(inexact_census())
     }
 }
 
-fn inexact() -> StoreError {
-    let message = "no pack is deleted while the repo is damaged, as one may have the lost blocks; see 'ipfs-kit repo verify' \
-                   and 'ipfs-kit tier recover --help', or restart if the disk was full";
+fn inexact_census() -> StoreError {
+    let message = "no pack is deleted while the repo is damaged, because it may hold the lost blocks; \
+     see `ipfs-kit repo verify` and `ipfs-kit tier recover --help`, or restart the \
+     daemon if the disk was full";
     StoreError::tier(Kind::Corrupt, message)
 }
 
+/// Encodes the meta part of a block's record.
 fn meta(cid: &Cid, links: &[Cid]) -> Vec<u8> {
     let mut meta = Vec::new();
     record::push_meta(&mut meta, cid, links);

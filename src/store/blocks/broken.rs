@@ -15,6 +15,7 @@ use crate::{
 
 #[derive(Default)]
 pub(super) struct BrokenStubs {
+    /// The pack of each broken stub.
     packs: HashMap<BlockKey, u64>,
     /// The number of stubs by pack.
     counts: BTreeMap<u64, u64>,
@@ -74,7 +75,7 @@ impl Blocks {
             .unwrap_or_default())
     }
 
-    /// Makes all blocks of these packs count as absent. It reads every stub.
+    /// Makes all blocks of these packs count as absent. Reads every stub.
     pub(crate) async fn mark_broken(&self, packs: HashSet<u64>) -> Result<(), StoreError> {
         if packs.is_empty() {
             return Ok(());
@@ -93,8 +94,8 @@ impl Blocks {
         broken.counts.retain(|pack, _| !packs.contains(pack));
     }
 
-    /// Whether the block is archived, and its pack is lost, out of reach or another repo's. A loss
-    /// that this finds breaks the stubs of the pack.
+    /// Whether the block is archived in a pack that is lost, unreachable or owned by another repo.
+    /// If the pack turns out to be lost, its stubs are marked as broken.
     pub(crate) async fn is_in_doubt(&self, cid: &Cid) -> Result<bool, StoreError> {
         let Some(archive) = self.archive() else {
             return Ok(false);
@@ -114,7 +115,7 @@ impl Blocks {
         let mut repaired = 0;
 
         while !packs.is_empty() {
-            for (pack, stubs) in self.stubs_of_some(packs.clone()).await? {
+            for (pack, stubs) in self.stub_batch(packs.clone()).await? {
                 packs.remove(&pack);
                 for Stub { cid, .. } in stubs {
                     let cached = cache
@@ -123,7 +124,8 @@ impl Blocks {
                         .and_then(|data| Block::verify(cid, data).ok());
                     let Some(block) = cached else { continue };
 
-                    // The links are those of the stub only if that is still there.
+                    // Checked after reading the links, which are only valid if the stub still
+                    // exists.
                     let links = self.recorded_links(&cid).await?;
                     if self.is_broken(&cid) {
                         self.restore_when_it_fits(vec![NewBlock { block, links }])
@@ -133,10 +135,13 @@ impl Blocks {
                 }
             }
         }
-        self.sync().await.map(|()| repaired)
+
+        self.sync().await?;
+        Ok(repaired)
     }
 
-    /// Before a put relies on stubs: stores the data in place of those that are in doubt.
+    /// Stores the data of those blocks whose stubs are in doubt, so that a put does not rely on the
+    /// stubs.
     pub(super) async fn replace_doubtful(&self, blocks: &[NewBlock]) -> Result<(), StoreError> {
         let mut unreachable = Vec::new();
         for new in blocks {

@@ -1,9 +1,9 @@
-//! Sans-IO: the name by which nodes find that they archive to the same bucket.
+//! Sans-IO: a canonical name for a bucket, by which nodes detect that they archive to the same one.
 
 use url::Url;
 
-/// `s3://BUCKET at HOST`, without the prefix. At Amazon, where all regions share the names, just
-/// `s3://BUCKET`.
+/// Returns `s3://BUCKET at HOST`, without the key prefix. For Amazon S3, whose bucket names are
+/// global, it is just `s3://BUCKET`.
 pub(crate) fn bucket_name(url: &str, endpoint: Option<&str>) -> String {
     let bucket = url
         .trim_start_matches("s3://")
@@ -16,6 +16,7 @@ pub(crate) fn bucket_name(url: &str, endpoint: Option<&str>) -> String {
     }
 }
 
+/// The host, port and path of an endpoint; `None` for Amazon S3 and for an invalid URL.
 fn server(endpoint: &str) -> Option<String> {
     let url = Url::parse(endpoint).ok()?;
     let host = url.host_str()?.trim_end_matches('.');

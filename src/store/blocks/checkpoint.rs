@@ -27,7 +27,7 @@ const CHUNK_BYTES: usize = 4 + 4 + 4 + 4 + 4;
 const MAGIC: [u8; 4] = *b"IKX1";
 /// Bytes of an entry before its multihash.
 const ENTRY_BYTES: usize = 1 + 4 + 4 + 4 + 1;
-/// Most entries per chunk.
+/// Maximum number of entries in a chunk.
 const CHUNK_ENTRIES: usize = 4096;
 /// Capacity kept for further entries, in bytes.
 const MAX_IDLE_BYTES: usize = 256 << 10;
@@ -35,13 +35,30 @@ const MAX_IDLE_BYTES: usize = 256 << 10;
 /// The valid part of a checkpoint.
 #[derive(Debug, Default)]
 pub(super) struct LoadedCheckpoint {
-    /// The salt in its copy of the segment's head.
+    /// The salt in the checkpoint's copy of the segment's head.
     pub salt: Option<u64>,
     pub found: Vec<FoundRecord>,
-    /// Offset up to which it covers the segment.
+    /// Offset up to which the checkpoint covers the segment.
     pub covered: u64,
-    /// Length of its valid part.
+    /// Length of the valid part of the checkpoint file.
     pub end: u64,
+}
+
+impl LoadedCheckpoint {
+    /// A checkpoint that has no file yet and covers no records.
+    pub(super) fn empty() -> Self {
+        LoadedCheckpoint {
+            covered: HEAD_BYTES as u64,
+            ..Self::default()
+        }
+    }
+}
+
+/// Encoded entries that cover the segment from offset `from` to `to`.
+struct Chunk<'a> {
+    from: u32,
+    to: u32,
+    body: &'a [u8],
 }
 
 /// Reads the checkpoint at `path`; a missing or damaged one covers less.
@@ -51,23 +68,18 @@ pub(super) fn load(path: &Path, segment_salt: Option<u64>) -> LoadedCheckpoint {
 
 /// Decodes a checkpoint.
 pub(super) fn read(bytes: &[u8], segment_salt: Option<u64>) -> LoadedCheckpoint {
+    let salt = record::decode_head(bytes).filter(|salt| segment_salt.is_none_or(|s| s == *salt));
+    let Some(salt) = salt else {
+        return LoadedCheckpoint::empty();
+    };
+
     let mut out = LoadedCheckpoint {
-        salt: record::decode_head(bytes),
-        covered: HEAD_BYTES as u64,
-        ..LoadedCheckpoint::default()
+        salt: Some(salt),
+        end: HEAD_BYTES as u64,
+        ..LoadedCheckpoint::empty()
     };
-    let Some(salt) = out
-        .salt
-        .filter(|salt| segment_salt.is_none_or(|s| s == *salt))
-    else {
-        return LoadedCheckpoint {
-            covered: HEAD_BYTES as u64,
-            ..LoadedCheckpoint::default()
-        };
-    };
-    out.end = HEAD_BYTES as u64;
-    while let Some((from, to, body)) = chunk(&bytes[out.end as usize..], salt) {
-        if u64::from(from) != out.covered || !entries(body, &mut out.found) {
+    while let Some(Chunk { from, to, body }) = decode_chunk(&bytes[out.end as usize..], salt) {
+        if u64::from(from) != out.covered || !decode_entries(body, &mut out.found) {
             break;
         }
         out.covered = u64::from(to);
@@ -76,16 +88,21 @@ pub(super) fn read(bytes: &[u8], segment_salt: Option<u64>) -> LoadedCheckpoint 
     out
 }
 
-fn chunk(bytes: &[u8], salt: u64) -> Option<(u32, u32, &[u8])> {
+fn decode_chunk(bytes: &[u8], salt: u64) -> Option<Chunk<'_>> {
     let head = bytes.get(..CHUNK_BYTES)?;
     let len = u32_at(head, 16) as usize;
     let whole = bytes.get(..CHUNK_BYTES.checked_add(len)?)?;
-    let fine = head[..4] == MAGIC && salted_crc(&whole[8..], salt) == u32_at(head, 4);
-    fine.then(|| (u32_at(head, 8), u32_at(head, 12), &whole[CHUNK_BYTES..]))
+
+    let is_valid = head[..4] == MAGIC && salted_crc(&whole[8..], salt) == u32_at(head, 4);
+    is_valid.then(|| Chunk {
+        from: u32_at(head, 8),
+        to: u32_at(head, 12),
+        body: &whole[CHUNK_BYTES..],
+    })
 }
 
 /// Encodes a chunk of entries that covers the segment from `from` to `to`.
-pub(super) fn chunk_of(from: u32, to: u32, body: &[u8], salt: u64) -> Vec<u8> {
+pub(super) fn encode_chunk(from: u32, to: u32, body: &[u8], salt: u64) -> Vec<u8> {
     let mut chunk = Vec::with_capacity(CHUNK_BYTES + body.len());
     chunk.extend_from_slice(&MAGIC);
     chunk.extend_from_slice(&[0; 4]);
@@ -93,16 +110,19 @@ pub(super) fn chunk_of(from: u32, to: u32, body: &[u8], salt: u64) -> Vec<u8> {
         chunk.extend_from_slice(&n.to_le_bytes());
     }
     chunk.extend_from_slice(body);
+
     let crc = salted_crc(&chunk[8..], salt);
     chunk[4..8].copy_from_slice(&crc.to_le_bytes());
     chunk
 }
 
-fn entries(mut body: &[u8], out: &mut Vec<FoundRecord>) -> bool {
+/// Appends the entries in `body` to `out`; false if one is invalid.
+fn decode_entries(mut body: &[u8], out: &mut Vec<FoundRecord>) -> bool {
     while let Some((head, rest)) = body.split_at_checked(ENTRY_BYTES) {
         let Some((hash, rest)) = rest.split_at_checked(head[13] as usize) else {
             return false;
         };
+
         let kind = if head[0] == RecordKind::Put as u8 {
             RecordKind::Put
         } else {
@@ -116,6 +136,7 @@ fn entries(mut body: &[u8], out: &mut Vec<FoundRecord>) -> bool {
         {
             return false;
         }
+
         out.push(FoundRecord {
             kind,
             offset,
@@ -134,7 +155,9 @@ pub(super) struct Checkpoint {
     /// Opened by the first write, and retried after an error such as a full disk.
     file: Option<File>,
     salt: u64,
+    /// Length of the valid part of the file.
     end: u64,
+    /// Offset up to which the written chunks cover the segment.
     covered: u32,
     /// Encoded entries that are not written yet.
     body: Vec<u8>,
@@ -143,13 +166,12 @@ pub(super) struct Checkpoint {
 impl Checkpoint {
     /// Continues the file at `path` after its valid part, `loaded`, or creates it.
     pub(super) fn new(path: &Path, salt: u64, loaded: &LoadedCheckpoint) -> Checkpoint {
-        let covered = loaded.covered as u32;
         Checkpoint {
             path: path.into(),
             file: None,
             salt,
             end: loaded.end,
-            covered,
+            covered: loaded.covered as u32,
             body: Vec::new(),
         }
     }
@@ -161,7 +183,8 @@ impl Checkpoint {
             .truncate(false)
             .mode(0o600)
             .open(&self.path)?;
-        file_len(&file, self.end)?;
+        ensure_len(&file, self.end)?;
+
         if self.end == 0 {
             file.write_all_at(&record::encode_head(self.salt), 0)?;
             self.end = HEAD_BYTES as u64;
@@ -180,7 +203,7 @@ impl Checkpoint {
     }
 
     /// Bytes of entries that are not written yet.
-    pub(super) fn waiting(&self) -> usize {
+    pub(super) fn pending_bytes(&self) -> usize {
         self.body.len()
     }
 
@@ -190,13 +213,15 @@ impl Checkpoint {
             Some(file) => file,
             None => self.open()?,
         };
+
         let mut written = 0;
         let result = loop {
             let (len, covered) = self.next_chunk(written, synced);
             if len == 0 {
                 break Ok(());
             }
-            let chunk = chunk_of(
+
+            let chunk = encode_chunk(
                 self.covered,
                 covered,
                 &self.body[written..written + len],
@@ -209,6 +234,7 @@ impl Checkpoint {
             self.covered = covered;
             written += len;
         };
+
         self.body.drain(..written);
         self.body.shrink_to(MAX_IDLE_BYTES);
         self.file = Some(file);
@@ -229,7 +255,8 @@ impl Checkpoint {
             if end > synced {
                 break;
             }
-            (len, covered) = (len + ENTRY_BYTES + usize::from(head[13]), end);
+            len += ENTRY_BYTES + usize::from(head[13]);
+            covered = end;
         }
         (len, covered)
     }
@@ -237,15 +264,17 @@ impl Checkpoint {
 
 /// Replaces the checkpoint at `path` by one of `found`, all records of the segment up to `end`.
 pub(super) fn rewrite(path: &Path, salt: u64, found: &[FoundRecord], end: u64) -> io::Result<()> {
-    let made = path.with_extension("idx.tmp");
-    let _ = fs::remove_file(&made);
-    let mut checkpoint = Checkpoint::new(&made, salt, &load(Path::new(""), None));
+    let temporary = path.with_extension("idx.tmp");
+    let _ = fs::remove_file(&temporary);
+
+    let mut checkpoint = Checkpoint::new(&temporary, salt, &LoadedCheckpoint::empty());
     found.iter().for_each(|found| checkpoint.push(found));
     checkpoint.write(u32::try_from(end).unwrap_or(u32::MAX))?;
-    fs::rename(&made, path)
+
+    fs::rename(&temporary, path)
 }
 
-fn file_len(file: &File, len: u64) -> io::Result<()> {
+fn ensure_len(file: &File, len: u64) -> io::Result<()> {
     if file.metadata()?.len() == len {
         Ok(())
     } else {
@@ -274,11 +303,13 @@ mod tests {
             hash: n.to_le_bytes().to_vec(),
         };
         (0..ENTRIES).for_each(|n| checkpoint.push(&found(n)));
+
         for synced in [0, 1, CHUNK_ENTRIES as u32 + 1, ENTRIES - 1, ENTRIES] {
             // One byte less than the next record needs.
             checkpoint
                 .write((offset(synced) + RECORD).saturating_sub(1))
                 .unwrap();
+
             let loaded = load(&path, Some(7));
             assert_eq!(
                 (loaded.found.len(), loaded.covered),
@@ -291,6 +322,6 @@ mod tests {
             );
             assert_eq!(loaded.end, fs::metadata(&path).unwrap().len());
         }
-        assert_eq!(checkpoint.waiting(), 0);
+        assert_eq!(checkpoint.pending_bytes(), 0);
     }
 }

@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{
     Blocks,
-    core::{ConcurrentMarkers, Core},
+    core::{ConcurrentMarkers, Core, MAX_LOOKUP_ATTEMPTS},
     index::{Index, SHARDS},
     locations::{BlockKey, Location},
     marks::{self, LinkCodec, YoungGenerations},
@@ -34,19 +34,19 @@ pub const SLICE: usize = 512;
 /// Read size while CIDs of unreachable blocks are read, in bytes.
 const READ_BYTES: usize = 16 << 10;
 /// Length of the meta part of a CIDv0 block without links: its record need not be read.
-const BARE_V0: u32 = 2 + 34 + 4;
+const V0_LEAF_META_BYTES: u32 = 2 + 34 + 4;
 
 /// Protects blocks that are put or claimed from garbage collection until it is dropped. See
 /// [`Blocks::adding`].
 #[must_use]
 pub struct AddGuard {
     core: Arc<Core>,
-    began: u64,
+    generation: u64,
 }
 
 impl Drop for AddGuard {
     fn drop(&mut self) {
-        self.core.generations().leave(self.began);
+        self.core.generations().leave(self.generation);
     }
 }
 
@@ -56,7 +56,7 @@ pub(super) struct UnreachableBlock {
     pub location: Location,
     pub hash: Vec<u8>,
     pub cid: Cid,
-    /// The codec under which it was stored or named.
+    /// The codec with which the block was stored, or by which the caller named it.
     codec: u64,
 }
 
@@ -82,11 +82,11 @@ impl Blocks {
     /// Hold it from before the first block of a DAG until its root is pinned.
     pub fn adding(&self) -> AddGuard {
         let core = Arc::clone(&self.inner.core);
-        let began = {
+        let generation = {
             let mut generations = core.generations();
             generations.enter(core.collecting.load(Ordering::SeqCst))
         };
-        AddGuard { core, began }
+        AddGuard { core, generation }
     }
 
     /// Whether any guard of [`Blocks::adding`] is held.
@@ -99,6 +99,7 @@ impl Blocks {
         if cid.hash().code() == 0 {
             return Some(cid.hash().digest().len() as u32);
         }
+
         let key = self.inner.core.index().key(&cid.hash().to_bytes());
         self.inner.core.claim(&key).map(|location| location.size())
     }
@@ -112,6 +113,7 @@ impl Blocks {
             (index.key(&hash), cid, hash.len())
         });
         let keyed: Vec<_> = keyed.collect();
+
         let now = self.inner.core.generations().touch(keyed.len());
         let claim = |(key, cid, hash_len): (BlockKey, &Cid, usize)| {
             let location = index.claim(&key, now)?;
@@ -127,6 +129,7 @@ impl Blocks {
 
     /// Starts a collection; an error if one is running. Blocks that are put or claimed from now on
     /// are protected.
+    #[doc(hidden)]
     pub fn collect(&self) -> Result<Collection, StoreError> {
         let core = Arc::clone(&self.inner.core);
         core.healthy()?;
@@ -134,20 +137,22 @@ impl Blocks {
         if core.collecting.swap(true, Ordering::SeqCst) {
             return Err(StoreError::Invalid {
                 what: "a second garbage collection".into(),
-                reason: "one is running; wait until it has ended".into(),
+                reason: "one is already running; wait for it to finish".into(),
             });
         }
+
         // A marker left from the last collection would set marks that are cleared here.
         drop(core.wait_for_markers());
         let young = {
             // The lock keeps blocks from being marked with the new generation before it is young.
-            let _still = core.index_mut();
+            let _index = core.index_mut();
             core.generations().advance()
         };
         for shard in 0..SHARDS {
             core.index().clear_marks(shard, young);
         }
-        core.markers.0.lock().open = true;
+
+        core.markers.lock().open = true;
         Ok(Collection {
             marker: Marker::new(Arc::clone(&core), false),
             core,
@@ -158,22 +163,25 @@ impl Blocks {
 
     /// A marker for a root that is added to existing blocks during a collection; `None` if none is
     /// running, or if it has not read the roots yet. Store the root before calling this.
+    #[doc(hidden)]
     pub fn marker(&self) -> Option<Marker> {
         let core = &self.inner.core;
-        let mut markers = core.markers.0.lock();
-        markers.open.then(|| {
-            markers.count += 1;
-            Marker::new(Arc::clone(core), true)
-        })
+        let mut markers = core.markers.lock();
+        if !markers.open {
+            return None;
+        }
+
+        markers.count += 1;
+        Some(Marker::new(Arc::clone(core), true))
     }
 }
 
 impl Core {
     /// Waits until all concurrent markers have ended.
     fn wait_for_markers(&self) -> MutexGuard<'_, ConcurrentMarkers> {
-        let (markers, ended) = &self.markers;
-        let mut markers = markers.lock();
-        ended.wait_while(&mut markers, |markers| markers.count > 0);
+        let mut markers = self.markers.lock();
+        self.marker_ended
+            .wait_while(&mut markers, |markers| markers.count > 0);
         markers
     }
 }
@@ -188,12 +196,13 @@ struct PendingBlock {
 pub struct Marker {
     core: Arc<Core>,
     pending: Vec<PendingBlock>,
+    /// Results that [`Marker::walk`] has yet to return.
     reports: Vec<MarkStep>,
     /// Walked blocks that marks cannot record: those stored under another codec or with
     /// [`LinkCodec::Other`], and all blocks of a concurrent marker, on which no other may rely
     /// before its walk is complete.
     walked: HashSet<Cid>,
-    /// Whether it runs beside the collection's own marker.
+    /// Whether this marker runs concurrently with the collection's own marker.
     concurrent: bool,
     /// Whether a raw block was missing. It has no links, so the walk does not report it.
     pub(crate) lacks_leaves: bool,
@@ -202,8 +211,8 @@ pub struct Marker {
 impl Drop for Marker {
     fn drop(&mut self) {
         if self.concurrent {
-            self.core.markers.0.lock().count -= 1;
-            self.core.markers.1.notify_all();
+            self.core.markers.lock().count -= 1;
+            self.core.marker_ended.notify_all();
         }
     }
 }
@@ -240,8 +249,8 @@ impl Marker {
             .is_some_and(|(_, marks)| marks::is_marked(marks))
     }
 
-    /// Whether a stored block is known to be marked with all that it links to. A hold on its raw
-    /// CID marks it alone.
+    /// Whether a stored block and everything below it are known to be marked. A hold on the block's
+    /// raw CID marks only the block itself.
     pub(crate) fn keeps_all_below(&self, cid: &Cid) -> bool {
         let index = self.core.index();
         let Some((location, marks)) = index.mark(&index.key(&cid.hash().to_bytes()), |old| old)
@@ -249,7 +258,7 @@ impl Marker {
             return false;
         };
 
-        let is_leaf = cid.codec() == Codec::Raw.code() || location.meta_len == BARE_V0;
+        let is_leaf = cid.codec() == Codec::Raw.code() || location.meta_len == V0_LEAF_META_BYTES;
         marks::is_marked(marks)
             && (is_leaf || marks::was_walked(marks, link_codec(cid)) || self.walked.contains(cid))
     }
@@ -257,7 +266,7 @@ impl Marker {
     /// Marks a block; [`Marker::walk`] marks what it links to.
     pub fn keep(&mut self, cid: &Cid) {
         let core = Arc::clone(&self.core);
-        self.meet(&core.index(), cid);
+        self.visit(&core.index(), cid);
     }
 
     /// Follows the links of about `blocks` blocks.
@@ -267,7 +276,7 @@ impl Marker {
                 return Ok(report);
             }
             let Some(block) = self.pending.pop() else {
-                self.ended();
+                self.finish_walk();
                 return Ok(MarkStep::End);
             };
             self.follow(block)?;
@@ -276,7 +285,7 @@ impl Marker {
     }
 
     /// Records the completed walk for later concurrent markers.
-    fn ended(&mut self) {
+    fn finish_walk(&mut self) {
         if self.concurrent {
             for cid in self
                 .walked
@@ -292,14 +301,16 @@ impl Marker {
         }
     }
 
-    fn meet(&mut self, index: &Index, cid: &Cid) {
-        let raw = Codec::from(cid.codec()) == Codec::Raw;
+    /// Marks a block, and queues it if its links have yet to be followed.
+    fn visit(&mut self, index: &Index, cid: &Cid) {
+        let is_raw = Codec::from(cid.codec()) == Codec::Raw;
         if cid.hash().code() == 0 {
-            if !raw {
+            if !is_raw {
                 self.reports.push(MarkStep::Unread(*cid));
             }
             return;
         }
+
         let key = index.key(&cid.hash().to_bytes());
         let was_walked = if self.concurrent {
             marks::was_walked_concurrently
@@ -307,10 +318,10 @@ impl Marker {
             marks::was_walked
         };
         match index.mark(&key, marks::marked) {
-            found if raw => self.lacks_leaves |= found.is_none(),
+            found if is_raw => self.lacks_leaves |= found.is_none(),
             None => self.reports.push(MarkStep::Missing(*cid)),
-            Some((location, _)) if cid.version() == Version::V0 && location.meta_len == BARE_V0 => {
-            }
+            Some((location, _))
+                if cid.version() == Version::V0 && location.meta_len == V0_LEAF_META_BYTES => {}
             Some((_, before)) if was_walked(before, link_codec(cid)) => {}
             Some(_) => self.pending.push(PendingBlock { key, cid: *cid }),
         }
@@ -319,7 +330,7 @@ impl Marker {
     /// Reads a block's links and marks their targets.
     fn follow(&mut self, PendingBlock { key, cid }: PendingBlock) -> Result<(), StoreError> {
         let core = Arc::clone(&self.core);
-        let Some((found, location)) = head(&core, &key, &cid)? else {
+        let Some((found, location)) = read_without_data(&core, &key, &cid)? else {
             self.reports.push(MarkStep::Missing(cid));
             return Ok(());
         };
@@ -329,16 +340,18 @@ impl Marker {
             }
             return Ok(());
         }
+
         let codec = link_codec(&cid);
-        let again = if self.concurrent || codec == LinkCodec::Other {
+        let was_walked = if self.concurrent || codec == LinkCodec::Other {
             !self.walked.insert(cid)
         } else {
             let before = core.index().mark(&key, |old| marks::walked(old, codec));
             before.is_some_and(|(_, before)| marks::was_walked(before, codec))
         };
-        if again {
+        if was_walked {
             return Ok(());
         }
+
         let Some(links) = record::meta_links(&found.meta) else {
             core.drop_damaged(
                 &key,
@@ -349,15 +362,26 @@ impl Marker {
             self.reports.push(MarkStep::Missing(cid));
             return Ok(());
         };
+
         let index = core.index();
-        links.iter().for_each(|link| self.meet(&index, link));
+        links.iter().for_each(|link| self.visit(&index, link));
         Ok(())
     }
 }
 
 /// The CID of a removed block: raw, because blocks are stored by multihash.
-fn raw(cid: &Cid) -> Cid {
+fn raw_cid(cid: &Cid) -> Cid {
     Cid::new_v1(Codec::Raw.code(), *cid.hash())
+}
+
+/// Packs a segment number and an offset into one number that sorts in file order.
+fn position(segment: u32, offset: u32) -> u64 {
+    (u64::from(segment) << 32) | u64::from(offset)
+}
+
+/// The segment number in a [`position`].
+fn segment_of(position: u64) -> u32 {
+    (position >> 32) as u32
 }
 
 fn link_codec(cid: &Cid) -> LinkCodec {
@@ -369,14 +393,14 @@ fn link_codec(cid: &Cid) -> LinkCodec {
 }
 
 /// A block's record without its data; `None` if it is missing or damaged.
-fn head(
+fn read_without_data(
     core: &Core,
     key: &BlockKey,
     cid: &Cid,
 ) -> Result<Option<(record::CheckedRecord, Location)>, StoreError> {
     let io = StoreError::io("following the links of blocks");
-    // Compaction may move the block meanwhile, but not this often.
-    for _ in 0..8 {
+
+    for _ in 0..MAX_LOOKUP_ATTEMPTS {
         let (location, salt) = {
             let index = core.index();
             let Some(location) = index.get(key) else {
@@ -387,6 +411,7 @@ fn head(
             };
             (location, info.salt)
         };
+
         let Some(file) = core.file(location.segment).map_err(&io)? else {
             if core.index().get(key) == Some(location) {
                 core.drop_damaged(
@@ -398,6 +423,7 @@ fn head(
             }
             continue;
         };
+
         let mut bytes = vec![0; RECORD_BYTES + location.meta_len as usize];
         let n = read_at(&file, &mut bytes, u64::from(location.offset)).map_err(&io)?;
         bytes.truncate(n);
@@ -420,13 +446,13 @@ pub struct Collection {
 
 impl Drop for Collection {
     fn drop(&mut self) {
-        self.core.markers.0.lock().open = false;
+        self.core.markers.lock().open = false;
         self.core.collecting.store(false, Ordering::SeqCst);
     }
 }
 
 impl Collection {
-    /// Marks from roots.
+    /// The collection's own marker, which has to walk all roots.
     pub fn marker(&mut self) -> &mut Marker {
         &mut self.marker
     }
@@ -435,15 +461,17 @@ impl Collection {
     pub fn dead(&self) -> Vec<u64> {
         // Concurrent markers may not have set all their marks yet.
         drop(self.core.wait_for_markers());
+
         let mut out = Vec::new();
         for shard in 0..SHARDS {
             let index = self.core.index();
             out.extend(
                 index
                     .unreachable(shard, self.young)
-                    .map(|(segment, offset)| (u64::from(segment) << 32) | u64::from(offset)),
+                    .map(|(segment, offset)| position(segment, offset)),
             );
         }
+
         out.sort_unstable();
         out
     }
@@ -455,52 +483,48 @@ impl Collection {
         self.remove_unreachable(self.read_at_locations(locations)?)
     }
 
-    /// Reachable and young blocks with about `bytes` of data on this disk, at most `count`, in file
-    /// order, and their bytes. Those without a recent read come first, the oldest of them first.
-    /// Call it when all roots are walked.
+    /// Selects at most `count` reachable or young blocks with about `bytes` of data on this disk.
+    /// Blocks without a recent read are preferred, and among those the oldest. Returns their CIDs
+    /// in file order, and their total size. Call it when all roots are walked.
     pub(crate) fn coldest(&self, bytes: u64, count: usize) -> Result<(Vec<Cid>, u64), StoreError> {
-        let mut all = Vec::new();
+        let mut candidates = Vec::new();
         let last_read = self.core.tiering.last_reads();
         for shard in 0..=u8::MAX {
             let index = self.core.index();
             let local = index
                 .shard(shard)
                 .filter(|(_, at, marks)| !at.is_stub() && self.young.protects(*marks));
-            all.extend(
+            candidates.extend(
                 local.map(|(key, at, _)| (last_read(&key), at.segment, at.offset, at.size())),
             );
         }
-        all.sort_unstable();
+        candidates.sort_unstable();
+
         let mut locations = Vec::new();
-        let mut chosen = 0;
-        for (_, segment, offset, size) in all.into_iter().take(count) {
-            if chosen >= bytes {
+        let mut selected_bytes = 0;
+        for (_, segment, offset, size) in candidates.into_iter().take(count) {
+            if selected_bytes >= bytes {
                 break;
             }
-            chosen += u64::from(size);
-            locations.push((u64::from(segment) << 32) | u64::from(offset));
+            selected_bytes += u64::from(size);
+            locations.push(position(segment, offset));
         }
         locations.sort_unstable();
-        Ok((
-            self.read_at_locations(&locations)?
-                .into_iter()
-                .map(|block| block.cid)
-                .collect(),
-            chosen,
-        ))
+
+        let blocks = self.read_at_locations(&locations)?;
+        let cids = blocks.into_iter().map(|block| block.cid).collect();
+        Ok((cids, selected_bytes))
     }
 
-    /// The `wanted` ones of the unmarked blocks that may have links, young ones too.
+    /// The unmarked blocks, including young ones, that may have links and pass the filter `wanted`.
     pub(crate) fn unmarked_branches(
         &self,
         wanted: impl Fn(&Cid) -> bool,
     ) -> Result<Vec<Cid>, StoreError> {
         let mut found = Vec::new();
 
-        // Compaction may move blocks between the look at the index and the read, but not this
-        // often.
         for shard in 0..=u8::MAX {
-            for _ in 0..8 {
+            for _ in 0..MAX_LOOKUP_ATTEMPTS {
                 let locations = self.unmarked_in(shard);
                 let blocks = self.read_at_locations(&locations)?;
                 let is_complete = blocks.len() == locations.len();
@@ -524,51 +548,44 @@ impl Collection {
     /// The locations of a shard's unmarked blocks in file order, without the leaves of CIDv0.
     fn unmarked_in(&self, shard: u8) -> Vec<u64> {
         let index = self.core.index();
-        let unmarked = index
-            .shard(shard)
-            .filter(|(_, at, marks)| !marks::is_marked(*marks) && at.meta_len != BARE_V0);
+        let unmarked = index.shard(shard).filter(|(_, at, marks)| {
+            !marks::is_marked(*marks) && at.meta_len != V0_LEAF_META_BYTES
+        });
 
         let mut locations: Vec<_> = unmarked
-            .map(|(_, at, _)| (u64::from(at.segment) << 32) | u64::from(at.offset))
+            .map(|(_, at, _)| position(at.segment, at.offset))
             .collect();
         locations.sort_unstable();
         locations
     }
 
-    /// Whether only its youth protects a stored block.
+    /// Whether a stored block is unmarked, and protected only because its generation is young.
     pub(crate) fn is_only_young(&self, cid: &Cid) -> bool {
         let index = self.core.index();
         let found = index.mark(&index.key(&cid.hash().to_bytes()), |old| old);
         found.is_some_and(|(_, marks)| !marks::is_marked(marks) && self.young.contains(marks))
     }
 
+    /// Reads the CIDs of the blocks at these locations, a segment at a time.
     fn read_at_locations(&self, locations: &[u64]) -> Result<Vec<UnreachableBlock>, StoreError> {
-        let mut dead = Vec::with_capacity(locations.len());
-        let mut at = 0;
-        while at < locations.len() {
-            let segment = (locations[at] >> 32) as u32;
-            let end = at
-                + locations[at..]
-                    .iter()
-                    .take_while(|location| (**location >> 32) as u32 == segment)
-                    .count();
-            self.read_unreachable(segment, &locations[at..end], &mut dead)?;
-            at = end;
+        let mut blocks = Vec::with_capacity(locations.len());
+        for group in locations.chunk_by(|a, b| segment_of(*a) == segment_of(*b)) {
+            self.read_unreachable(segment_of(group[0]), group, &mut blocks)?;
         }
-        Ok(dead)
+        Ok(blocks)
     }
 
     /// As [`Collection::remove`], by CID: removes those of the blocks that are unreachable. Call it
     /// when all roots are walked.
     pub fn remove_these(&self, cids: &[Cid]) -> Result<Vec<Cid>, StoreError> {
         drop(self.core.wait_for_markers());
-        let mut gone = Vec::new();
+
+        let mut removed = Vec::new();
         for cids in cids.chunks(SLICE) {
-            // Compaction may move the block meanwhile, but not this often.
-            for _ in 0..8 {
-                let dead: Vec<UnreachableBlock> = {
+            for _ in 0..MAX_LOOKUP_ATTEMPTS {
+                let unreachable: Vec<UnreachableBlock> = {
                     let index = self.core.index();
-                    let dead = |cid: &Cid| {
+                    let if_unreachable = |cid: &Cid| {
                         let hash = cid.hash().to_bytes();
                         let key = index.key(&hash);
                         let location = index.unreachable_at(&key, self.young)?;
@@ -576,33 +593,38 @@ impl Collection {
                             key,
                             location,
                             hash,
-                            cid: raw(cid),
+                            cid: raw_cid(cid),
                             codec: cid.codec(),
                         })
                     };
-                    cids.iter().filter_map(dead).collect()
+                    cids.iter().filter_map(if_unreachable).collect()
                 };
-                if dead.is_empty() {
+
+                if unreachable.is_empty() {
                     break;
                 }
-                gone.extend(self.remove_unreachable(dead)?);
+                removed.extend(self.remove_unreachable(unreachable)?);
             }
         }
-        Ok(gone)
+        Ok(removed)
     }
 
-    fn remove_unreachable(&self, dead: Vec<UnreachableBlock>) -> Result<Vec<Cid>, StoreError> {
-        if dead.is_empty() {
+    fn remove_unreachable(
+        &self,
+        unreachable: Vec<UnreachableBlock>,
+    ) -> Result<Vec<Cid>, StoreError> {
+        if unreachable.is_empty() {
             return Ok(Vec::new());
         }
-        let gone = RemovedCids::default();
+
+        let removed = RemovedCids::default();
         let (reply, wait) = oneshot::channel();
-        let job = Job::Collect(dead, self.young, Arc::clone(&gone), reply);
+        let job = Job::Collect(unreachable, self.young, Arc::clone(&removed), reply);
         self.jobs
             .blocking_send(job)
             .map_err(|_| StoreError::Closed)?;
         wait.blocking_recv().map_err(|_| StoreError::Closed)??;
-        Ok(mem::take(&mut *gone.lock()))
+        Ok(mem::take(&mut *removed.lock()))
     }
 
     /// Reads the CIDs of the blocks at these locations of a segment. Moved and unreadable blocks
@@ -613,11 +635,12 @@ impl Collection {
         locations: &[u64],
         out: &mut Vec<UnreachableBlock>,
     ) -> Result<(), StoreError> {
-        let io = StoreError::io("reading which blocks are to be removed");
+        let io = StoreError::io("listing unreachable blocks");
         let info = self.core.index().segments.get(&segment).copied();
         let (Some(info), Some(file)) = (info, self.core.file(segment).map_err(&io)?) else {
             return Ok(());
         };
+
         let mut window = Window::new(&file, READ_BYTES);
         for location in locations {
             let offset = *location as u32;
@@ -626,6 +649,7 @@ impl Collection {
             else {
                 continue;
             };
+
             let meta_len = head.meta_len;
             let data_len = head.data_len;
             let bytes = window
@@ -635,6 +659,7 @@ impl Collection {
             let cid = record::meta_cid(meta)
                 .filter(|_| head.kind == RecordKind::Put && head.head_valid(bytes, info.salt));
             let Some(cid) = cid else { continue };
+
             let hash = cid.hash().to_bytes();
             let key = self.core.index().key(&hash);
             out.push(UnreachableBlock {
@@ -646,7 +671,7 @@ impl Collection {
                     data_len,
                 },
                 hash,
-                cid: raw(&cid),
+                cid: raw_cid(&cid),
                 codec: cid.codec(),
             });
         }

@@ -42,20 +42,25 @@ const READ_BYTES: usize = 256 << 10;
 /// concurrent syncs wait for it: a tenth of a second for a whole segment.
 const FREED_BYTES: u64 = 4 << 20;
 
+/// The active segment is closed for compaction only if its garbage exceeds the size of a full
+/// segment divided by this.
+const MIN_GARBAGE_DIVISOR: u64 = 256;
+
 /// Result of a compaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Compacted {
     /// Removed segment files, in the order of their removal.
     pub segments: Vec<u32>,
-    /// Their bytes.
+    /// Bytes of the removed files.
     pub removed_bytes: u64,
     /// Bytes of copied records.
     pub moved_bytes: u64,
 }
 
-/// A request to compact segments with at least `least` percent garbage.
+/// A request to compact segments with at least `min_percent` percent garbage.
 pub(super) struct CompactRequest {
-    pub least: u8,
+    pub min_percent: u8,
+    /// `None` for a background compaction.
     pub reply: Option<oneshot::Sender<Result<Compacted, StoreError>>>,
 }
 
@@ -101,13 +106,13 @@ impl Compactor {
     /// Handles requests until the channel closes.
     pub(super) fn run(self, mut requests: mpsc::Receiver<CompactRequest>) {
         while let Some(request) = requests.blocking_recv() {
-            let mut done = Compacted::default();
-            let outcome = self.all(&request, &mut done);
+            let mut compacted = Compacted::default();
+            let outcome = self.compact_all(&request, &mut compacted);
             match (outcome, request.reply) {
-                (Ok(()) | Err(Stop::Cancelled), Some(reply)) => drop(reply.send(Ok(done))),
+                (Ok(()) | Err(Stop::Cancelled), Some(reply)) => drop(reply.send(Ok(compacted))),
                 (Err(Stop::Failed(e)), Some(reply)) => drop(reply.send(Err(e))),
                 (Err(Stop::Failed(e)), None) => {
-                    tracing::warn!(error = %e, "segments could not be compacted")
+                    tracing::warn!(error = %e, "failed to compact segments")
                 }
                 (_, None) => {}
             }
@@ -115,32 +120,35 @@ impl Compactor {
     }
 
     fn check_cancelled(&self, request: &CompactRequest) -> Result<(), Stop> {
-        let gone = request
+        let caller_left = request
             .reply
             .as_ref()
             .is_some_and(oneshot::Sender::is_closed);
-        if gone || self.core.closing.load(Ordering::Acquire) {
+        if caller_left || self.core.closing.load(Ordering::Acquire) {
             Err(Stop::Cancelled)
         } else {
             Ok(())
         }
     }
 
-    fn all(&self, request: &CompactRequest, done: &mut Compacted) -> Result<(), Stop> {
+    /// Compacts one segment after another until none has enough garbage.
+    fn compact_all(&self, request: &CompactRequest, compacted: &mut Compacted) -> Result<(), Stop> {
         self.core.healthy()?;
         if request.reply.is_some() {
-            self.close_active(request.least)?;
+            self.close_active(request.min_percent)?;
         }
+
         loop {
             self.check_cancelled(request)?;
             let active = self.core.active().segment;
             let Some(segment) = self
                 .core
                 .index()
-                .compaction_candidate(active, request.least)
+                .compaction_candidate(active, request.min_percent)
             else {
                 return Ok(());
             };
+
             let before = self
                 .core
                 .index()
@@ -148,7 +156,7 @@ impl Compactor {
                 .get(&segment)
                 .copied()
                 .unwrap_or_default();
-            self.segment(segment, before, request, done)
+            self.compact_segment(segment, before, request, compacted)
                 .map_err(|stop| match stop {
                     Stop::Failed(StoreError::Full { source, .. }) => {
                         Stop::Failed(StoreError::Cramped {
@@ -162,15 +170,16 @@ impl Compactor {
     }
 
     /// Starts a new segment if the active one has enough garbage to be compacted.
-    fn close_active(&self, least: u8) -> Result<(), StoreError> {
+    fn close_active(&self, min_percent: u8) -> Result<(), StoreError> {
         let active = self.core.active().segment;
-        let (garbage, enough) = self.core.index().garbage(active, least);
-        if enough && garbage > self.core.segment_limit() / 256 {
+        let (garbage, enough) = self.core.index().garbage(active, min_percent);
+        if enough && garbage > self.core.segment_limit() / MIN_GARBAGE_DIVISOR {
             self.job(Job::Rotate)?;
         }
         Ok(())
     }
 
+    /// Runs a job on the writing thread, and waits for its result.
     fn job(&self, job: impl FnOnce(Reply) -> Job) -> Result<(), StoreError> {
         let (reply, wait) = oneshot::channel();
         self.jobs
@@ -187,30 +196,32 @@ impl Compactor {
         wait.blocking_recv().map_err(|_| StoreError::Closed)?
     }
 
-    /// Compacts one segment.
-    fn segment(
+    /// Copies a segment's live records, makes the copies durable, and only then removes its file.
+    fn compact_segment(
         &self,
         segment: u32,
         info: SegmentInfo,
         request: &CompactRequest,
-        done: &mut Compacted,
+        compacted: &mut Compacted,
     ) -> Result<(), Stop> {
         let (moved_bytes, unreadable) = self.relocate(segment, info, request)?;
+
         // Needed even if nothing was copied: copies of an earlier, failed attempt may not be
         // durable.
         self.sync()?;
-        done.moved_bytes += moved_bytes;
+        compacted.moved_bytes += moved_bytes;
+
         if unreadable && self.core.retain_unreadable(segment) {
             return Ok(());
         }
         self.discard(segment)?;
-        done.segments.push(segment);
-        done.removed_bytes += info.len;
+        compacted.segments.push(segment);
+        compacted.removed_bytes += info.len;
         tracing::debug!(
             segment,
             bytes = info.len,
             moved_bytes,
-            "a segment was compacted"
+            "compacted a segment"
         );
         Ok(())
     }
@@ -227,6 +238,7 @@ impl Compactor {
         if info.live == 0 && !tombstones_needed {
             return Ok((0, false));
         }
+
         let io = StoreError::io("compacting a block segment");
         let Some(file) = self.core.file(segment).map_err(&io)? else {
             return Ok((0, false));
@@ -237,12 +249,14 @@ impl Compactor {
         let mut moved_bytes = 0;
         let mut unsynced = 0;
         let mut at = HEAD_BYTES as u64;
+
         while at < info.len {
-            let Some((head, meta)) = head(&mut window, at, info.salt).map_err(&io)? else {
+            let Some((head, meta)) = read_head(&mut window, at, info.salt).map_err(&io)? else {
                 // Damage. Blocks located there are dropped from the index by `discard`.
                 at = scan::resync(&mut window, at + 1, info.len, info.salt).map_err(&io)?;
                 continue;
             };
+
             let location = Location {
                 segment,
                 offset: at as u32,
@@ -253,6 +267,7 @@ impl Compactor {
             let Some(hash) = record::meta_hash(head.kind, &meta) else {
                 continue;
             };
+
             if head.kind == RecordKind::Delete {
                 if tombstones_needed {
                     batch.push(MovedRecord::Tombstone { hash });
@@ -263,6 +278,7 @@ impl Compactor {
                 if self.core.index().get(&key) != Some(location) {
                     continue;
                 }
+
                 let data_at = u64::from(location.offset) + (RECORD_BYTES + meta.len()) as u64;
                 let data = window
                     .get(data_at, record::stored_len(location.data_len) as usize)
@@ -279,6 +295,7 @@ impl Compactor {
                     }
                     continue;
                 }
+
                 let data = Bytes::copy_from_slice(data);
                 batch.push(MovedRecord::Block {
                     hash,
@@ -288,6 +305,7 @@ impl Compactor {
                 });
                 batch_bytes += head.total();
             }
+
             if batch_bytes >= BATCH_BYTES {
                 self.check_cancelled(request)?;
                 let bytes = std::mem::take(&mut batch_bytes) as u64;
@@ -300,6 +318,7 @@ impl Compactor {
                 }
             }
         }
+
         moved_bytes += batch_bytes as u64;
         self.job(|reply| Job::Move(batch, reply))?;
         Ok((moved_bytes, window.has_unreadable()))
@@ -308,18 +327,18 @@ impl Compactor {
     /// Removes a segment without live records.
     fn discard(&self, segment: u32) -> Result<(), StoreError> {
         // Blocks still located there are damaged.
-        let alive = self
+        let has_live = self
             .core
             .index()
             .segments
             .get(&segment)
             .is_some_and(|info| info.live > 0);
-        let left = if alive {
+        let remaining = if has_live {
             self.core.index().in_segment(segment)
         } else {
             Vec::new()
         };
-        for (key, location) in left {
+        for (key, location) in remaining {
             self.core.drop_damaged(
                 &key,
                 location,
@@ -327,6 +346,7 @@ impl Compactor {
                 "its record could not be read when its segment was compacted",
             );
         }
+
         let remove = || -> io::Result<Option<File>> {
             let path = segment_path(&self.core.dir, segment);
             let file = match OpenOptions::new().write(true).open(&path) {
@@ -343,27 +363,32 @@ impl Compactor {
             Ok(file)
         };
         let file = remove().map_err(StoreError::io("removing a compacted block segment"))?;
-        let read = self.core.forget(segment);
-        if let Some(file) = file.filter(|_| !read) {
-            free(&file);
+
+        let has_readers = self.core.forget(segment);
+        if let Some(file) = file.filter(|_| !has_readers) {
+            free_gradually(&file);
         }
         Ok(())
     }
 }
 
 /// Frees most of an unlinked file's space in steps; closing it frees the rest.
-fn free(file: &File) {
-    let mut left = file.metadata().map_or(0, |meta| meta.len());
-    while left > FREED_BYTES {
-        left -= FREED_BYTES;
-        if file.set_len(left).is_err() {
+fn free_gradually(file: &File) {
+    let mut remaining = file.metadata().map_or(0, |meta| meta.len());
+    while remaining > FREED_BYTES {
+        remaining -= FREED_BYTES;
+        if file.set_len(remaining).is_err() {
             return;
         }
     }
 }
 
 /// The valid fixed part and meta part of the record at `at`.
-fn head(window: &mut Window<'_>, at: u64, salt: u64) -> io::Result<Option<(RecordHead, Vec<u8>)>> {
+fn read_head(
+    window: &mut Window<'_>,
+    at: u64,
+    salt: u64,
+) -> io::Result<Option<(RecordHead, Vec<u8>)>> {
     let Some(head) = RecordHead::decode(window.get(at, RECORD_BYTES)?) else {
         return Ok(None);
     };

@@ -39,10 +39,13 @@ const OPEN_FILES: NonZeroUsize = NonZeroUsize::new(128).expect("128 is not 0");
 /// Largest block in the block cache, in bytes: nodes and shards, which lead to all other blocks.
 /// Larger ones are as fast from the page cache, and would evict these.
 pub(super) const CACHED_BYTES: u32 = 64 << 10;
-/// Most damaged blocks that are remembered.
+/// Maximum number of entries in [`Core::later_damage`].
 const MAX_LATER_DAMAGE: usize = 10_000;
 /// Batches of CIDs that a subscriber may lag behind.
 const EVENT_BACKLOG: usize = if cfg!(test) { 16 } else { 256 };
+/// How often a block's location is looked up for one operation. Compaction may move the block
+/// between the lookup and its use, but not this often.
+pub(super) const MAX_LOOKUP_ATTEMPTS: usize = 8;
 
 /// The segment that is appended to.
 pub(super) struct ActiveSegment {
@@ -60,6 +63,7 @@ pub(super) struct ConcurrentMarkers {
     pub count: usize,
 }
 
+/// The state of an open block store.
 pub(super) struct Core {
     pub dir: PathBuf,
     pub segment_bytes: u64,
@@ -69,37 +73,44 @@ pub(super) struct Core {
     index: RwLock<Index>,
     files: Mutex<LruCache<u32, Arc<File>>>,
     pub active: Mutex<ActiveSegment>,
-    /// Bytes appended by this process, and how many of them are durable.
+    /// Bytes appended by this process.
     pub written: AtomicU64,
+    /// The part of `written` that is durable.
     pub synced: AtomicU64,
     /// Segment and offset up to which everything is durable.
     pub synced_at: Mutex<(u32, u64)>,
     /// Held until a failed sync has poisoned the store: the kernel reports a write error only once.
     pub syncing: Mutex<()>,
+    /// The failure after which the store refuses writes.
     poison: OnceLock<String>,
-    /// Limit and watermark for the bytes of segment files; `u64::MAX` = none.
+    /// Limit for the bytes of segment files; `u64::MAX` if there is none.
     pub limit: AtomicU64,
-    /// Removal jobs started, and those of them that have taken effect. Every job that removes
-    /// blocks increments `removing` first: exports rely on it.
+    /// Number of removal jobs started. Every job that removes blocks increments this first: exports
+    /// rely on it.
     pub removing: AtomicU64,
+    /// Number of removal jobs that have taken effect.
     pub removed: AtomicU64,
+    /// Bytes of segment files above which garbage should be collected; `u64::MAX` without a limit.
     pub watermark: AtomicU64,
+    /// Notified when a put exceeds the watermark.
     pub crossed: Notify,
     /// Where a put asks for space before it is refused.
     pub reclaimer: OnceLock<mpsc::Sender<SpaceRequest>>,
-    /// Bytes that the put which exceeded the watermark would have led to.
+    /// The size of the store, in bytes, including the latest put that exceeded the watermark.
     pub demand: AtomicU64,
     /// The store is closing: work that can wait for the next start is skipped.
     pub closing: AtomicBool,
     generations: Mutex<Generations>,
     /// A garbage collection is running.
     pub collecting: AtomicBool,
-    /// Concurrent markers, and the condition that one has ended.
-    pub markers: (Mutex<ConcurrentMarkers>, Condvar),
+    pub markers: Mutex<ConcurrentMarkers>,
+    /// Notified when a concurrent marker ends.
+    pub marker_ended: Condvar,
     /// CIDs of newly stored blocks.
     pub events: broadcast::Sender<Arc<[Cid]>>,
+    /// Damage found while the store was opened.
     pub damage: Vec<Damage>,
-    /// Damage found after the opening.
+    /// Damage found since the store was opened.
     pub later_damage: Mutex<Vec<Damage>>,
     /// Segments and offsets of [`Core::damage`] whose blocks were removed or replaced since.
     resolved: Mutex<HashSet<(u32, u64)>>,
@@ -154,7 +165,8 @@ impl Core {
             closing: AtomicBool::new(false),
             generations: Mutex::default(),
             collecting: AtomicBool::new(false),
-            markers: Default::default(),
+            markers: Mutex::default(),
+            marker_ended: Condvar::new(),
             events: broadcast::channel(EVENT_BACKLOG).0,
             damage,
             later_damage: Mutex::default(),
@@ -193,6 +205,7 @@ impl Core {
     pub(super) fn filter_missing(&self, blocks: Vec<NewBlock>) -> Vec<KeyedBlock> {
         let index = self.index();
         let now = self.generations().touch(blocks.len());
+
         let keyed = blocks
             .into_iter()
             .filter(|new| new.block.cid().hash().code() != 0)
@@ -216,14 +229,16 @@ impl Core {
         if limit.min(watermark) == u64::MAX {
             return Ok(());
         }
+
         let used = self.index().disk_bytes();
-        if used.saturating_add(more) > watermark {
-            self.demand
-                .store(used.saturating_add(more), Ordering::Relaxed);
+        let demand = used.saturating_add(more);
+        if demand > watermark {
+            self.demand.store(demand, Ordering::Relaxed);
             self.crossed.notify_one();
             self.tiering.pressure.notify_one();
         }
-        if used.saturating_add(more) > limit {
+
+        if demand > limit {
             Err(StoreError::Limit { used, more, limit })
         } else {
             Ok(())
@@ -232,10 +247,11 @@ impl Core {
 
     /// Stops writing until the next start; the first reason is kept.
     pub(super) fn poison(&self, reason: &dyn std::fmt::Display) {
-        tracing::error!(%reason, "the block store cannot be written any more; reading continues");
+        tracing::error!(%reason, "the block store is read-only until the next start");
         let _ = self.poison.set(reason.to_string());
     }
 
+    /// Fails if the store is poisoned.
     pub(super) fn healthy(&self) -> Result<(), StoreError> {
         match self.poison.get() {
             None => Ok(()),
@@ -257,6 +273,7 @@ impl Core {
         if let Some(file) = files.get(&segment) {
             return Ok(Some(Arc::clone(file)));
         }
+
         match OpenOptions::new()
             .read(true)
             .open(segment_path(&self.dir, segment))
@@ -284,14 +301,18 @@ impl Core {
         let index = self.index();
         // `check_checkpoints` reports damaged heads of indexed segments; one without a usable head
         // is not indexed.
-        let left = |d: &&Damage| match index.segments.contains_key(&d.segment) {
-            true => d.offset > 0,
-            false => segment_path(&self.dir, d.segment).exists(),
+        let remains = |damage: &&Damage| {
+            if index.segments.contains_key(&damage.segment) {
+                damage.offset > 0
+            } else {
+                segment_path(&self.dir, damage.segment).exists()
+            }
         };
+
         let resolved = self.resolved.lock();
         self.damage
             .iter()
-            .filter(left)
+            .filter(remains)
             .filter(|d| !resolved.contains(&(d.segment, d.offset)))
             .cloned()
             .collect()
@@ -319,6 +340,7 @@ impl Core {
         if !self.nowait.load(Ordering::Relaxed) {
             return Ok(false);
         }
+
         let len = buffer.len();
         match platform::read_cached(file, buffer, at) {
             Ok(n) => Ok(n == len),
@@ -343,7 +365,7 @@ impl Core {
         self.read_for(hash, with_data, with_data).await
     }
 
-    /// As [`Core::read`]. Only a read that `is_use` is counted and cached.
+    /// As [`Core::read`]. The read is counted and cached only if `is_use` is set.
     pub(super) async fn read_for(
         &self,
         hash: &[u8],
@@ -351,8 +373,8 @@ impl Core {
         is_use: bool,
     ) -> Result<Option<(Arc<CheckedRecord>, Location)>, StoreError> {
         let io = StoreError::io("reading a block");
-        // Compaction may move the block meanwhile, but not this often.
-        for _ in 0..8 {
+
+        for _ in 0..MAX_LOOKUP_ATTEMPTS {
             let Some((key, location, salt)) = self.locate(hash) else {
                 return Ok(None);
             };
@@ -360,9 +382,10 @@ impl Core {
             if is_use {
                 self.tiering.touch(&key);
             }
+
             // The index comes first, so that the cache never returns removed blocks.
-            let cached = is_use && location.data_len <= CACHED_BYTES;
-            if cached
+            let is_cacheable = is_use && location.data_len <= CACHED_BYTES;
+            if is_cacheable
                 && let Some(found) = self
                     .cache
                     .get(&key)
@@ -370,12 +393,14 @@ impl Core {
             {
                 return Ok(Some((found, location)));
             }
+
             let Some(file) = self.file(location.segment).map_err(&io)? else {
                 if self.index().get(&key) == Some(location) {
                     self.drop_damaged(&key, location, hash, "its segment file is missing");
                 }
                 continue;
             };
+
             let len = if with_data {
                 location.total() as usize
             } else {
@@ -393,13 +418,14 @@ impl Core {
                 });
                 record = task.await.map_err(|_| StoreError::Closed)?.map_err(&io)?;
             }
+
             match self.checked(record.into(), location, salt, hash, with_data) {
                 Ok(checked) => {
                     let checked = Arc::new(checked);
                     self.tiering
                         .disk_hits
                         .fetch_add(is_use.into(), Ordering::Relaxed);
-                    if cached {
+                    if is_cacheable {
                         self.cache.put(key, Arc::clone(&checked), len);
                     }
                     return Ok(Some((checked, location)));
@@ -416,9 +442,15 @@ impl Core {
             .locate(hash)
             .filter(|(_, location, _)| !location.is_stub())?;
         let file = self.file(location.segment).ok()??;
+
         let mut record = vec![0; location.total() as usize];
-        let whole = self.read_cached(&file, &mut record, u64::from(location.offset));
-        whole.is_ok_and(|whole| whole).then_some(())?;
+        let is_cached = self
+            .read_cached(&file, &mut record, u64::from(location.offset))
+            .ok()?;
+        if !is_cached {
+            return None;
+        }
+
         // Damage is left for `read` to report.
         self.checked(record.into(), location, salt, hash, true)
             .ok()
@@ -443,9 +475,9 @@ impl Core {
         with_data: bool,
     ) -> Result<CheckedRecord, &'static str> {
         let checked = record::check(&record, salt, with_data)?;
-        let fine = checked.cid.hash().to_bytes() == hash
+        let is_expected = checked.cid.hash().to_bytes() == hash
             && checked.meta.len() == location.meta_len as usize;
-        if fine {
+        if is_expected {
             Ok(checked)
         } else {
             Err("another block is stored there")
@@ -456,20 +488,21 @@ impl Core {
     /// live blocks.
     pub(super) fn retain_unreadable(&self, segment: u32) -> bool {
         let mut index = self.index_mut();
-        let given_up =
+        let is_abandoned =
             |info: &&mut SegmentInfo| info.unreadable == Unreadable::Abandoned && info.live == 0;
         let Some(info) = index
             .segments
             .get_mut(&segment)
-            .filter(|info| !given_up(info))
+            .filter(|info| !is_abandoned(info))
         else {
             return false;
         };
+
         if info.unreadable != Unreadable::Retained {
             info.unreadable = Unreadable::Retained;
             tracing::warn!(
                 segment,
-                "the disk cannot read all of this segment, which stays as it is"
+                "failed to read parts of a segment from the disk; keeping its file"
             );
         }
         true
@@ -491,6 +524,7 @@ impl Core {
         let cid = Multihash::from_bytes(hash)
             .ok()
             .map(|hash| Cid::new_v1(Codec::Raw.code(), hash));
+
         let mut later_damage = self.later_damage.lock();
         let at = (location.segment, u64::from(location.offset));
         if later_damage.len() < MAX_LATER_DAMAGE

@@ -1,4 +1,4 @@
-//! Tells those who have promised to keep DAGs that stored blocks now count as missing.
+//! Notifies the services that keep DAGs complete when stored blocks are found to be damaged.
 
 use tokio::sync::{Notify, watch};
 
@@ -6,6 +6,7 @@ use super::Blocks;
 
 #[derive(Default)]
 pub(super) struct DamageSignal {
+    /// Wakes the one caller of [`Blocks::found_damage`].
     waiter: Notify,
     watchers: watch::Sender<()>,
 }
@@ -23,14 +24,14 @@ impl DamageSignal {
 }
 
 impl Blocks {
-    /// Changes with each loss from now on. Unlike [`Blocks::found_damage`], it is for any number of
-    /// callers.
+    /// A receiver that is notified of each loss from now on. Unlike [`Blocks::found_damage`], this
+    /// supports any number of callers.
     pub(crate) fn watch_damage(&self) -> watch::Receiver<()> {
         self.inner.core.dropped.watchers.subscribe()
     }
 
-    /// Whether damage on the disk or a problem of the archive is known, also from before this
-    /// start.
+    /// Whether the disk is known to have damage or the archive a problem, including those found
+    /// before this start.
     pub(crate) async fn may_lack_blocks(&self) -> bool {
         let has_problem = self
             .archive()

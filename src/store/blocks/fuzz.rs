@@ -19,12 +19,14 @@ const SALT: u64 = 7;
 
 /// A scan finds exactly the undamaged records.
 pub fn segment(data: &[u8]) {
-    raw(data);
+    decode_arbitrary(data);
+
     // The salt depends on the input: with a constant one the fuzzer would learn valid checksums.
     let salt = u64_at(&Sha256::digest(data), 0);
     let mut input = Input(data);
     let mut bytes = record::encode_head(salt).to_vec();
     let mut written: Vec<(Range<usize>, FoundRecord)> = Vec::new();
+
     for _ in 0..input.byte() % 16 {
         let start = bytes.len();
         let kind = input.byte();
@@ -55,6 +57,7 @@ pub fn segment(data: &[u8]) {
             },
         ));
     }
+
     // Few enough that no checksum matches by chance.
     let before = bytes.clone();
     for _ in 0..input.byte() % 4 {
@@ -66,15 +69,17 @@ pub fn segment(data: &[u8]) {
     }
     let cut = usize::from(input.byte()).min(bytes.len() - HEAD_BYTES);
     bytes.truncate(bytes.len() - cut);
-    let walk = scan::scan_segment(&memory(&bytes), 1, salt, HEAD_BYTES as u64)
+
+    let walk = scan::scan_segment(&memory_file(&bytes), 1, salt, HEAD_BYTES as u64)
         .expect("memory can be read");
-    let whole = |range: &Range<usize>| bytes.get(range.clone()) == Some(&before[range.clone()]);
+    let is_intact = |range: &Range<usize>| bytes.get(range.clone()) == Some(&before[range.clone()]);
     let expected: Vec<FoundRecord> = written
         .iter()
-        .filter(|(range, _)| whole(range))
+        .filter(|(range, _)| is_intact(range))
         .map(|(_, found)| found.clone())
         .collect();
     assert_eq!(walk.found, expected);
+
     let end = expected.last().map_or(HEAD_BYTES, |last| {
         last.offset as usize
             + RECORD_BYTES
@@ -82,35 +87,37 @@ pub fn segment(data: &[u8]) {
             + record::stored_len(last.data_len) as usize
     });
     assert_eq!(walk.end, end as u64);
-    let harmed = written
+
+    let has_damage = written
         .iter()
-        .any(|(range, _)| range.end <= end && !whole(range));
+        .any(|(range, _)| range.end <= end && !is_intact(range));
     assert_eq!(
-        harmed,
+        has_damage,
         !walk.damage.is_empty(),
-        "what lies before a good record and is not good is told"
+        "a damaged record before a valid one must be reported"
     );
 }
 
-/// Arbitrary bytes.
-fn raw(data: &[u8]) {
+/// Runs the decoders on arbitrary bytes, which must not make them panic.
+fn decode_arbitrary(data: &[u8]) {
     let _ = record::decode_head(data);
-    let _ = (record::meta_cid(data), record::meta_links(data));
-    let _ = (
-        record::meta_hash(RecordKind::Put, data),
-        record::meta_hash(RecordKind::Delete, data),
-    );
+    let _ = record::meta_cid(data);
+    let _ = record::meta_links(data);
+    let _ = record::meta_hash(RecordKind::Put, data);
+    let _ = record::meta_hash(RecordKind::Delete, data);
+
     if let Some(head) = RecordHead::decode(data) {
         assert!(head.total() <= record::MAX_RECORD_BYTES);
         let _ = record::check(&Bytes::copy_from_slice(data), SALT, true);
     }
 }
 
-fn memory(bytes: &[u8]) -> File {
+fn memory_file(bytes: &[u8]) -> File {
     let fd = rustix::fs::memfd_create("segment", rustix::fs::MemfdFlags::CLOEXEC)
-        .expect("memory is there");
+        .expect("failed to create a memory file");
     let mut file = File::from(fd);
-    file.write_all(bytes).expect("memory takes bytes");
+    file.write_all(bytes)
+        .expect("failed to write the memory file");
     file
 }
 
@@ -127,10 +134,11 @@ pub fn checkpoint(data: &[u8]) {
         } else {
             at
         };
-        bytes.extend(checkpoint::chunk_of(from, to, input.counted(), SALT));
+        bytes.extend(checkpoint::encode_chunk(from, to, input.counted(), SALT));
         at = to;
     }
     bytes.extend_from_slice(input.0);
+
     for bytes in [&bytes[..], data] {
         let loaded = checkpoint::read(bytes, Some(SALT));
         assert!(loaded.covered >= HEAD_BYTES as u64);
@@ -142,14 +150,15 @@ pub fn checkpoint(data: &[u8]) {
                 .iter()
                 .all(|found| found.hash.len() <= usize::from(u8::MAX))
         );
-        let most = |found: &FoundRecord| {
+
+        let longest_part = |found: &FoundRecord| {
             (found.meta_len as usize).max(record::block_len(found.data_len) as usize)
         };
         assert!(
             loaded
                 .found
                 .iter()
-                .all(|found| most(found) <= MAX_META_BYTES)
+                .all(|found| longest_part(found) <= MAX_META_BYTES)
         );
     }
 }

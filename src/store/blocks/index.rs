@@ -53,12 +53,11 @@ impl SegmentInfo {
 
     /// Bytes that compaction would free, with the tombstones unless they are still needed.
     pub(super) fn garbage(&self, tombstones_needed: bool) -> u64 {
-        self.dead_bytes()
-            + if tombstones_needed {
-                0
-            } else {
-                self.tombstones
-            }
+        if tombstones_needed {
+            self.dead_bytes()
+        } else {
+            self.dead_bytes() + self.tombstones
+        }
     }
 }
 
@@ -67,11 +66,13 @@ impl SegmentInfo {
 const TOMBSTONES_PERCENT: u64 = 12;
 
 pub(super) struct Index {
+    /// The hash functions that together make a [`BlockKey`].
     keys: [RandomState; 2],
     shards: Vec<LocationTable>,
     pub segments: BTreeMap<u32, SegmentInfo>,
+    /// Bytes of block data on this disk.
     bytes: u64,
-    /// The blocks of all stubs.
+    /// The number and total size of the archived blocks.
     pub archived: Amount,
     pub broken: BrokenStubs,
 }
@@ -120,19 +121,19 @@ impl Index {
         let marks = if self.broken.is_empty() {
             0
         } else {
-            self.repaired(&key)
+            self.clear_broken(&key)
         };
         self.insert(key, location, marks::touched(marks, now));
     }
 
     /// Gives a block another record, a stub or its data, and keeps its marks.
     pub(super) fn replace(&mut self, key: BlockKey, location: Location) {
-        let marks = self.repaired(&key);
+        let marks = self.clear_broken(&key);
         self.insert(key, location, marks);
     }
 
     /// Forgets the damage of a block that gets a new record; returns its marks.
-    fn repaired(&mut self, key: &BlockKey) -> u8 {
+    fn clear_broken(&mut self, key: &BlockKey) -> u8 {
         self.broken.remove(key);
         self.slot(key).map_or(0, |slot| slot.marks.load(Relaxed))
     }
@@ -177,6 +178,7 @@ impl Index {
         if let Some(info) = self.segments.get_mut(&location.segment) {
             info.live += location.total();
         }
+
         if let Some(old) = self
             .shard_mut(&key)
             .insert(Slot::new(key.fingerprint, location, marks))
@@ -196,11 +198,11 @@ impl Index {
 
     /// Removes `key` if it is still at `location`.
     pub(super) fn remove_at(&mut self, key: &BlockKey, location: Location) -> bool {
-        let there = self.get(key) == Some(location);
-        if there {
+        let is_there = self.get(key) == Some(location);
+        if is_there {
             self.remove(key);
         }
-        there
+        is_there
     }
 
     /// Location of `key`, if it is stored and unreachable.
@@ -221,11 +223,11 @@ impl Index {
         location: Location,
         young: YoungGenerations,
     ) -> bool {
-        let dead = self.unreachable_at(key, young) == Some(location);
-        if dead {
+        let is_unreachable = self.unreachable_at(key, young) == Some(location);
+        if is_unreachable {
             self.remove(key);
         }
-        dead
+        is_unreachable
     }
 
     /// Changes a block's marks; returns its location and previous marks, or `None` if it is
@@ -271,6 +273,7 @@ impl Index {
         })
     }
 
+    /// Subtracts a record that has left the index from the totals.
     fn subtract(&mut self, old: Location) {
         self.bytes -= u64::from(old.local_size());
         if old.is_stub() {
@@ -308,22 +311,22 @@ impl Index {
             .any(|(_, info)| info.dead_bytes() > 0)
     }
 
-    /// Bytes of garbage in `segment`, and whether they are at least `least` percent of it.
-    pub(super) fn garbage(&self, segment: u32, least: u8) -> (u64, bool) {
+    /// Bytes of garbage in `segment`, and whether they are at least `min_percent` percent of it.
+    pub(super) fn garbage(&self, segment: u32, min_percent: u8) -> (u64, bool) {
         let Some(info) = self.segments.get(&segment) else {
             return (0, false);
         };
         let garbage = info.garbage(self.tombstones_needed(segment));
         (
             garbage,
-            garbage > 0 && garbage * 100 >= info.len * u64::from(least),
+            garbage > 0 && garbage * 100 >= info.len * u64::from(min_percent),
         )
     }
 
     /// The best segment before `active` to compact: the one with the largest share of garbage, if
-    /// that is at least `least` percent; otherwise the oldest one with garbage, if tombstones
+    /// that is at least `min_percent` percent; otherwise the oldest one with garbage, if tombstones
     /// exceed [`TOMBSTONES_PERCENT`].
-    pub(super) fn compaction_candidate(&self, active: u32, least: u8) -> Option<u32> {
+    pub(super) fn compaction_candidate(&self, active: u32, min_percent: u8) -> Option<u32> {
         let mut tombstones_needed = false;
         let mut best = None;
         let mut oldest = None;
@@ -333,27 +336,34 @@ impl Index {
             if garbage == 0 || info.unreadable == Unreadable::Retained {
                 continue;
             }
+
             oldest = oldest.or(Some(segment));
-            let share = garbage * 1000 / info.len.max(1);
-            if share >= u64::from(least) * 10 && best.is_none_or(|(most, _)| share > most) {
-                best = Some((share, segment));
+            let permille = garbage * 1000 / info.len.max(1);
+            if permille >= u64::from(min_percent) * 10
+                && best.is_none_or(|(highest, _)| permille > highest)
+            {
+                best = Some((permille, segment));
             }
         }
-        let all: u64 = self.segments.values().map(|s| s.len).sum();
+        if let Some((_, segment)) = best {
+            return Some(segment);
+        }
+
         let tombstones: u64 = self.segments.values().map(|s| s.tombstones).sum();
-        let crowded = || oldest.filter(|_| tombstones * 100 > all * TOMBSTONES_PERCENT);
-        best.map(|(_, segment)| segment).or_else(crowded)
+        oldest.filter(|_| tombstones * 100 > self.disk_bytes() * TOMBSTONES_PERCENT)
     }
 
     /// Blocks located in `segment`.
     pub(super) fn in_segment(&self, segment: u32) -> Vec<(BlockKey, Location)> {
-        self.all().filter(|(_, p)| p.segment == segment).collect()
+        self.all()
+            .filter(|(_, location)| location.segment == segment)
+            .collect()
     }
 
     /// All blocks, ordered by segment and offset.
     pub(super) fn sorted(&self) -> Vec<(BlockKey, Location)> {
         let mut out: Vec<_> = self.all().collect();
-        out.sort_unstable_by_key(|(_, p)| (p.segment, p.offset));
+        out.sort_unstable_by_key(|(_, location)| (location.segment, location.offset));
         out
     }
 
@@ -361,8 +371,8 @@ impl Index {
     pub(super) fn next_offset(&self, segment: u32, offset: u32) -> Option<u32> {
         let later = self
             .all()
-            .filter(|(_, p)| p.segment == segment && p.offset > offset);
-        later.map(|(_, p)| p.offset).min()
+            .filter(|(_, location)| location.segment == segment && location.offset > offset);
+        later.map(|(_, location)| location.offset).min()
     }
 
     /// Bytes of all segment files.
@@ -402,6 +412,7 @@ mod tests {
             meta_len: 40,
             data_len: 100,
         };
+
         let mut generations = Generations::default();
         index.put(key, location, generations.current());
         index.put(
@@ -422,6 +433,7 @@ mod tests {
             }
         );
         assert_eq!(index.segments[&1].live, 164);
+
         assert!(!index.remove_at(&key, location));
         index.remove(&key);
         index.remove(&key);
@@ -448,6 +460,7 @@ mod tests {
             [(1, 24)]
         );
         assert!(!index.remove_unreachable(&key, to, young));
+
         index.mark(&key, marks::marked).unwrap();
         index.relocate(key, location, to);
         assert_eq!(
@@ -455,12 +468,14 @@ mod tests {
             (Some(to), 0)
         );
         assert!(!index.remove_unreachable(&key, to, young));
+
         let young = generations.advance();
         index.clear_marks(shard, young);
         index
             .mark(&key, |old| marks::touched(old, generations.current()))
             .unwrap();
         assert!(!index.remove_unreachable(&key, to, young));
+
         let young = generations.advance();
         index.clear_marks(shard, young);
         assert!(index.remove_unreachable(&key, to, young) && index.get(&key).is_none());
@@ -486,15 +501,18 @@ mod tests {
         ] {
             index.segments.insert(segment, info);
         }
+
         assert!(!index.tombstones_needed(2) && index.tombstones_needed(3));
         assert_eq!(index.compaction_candidate(9, 40), Some(2));
         assert_eq!(index.garbage(3, 1), (0, false));
         // Tombstones exceed an eighth of the store: the garbage that requires them is compacted
         // first.
         assert_eq!(index.compaction_candidate(9, 90), Some(2));
+
         index.segments.remove(&2);
         assert_eq!(index.compaction_candidate(9, 90), Some(3));
         assert_eq!(index.garbage(4, 70), (700, false));
+
         index.segments.remove(&3);
         assert_eq!(index.compaction_candidate(9, 60), Some(4));
         assert_eq!(index.compaction_candidate(9, 70), None);

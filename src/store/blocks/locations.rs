@@ -131,7 +131,7 @@ impl Slot {
 }
 
 /// Average entries per bucket above which a bucket is added.
-const LOAD: usize = 16;
+const MAX_LOAD: usize = 16;
 
 /// A linear hash table of block locations.
 pub(super) struct LocationTable {
@@ -176,10 +176,11 @@ impl LocationTable {
         {
             return Some(std::mem::replace(old, slot));
         }
+
         bucket.reserve_exact(1);
         bucket.push(slot);
         self.len += 1;
-        if self.len > self.buckets.len() * LOAD {
+        if self.len > self.buckets.len() * MAX_LOAD {
             self.grow();
         }
         None
@@ -191,6 +192,7 @@ impl LocationTable {
         let at = bucket
             .iter()
             .position(|slot| slot.fingerprint == *fingerprint)?;
+
         let slot = bucket.swap_remove(at);
         bucket.shrink_to_fit();
         self.len -= 1;
@@ -204,11 +206,11 @@ impl LocationTable {
 
     fn bucket(&self, fingerprint: &Fingerprint) -> usize {
         let hash = hash(fingerprint);
-        let whole = hash & ((1 << self.bits) - 1);
-        if whole < self.split {
+        let unsplit = hash & ((1 << self.bits) - 1);
+        if unsplit < self.split {
             hash & ((2 << self.bits) - 1)
         } else {
-            whole
+            unsplit
         }
     }
 
@@ -217,19 +219,21 @@ impl LocationTable {
     fn grow(&mut self) {
         let bit = 1 << self.bits;
         let old = std::mem::take(&mut self.buckets[self.split]);
-        let (there, here): (Vec<Slot>, Vec<Slot>) = old
+        let (moved, kept): (Vec<Slot>, Vec<Slot>) = old
             .into_iter()
             .partition(|slot| hash(&slot.fingerprint) & bit != 0);
-        self.buckets[self.split] = fitted(here);
-        self.buckets.push(fitted(there));
+        self.buckets[self.split] = fitted(kept);
+        self.buckets.push(fitted(moved));
+
         self.split += 1;
         if self.split == bit {
-            (self.bits, self.split) = (self.bits + 1, 0);
+            self.bits += 1;
+            self.split = 0;
         }
     }
 }
 
-/// The lower bits select the bucket.
+/// The hash of a fingerprint, whose lower bits select the bucket.
 fn hash(fingerprint: &Fingerprint) -> usize {
     u32_at(fingerprint, 0) as usize
 }
@@ -281,6 +285,7 @@ mod tests {
         };
         let slot = Slot::new(fingerprint(1), location, 0);
         slot.mark(|_| u8::MAX);
+
         assert_eq!(
             (slot.location(), slot.marks.into_inner()),
             (location, u8::MAX)
@@ -293,7 +298,8 @@ mod tests {
             let mut locations = LocationTable::default();
             let mut model: HashMap<Fingerprint, Location> = HashMap::new();
             for (n, value, what) in steps {
-                let (fingerprint, location) = (fingerprint(n), location(value));
+                let fingerprint = fingerprint(n);
+                let location = location(value);
                 let old = match what {
                     0 => (locations.remove(&fingerprint), model.remove(&fingerprint)),
                     _ => (locations.insert(Slot::new(fingerprint, location, 0)), model.insert(fingerprint, location)),
@@ -302,6 +308,7 @@ mod tests {
                 prop_assert_eq!(locations.get(&fingerprint).map(Slot::location), model.get(&fingerprint).copied());
                 prop_assert_eq!(locations.len(), model.len());
             }
+
             let get = |key: Fingerprint| locations.get(&key).map(Slot::location);
             prop_assert!((0..700).all(|n| get(fingerprint(n)) == model.get(&fingerprint(n)).copied()));
             let all: HashMap<_, _> = locations.iter().map(|slot| (slot.fingerprint, slot.location())).collect();
@@ -322,6 +329,7 @@ mod tests {
                 .sum();
             slots + piece(locations.buckets.capacity() * size_of::<Vec<Slot>>())
         }
+
         let mut locations = LocationTable::default();
         let mut state = 1u64;
         for n in 0..200_000u32 {
@@ -341,6 +349,7 @@ mod tests {
                 );
             }
         }
+
         let fingerprints: Vec<Fingerprint> =
             locations.iter().map(|slot| slot.fingerprint).collect();
         fingerprints

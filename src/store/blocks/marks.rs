@@ -13,17 +13,17 @@ const WALKED_SHIFT: u32 = 1;
 const WALKED: u8 = 3 << WALKED_SHIFT;
 const GENERATION_SHIFT: u32 = 3;
 const GENERATION: u8 = !0 << GENERATION_SHIFT;
-/// Generation ids; 0 stands for every old generation.
+/// Number of generation ids. They start at 1: the id 0 stands for every old generation.
 const GENERATION_IDS: u64 = (1 << (u8::BITS - GENERATION_SHIFT)) - 1;
 
 /// Generation ids that additions leave to collections.
 const RESERVED_IDS: u64 = 8;
 /// Fewer new blocks than this do not start a generation.
 const MIN_BLOCKS: u64 = 1024;
-/// A generation also ends with this part of the storage limit, so that the put which finds the
-/// store full protects no more.
+/// A generation also ends when its bytes reach the storage limit divided by this. That bounds the
+/// older blocks which a put protects when it finds the store full.
 const GENERATIONS_PER_LIMIT: u64 = 12;
-/// So many generations after a collection may end because content was released.
+/// Number of generations after a collection that may end early because content was released.
 const EARLY_IDS: u64 = 6;
 
 /// Marks of a block that is put or claimed in the generation `now`.
@@ -106,12 +106,15 @@ impl YoungGenerations {
 /// The current generation, and the generations in which running additions started.
 #[derive(Debug, Default)]
 pub(super) struct Generations {
+    /// The number of the current generation.
     now: u64,
+    /// The number of running additions, by the generation in which they started.
     adding: BTreeMap<u64, usize>,
     /// The oldest young generation when the last collection started.
     first: u64,
-    /// Blocks touched since then: in earlier generations, and in the current one.
-    before: u64,
+    /// Blocks put or claimed since the last collection, in earlier generations.
+    touched_earlier: u64,
+    /// Blocks put or claimed in the current generation.
     touched: u64,
     /// The bytes that were put in the current generation.
     bytes: u64,
@@ -145,6 +148,7 @@ impl Generations {
         !self.adding.is_empty()
     }
 
+    /// Makes the next addition start a generation, if an id can be spared.
     pub(super) fn end_early(&mut self) {
         self.has_ended |= self.touched > 0 && self.now - self.first < EARLY_IDS;
     }
@@ -154,23 +158,24 @@ impl Generations {
     /// since the last collection are in the current one: ids are few. None starts during a
     /// collection, which has fixed the young ones.
     pub(super) fn enter(&mut self, collecting: bool) -> u64 {
-        let many = self.has_ended || self.touched >= MIN_BLOCKS.max(self.before / 2);
-        if many && !collecting && self.now + 1 - self.first < GENERATION_IDS - RESERVED_IDS {
+        let is_due = self.has_ended || self.touched >= MIN_BLOCKS.max(self.touched_earlier / 2);
+        if is_due && !collecting && self.now + 1 - self.first < GENERATION_IDS - RESERVED_IDS {
             self.now += 1;
-            self.before += mem::take(&mut self.touched);
+            self.touched_earlier += mem::take(&mut self.touched);
             self.bytes = 0;
             self.has_ended = false;
         }
+
         *self.adding.entry(self.now).or_default() += 1;
         self.now
     }
 
     /// Ends an addition.
-    pub(super) fn leave(&mut self, began: u64) {
-        if let Some(count) = self.adding.get_mut(&began) {
+    pub(super) fn leave(&mut self, generation: u64) {
+        if let Some(count) = self.adding.get_mut(&generation) {
             *count -= 1;
             if *count == 0 {
-                self.adding.remove(&began);
+                self.adding.remove(&generation);
             }
         }
     }
@@ -183,12 +188,16 @@ impl Generations {
         if self.now + 1 - oldest(self) < GENERATION_IDS - 1 {
             self.now += 1;
         }
-        (self.first, self.before, self.touched) = (oldest(self), 0, 0);
+        self.first = oldest(self);
+        self.touched_earlier = 0;
+        self.touched = 0;
         self.bytes = 0;
         self.has_ended = false;
-        YoungGenerations((self.first..=self.now).fold(0, |names, generation| {
-            names | (1 << Self::id_of(generation).0)
-        }))
+
+        YoungGenerations(
+            (self.first..=self.now)
+                .fold(0, |ids, generation| ids | (1 << Self::id_of(generation).0)),
+        )
     }
 }
 
@@ -202,10 +211,12 @@ mod tests {
         let now = all.current();
         let young = all.advance();
         let next = all.current();
+
         let fresh = touched(0, next);
         assert_eq!((young.protects(fresh), is_marked(fresh)), (true, false));
         let old = touched(fresh, now);
         assert!(!young.protects(old) && young.protects(marked(old)));
+
         let cbor = walked(old, LinkCodec::DagCbor);
         assert!(
             is_marked(cbor)
@@ -213,6 +224,7 @@ mod tests {
                 && !was_walked(cbor, LinkCodec::DagPb)
         );
         assert!(!was_walked(walked(old, LinkCodec::Other), LinkCodec::Other));
+
         let beside = walked_concurrently(marked(old));
         assert!(
             was_walked_concurrently(beside, LinkCodec::DagPb)
@@ -242,12 +254,14 @@ mod tests {
             state ^= state << 17;
             state % n
         };
+
         let mut all = Generations::default();
         // Running additions, each with its generation and touched blocks; marks as an index holds
         // them.
         let mut adding: Vec<(u64, Vec<usize>)> = Vec::new();
         let mut marks: Vec<u8> = Vec::new();
         let mut stuck = 0;
+
         for _ in 0..20_000 {
             match below(8) {
                 0 if adding.len() < 4 => adding.push((all.enter(false), Vec::new())),
@@ -283,6 +297,7 @@ mod tests {
             }
         }
         adding.iter().for_each(|(began, _)| all.leave(*began));
+
         // An addition that outlasts all generation ids.
         let long = all.enter(false);
         let held = touched(0, all.current());
@@ -305,6 +320,7 @@ mod tests {
                 names.push(touched(0, all.touch(each)));
                 all.leave(began);
             }
+
             let began = all.enter(false);
             let young = all.advance();
             let spared = names.iter().filter(|marks| young.protects(**marks)).count();
@@ -312,6 +328,7 @@ mod tests {
                 spared * each <= (names.len() * each / 3).max(MIN_BLOCKS as usize),
                 "{spared} of 500 times {each}"
             );
+
             // Young generations stay the same during a collection.
             let now = all.current();
             all.touch(1 << 20);

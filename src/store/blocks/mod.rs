@@ -1,7 +1,7 @@
 //! The block store: append-only segment files and an in-memory index. Start with [`Blocks`].
 
 use std::{
-    path::{Path, PathBuf},
+    path::Path,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
@@ -63,18 +63,18 @@ pub use crate::base::LinkedBlock as NewBlock;
 pub(crate) use buckets::bucket_name;
 
 /// Jobs that a writing thread's queue holds; further callers wait.
-const QUEUE: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 
 /// Sizes of the block store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BlockStat {
-    /// Blocks.
+    /// Number of stored blocks.
     pub blocks: u64,
     /// Bytes of block data.
     pub bytes: u64,
     /// Bytes of the segment files, including dead records and tombstones.
     pub disk_bytes: u64,
-    /// Of these, bytes of records of live blocks.
+    /// The part of `disk_bytes` that records of live blocks take.
     pub live_bytes: u64,
 }
 
@@ -107,7 +107,7 @@ impl Damage {
 pub struct VerifyReport {
     /// Blocks read and hashed.
     pub blocks: u64,
-    /// Their bytes.
+    /// Total size of these blocks, in bytes.
     pub bytes: u64,
     /// Damaged blocks.
     pub damaged: Vec<Damage>,
@@ -146,6 +146,7 @@ impl Drop for Inner {
         self.compacts = None;
         self.syncs = None;
         self.jobs = None;
+
         for thread in self.threads.drain(..) {
             let _ = thread.join();
         }
@@ -163,19 +164,22 @@ impl Blocks {
     ) -> Result<Blocks, StoreError> {
         let (core, checkpoint) = open::open(dir, segment_bytes, cache_bytes, lock)?;
         let core = Arc::new(core);
-        let (jobs, job_queue) = mpsc::channel(QUEUE);
-        let (syncs, sync_queue) = mpsc::channel(QUEUE);
+
+        let (jobs, job_queue) = mpsc::channel(QUEUE_CAPACITY);
+        let (syncs, sync_queue) = mpsc::channel(QUEUE_CAPACITY);
         let start = |name: &str, run: Box<dyn FnOnce() + Send>| {
             thread::Builder::new()
                 .name(name.into())
                 .spawn(run)
                 .map_err(StoreError::io("starting a block store thread"))
         };
+
         let writer = Writer::new(Arc::clone(&core), checkpoint);
         let syncer = Arc::clone(&core);
         let checkpoints = jobs.clone();
         let (compacts, requests) = mpsc::channel(compact::MAX_REQUESTS);
         let compactor = Compactor::new(Arc::clone(&core), jobs.clone(), syncs.clone());
+
         let mut inner = Inner {
             core,
             jobs: Some(jobs),
@@ -195,6 +199,7 @@ impl Blocks {
             "blocks-compact",
             Box::new(move || compactor.run(requests)),
         )?);
+
         let blocks = Blocks {
             inner: Arc::new(inner),
         };
@@ -221,13 +226,13 @@ impl Blocks {
         blocks: Vec<NewBlock>,
     ) -> Result<impl Future<Output = Result<(), StoreError>> + Send + use<>, StoreError> {
         let blocks = self.admitted(blocks).await?;
-        let stored = match blocks.is_empty() {
-            true => {
-                self.inner.core.healthy()?;
-                None
-            }
-            false => Some(self.begin(|reply| Job::Put(blocks, reply)).await?),
+        let stored = if blocks.is_empty() {
+            self.inner.core.healthy()?;
+            None
+        } else {
+            Some(self.begin(|reply| Job::Put(blocks, reply)).await?)
         };
+
         Ok(async move {
             match stored {
                 Some(stored) => stored.await.map_err(|_| StoreError::Closed)?,
@@ -236,13 +241,15 @@ impl Blocks {
         })
     }
 
-    /// As [`Blocks::put`], for blocks from other peers: a long download leaves the page cache.
+    /// As [`Blocks::put`], for blocks from other peers. A long download is dropped from the page
+    /// cache.
     pub(crate) async fn put_fetched(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
         self.inner
             .core
             .tiering
             .fetched
             .fetch_add(blocks.len() as u64, Ordering::Relaxed);
+
         let mut blocks = match self.disk_cache() {
             Some(cache) => cache.take_expected(blocks).await,
             None => blocks,
@@ -251,6 +258,7 @@ impl Blocks {
         if blocks.is_empty() {
             return Ok(());
         }
+
         let blocks = self.admitted(blocks).await?;
         self.put_new(blocks, Job::Fetched).await
     }
@@ -271,6 +279,7 @@ impl Blocks {
             }
             self.wait_for_space(more).await?;
         }
+
         self.inner.core.generations().grow(more, self.limit());
         Ok(blocks)
     }
@@ -282,8 +291,8 @@ impl Blocks {
         self.put_new(blocks, Job::Put).await
     }
 
-    /// As [`Blocks::put_needed`], also into the disk's reserved space: for directories that replace
-    /// those with more entries.
+    /// As [`Blocks::put_needed`], and may use the disk's reserved space. For directory blocks that
+    /// replace ones with more entries.
     pub(crate) async fn put_replacements(&self, blocks: Vec<NewBlock>) -> Result<(), StoreError> {
         self.put_new(self.inner.core.filter_missing(blocks), Job::Replacement)
             .await
@@ -305,6 +314,7 @@ impl Blocks {
         if self.inner.core.is_synced() {
             return self.inner.core.healthy();
         }
+
         let (reply, wait) = oneshot::channel();
         let syncs = self.inner.syncs.as_ref().ok_or(StoreError::Closed)?;
         syncs.send(reply).await.map_err(|_| StoreError::Closed)?;
@@ -326,6 +336,7 @@ impl Blocks {
         if let Some(data) = identity(cid) {
             return Ok(Some(Bytes::copy_from_slice(data)));
         }
+
         match self.inner.core.read(&cid.hash().to_bytes(), true).await? {
             Some((_, location)) if location.is_stub() => self.get_archived(cid).await,
             found => Ok(found.map(|(record, _)| record.data.clone())),
@@ -342,6 +353,7 @@ impl Blocks {
     pub async fn get_anew(&self, cid: &Cid) -> Result<Option<Bytes>, StoreError> {
         let key = self.inner.core.index().key(&cid.hash().to_bytes());
         self.inner.core.cache.remove([&key]);
+
         if self.is_archived(cid) {
             return Ok(self.load(cid).await?.map(|found| found.block.into_data()));
         }
@@ -358,6 +370,7 @@ impl Blocks {
         if let Some(data) = identity(cid) {
             return Ok(Some(data.len() as u32));
         }
+
         let index = self.inner.core.index();
         Ok(index
             .intact(&index.key(&cid.hash().to_bytes()))
@@ -373,6 +386,7 @@ impl Blocks {
         if identity(cid).is_some() {
             return Ok(None);
         }
+
         let found = self.inner.core.read(&cid.hash().to_bytes(), false).await?;
         let found = found.filter(|(record, at)| {
             record.cid.codec() == cid.codec() && !(at.is_stub() && self.is_broken(cid))
@@ -403,9 +417,10 @@ impl Blocks {
         let (reply, wait) = oneshot::channel();
         let compacts = self.inner.compacts.as_ref().ok_or(StoreError::Closed)?;
         let request = compact::CompactRequest {
-            least,
+            min_percent: least,
             reply: Some(reply),
         };
+
         compacts
             .send(request)
             .await
@@ -421,7 +436,7 @@ impl Blocks {
         {
             // A full queue means that a compaction is pending.
             let _ = compacts.try_send(compact::CompactRequest {
-                least: TIDY_PERCENT,
+                min_percent: TIDY_PERCENT,
                 reply: None,
             });
         }
@@ -442,13 +457,11 @@ impl Blocks {
     pub fn set_limit(&self, limit: Option<u64>, watermark_percent: u8) {
         let watermark =
             limit.map(|limit| (u128::from(limit) * u128::from(watermark_percent) / 100) as u64);
-        self.inner
-            .core
-            .limit
+
+        let core = &self.inner.core;
+        core.limit
             .store(limit.unwrap_or(u64::MAX), Ordering::Relaxed);
-        self.inner
-            .core
-            .watermark
+        core.watermark
             .store(watermark.unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
@@ -457,15 +470,15 @@ impl Blocks {
         self.inner.core.watermark.load(Ordering::Relaxed)
     }
 
-    /// Waits until a put exceeds the watermark, even if it is refused; returns the bytes that it
-    /// would have led to.
+    /// Waits until a put exceeds the watermark, even if the put is refused. Returns the size of the
+    /// store including that put, in bytes.
     pub async fn crossed(&self) -> u64 {
         self.inner.core.crossed.notified().await;
         self.inner.core.demand.load(Ordering::Relaxed)
     }
 
-    /// Waits until a block counts as missing because it is damaged. For one caller, which misses
-    /// none between its calls.
+    /// Waits until a block is found to be damaged. Supports only one caller, which is also notified
+    /// of damage found between its calls.
     pub(crate) async fn found_damage(&self) {
         self.inner.core.dropped.notified().await;
     }
@@ -491,7 +504,7 @@ impl Blocks {
             .map_err(StoreError::io("listing blocks"))
     }
 
-    /// The position from which a listing has the blocks that are put from now on.
+    /// The cursor from which [`Blocks::list`] returns the blocks that are put from now on.
     pub(crate) fn end(&self) -> Cursor {
         let index = self.inner.core.index();
         let last = index.segments.last_key_value();
@@ -520,26 +533,18 @@ impl Blocks {
     ) -> Result<VerifyReport, StoreError> {
         let core = Arc::clone(&self.inner.core);
         let stop = CancellationToken::new();
-        let _caller = stop.clone().drop_guard();
+        let _stop_on_drop = stop.clone().drop_guard();
+
         let task = crate::base::spawn_blocking(move || visit::verify(&core, &counted, &stop));
         task.await
             .map_err(|_| StoreError::Closed)?
             .map_err(StoreError::io("verifying blocks"))
     }
 
-    /// Checks the heads and checkpoints of all segments and rewrites damaged checkpoints; blocks.
+    /// Checks the heads and checkpoints of all segments and rewrites damaged checkpoints. Blocking.
     pub(crate) fn check_checkpoints(&self) -> Result<Vec<Fault>, StoreError> {
-        let found = visit::check_checkpoints(&self.inner.core)
-            .map_err(StoreError::io("checking the block files"))?;
-        let fault = |(path, offset, reason, mended): (PathBuf, u64, &str, bool)| {
-            let name = path.file_name().unwrap_or_default().to_string_lossy();
-            Fault {
-                offset: Some(offset),
-                mended,
-                ..Fault::of(format!("blocks/{name}"), reason)
-            }
-        };
-        Ok(found.into_iter().map(fault).collect())
+        visit::check_checkpoints(&self.inner.core)
+            .map_err(StoreError::io("checking the block files"))
     }
 
     /// Whether segments are retained because the disk returned I/O errors for parts of them.
@@ -599,6 +604,7 @@ impl Blocks {
         self.job(Job::Flush).await
     }
 
+    /// Runs a job on the writing thread, and waits for its result.
     async fn job(&self, job: impl FnOnce(Reply) -> Job) -> Result<(), StoreError> {
         self.begin(job)
             .await?
@@ -622,7 +628,10 @@ impl Blocks {
 
 /// Approximate size of a block's record, in bytes.
 fn disk_size(new: &NewBlock) -> u64 {
-    (record::RECORD_BYTES + new.block.data().len() + 44 * (new.links.len() + 1)) as u64
+    /// Approximate size of a CID with its length prefix.
+    const CID_BYTES: usize = 44;
+
+    (record::RECORD_BYTES + new.block.data().len() + CID_BYTES * (new.links.len() + 1)) as u64
 }
 
 /// The data inside an identity CID.

@@ -11,7 +11,7 @@ use std::{
 
 use super::{
     Damage,
-    checkpoint::{self, Checkpoint},
+    checkpoint::{self, Checkpoint, LoadedCheckpoint},
     core::{ActiveSegment, Core, checkpoint_path, segment_path},
     index::{Index, SegmentInfo, Unreadable},
     locations::{Location, MAX_SEGMENT},
@@ -29,6 +29,14 @@ use crate::{
 /// Largest segment size, in bytes; offsets have 32 bits.
 const MAX_SEGMENT_BYTES: u64 = 1 << 30;
 
+/// The segment to which the opened store appends.
+struct OpenedSegment {
+    active: ActiveSegment,
+    checkpoint: Checkpoint,
+    /// Offset up to which the segment is known to be durable.
+    durable: u64,
+}
+
 /// Loads the segments in `dir` and prepares the store for writing.
 pub(super) fn open(
     dir: &Path,
@@ -38,16 +46,20 @@ pub(super) fn open(
 ) -> Result<(Core, Checkpoint), StoreError> {
     let io = StoreError::io("opening the block store");
     make_dir(dir).map_err(&io)?;
+
     let mut index = Index::default();
     let mut damage = Vec::new();
     let mut newest = None;
-    let segments = list(dir).map_err(&io)?;
+    let segments = list_segments(dir).map_err(&io)?;
     for &segment in &segments {
-        let last = segments.last() == Some(&segment);
-        if let Some(opened) = read(dir, segment, last, &mut index, &mut damage).map_err(&io)? {
+        let is_last = segments.last() == Some(&segment);
+        if let Some(opened) =
+            load_segment(dir, segment, is_last, &mut index, &mut damage).map_err(&io)?
+        {
             newest = Some(opened);
         }
     }
+
     for damage in &damage {
         tracing::warn!(
             segment = damage.segment,
@@ -57,7 +69,12 @@ pub(super) fn open(
             "a stored block is damaged and counts as missing"
         );
     }
-    let (active, checkpoint, durable) = match newest {
+
+    let OpenedSegment {
+        active,
+        checkpoint,
+        durable,
+    } = match newest {
         Some(opened) => opened,
         None => {
             let segment = segments.last().map_or(1, |last| last + 1);
@@ -70,12 +87,17 @@ pub(super) fn open(
                     ..SegmentInfo::default()
                 },
             );
-            let loaded = checkpoint::load(Path::new(""), None);
+            let loaded = LoadedCheckpoint::empty();
             let mut checkpoint = Checkpoint::new(&checkpoint_path(dir, segment), salt, &loaded);
             save(&mut checkpoint, HEAD_BYTES as u64);
-            (active, checkpoint, HEAD_BYTES as u64)
+            OpenedSegment {
+                active,
+                checkpoint,
+                durable: HEAD_BYTES as u64,
+            }
         }
     };
+
     let segment_bytes = u64::from(segment_bytes).min(MAX_SEGMENT_BYTES);
     let unsynced = active.end - durable;
     let core = Core::new(dir, segment_bytes, cache_bytes, index, active, damage, lock);
@@ -84,13 +106,15 @@ pub(super) fn open(
     Ok((core, checkpoint))
 }
 
-/// Creates a segment file and syncs its directory.
+/// Creates a segment file, and syncs it and its directory. Returns its salt too.
 pub(super) fn create(dir: &Path, segment: u32) -> io::Result<(u64, ActiveSegment)> {
     if segment > MAX_SEGMENT {
         return Err(io::Error::other(format!(
-            "segment files are numbered up to {MAX_SEGMENT}; continue in a new repo, with 'ipfs-kit repo export' and 'ipfs-kit repo import'"
+            "segment files are numbered up to {MAX_SEGMENT}; continue in a new repo, using \
+             `ipfs-kit repo export` and `ipfs-kit repo import`"
         )));
     }
+
     let salt = random::u64();
     let path = segment_path(dir, segment);
     let mut file = OpenOptions::new()
@@ -99,9 +123,11 @@ pub(super) fn create(dir: &Path, segment: u32) -> io::Result<(u64, ActiveSegment
         .create_new(true)
         .mode(0o600)
         .open(path)?;
+
     file.write_all(&record::encode_head(salt))?;
     file.sync_all()?;
     sync_dir(dir)?;
+
     Ok((
         salt,
         ActiveSegment {
@@ -114,7 +140,7 @@ pub(super) fn create(dir: &Path, segment: u32) -> io::Result<(u64, ActiveSegment
 
 /// Numbers of the segments, ascending. Checkpoints without a segment are removed, because numbers
 /// can be reused.
-fn list(dir: &Path) -> io::Result<Vec<u32>> {
+fn list_segments(dir: &Path) -> io::Result<Vec<u32>> {
     let mut segments = Vec::new();
     let mut checkpoints = Vec::new();
     for entry in fs::read_dir(dir)? {
@@ -133,29 +159,30 @@ fn list(dir: &Path) -> io::Result<Vec<u32>> {
             _ => {}
         }
     }
-    for (_, path) in checkpoints
-        .into_iter()
-        .filter(|(number, _)| !segments.contains(number))
-    {
-        fs::remove_file(path)?;
+
+    for (number, path) in checkpoints {
+        if !segments.contains(&number) {
+            fs::remove_file(path)?;
+        }
     }
+
     segments.sort_unstable();
     Ok(segments)
 }
 
-/// Loads one segment into the index. In the last one a torn write is cut off, and if it is usable
-/// it is returned as the active segment, with its checkpoint and the offset up to which it is
-/// durable.
-fn read(
+/// Loads one segment into the index. The last segment is truncated after a torn write, and is
+/// returned if it can be appended to.
+fn load_segment(
     dir: &Path,
     segment: u32,
-    last: bool,
+    is_last: bool,
     index: &mut Index,
     damage: &mut Vec<Damage>,
-) -> io::Result<Option<(ActiveSegment, Checkpoint, u64)>> {
+) -> io::Result<Option<OpenedSegment>> {
     let path = segment_path(dir, segment);
     let file = OpenOptions::new().read(true).write(true).open(&path)?;
     let len = file.metadata()?.len();
+
     let own_salt = record::decode_head(Window::new(&file, HEAD_BYTES).get(0, HEAD_BYTES)?);
     let checkpoint_path = checkpoint_path(dir, segment);
     let mut loaded = checkpoint::load(&checkpoint_path, own_salt);
@@ -182,13 +209,15 @@ fn read(
             "the segment's head is corrupt; its copy in the checkpoint is used",
         ));
     }
+
     if fs::metadata(&checkpoint_path).is_ok_and(|found| found.len() > loaded.end) {
         tracing::warn!(
             file = %checkpoint_path.display(),
             offset = loaded.end,
-            "a checkpoint is corrupt; it is rebuilt from its segment"
+            "a checkpoint is corrupt; rebuilding it from its segment"
         );
     }
+
     index.segments.insert(
         segment,
         SegmentInfo {
@@ -200,7 +229,7 @@ fn read(
     if loaded.covered > len {
         tracing::warn!(
             segment,
-            "the checkpoint covers more than its segment has; it is rebuilt"
+            "a checkpoint extends beyond the end of its segment; rebuilding it"
         );
         let missing = loaded
             .found
@@ -214,88 +243,93 @@ fn read(
                 "the segment file is too short",
             )
         }));
-        loaded = checkpoint::load(Path::new(""), None);
+        loaded = LoadedCheckpoint::empty();
     }
+
+    // Records that the checkpoint lacks are read from the disk itself: after a failed sync, the
+    // page cache may differ from it.
     if loaded.covered < len {
         drop_page_cache(&file);
     }
-    let walk = scan::scan_segment(&file, segment, salt, loaded.covered)?;
-    loaded
-        .found
-        .iter()
-        .chain(&walk.found)
-        .for_each(|found| apply(index, segment, found));
-    damage.extend(walk.damage);
-    let scanned = walk.end > loaded.covered;
+    let tail = scan::scan_segment(&file, segment, salt, loaded.covered)?;
+    for found in loaded.found.iter().chain(&tail.found) {
+        apply(index, segment, found);
+    }
+    damage.extend(tail.damage);
+
+    let found_more = tail.end > loaded.covered;
     // A damaged segment is not appended to, so that it stays as it is.
-    let goes_on = last && own_salt.is_some() && !walk.unreadable;
-    if scanned || walk.end < len {
-        if walk.end < len && last && !walk.unreadable {
+    let stays_active = is_last && own_salt.is_some() && !tail.unreadable;
+    if found_more || tail.end < len {
+        if tail.end < len && is_last && !tail.unreadable {
             tracing::warn!(
                 segment,
-                offset = walk.end,
-                "the block store ends in a torn write; it is cut off"
+                offset = tail.end,
+                "the block store ends in a torn write; truncating it"
             );
-            file.set_len(walk.end)?;
-        } else if walk.end < len {
+            file.set_len(tail.end)?;
+        } else if tail.end < len {
             damage.push(Damage::new(
                 segment,
-                walk.end,
+                tail.end,
                 None,
-                "the segment ends in bytes that are no records",
+                "the segment ends in bytes that are not valid records",
             ));
         }
+
         // Records found by the scan may not be durable yet. Only the newest segment is left to the
         // next regular sync: a start should not wait for everything that the disk has to write
         // after a crash.
-        if !goes_on {
+        if !stays_active {
             file.sync_all()?;
         }
     }
-    let durable = if goes_on && scanned {
+
+    let durable = if stays_active && found_more {
         loaded.covered
     } else {
-        walk.end
+        tail.end
     };
-    let end = if last && !walk.unreadable {
-        walk.end
+    let end = if is_last && !tail.unreadable {
+        tail.end
     } else {
         len
     };
     if let Some(info) = index.segments.get_mut(&segment) {
         info.len = end;
-        info.unreadable = if walk.unreadable {
+        info.unreadable = if tail.unreadable {
             Unreadable::Retained
         } else {
             Unreadable::Nothing
         };
     }
+
     let mut checkpoint = Checkpoint::new(&checkpoint_path, salt, &loaded);
-    walk.found.iter().for_each(|found| checkpoint.push(found));
+    tail.found.iter().for_each(|found| checkpoint.push(found));
     // The next start reads the unreadable parts again.
-    if !walk.unreadable {
+    if !tail.unreadable {
         save(&mut checkpoint, durable);
     }
-    Ok(goes_on.then(|| {
-        (
-            ActiveSegment {
-                segment,
-                end,
-                file: Arc::new(file),
-            },
-            checkpoint,
-            durable,
-        )
+
+    Ok(stays_active.then(|| OpenedSegment {
+        active: ActiveSegment {
+            segment,
+            end,
+            file: Arc::new(file),
+        },
+        checkpoint,
+        durable,
     }))
 }
 
 /// Writes a checkpoint. Errors are logged: the repo must open on a full disk.
 fn save(checkpoint: &mut Checkpoint, synced: u64) {
     if let Err(error) = checkpoint.write(u32::try_from(synced).unwrap_or(u32::MAX)) {
-        tracing::warn!(%error, "a checkpoint could not be written; the next start reads more of its segment");
+        tracing::warn!(%error, "failed to write a checkpoint; the next start will take longer");
     }
 }
 
+/// Replays a record into the index.
 fn apply(index: &mut Index, segment: u32, found: &FoundRecord) {
     let key = index.key(&found.hash);
     let location = Location {

@@ -39,33 +39,44 @@ pub(super) fn write_parts(
             Part::Data(data) => slices.push(data),
         }
     }
+
     let mut rest: &mut [&[u8]] = &mut slices;
     while !rest.is_empty() {
-        let mut remaining = CALL_BYTES;
-        let within = rest.iter().take(MAX_SLICES).map_while(|slice| {
-            let part = &slice[..slice.len().min(remaining)];
-            (remaining > 0)
-                .then(|| IoSlice::new(part))
-                .inspect(|_| remaining -= part.len())
-        });
-        let bufs: Vec<IoSlice<'_>> = within.collect();
-        let mut n = match pwritev(file, &bufs, at) {
-            Ok(n) => n,
+        let bufs = next_buffers(rest);
+        let mut written = match pwritev(file, &bufs, at) {
+            Ok(written) => written,
             Err(Errno::INTR) => continue,
             Err(e) => return Err(e.into()),
         };
-        if n == 0 && bufs.iter().any(|b| !b.is_empty()) {
+        if written == 0 && bufs.iter().any(|b| !b.is_empty()) {
             return Err(io::ErrorKind::WriteZero.into());
         }
-        at += n as u64;
+
+        // Skips the written bytes, which may end within a slice.
+        at += written as u64;
         while let Some(first) = rest.first_mut() {
-            if n < first.len() {
-                *first = &first[n..];
+            if written < first.len() {
+                *first = &first[written..];
                 break;
             }
-            n -= first.len();
+            written -= first.len();
             rest = &mut rest[1..];
         }
     }
     Ok(())
+}
+
+/// The start of `slices`, within the limits of one `pwritev`.
+fn next_buffers<'a>(slices: &[&'a [u8]]) -> Vec<IoSlice<'a>> {
+    let mut buffers = Vec::new();
+    let mut remaining = CALL_BYTES;
+    for &slice in slices.iter().take(MAX_SLICES) {
+        if remaining == 0 {
+            break;
+        }
+        let part = &slice[..slice.len().min(remaining)];
+        buffers.push(IoSlice::new(part));
+        remaining -= part.len();
+    }
+    buffers
 }

@@ -22,6 +22,7 @@ pub(super) const MAX_RECORD_BYTES: usize = RECORD_BYTES + MAX_META_BYTES + MAX_B
 /// This bit of a data length marks a stub, whose data is a [`PackOffset`]. The other bits are the
 /// size of its block.
 const STUB: u32 = 1 << 23;
+/// Bytes of a stub's data: pack number and offset.
 const STUB_BYTES: u32 = 8 + 4;
 
 const FILE_MAGIC: [u8; 8] = *b"ipfskits";
@@ -34,6 +35,7 @@ pub(super) fn encode_head(salt: u64) -> [u8; HEAD_BYTES] {
     out[..8].copy_from_slice(&FILE_MAGIC);
     out[8..12].copy_from_slice(&FORMAT.to_le_bytes());
     out[12..20].copy_from_slice(&salt.to_le_bytes());
+
     let crc = crc32fast::hash(&out[..20]);
     out[20..].copy_from_slice(&crc.to_le_bytes());
     out
@@ -42,10 +44,10 @@ pub(super) fn encode_head(salt: u64) -> [u8; HEAD_BYTES] {
 /// The salt in a segment's head, if the head is valid.
 pub(super) fn decode_head(bytes: &[u8]) -> Option<u64> {
     let bytes = bytes.get(..HEAD_BYTES)?;
-    let fine = bytes[..8] == FILE_MAGIC
+    let is_valid = bytes[..8] == FILE_MAGIC
         && u32_at(bytes, 8) == FORMAT
         && crc32fast::hash(&bytes[..20]) == u32_at(bytes, 20);
-    fine.then(|| u64_at(bytes, 12))
+    is_valid.then(|| u64_at(bytes, 12))
 }
 
 pub(super) fn is_stub(data_len: u32) -> bool {
@@ -68,12 +70,8 @@ pub(super) fn stored_len(data_len: u32) -> u32 {
 
 /// The data length and the data of the stub of a block of `size` bytes.
 pub(super) fn stub(size: u32, at: PackOffset) -> (u32, Bytes) {
-    (
-        size | STUB,
-        [&at.pack.to_le_bytes()[..], &at.offset.to_le_bytes()]
-            .concat()
-            .into(),
-    )
+    let data = [&at.pack.to_le_bytes()[..], &at.offset.to_le_bytes()].concat();
+    (size | STUB, data.into())
 }
 
 /// Type of a record.
@@ -105,10 +103,11 @@ impl RecordHead {
         };
         let meta_len = u32_at(bytes, 16);
         let data_len = u32_at(bytes, 20);
-        let fine = bytes[..4] == MAGIC
+
+        let is_valid = bytes[..4] == MAGIC
             && meta_len as usize <= MAX_META_BYTES
             && block_len(data_len) as usize <= MAX_BLOCK_BYTES;
-        fine.then(|| RecordHead {
+        is_valid.then(|| RecordHead {
             kind,
             meta_len,
             data_len,
@@ -176,6 +175,8 @@ pub(super) fn push_delete(out: &mut Vec<u8>, salt: u64, hash: &[u8]) -> Option<u
     })
 }
 
+/// Appends a record without its data; returns the length of the meta part, or `None` if that is too
+/// long.
 fn push(
     out: &mut Vec<u8>,
     salt: u64,
@@ -192,12 +193,14 @@ fn push(
         out.truncate(start);
         return None;
     }
+
     let record = &mut out[start..];
     record[..4].copy_from_slice(&MAGIC);
     record[8..12].copy_from_slice(&crc32fast::hash(data).to_le_bytes());
     record[12..16].copy_from_slice(&(kind as u32).to_le_bytes());
     record[16..20].copy_from_slice(&(meta_len as u32).to_le_bytes());
     record[20..24].copy_from_slice(&data_len.to_le_bytes());
+
     let crc = salted_crc(&record[8..], salt);
     record[4..8].copy_from_slice(&crc.to_le_bytes());
     Some(meta_len as u32)
@@ -209,6 +212,7 @@ pub(super) fn is_plain_leaf(meta_len: u32, hash_len: usize) -> bool {
     meta_len as usize == 2 + hash_len + 4
 }
 
+/// Appends a CID after its 16-bit length.
 fn push_cid(out: &mut Vec<u8>, cid: &Cid) {
     let at = out.len();
     out.extend_from_slice(&[0, 0]);
@@ -217,6 +221,7 @@ fn push_cid(out: &mut Vec<u8>, cid: &Cid) {
     out[at..at + 2].copy_from_slice(&len.to_le_bytes());
 }
 
+/// Decodes a CID written by [`push_cid`]; returns the remaining bytes too.
 fn take_cid(bytes: &[u8]) -> Option<(Cid, &[u8])> {
     let (len, rest) = bytes.split_at_checked(2)?;
     let (bytes, rest) = rest.split_at_checked(u16::from_le_bytes([len[0], len[1]]) as usize)?;
@@ -233,6 +238,7 @@ pub(super) fn meta_links(meta: &[u8]) -> Option<Vec<Cid>> {
     let (_, rest) = take_cid(meta)?;
     let (count, mut rest) = rest.split_at_checked(4)?;
     let count = u32_at(count, 0) as usize;
+
     // Every link takes more than one byte, which bounds the count.
     let mut out = Vec::with_capacity(count.min(rest.len()));
     for _ in 0..count {
@@ -256,12 +262,13 @@ pub(super) struct CheckedRecord {
     pub cid: Cid,
     pub meta: Bytes,
     pub data: Bytes,
-    /// Set for a stub that was read with its data, which is then not the block's.
+    /// The block's position in the archive, if the record is a stub that was read with its data.
+    /// `data` is then the encoded position.
     pub archived: Option<PackOffset>,
 }
 
 impl CheckedRecord {
-    /// Hashes the block. A stub has only its checksums.
+    /// Verifies the data against the CID. A stub passes, because its block is not here.
     pub(super) fn verify(&self) -> Result<(), BlockError> {
         if self.archived.is_some() {
             Ok(())
@@ -281,6 +288,7 @@ pub(super) fn check(
     if !head.head_valid(record, salt) {
         return Err("the record's head does not match its checksum");
     }
+
     let data_at = RECORD_BYTES + head.meta_len as usize;
     let meta = record.slice(RECORD_BYTES..data_at);
     let data = if with_data {
@@ -291,6 +299,7 @@ pub(super) fn check(
     if with_data && !head.data_valid(&data) {
         return Err("the block's data does not match its checksum");
     }
+
     let cid = meta_cid(&meta)
         .filter(|_| head.kind == RecordKind::Put)
         .ok_or("the record holds no block")?;
@@ -320,15 +329,18 @@ mod tests {
         let mut bytes = Vec::new();
         push_put(&mut bytes, 5, block.cid(), &[link, link], block.data()).unwrap();
         bytes.extend_from_slice(block.data());
+
         let found = check(&bytes.clone().into(), 5, true).ok().unwrap();
         assert_eq!((found.cid, &found.data), (*block.cid(), block.data()));
         assert_eq!(meta_links(&found.meta).unwrap(), [link, link]);
         assert!(check(&bytes.clone().into(), 6, true).is_err());
+
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes.clone();
             bad[bit / 8] ^= 1 << (bit % 8);
             assert!(check(&bad.into(), 5, true).is_err(), "bit {bit}");
         }
+
         assert_eq!(decode_head(&encode_head(7)), Some(7));
     }
 }

@@ -11,10 +11,10 @@ use super::{
 
 /// Read size, in bytes.
 const READ_BYTES: usize = 4 << 20;
-/// Size of the pages that are skipped after an I/O error, and how many may be: beyond that the disk
-/// counts as failed.
-const PAGE: u64 = 4096;
-const MAX_UNREADABLE: usize = 1024;
+/// Size of the pages that are skipped after an I/O error.
+const PAGE_BYTES: u64 = 4096;
+/// With more unreadable pages than this, the disk counts as failed.
+const MAX_UNREADABLE_PAGES: usize = 1024;
 
 /// A record found in a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub(super) struct SegmentScan {
     pub damage: Vec<Damage>,
     /// End of the last valid record.
     pub end: u64,
-    /// Whether the disk failed to read parts of it; they may be readable later.
+    /// Whether the disk failed to read parts of the segment; they may be readable later.
     pub unreadable: bool,
 }
 
@@ -90,8 +90,9 @@ impl<'a> Window<'a> {
 
     /// All buffered bytes from `at` on: at least `len`, or fewer at the end of the file.
     fn ahead(&mut self, at: u64, len: usize) -> io::Result<&[u8]> {
-        let inside = at >= self.start && at + len as u64 <= self.start + self.buffer.len() as u64;
-        if !inside {
+        let is_buffered =
+            at >= self.start && at + len as u64 <= self.start + self.buffer.len() as u64;
+        if !is_buffered {
             self.buffer.resize(len.max(self.read_bytes), 0);
             let n = fill(self.file, &mut self.buffer, at, &mut self.unreadable)?;
             self.buffer.truncate(n);
@@ -101,49 +102,47 @@ impl<'a> Window<'a> {
     }
 }
 
-/// Reads until `buffer` is full or the file ends; blocks.
+/// Reads until `buffer` is full or the file ends. Blocking.
 pub(super) fn read_at(file: &File, buffer: &mut [u8], at: u64) -> io::Result<usize> {
-    fill(
-        file,
-        buffer,
-        at,
-        &mut UnreadablePages {
-            pages: MAX_UNREADABLE,
-            end: 0,
-        },
-    )
+    // Starting at the limit makes every unreadable page an error.
+    let mut unreadable = UnreadablePages {
+        pages: MAX_UNREADABLE_PAGES,
+        end: 0,
+    };
+    fill(file, buffer, at, &mut unreadable)
 }
 
-/// As [`read_at`], with zeros for unreadable pages, up to [`MAX_UNREADABLE`] of them.
+/// As [`read_at`], with zeros for unreadable pages, up to [`MAX_UNREADABLE_PAGES`] of them.
 fn fill(
     file: &File,
     buffer: &mut [u8],
     at: u64,
     unreadable: &mut UnreadablePages,
 ) -> io::Result<usize> {
-    let mut have = 0;
-    while have < buffer.len() {
-        let at = at + have as u64;
-        let rest = &mut buffer[have..];
+    let mut filled = 0;
+
+    while filled < buffer.len() {
+        let at = at + filled as u64;
+        let rest = &mut buffer[filled..];
         match pread(file, &mut *rest, at) {
             Ok(0) => break,
-            Ok(n) => have += n,
+            Ok(n) => filled += n,
             Err(Errno::INTR) => {}
-            Err(Errno::IO) if unreadable.pages < MAX_UNREADABLE || at < unreadable.end => {
-                let page = rest.len().min((PAGE - at % PAGE) as usize);
+            Err(Errno::IO) if unreadable.pages < MAX_UNREADABLE_PAGES || at < unreadable.end => {
+                let page = rest.len().min((PAGE_BYTES - at % PAGE_BYTES) as usize);
                 rest[..page].fill(0);
-                have += page;
+                filled += page;
                 if at >= unreadable.end {
                     *unreadable = UnreadablePages {
                         pages: unreadable.pages + 1,
-                        end: at - at % PAGE + PAGE,
+                        end: at - at % PAGE_BYTES + PAGE_BYTES,
                     };
                 }
             }
             Err(e) => return Err(e.into()),
         }
     }
-    Ok(have)
+    Ok(filled)
 }
 
 /// Scans the file of `segment` from offset `from` to its end.
@@ -159,6 +158,7 @@ pub(super) fn scan_segment(
         end: from,
         ..SegmentScan::default()
     };
+
     // Bad bytes are damage only if a valid record follows; at the end they are a torn write.
     let mut doubtful = Vec::new();
     let mut at = from;
@@ -169,9 +169,10 @@ pub(super) fn scan_segment(
             at = next;
             continue;
         };
+
         let bytes = window.get(at, head.total())?;
-        let whole = bytes.len() == head.total();
-        if !whole || !head.head_valid(bytes, salt) {
+        let is_complete = bytes.len() == head.total();
+        if !is_complete || !head.head_valid(bytes, salt) {
             let next = resync(&mut window, at + 1, len, salt)?;
             doubtful.push(Damage::new(
                 segment,
@@ -182,16 +183,15 @@ pub(super) fn scan_segment(
             at = next;
             continue;
         }
+
         let (meta, data) = bytes[RECORD_BYTES..].split_at(head.meta_len as usize);
         match record::meta_hash(head.kind, meta).filter(|_| head.data_valid(data)) {
             Some(hash) => {
-                let meta_len = head.meta_len;
-                let data_len = head.data_len;
                 out.found.push(FoundRecord {
                     kind: head.kind,
                     offset: at as u32,
-                    meta_len,
-                    data_len,
+                    meta_len: head.meta_len,
+                    data_len: head.data_len,
                     hash,
                 });
                 out.damage.append(&mut doubtful);
@@ -204,6 +204,7 @@ pub(super) fn scan_segment(
         }
         at += head.total() as u64;
     }
+
     out.unreadable = window.has_unreadable();
     Ok(out)
 }
@@ -217,6 +218,7 @@ pub(super) fn resync(window: &mut Window<'_>, mut at: u64, len: u64, salt: u64) 
             at += (bytes.len().max(MAGIC.len()) - MAGIC.len() + 1) as u64;
             continue;
         };
+
         at += found as u64;
         if let Some(head) = RecordHead::decode(window.get(at, RECORD_BYTES)?) {
             debug_assert!(head.total() <= MAX_RECORD_BYTES);
@@ -242,6 +244,7 @@ mod tests {
         let mut file = tempfile::tempfile().unwrap();
         let bytes = MAGIC.repeat(1 << 21);
         file.write_all(&bytes).unwrap();
+
         let walk = scan_segment(&file, 1, 7, 0).unwrap();
         assert_eq!((walk.found.len(), walk.damage.len(), walk.end), (0, 0, 0));
     }
@@ -254,6 +257,7 @@ mod tests {
             read_at(&memory, &mut [1], 0).unwrap_err().raw_os_error(),
             Some(5)
         );
+
         let mut window = Window::new(&memory, 100);
         assert_eq!(window.get(3000, 3000).unwrap(), [0; 3000]);
         assert_eq!(
@@ -263,6 +267,10 @@ mod tests {
         );
         assert_eq!(window.get(4000, 3000).unwrap().len(), 3000);
         assert_eq!(window.unreadable.pages, 2, "counted before");
-        assert!(window.get(4000, MAX_UNREADABLE * PAGE as usize).is_err());
+        assert!(
+            window
+                .get(4000, MAX_UNREADABLE_PAGES * PAGE_BYTES as usize)
+                .is_err()
+        );
     }
 }

@@ -16,6 +16,7 @@ impl Blocks {
         let core = Arc::clone(&self.inner.core);
         let task = crate::base::spawn_blocking(move || {
             let (cids, next) = visit::list(&core, from, limit)?;
+
             let mut report = VerifyReport::default();
             for cid in cids {
                 let key = core.index().key(&cid.hash().to_bytes());
@@ -26,6 +27,7 @@ impl Blocks {
             }
             Ok((report, next))
         });
+
         task.await
             .map_err(|_| StoreError::Closed)?
             .map_err(StoreError::io("verifying blocks"))

@@ -20,12 +20,12 @@ pub(crate) struct SpaceRequest {
 }
 
 impl Blocks {
-    /// The most bytes that this store can have; `None` without a limit, and with an archive.
+    /// The most bytes that this store can hold; `None` if it has no limit or has an archive.
     pub(crate) fn capacity(&self) -> Option<u64> {
         self.limit().filter(|_| !self.has_archive())
     }
 
-    /// The bytes that the storage limit leaves now.
+    /// The bytes that still fit within the storage limit.
     pub(crate) fn free_bytes(&self) -> u64 {
         self.limit()
             .unwrap_or(u64::MAX)
@@ -38,7 +38,8 @@ impl Blocks {
         self.inner.core.generations().end_early();
     }
 
-    /// Makes the first caller the reclaimer.
+    /// The receiver of space requests. Only the first caller gets any, and is thereby the
+    /// reclaimer.
     pub(crate) fn space_requests(&self) -> mpsc::Receiver<SpaceRequest> {
         let (sender, receiver) = mpsc::channel(MAX_REQUESTS);
         self.inner.core.reclaimer.get_or_init(|| sender);
@@ -57,12 +58,12 @@ impl Blocks {
             };
             let (_done, answered) = oneshot::channel();
 
-            let asking = async {
+            let request = async {
                 if reclaimer.send(SpaceRequest { bytes, _done }).await.is_ok() {
                     let _ = answered.await;
                 }
             };
-            let _ = tokio::time::timeout(RECLAIM_TIMEOUT, asking).await;
+            let _ = tokio::time::timeout(RECLAIM_TIMEOUT, request).await;
         })
     }
 }

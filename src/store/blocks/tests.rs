@@ -76,6 +76,7 @@ async fn blocks_are_put_got_listed_and_removed() {
     let one = block(3, 100_000);
     let cid = *one.block.cid();
     assert_eq!(blocks.get(&cid).await.unwrap(), None);
+
     blocks
         .put(vec![one.clone(), one.clone(), block(1, 8)])
         .await
@@ -89,11 +90,13 @@ async fn blocks_are_put_got_listed_and_removed() {
     blocks.sync().await.unwrap();
     let once = disk();
     assert!((100_008..102_000).contains(&once), "{once}");
+
     blocks.put(vec![one.clone()]).await.unwrap();
     blocks.sync().await.unwrap();
     assert_eq!(disk(), once, "put again it takes no more");
     assert_eq!(*events.try_recv().unwrap(), [cid, *block(1, 8).block.cid()]);
     assert_eq!(blocks.get(&cid).await.unwrap().unwrap(), one.block.data());
+
     // Blocks are found by multihash, whatever the codec.
     let raw = Cid::new_v1(0x55, *cid.hash());
     assert!(blocks.has(&raw).await.unwrap());
@@ -102,14 +105,17 @@ async fn blocks_are_put_got_listed_and_removed() {
     let stat = blocks.stat();
     assert_eq!((stat.blocks, stat.bytes), (2, 100_008));
     assert_eq!(all(&blocks).await.len(), 2);
+
     blocks.remove(vec![cid, cid]).await.unwrap();
     assert!(!blocks.has(&cid).await.unwrap());
     assert_eq!(blocks.stat().blocks, 1);
+
     blocks.sync().await.unwrap();
     drop(blocks);
     let blocks = open(dir.path());
     assert!(!blocks.has(&cid).await.unwrap());
     assert_eq!(blocks.stat().blocks, 1);
+
     blocks.put(vec![one.clone()]).await.unwrap();
     assert!(blocks.has(&cid).await.unwrap());
     assert_eq!(blocks.verify().await.unwrap().blocks, 2);
@@ -123,15 +129,18 @@ fn verifying_ends_with_its_caller() {
         .max_blocking_threads(1)
         .build()
         .unwrap();
+
     runtime.block_on(async {
         let dir = tempfile::tempdir().unwrap();
         let blocks = open(dir.path());
         let counted = Arc::new(AtomicU64::new(0));
         blocks.put(vec![block(1, 8)]).await.unwrap();
+
         let (release, gate) = oneshot::channel();
         crate::base::spawn_blocking(move || gate.blocking_recv());
         assert!(futures::FutureExt::now_or_never(blocks.verify_counted(counted.clone())).is_none());
         release.send(()).unwrap();
+
         assert_eq!(blocks.verify().await.unwrap().blocks, 1);
         assert_eq!(counted.load(Ordering::Relaxed), 0);
     });
@@ -144,7 +153,8 @@ async fn leaves_are_recognised_from_the_index_alone() {
     let far = *block(0, 8).block.cid();
     // The shortest link there is.
     let near = Cid::new_v1(0x55, Multihash::wrap(0, b"").unwrap());
-    let mut told = 0;
+
+    let mut recognised = 0;
     for (n, links) in [vec![], vec![near], vec![far], vec![near, far]]
         .into_iter()
         .enumerate()
@@ -159,11 +169,12 @@ async fn leaves_are_recognised_from_the_index_alone() {
             if codec == Codec::Raw && !links.is_empty() {
                 continue;
             }
+
             let data = vec![n as u8, kind as u8, version];
-            let made = Block::new(codec, Hash::Sha2_256, data.clone()).unwrap();
+            let block_v1 = Block::new(codec, Hash::Sha2_256, data.clone()).unwrap();
             let block = match version {
-                0 => Block::verify(Cid::new_v0(*made.cid().hash()).unwrap(), data).unwrap(),
-                _ => made,
+                0 => Block::verify(Cid::new_v0(*block_v1.cid().hash()).unwrap(), data).unwrap(),
+                _ => block_v1,
             };
             let hash = *block.cid().hash();
             assert_eq!(blocks.claim_leaves([block.cid()]), [None], "not there");
@@ -174,6 +185,7 @@ async fn leaves_are_recognised_from_the_index_alone() {
                 }])
                 .await
                 .unwrap();
+
             for asked in [
                 Cid::new_v0(hash).unwrap(),
                 Cid::new_v1(0x70, hash),
@@ -186,13 +198,14 @@ async fn leaves_are_recognised_from_the_index_alone() {
                         (3, Some(vec![])),
                         "{asked}"
                     );
-                    told += 1;
+                    recognised += 1;
                 }
             }
         }
     }
+
     // All four as raw, and CIDv0 DAG-PB blocks as both versions.
-    assert_eq!(told, 4 + 3 + 3 + 3 + 2);
+    assert_eq!(recognised, 4 + 3 + 3 + 3 + 2);
 }
 
 #[tokio::test]
@@ -200,10 +213,12 @@ async fn links_are_returned_only_for_the_codec_a_block_was_put_with() {
     let dir = tempfile::tempdir().unwrap();
     let blocks = open(dir.path());
     let node = block(3, 500);
-    let (pb, data) = (*node.block.cid(), node.block.data().clone());
+    let pb = *node.block.cid();
+    let data = node.block.data().clone();
     let raw = Block::new(Codec::Raw, Hash::Sha2_256, data.clone()).unwrap();
     let raw_cid = *raw.cid();
     assert_eq!(blocks.links(&raw_cid).await.unwrap(), None);
+
     blocks
         .put(vec![NewBlock {
             block: raw,
@@ -214,9 +229,11 @@ async fn links_are_returned_only_for_the_codec_a_block_was_put_with() {
     assert_eq!(blocks.links(&raw_cid).await.unwrap(), Some(vec![]));
     assert_eq!(blocks.links(&pb).await.unwrap(), None);
     assert_eq!(blocks.get(&pb).await.unwrap(), Some(data));
+
     // A put under another codec changes nothing while the block is stored.
     blocks.put(vec![node.clone()]).await.unwrap();
     assert_eq!(blocks.links(&pb).await.unwrap(), None);
+
     blocks.remove(vec![pb]).await.unwrap();
     blocks.put(vec![node.clone()]).await.unwrap();
     assert_eq!(blocks.links(&pb).await.unwrap(), Some(node.links));
@@ -245,6 +262,7 @@ async fn identity_blocks_are_never_stored() {
         links: vec![],
     };
     let cid = *new.block.cid();
+
     blocks.put(vec![new]).await.unwrap();
     assert_eq!(blocks.stat().blocks, 0);
     assert_eq!(blocks.get(&cid).await.unwrap().unwrap(), &b"me"[..]);
@@ -264,6 +282,7 @@ async fn the_store_matches_a_map_after_crashes() {
         let mut blocks = open(dir.path());
         let mut model: BTreeMap<u64, NewBlock> = BTreeMap::new();
         let mut synced = model.clone();
+
         for _ in 0..150 {
             match random.below(12) {
                 0..=5 => {
@@ -291,8 +310,8 @@ async fn the_store_matches_a_map_after_crashes() {
                 }
                 6 | 7 => {
                     let n = random.below(200);
-                    if let Some(gone) = model.remove(&n) {
-                        blocks.remove(vec![*gone.block.cid()]).await.unwrap();
+                    if let Some(removed) = model.remove(&n) {
+                        blocks.remove(vec![*removed.block.cid()]).await.unwrap();
                     }
                 }
                 8 | 9 => {
@@ -316,6 +335,7 @@ async fn the_store_matches_a_map_after_crashes() {
                     blocks.put(vec![extra.clone()]).await.unwrap();
                     let crashed = copy(dir.path());
                     synced = model.clone();
+
                     for entry in fs::read_dir(crashed.path()).unwrap() {
                         let path = entry.unwrap().path();
                         let old = fs::metadata(base.path().join(path.file_name().unwrap()))
@@ -332,6 +352,7 @@ async fn the_store_matches_a_map_after_crashes() {
                             }
                         }
                     }
+
                     let after = open(crashed.path());
                     for kept in synced.values() {
                         let got = after.get(kept.block.cid()).await.unwrap();
@@ -340,6 +361,7 @@ async fn the_store_matches_a_map_after_crashes() {
                     assert!(after.damage().is_empty());
                     after.put(vec![extra.clone()]).await.unwrap();
                     assert!(after.has(extra.block.cid()).await.unwrap());
+
                     drop(after);
                     let after = open(crashed.path());
                     assert_eq!(after.stat().blocks as usize, synced.len() + 1);
@@ -348,6 +370,7 @@ async fn the_store_matches_a_map_after_crashes() {
             }
             assert_eq!(blocks.stat().blocks as usize, model.len());
         }
+
         assert!(synced.len() <= 200);
         let names: BTreeSet<_> = model.values().map(|b| b.block.cid().to_bytes()).collect();
         assert_eq!(all(&blocks).await, names);
@@ -373,6 +396,7 @@ async fn damage_is_reported_and_affects_only_its_block() {
     blocks.put(many.clone()).await.unwrap();
     blocks.sync().await.unwrap();
     drop(blocks);
+
     for round in 0..40 {
         let copy = copy(dir.path());
         // Without a checkpoint the segment is scanned.
@@ -385,6 +409,7 @@ async fn damage_is_reported_and_affects_only_its_block() {
         let at = record::HEAD_BYTES as u64 + random.below(bytes.len() as u64 - 2000);
         bytes[at as usize] ^= 1 << random.below(8);
         fs::write(&path, bytes).unwrap();
+
         let blocks = open(copy.path());
         assert_eq!(blocks.damage().len(), (round + 1) % 2);
         // Not every filesystem supports RWF_NOWAIT.
@@ -393,10 +418,12 @@ async fn damage_is_reported_and_affects_only_its_block() {
                 .at_hand(new.block.cid())
                 .is_none_or(|data| data == new.block.data())
         }));
+
         let report = blocks.verify().await.unwrap();
         assert_eq!((report.blocks, report.damaged.len()), (59, 1), "byte {at}");
         let found = report.damaged[0].offset;
         assert!(found <= at && at < found + 1200, "{found} {at}");
+
         let mut missing = 0;
         for new in &many {
             match blocks.get(new.block.cid()).await.unwrap() {
@@ -406,6 +433,7 @@ async fn damage_is_reported_and_affects_only_its_block() {
         }
         assert_eq!(missing, 1);
         assert_eq!(all(&blocks).await.len(), 59);
+
         blocks.put(many.clone()).await.unwrap();
         assert_eq!(blocks.verify().await.unwrap().blocks, 60);
     }
@@ -417,11 +445,13 @@ async fn after_the_last_segment_number_the_store_is_read_only() {
     let blocks = open(dir.path());
     blocks.put(vec![block(1, 40_000)]).await.unwrap();
     drop(blocks);
+
     for kind in ["seg", "idx"] {
         let [first, last] =
             [1, locations::MAX_SEGMENT].map(|n| dir.path().join(format!("{n:08}.{kind}")));
         fs::rename(first, last).unwrap();
     }
+
     let blocks = open(dir.path());
     blocks.put(vec![block(2, 20_000)]).await.unwrap();
     for _ in 0..2 {
@@ -433,6 +463,7 @@ async fn after_the_last_segment_number_the_store_is_read_only() {
             "{refused}"
         );
     }
+
     assert_eq!(
         (
             all(&blocks).await.len(),
@@ -451,6 +482,7 @@ async fn a_segment_stored_as_a_block_is_not_read_as_records() {
         .await
         .unwrap();
     let bytes = fs::read(dir.path().join("00000001.seg")).unwrap();
+
     let other = tempfile::tempdir().unwrap();
     let store = open(other.path());
     let inner = Block::new(Codec::Raw, Hash::Sha2_256, bytes).unwrap();
@@ -465,11 +497,13 @@ async fn a_segment_stored_as_a_block_is_not_read_as_records() {
         .await
         .unwrap();
     drop(store);
+
     fs::remove_file(other.path().join("00000001.idx")).unwrap();
     let path = other.path().join("00000001.seg");
     let mut bytes = fs::read(&path).unwrap();
     bytes[record::HEAD_BYTES] ^= 1;
     fs::write(&path, bytes).unwrap();
+
     let store = open(other.path());
     assert_eq!(store.stat().blocks, 1);
     assert_eq!(store.damage().len(), 1);
@@ -479,6 +513,7 @@ async fn a_segment_stored_as_a_block_is_not_read_as_records() {
 async fn concurrent_puts_and_syncs() {
     let dir = tempfile::tempdir().unwrap();
     let blocks = open(dir.path());
+
     let tasks: Vec<_> = (0..16u64)
         .map(|task| {
             let blocks = blocks.clone();
@@ -501,6 +536,7 @@ async fn concurrent_puts_and_syncs() {
     for task in tasks {
         task.await.unwrap();
     }
+
     assert_eq!(blocks.stat().blocks, 160);
     drop(blocks);
     let blocks = open(dir.path());
@@ -516,9 +552,11 @@ async fn reads_continue_if_a_new_segment_cannot_be_created() {
     let one = block(1, 60_000);
     blocks.put(vec![one.clone()]).await.unwrap();
     assert!(blocks.get(one.block.cid()).await.unwrap().is_some());
+
     fs::rename(&path, dir.path().join("away")).unwrap();
     assert!(blocks.put(vec![block(2, 60_000)]).await.is_err());
     assert!(blocks.get(one.block.cid()).await.unwrap().is_some());
+
     fs::rename(dir.path().join("away"), &path).unwrap();
     blocks.put(vec![block(2, 60_000)]).await.unwrap();
     assert_eq!(blocks.stat().blocks, 2);
@@ -531,11 +569,13 @@ async fn small_blocks_are_cached_until_they_are_removed() {
     let blocks = open(dir.path());
     let small = block(3, 5_000);
     let large = block(2, 100_000);
-    let (one, two) = (*small.block.cid(), *large.block.cid());
+    let one = *small.block.cid();
+    let two = *large.block.cid();
     blocks
         .put(vec![small.clone(), large.clone()])
         .await
         .unwrap();
+
     for _ in 0..3 {
         assert_eq!(blocks.get(&one).await.unwrap().unwrap(), small.block.data());
         assert_eq!(blocks.get(&two).await.unwrap().unwrap(), large.block.data());
@@ -543,11 +583,13 @@ async fn small_blocks_are_cached_until_they_are_removed() {
     let stat = blocks.cache_stat();
     assert_eq!((stat.hits, stat.misses, stat.entries), (2, 1, 1));
     assert!((5_000..7_000).contains(&stat.bytes), "{stat:?}");
+
     blocks.remove(vec![one]).await.unwrap();
     assert_eq!(blocks.get(&one).await.unwrap(), None);
     assert_eq!(blocks.cache_stat().entries, 0);
     blocks.put(vec![small.clone()]).await.unwrap();
     assert_eq!(blocks.get(&one).await.unwrap().unwrap(), small.block.data());
+
     // The cache stays within its capacity.
     for n in 0..600 {
         let next = block(10 + n, 5_000);
@@ -555,6 +597,7 @@ async fn small_blocks_are_cached_until_they_are_removed() {
         blocks.get(next.block.cid()).await.unwrap().unwrap();
         assert!(blocks.cache_stat().bytes <= 1 << 20);
     }
+
     let off = Blocks::open(&dir.path().join("off"), 64 << 10, 0, None).unwrap();
     off.put(vec![small.clone()]).await.unwrap();
     for _ in 0..2 {
@@ -569,23 +612,25 @@ async fn a_failed_sync_fails_for_all_waiting_callers() {
     let dir = tempfile::tempdir().unwrap();
     let blocks = open(dir.path());
     blocks.put(vec![block(1, 100)]).await.unwrap();
+
     let core = &blocks.inner.core;
     std::thread::scope(|scope| {
-        let (tell, told) = std::sync::mpsc::sync_channel(1);
+        let (sender, receiver) = std::sync::mpsc::sync_channel(1);
         let failed = writer::sync_by(core, |_| {
-            scope.spawn(move || tell.send(writer::sync_by(core, |_| Ok(()))).unwrap());
+            scope.spawn(move || sender.send(writer::sync_by(core, |_| Ok(()))).unwrap());
             // Long enough for a sync that did not wait for the first one.
-            let early = told.recv_timeout(std::time::Duration::from_millis(100));
+            let early = receiver.recv_timeout(std::time::Duration::from_millis(100));
             assert!(early.is_err(), "{early:?}");
             Err(std::io::Error::other("the disk said no"))
         });
         assert!(matches!(failed, Err(StoreError::Io { .. })), "{failed:?}");
-        let other = told.recv().unwrap();
+        let other = receiver.recv().unwrap();
         assert!(
             matches!(other, Err(StoreError::Poisoned { .. })),
             "{other:?}"
         );
     });
+
     assert!(blocks.sync().await.is_err());
 }
 
@@ -596,13 +641,16 @@ async fn a_truncated_segment_keeps_its_remaining_blocks() {
     let many: Vec<NewBlock> = (1..=4).map(|n| block(n, 500)).collect();
     blocks.put(many[..3].to_vec()).await.unwrap();
     drop(blocks);
+
     let path = dir.path().join("00000001.seg");
     let file = OpenOptions::new().write(true).open(&path).unwrap();
     file.set_len(fs::metadata(&path).unwrap().len() - 300)
         .unwrap();
+
     let blocks = open(dir.path());
     assert_eq!((blocks.damage().len(), blocks.stat().blocks), (1, 2));
     blocks.put(many[3..].to_vec()).await.unwrap();
+
     drop(blocks);
     let blocks = open(dir.path());
     assert_eq!(blocks.damage(), []);
@@ -618,12 +666,13 @@ fn a_failed_put_does_not_fail_removals() {
     let (core, checkpoint) = open::open(&path, 64 << 10, 0, None).unwrap();
     let core = std::sync::Arc::new(core);
     let run = |jobs: Vec<Job>| {
-        let (sender, queue) = mpsc::channel(QUEUE);
+        let (sender, queue) = mpsc::channel(QUEUE_CAPACITY);
         jobs.into_iter()
             .for_each(|job| assert!(sender.try_send(job).is_ok()));
         drop(sender);
         queue
     };
+
     let (put, mut was_put) = oneshot::channel();
     let (remove, mut removed) = oneshot::channel();
     let (fail, mut failed) = oneshot::channel();
@@ -638,8 +687,10 @@ fn a_failed_put_does_not_fail_removals() {
         Job::Remove(vec![cid], remove),
         Job::Put(many, fail),
     ]);
+
     fs::rename(&path, dir.path().join("away")).unwrap();
     Writer::new(std::sync::Arc::clone(&core), checkpoint).run(queue);
+
     assert!(was_put.try_recv().unwrap().is_ok());
     assert!(removed.try_recv().unwrap().is_ok());
     assert!(failed.try_recv().unwrap().is_err());
@@ -657,11 +708,13 @@ async fn the_store_works_without_writable_checkpoints() {
     let path = dir.path().join("00000001.idx");
     fs::remove_file(&path).unwrap();
     fs::create_dir(&path).unwrap();
+
     for n in 0..3 {
         let blocks = open(dir.path());
         assert_eq!(blocks.stat().blocks, n);
         blocks.put(vec![block(n, 500)]).await.unwrap();
     }
+
     fs::remove_dir(&path).unwrap();
     assert_eq!(open(dir.path()).stat().blocks, 3);
     assert!(fs::metadata(&path).unwrap().len() > 100);
@@ -676,10 +729,12 @@ async fn checkpoints_keep_up_with_large_blocks() {
         blocks.put(vec![block(n, 2_000_000)]).await.unwrap();
         blocks.sync().await.unwrap();
     }
+
     // The writing thread handles jobs in order.
     blocks.put(vec![block(9, 8)]).await.unwrap();
     let covered = checkpoint::load(&dir.path().join("00000001.idx"), None).covered;
     assert!(covered > 10_000_000, "{covered}");
+
     // Unsynced blocks survive the crash of the process, and the next sync makes them durable.
     let copy = copy(dir.path());
     let opened = open(copy.path());

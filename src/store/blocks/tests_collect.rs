@@ -41,9 +41,11 @@ fn concurrent_markers_end_before_marks_are_cleared() {
         &blocks,
         leaves.iter().cloned().chain([root.clone()]).collect(),
     );
+
     let first = blocks.collect().unwrap();
     let mut marker = blocks.marker().unwrap();
     drop(first);
+
     thread::scope(|scope| {
         let second = scope.spawn(|| blocks.collect().unwrap());
         while !blocks.inner.core.collecting.load(SeqCst) {
@@ -68,12 +70,14 @@ fn a_collection_does_not_rely_on_concurrent_markers() {
     let root = node("root", &[&middle]);
     let broken = node("broken", &[&node("missing", &[])]);
     put_old(&blocks, vec![leaf, middle, root.clone(), broken.clone()]);
+
     let mut collection = blocks.collect().unwrap();
     let walk = |root: &NewBlock, most| {
         let mut marker = blocks.marker().unwrap();
         marker.keep(root.block.cid());
         marker.walk(most).unwrap()
     };
+
     // The first marker is dropped halfway, the second skips a missing block.
     assert_eq!(walk(&root, 1), MarkStep::More);
     assert!(matches!(walk(&broken, 9), MarkStep::Missing(_)));
@@ -82,6 +86,7 @@ fn a_collection_does_not_rely_on_concurrent_markers() {
         collection.marker().walk(9).unwrap(),
         MarkStep::Missing(_)
     ));
+
     // The next marker walks everything itself; later ones rely on its completed walk.
     assert_eq!(walk(&root, 2), MarkStep::More);
     assert_eq!(walk(&root, 9), MarkStep::End);

@@ -22,7 +22,7 @@ fn segments(dir: &Path) -> BTreeMap<PathBuf, u64> {
         .collect()
 }
 
-async fn same(blocks: &Blocks, model: &BTreeMap<u64, NewBlock>, what: &str) {
+async fn assert_matches_model(blocks: &Blocks, model: &BTreeMap<u64, NewBlock>, what: &str) {
     assert_eq!(blocks.stat().blocks as usize, model.len(), "{what}");
     for (n, new) in model {
         let cid = new.block.cid();
@@ -55,13 +55,15 @@ async fn compaction_frees_the_space_of_removed_blocks() {
         "{full:?}"
     );
     assert_eq!(blocks.compact(1).await.unwrap(), Compacted::default());
-    let gone: Vec<Cid> = many
+
+    let removed: Vec<Cid> = many
         .iter()
         .filter(|n| n.links.len() != 3)
         .map(|n| *n.block.cid())
         .collect();
-    blocks.remove(gone).await.unwrap();
+    blocks.remove(removed).await.unwrap();
     assert!(blocks.stat().disk_bytes >= full.disk_bytes);
+
     let done = blocks.compact(20).await.unwrap();
     let stat = blocks.stat();
     assert!(
@@ -72,16 +74,18 @@ async fn compaction_frees_the_space_of_removed_blocks() {
         stat.disk_bytes < full.disk_bytes / 3 && stat.disk_bytes - stat.live_bytes < 2000,
         "{stat:?}"
     );
+
     // The file system agrees.
     assert_eq!(segments(dir.path()).values().sum::<u64>(), stat.disk_bytes);
     let left: BTreeMap<u64, NewBlock> = (0..400)
         .filter(|n| n % 4 == 3)
         .map(|n| (n, block(n, 1000)))
         .collect();
-    same(&blocks, &left, "compacted").await;
+    assert_matches_model(&blocks, &left, "compacted").await;
+
     drop(blocks);
     let blocks = open(dir.path());
-    same(&blocks, &left, "opened again").await;
+    assert_matches_model(&blocks, &left, "opened again").await;
     assert_eq!(blocks.verify().await.unwrap().damaged, []);
 }
 
@@ -93,6 +97,7 @@ async fn segments_that_are_half_garbage_are_compacted_in_the_background() {
         blocks.put(vec![block(n, 1000)]).await.unwrap();
     }
     let before = blocks.stat().disk_bytes;
+
     blocks
         .remove((0..120).map(|n| *block(n, 1000).block.cid()).collect())
         .await
@@ -102,12 +107,14 @@ async fn segments_that_are_half_garbage_are_compacted_in_the_background() {
     let done = blocks.compact(100).await.unwrap();
     assert!(done.segments.is_empty());
     assert!(blocks.stat().disk_bytes < before * 2 / 3);
+
     // Garbage left at the end is compacted at the next start.
     blocks
         .remove((120..170).map(|n| *block(n, 1000).block.cid()).collect())
         .await
         .unwrap();
     let before = blocks.stat().disk_bytes;
+
     drop(blocks);
     let blocks = open(dir.path());
     blocks.compact(100).await.unwrap();
@@ -123,6 +130,7 @@ async fn a_tombstone_is_kept_while_an_older_segment_holds_the_block() {
     for n in 0..240 {
         blocks.put(vec![block(n, 1000)]).await.unwrap();
     }
+
     let first = *block(5, 1000).block.cid();
     blocks.remove(vec![first]).await.unwrap();
     blocks
@@ -132,6 +140,7 @@ async fn a_tombstone_is_kept_while_an_older_segment_holds_the_block() {
     blocks.compact(40).await.unwrap();
     assert!(segments(dir.path()).len() <= 3);
     assert!(dir.path().join("00000001.seg").exists());
+
     drop(blocks);
     let blocks = open(dir.path());
     assert!(
@@ -139,6 +148,7 @@ async fn a_tombstone_is_kept_while_an_older_segment_holds_the_block() {
         "a removed block is back"
     );
     assert_eq!(blocks.stat().blocks, 79);
+
     // Without the old record its tombstone is not needed.
     while !blocks.compact(1).await.unwrap().segments.is_empty() {}
     drop(blocks);
@@ -160,29 +170,32 @@ fn crashed(
 ) -> tempfile::TempDir {
     let image = copy(after);
     let path = |dir: &Path, segment: u32| core::segment_path(dir, segment);
+
     // Segments created and compacted again in the same run were not copied.
     let first = order
         .iter()
         .rposition(|n| !path(before, *n).exists())
         .map_or(0, |at| at + 1);
-    let gone = first + random.below((order.len() - first) as u64 + 1) as usize;
-    for &segment in &order[gone..] {
+    let removed = first + random.below((order.len() - first) as u64 + 1) as usize;
+    for &segment in &order[removed..] {
         fs::copy(path(links, segment), path(image.path(), segment)).unwrap();
     }
-    if gone > 0 {
+    if removed > 0 {
         return image;
     }
+
     let old = segments(before);
     let name = |path: &PathBuf| path.file_name().unwrap().to_owned();
     // If no file was removed, the last copies may be missing; everything before the compaction was
     // synced.
     let last = segments(image.path()).keys().next_back().unwrap().clone();
     let len = fs::metadata(&last).unwrap().len();
-    let floor = old
+    let synced_len = old
         .get(&before.join(name(&last)))
         .copied()
         .unwrap_or(record::HEAD_BYTES as u64);
-    let at = floor + random.below(len - floor + 1);
+    let at = synced_len + random.below(len - synced_len + 1);
+
     let file = OpenOptions::new().write(true).open(&last).unwrap();
     if random.below(2) == 0 {
         file.set_len(at).unwrap();
@@ -212,6 +225,7 @@ async fn interrupted_compaction_loses_no_blocks() {
                     blocks.remove(vec![*old.block.cid()]).await.unwrap();
                 }
             }
+
             blocks.sync().await.unwrap();
             let before = copy(dir.path());
             // The active segment may get copies before it is compacted itself.
@@ -219,11 +233,13 @@ async fn interrupted_compaction_loses_no_blocks() {
             for path in segments(dir.path()).keys() {
                 fs::hard_link(path, links.path().join(path.file_name().unwrap())).unwrap();
             }
+
             // One segment at a time, or all.
             let least = 1 + random.below(80) as u8;
             let done = blocks.compact(least).await.unwrap();
             let after = copy(dir.path());
-            same(&blocks, &model, "while open").await;
+            assert_matches_model(&blocks, &model, "while open").await;
+
             for _ in 0..3 {
                 let image = crashed(
                     &mut random,
@@ -234,14 +250,15 @@ async fn interrupted_compaction_loses_no_blocks() {
                 );
                 let opened = open(image.path());
                 let what = format!("round {round}, {done:?}");
-                same(&opened, &model, &what).await;
+                assert_matches_model(&opened, &model, &what).await;
                 // Completes what the crash interrupted.
                 opened.compact(1).await.unwrap();
-                same(&opened, &model, &what).await;
+                assert_matches_model(&opened, &model, &what).await;
                 assert!(opened.damage().is_empty());
                 drop(opened);
-                same(&open(image.path()), &model, &what).await;
+                assert_matches_model(&open(image.path()), &model, &what).await;
             }
+
             if random.below(3) == 0 {
                 drop(blocks);
                 blocks = open(dir.path());
@@ -263,6 +280,7 @@ async fn reads_and_writes_continue_during_compaction() {
     for n in 0..300 {
         blocks.put(vec![block(n, 900)]).await.unwrap();
     }
+
     let (stop, stopped) = tokio::sync::watch::channel(false);
     let reader = |seed: usize| {
         let blocks = blocks.clone();
@@ -280,6 +298,7 @@ async fn reads_and_writes_continue_during_compaction() {
             }
         }
     };
+
     let lister = {
         let blocks = blocks.clone();
         let stopped = stopped.clone();
@@ -297,12 +316,14 @@ async fn reads_and_writes_continue_during_compaction() {
             }
         }
     };
+
     #[allow(clippy::disallowed_methods)]
     let running = [
         tokio::spawn(reader(0)),
         tokio::spawn(reader(50)),
         tokio::spawn(lister),
     ];
+
     for round in 0..10u64 {
         let extra = 1000 + round * 100;
         blocks
@@ -325,6 +346,7 @@ async fn reads_and_writes_continue_during_compaction() {
             .await
             .unwrap();
     }
+
     stop.send(true).unwrap();
     for task in running {
         task.await.unwrap();
@@ -344,6 +366,7 @@ async fn a_store_that_cannot_sync_keeps_its_segments() {
         .remove((0..150).map(|n| *block(n, 1000).block.cid()).collect())
         .await
         .unwrap();
+
     let before = segments(dir.path());
     blocks.inner.core.poison(&"the disk said no");
     let refused = blocks.compact(1).await.unwrap_err();
@@ -356,6 +379,7 @@ async fn a_store_that_cannot_sync_keeps_its_segments() {
             .unwrap()
             .is_some()
     );
+
     drop(blocks);
     let blocks = open(dir.path());
     let done = blocks.compact(1).await.unwrap();
@@ -371,6 +395,7 @@ async fn compaction_drops_only_damaged_blocks() {
         blocks.put(vec![block(n, 900)]).await.unwrap();
     }
     blocks.sync().await.unwrap();
+
     let bytes = fs::read(dir.path().join("00000001.seg")).unwrap();
     let head = block(40, 900).block.data()[..9].to_vec();
     let at = bytes.windows(9).position(|w| w == head).unwrap() as u64;
@@ -379,6 +404,7 @@ async fn compaction_drops_only_damaged_blocks() {
         .open(dir.path().join("00000001.seg"))
         .unwrap();
     file.write_all_at(&[0xff], at + 500).unwrap();
+
     blocks
         .remove((0..30).map(|n| *block(n, 900).block.cid()).collect())
         .await
@@ -388,7 +414,7 @@ async fn compaction_drops_only_damaged_blocks() {
         .filter(|n| *n != 40)
         .map(|n| (n, block(n, 900)))
         .collect();
-    same(&blocks, &left, "all but the damaged one").await;
+    assert_matches_model(&blocks, &left, "all but the damaged one").await;
     assert!(!blocks.has(block(40, 900).block.cid()).await.unwrap());
 }
 
@@ -399,6 +425,7 @@ async fn a_segment_is_removed_only_after_all_copies_are_durable() {
     let new = block(1, 1000);
     blocks.put(vec![new.clone()]).await.unwrap();
     blocks.job(Job::Rotate).await.unwrap();
+
     let core = &blocks.inner.core;
     let hash = new.block.cid().hash().to_bytes();
     let (found, from) = core.read(&hash, true).await.unwrap().unwrap();
@@ -413,6 +440,7 @@ async fn a_segment_is_removed_only_after_all_copies_are_durable() {
         .await
         .unwrap();
     assert!(!core.is_synced());
+
     assert_eq!(blocks.compact(1).await.unwrap().segments, [1]);
     assert!(core.is_synced());
 }

@@ -23,9 +23,9 @@ use crate::{
 /// Slots for the times of reads. Blocks share them, so that a cold block may pass for a warm one,
 /// but not the reverse.
 const READ_SLOTS: usize = 1 << 20;
-/// A read counts for so long.
+/// How long a read keeps a block warm.
 const WARM_SECONDS: u32 = 24 * 3600;
-/// The limit holds at least so many segments: space is freed a segment at a time.
+/// Minimum number of segments within the storage limit, because space is freed a segment at a time.
 const MIN_SEGMENTS: u64 = 16;
 /// Without an archive, a small limit makes segments no smaller than this.
 const MIN_SEGMENT_BYTES: u64 = 4 << 20;
@@ -35,7 +35,7 @@ const SPACE_TIMEOUT: Duration = Duration::from_secs(600);
 /// The result of an attempt to free space for waiting puts.
 #[derive(Clone, Default)]
 pub(crate) enum Relief {
-    /// Some was freed, or will be by the next attempt.
+    /// Some space was freed, or will be by the next attempt.
     #[default]
     Progress,
     /// Nothing is left to archive.
@@ -43,6 +43,7 @@ pub(crate) enum Relief {
     Failed(Arc<StoreError>),
 }
 
+/// The store's connections to the caches and the archive, and its read statistics.
 #[derive(Default)]
 pub(super) struct Tiering {
     /// Weak, as the archive uses the store.
@@ -50,7 +51,8 @@ pub(super) struct Tiering {
     cache: OnceLock<DiskCache>,
     transit: Transit,
     collects_garbage: AtomicBool,
-    /// Seconds since boot; only with an archive.
+    /// The time of the last read in each of [`READ_SLOTS`], in seconds since boot. Allocated only
+    /// with an archive.
     reads: OnceLock<Box<[AtomicU32]>>,
     /// A put has passed the watermark.
     pub pressure: Notify,
@@ -77,13 +79,14 @@ impl Tiering {
         Some(&self.reads.get()?[u32_at(&key.fingerprint, 0) as usize % READ_SLOTS])
     }
 
+    /// Records a read of the block.
     pub(super) fn touch(&self, key: &BlockKey) {
         if let Some(slot) = self.read_slot(key) {
             slot.store(time::since_boot().as_secs() as u32, Relaxed);
         }
     }
 
-    /// The time of a block's last read; 0 without a recent one.
+    /// A function from a block to the time of its last read, or 0 if it has no recent one.
     pub(super) fn last_reads(&self) -> impl Fn(&BlockKey) -> u32 {
         let oldest = (time::since_boot().as_secs() as u32).saturating_sub(WARM_SECONDS);
         move |key| {
@@ -103,11 +106,12 @@ impl Core {
     /// The size at which a new segment is started.
     pub(super) fn segment_limit(&self) -> u64 {
         let share = self.limit.load(Relaxed) / MIN_SEGMENTS;
-        self.segment_bytes.min(if self.tiering.has_archive() {
+        let limit = if self.tiering.has_archive() {
             share
         } else {
             share.max(MIN_SEGMENT_BYTES)
-        })
+        };
+        self.segment_bytes.min(limit)
     }
 }
 
@@ -116,7 +120,8 @@ impl Blocks {
         &self.inner.core.tiering
     }
 
-    /// With an archive, a task has to answer [`Blocks::pressure`].
+    /// Attaches or detaches the archive. While one is attached, a task has to answer
+    /// [`Blocks::pressure`] with [`Blocks::relieve`].
     pub(crate) fn set_archive(&self, archive: Option<Weak<dyn Archive>>) {
         if archive.is_some() {
             self.tiering()
@@ -146,8 +151,8 @@ impl Blocks {
         &self.tiering().transit
     }
 
-    /// Whether the node collects garbage by itself, so that a cache in the store takes no space
-    /// from others.
+    /// Whether the node collects garbage automatically, so that blocks cached in the store cannot
+    /// crowd out other content.
     pub(crate) fn collects_garbage(&self) -> bool {
         self.tiering().collects_garbage.load(Relaxed)
     }
@@ -203,12 +208,14 @@ impl Blocks {
         Box::pin(async move {
             let mut reports = self.tiering().relief.subscribe();
             let mut last = Relief::Progress;
+
             while let Err(full) = self.inner.core.admit(more) {
                 match last {
                     Relief::Progress if self.has_archive() && Some(more) < self.limit() => {}
                     Relief::Failed(error) => return Err(error.duplicate()),
                     _ => return Err(full),
                 }
+
                 self.tiering().wanted.fetch_max(more.max(1), Relaxed);
                 self.tiering().pressure.notify_one();
                 let _ = tokio::time::timeout(SPACE_TIMEOUT, reports.changed())

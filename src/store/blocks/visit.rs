@@ -5,7 +5,7 @@ use std::{
     fs::OpenOptions,
     io,
     os::unix::fs::FileExt,
-    path::PathBuf,
+    path::Path,
     sync::atomic::{AtomicU64, AtomicUsize, Ordering},
     thread,
 };
@@ -21,21 +21,24 @@ use super::{
     record::{self, HEAD_BYTES, RECORD_BYTES, RecordHead, RecordKind},
     scan::{self, Window, read_at},
 };
-use crate::base::{Cid, Codec, cid::Multihash};
+use crate::{
+    base::{Cid, Codec, cid::Multihash},
+    store::Fault,
+};
 
 /// Read size when only record heads are needed, in bytes.
 const HEADS_BYTES: usize = 8 << 10;
 /// Records examined per block that a page may hold.
-const LOOK_FACTOR: usize = 8;
+const RECORDS_PER_RESULT: usize = 8;
 
-/// One page of a listing; blocks.
+/// Reads one page of a listing. Blocking.
 pub(super) fn list(
     core: &Core,
     from: Cursor,
     limit: usize,
 ) -> io::Result<(Vec<Cid>, Option<Cursor>)> {
     let mut out = Vec::new();
-    let mut looks = limit.max(1).saturating_mul(LOOK_FACTOR);
+    let mut records_left = limit.max(1).saturating_mul(RECORDS_PER_RESULT);
     // Looked up one at a time: blocks that compaction moves meanwhile are found in later segments.
     let next = |from: u32| {
         core.index()
@@ -44,6 +47,7 @@ pub(super) fn list(
             .next()
             .map(|(n, info)| (*n, *info))
     };
+
     let mut at_segment = from.segment;
     while let Some((segment, info)) = next(at_segment) {
         at_segment = segment + 1;
@@ -56,8 +60,9 @@ pub(super) fn list(
         } else {
             HEAD_BYTES as u32
         };
+
         while u64::from(at) < info.len {
-            if out.len() >= limit.max(1) || looks == 0 {
+            if out.len() >= limit.max(1) || records_left == 0 {
                 return Ok((
                     out,
                     Some(Cursor {
@@ -66,7 +71,8 @@ pub(super) fn list(
                     }),
                 ));
             }
-            looks -= 1;
+            records_left -= 1;
+
             let head = RecordHead::decode(window.get(u64::from(at), RECORD_BYTES)?);
             let head = match head {
                 Some(head) => {
@@ -78,25 +84,14 @@ pub(super) fn list(
             };
             let Some((head, meta)) = head else {
                 // Damage: the index knows which block is affected, and where the next one begins.
-                let hurt = core
-                    .index()
-                    .in_segment(segment)
-                    .into_iter()
-                    .find(|(_, location)| location.offset == at);
-                if let Some((key, location)) = hurt {
-                    let reason = "the record's head does not match its checksum";
-                    // A failed read may succeed later.
-                    match window.has_unreadable() && core.retain_unreadable(segment) {
-                        true => core.remember_damage(location, b"", reason),
-                        false => core.drop_damaged(&key, location, b"", reason),
-                    }
-                }
+                report_damaged_head(core, segment, at, window.has_unreadable());
                 match core.index().next_offset(segment, at) {
                     Some(next) => at = next,
                     None => break,
                 }
                 continue;
             };
+
             if let Some(cid) = record::meta_cid(meta).filter(|_| head.kind == RecordKind::Put) {
                 let index = core.index();
                 let location = index.get(&index.key(&cid.hash().to_bytes()));
@@ -110,13 +105,32 @@ pub(super) fn list(
     Ok((out, None))
 }
 
+/// Reports the block at this offset, if there is one, whose record has an invalid head.
+fn report_damaged_head(core: &Core, segment: u32, offset: u32, read_failed: bool) {
+    let blocks = core.index().in_segment(segment);
+    let Some((key, location)) = blocks
+        .into_iter()
+        .find(|(_, location)| location.offset == offset)
+    else {
+        return;
+    };
+
+    let reason = "the record's head does not match its checksum";
+    // A failed read may succeed later, so the block stays in the index.
+    if read_failed && core.retain_unreadable(segment) {
+        core.remember_damage(location, b"", reason);
+    } else {
+        core.drop_damaged(&key, location, b"", reason);
+    }
+}
+
 /// Blocks per unit of work.
-const CHUNK: usize = 256;
+const CHUNK_BLOCKS: usize = 256;
 /// Read size when blocks are hashed, in bytes.
 const HASHED_BYTES: usize = 1 << 20;
 
-/// Reads and hashes every block on all cores, and adds the number of checked blocks to `counted`;
-/// blocks.
+/// Reads and hashes every block on all cores, and adds the number of checked blocks to `counted`.
+/// Blocking.
 pub(super) fn verify(
     core: &Core,
     counted: &AtomicU64,
@@ -136,22 +150,24 @@ pub(super) fn verify(
             .into_iter()
             .filter(|damage| damage.cid.is_some_and(is_absent)),
     );
+
     let all = core.index().sorted();
-    let chunks = all.chunks(CHUNK).collect::<Vec<_>>();
+    let chunks = all.chunks(CHUNK_BLOCKS).collect::<Vec<_>>();
     let next = AtomicUsize::new(0);
     let work = || -> io::Result<VerifyReport> {
-        let mut own = VerifyReport::default();
+        let mut partial = VerifyReport::default();
         while let Some(chunk) = chunks.get(next.fetch_add(1, Ordering::Relaxed)) {
             if stop.is_cancelled() {
                 return Err(io::ErrorKind::Interrupted.into());
             }
             for part in chunk.chunk_by(|(_, a), (_, b)| a.segment == b.segment) {
-                verify_part(core, part, &mut own)?;
+                verify_part(core, part, &mut partial)?;
             }
             counted.fetch_add(chunk.len() as u64, Ordering::Relaxed);
         }
-        Ok(own)
+        Ok(partial)
     };
+
     let threads = thread::available_parallelism()
         .map_or(1, usize::from)
         .min(chunks.len().max(1));
@@ -162,15 +178,17 @@ pub(super) fn verify(
             .map(|part| part.unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
             .collect()
     });
+
     for part in parts {
         let part = part?;
         report.blocks += part.blocks;
         report.bytes += part.bytes;
         report.damaged.extend(part.damaged);
     }
+
     for damage in &mut report.damaged {
         if damage.cid.is_none() {
-            damage.cid = named_by_checkpoint(core, damage);
+            damage.cid = cid_from_checkpoint(core, damage);
         }
     }
     report
@@ -192,11 +210,13 @@ fn verify_part(
     let info = core.index().segments.get(&segment).copied();
     let file = core.file(segment)?;
     let mut window = file.as_ref().map(|file| Window::new(file, HASHED_BYTES));
+
     for (key, location) in part {
-        let fine = |bytes: &[u8], info: SegmentInfo| {
+        let is_valid = |bytes: &[u8], info: SegmentInfo| {
             let found = record::check(&Bytes::copy_from_slice(bytes), info.salt, true).ok();
             found.is_some_and(|found| found.verify().is_ok())
         };
+
         // After a failure the block is read alone, so that a bad sector affects only its own
         // blocks.
         let bytes = window.as_mut().and_then(|window| {
@@ -206,7 +226,7 @@ fn verify_part(
         });
         if bytes
             .zip(info)
-            .is_some_and(|(bytes, info)| fine(bytes, info))
+            .is_some_and(|(bytes, info)| is_valid(bytes, info))
         {
             report.blocks += 1;
             report.bytes += u64::from(location.local_size());
@@ -217,6 +237,7 @@ fn verify_part(
     Ok(())
 }
 
+/// Reads and hashes one block, and adds the result to `report`. A damaged block leaves the index.
 pub(super) fn verify_one(
     core: &Core,
     key: BlockKey,
@@ -233,9 +254,10 @@ pub(super) fn verify_one(
             }
             Err(found) => found,
         };
-        let now = core.index().get(&key);
-        match now {
-            Some(now) if now == location => {
+
+        let current = core.index().get(&key);
+        match current {
+            Some(current) if current == location => {
                 let hash = cid.map(|cid| cid.hash().to_bytes()).unwrap_or_default();
                 core.drop_damaged(&key, location, &hash, &reason);
                 report.damaged.push(Damage::new(
@@ -246,22 +268,23 @@ pub(super) fn verify_one(
                 ));
                 return Ok(());
             }
-            Some(now) => location = now,
+            Some(current) => location = current,
             None => return Ok(()),
         }
     }
 }
 
-/// Blocks lost to damage, found at or after the opening, with CIDs where these are known; blocks.
+/// Blocks lost to damage, found at or after the opening, with CIDs where these are known. Blocking.
 pub(super) fn lost(core: &Core) -> Vec<Damage> {
     let mut all = core.damage_left();
     all.extend(core.later_damage.lock().iter().cloned());
+
     let mut loaded: Option<(u32, HashMap<u64, Cid>)> = None;
     all.sort_by_key(|damage| damage.segment);
     for damage in all.iter_mut().filter(|damage| damage.cid.is_none()) {
         let known = match loaded.take() {
             Some((segment, known)) if segment == damage.segment => known,
-            _ => names(core, damage.segment),
+            _ => cids_by_offset(core, damage.segment),
         };
         damage.cid = known.get(&damage.offset).copied();
         loaded = Some((damage.segment, known));
@@ -271,7 +294,7 @@ pub(super) fn lost(core: &Core) -> Vec<Damage> {
 
 /// CIDs of a segment's blocks by offset, from its checkpoint. They are raw, because it holds
 /// multihashes only.
-fn names(core: &Core, segment: u32) -> HashMap<u64, Cid> {
+fn cids_by_offset(core: &Core, segment: u32) -> HashMap<u64, Cid> {
     let loaded = checkpoint::load(&checkpoint_path(&core.dir, segment), None);
     let puts = loaded
         .found
@@ -289,7 +312,7 @@ fn names(core: &Core, segment: u32) -> HashMap<u64, Cid> {
 
 /// The CID of the damaged block according to the checkpoint. It is raw, because the checkpoint
 /// holds multihashes only.
-fn named_by_checkpoint(core: &Core, damage: &Damage) -> Option<Cid> {
+fn cid_from_checkpoint(core: &Core, damage: &Damage) -> Option<Cid> {
     let loaded = checkpoint::load(&checkpoint_path(&core.dir, damage.segment), None);
     let found = loaded
         .found
@@ -299,51 +322,74 @@ fn named_by_checkpoint(core: &Core, damage: &Damage) -> Option<Cid> {
     Some(Cid::new_v1(Codec::Raw.code(), hash))
 }
 
-/// Checks heads and checkpoints of all segments, and rewrites damaged or incomplete ones; blocks.
+/// Checks heads and checkpoints of all segments, and rewrites damaged or incomplete ones. Blocking.
 /// The checkpoint of the active segment belongs to the writing thread.
-pub(super) fn check_checkpoints(
-    core: &Core,
-) -> io::Result<Vec<(PathBuf, u64, &'static str, bool)>> {
-    let mut out = Vec::new();
+pub(super) fn check_checkpoints(core: &Core) -> io::Result<Vec<Fault>> {
+    let mut faults = Vec::new();
     let active = core.active().segment;
     let segments = core.index().segments.clone();
+
     for (segment, info) in segments {
         let Some(file) = core.file(segment)? else {
             continue;
         };
+
         let mut window = Window::new(&file, HEAD_BYTES);
         let salt = record::decode_head(window.get(0, HEAD_BYTES)?);
         if window.has_unreadable() {
             core.retain_unreadable(segment);
-            out.push((
-                segment_path(&core.dir, segment),
+            let path = segment_path(&core.dir, segment);
+            faults.push(fault(
+                &path,
                 0,
                 "the disk cannot read the segment's head",
                 false,
             ));
         } else if salt != Some(info.salt) {
             let path = segment_path(&core.dir, segment);
-            let mended = OpenOptions::new().write(true).open(&path).and_then(|file| {
+            let repaired = OpenOptions::new().write(true).open(&path).and_then(|file| {
                 file.write_all_at(&record::encode_head(info.salt), 0)?;
                 file.sync_data()
             });
-            out.push((path, 0, "the segment's head is corrupt", mended.is_ok()));
+            faults.push(fault(
+                &path,
+                0,
+                "the segment's head is corrupt",
+                repaired.is_ok(),
+            ));
         }
+
         let path = checkpoint_path(&core.dir, segment);
         let loaded = checkpoint::load(&path, Some(info.salt));
-        let whole = std::fs::metadata(&path).is_ok_and(|found| found.len() == loaded.end);
-        if segment == active || (whole && loaded.covered >= info.len) {
+        let is_intact = std::fs::metadata(&path).is_ok_and(|found| found.len() == loaded.end);
+        if segment == active || (is_intact && loaded.covered >= info.len) {
             continue;
         }
-        let walk = scan::scan_segment(&file, segment, info.salt, HEAD_BYTES as u64)?;
-        let mended = !walk.unreadable
-            && checkpoint::rewrite(&path, info.salt, &walk.found, walk.end).is_ok();
+
+        let scanned = scan::scan_segment(&file, segment, info.salt, HEAD_BYTES as u64)?;
+        let repaired = !scanned.unreadable
+            && checkpoint::rewrite(&path, info.salt, &scanned.found, scanned.end).is_ok();
         // An incomplete checkpoint after a crash is no fault.
-        if !whole || loaded.end == 0 {
-            out.push((path, loaded.end, "the checkpoint is corrupt", mended));
+        if !is_intact || loaded.end == 0 {
+            faults.push(fault(
+                &path,
+                loaded.end,
+                "the checkpoint is corrupt",
+                repaired,
+            ));
         }
     }
-    Ok(out)
+    Ok(faults)
+}
+
+/// A fault in the segment or checkpoint file at `path`.
+fn fault(path: &Path, offset: u64, reason: &str, repaired: bool) -> Fault {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    Fault {
+        offset: Some(offset),
+        mended: repaired,
+        ..Fault::of(format!("blocks/{name}"), reason)
+    }
 }
 
 /// Reads and hashes the block at `location`; an error has the CID, if known, and the reason.
@@ -353,12 +399,14 @@ fn check(core: &Core, location: Location) -> io::Result<Result<(), (Option<Cid>,
     let (Some(info), Some(file)) = (info, file) else {
         return Ok(Err((None, "its segment file is missing".into())));
     };
+
     let mut bytes = vec![0; location.total() as usize];
     // An unreadable sector counts as damage.
     if let Err(e) = read_at(&file, &mut bytes, u64::from(location.offset)) {
         core.retain_unreadable(location.segment);
         return Ok(Err((None, e.to_string())));
     }
+
     let bytes = bytes.into();
     Ok(match record::check(&bytes, info.salt, true) {
         Ok(found) => match found.verify() {

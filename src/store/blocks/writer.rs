@@ -4,7 +4,6 @@ use std::{
     collections::HashMap,
     fs::File,
     io, mem,
-    path::Path,
     sync::{Arc, atomic::Ordering},
     time::{Duration, Instant},
 };
@@ -14,7 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{
     NewBlock,
-    checkpoint::{self, Checkpoint},
+    checkpoint::{Checkpoint, LoadedCheckpoint},
     collect::{RemovedCids, UnreachableBlock},
     core::{Core, checkpoint_path},
     index::SegmentInfo,
@@ -48,7 +47,7 @@ const UNSYNCED_BYTES: usize = 512 << 10;
 /// CIDs per event for subscribers.
 const EVENT_CIDS: usize = 1024;
 /// After this time without a fetched block, the next one begins another download.
-const DOWNLOAD_PAUSE: Duration = Duration::from_secs(1);
+const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) type Reply = oneshot::Sender<Result<(), StoreError>>;
 
@@ -75,7 +74,7 @@ pub(super) enum Job {
 /// A block to put, with its index key.
 pub(super) struct KeyedBlock {
     pub key: BlockKey,
-    /// Its multihash.
+    /// The block's multihash.
     pub hash: Vec<u8>,
     pub new: NewBlock,
 }
@@ -89,9 +88,9 @@ pub(super) enum MovedRecord {
         meta: Vec<u8>,
         data: Bytes,
     },
-    /// The stub or the data of a block. It is written if the block is stored, or with `is_new` if
-    /// it is not.
-    Other {
+    /// A stub that replaces a block's data, or the reverse. It is written only if the block is
+    /// stored or, with `is_new`, only if it is not.
+    Tiered {
         cid: Box<Cid>,
         meta: Vec<u8>,
         data: Bytes,
@@ -107,17 +106,19 @@ fn sync(core: &Core) -> Result<(), StoreError> {
     sync_by(core, open::sync_file)
 }
 
+/// As [`sync`], with the system call as a parameter, so that tests can make it fail.
 pub(super) fn sync_by(
     core: &Core,
     sync_file: impl FnOnce(&File) -> io::Result<()>,
 ) -> Result<(), StoreError> {
-    let asked = core.written.load(Ordering::Acquire);
+    let required = core.written.load(Ordering::Acquire);
     let _guard = core.syncing.lock();
     core.healthy()?;
-    // The sync that held the lock before may have covered it.
-    if core.synced.load(Ordering::Acquire) >= asked {
+    // The sync that held the lock before may have covered these bytes.
+    if core.synced.load(Ordering::Acquire) >= required {
         return Ok(());
     }
+
     let target = core.written.load(Ordering::Acquire);
     // Older segments were synced before this one became active.
     let (segment, end, file) = {
@@ -128,6 +129,7 @@ pub(super) fn sync_by(
         core.poison(&e);
         return Err(StoreError::io("syncing the block store")(e));
     }
+
     core.synced.fetch_max(target, Ordering::AcqRel);
     let mut at = core.synced_at.lock();
     *at = (*at).max((segment, end));
@@ -141,24 +143,32 @@ pub(super) fn run_syncer(
     jobs: &mpsc::Sender<Job>,
 ) {
     let synced = || *core.synced_at.lock();
-    let (mut in_segment, mut covered) = synced();
+    let (mut covered_segment, mut covered) = synced();
+
     while let Some(first) = waiting.blocking_recv() {
-        let mut all = vec![first];
+        let mut replies = vec![first];
         while let Ok(next) = waiting.try_recv() {
-            all.push(next);
+            replies.push(next);
         }
         let result = sync(core);
+
         let (segment, end) = synced();
-        let before = if segment == in_segment { covered } else { 0 };
+        let before = if segment == covered_segment {
+            covered
+        } else {
+            0
+        };
         // If the queue is full, the next sync retries.
         if end >= before + UNCOVERED_BYTES
             && jobs
                 .try_send(Job::UpdateCheckpoint(oneshot::channel().0))
                 .is_ok()
         {
-            (in_segment, covered) = (segment, end);
+            covered_segment = segment;
+            covered = end;
         }
-        for reply in all {
+
+        for reply in replies {
             let _ = reply.send(duplicate(&result));
         }
     }
@@ -178,8 +188,11 @@ struct Change {
 
 /// Why a record is written.
 enum Cause {
+    /// The block was not stored.
     New(Cid, SpaceUse),
+    /// Compaction copies the record from this location.
     Moved(Location),
+    /// The block moves to or from the archive.
     Replaced,
     Removal,
 }
@@ -223,94 +236,116 @@ impl Writer {
 
     /// Handles jobs until the channel closes, then writes the checkpoint.
     pub(super) fn run(mut self, mut jobs: mpsc::Receiver<Job>) {
-        let mut left = None;
-        while let Some(first) = left.take().or_else(|| jobs.blocking_recv()) {
-            let mut replies = Vec::new();
-            let kind = mem::discriminant(&first);
-            let fetched_from = matches!(first, Job::Fetched(..))
-                .then(|| self.core.written.load(Ordering::Acquire));
-            let mut next = Some(first);
-            let mut result = Ok(());
-            while let Some(job) = next {
-                // Jobs that share a write also share its failure, and a full disk refuses puts but
-                // not removals.
-                if mem::discriminant(&job) != kind {
-                    left = Some(job);
-                    break;
-                }
-                let (outcome, reply, last) = match job {
-                    Job::Put(blocks, reply) | Job::Fetched(blocks, reply) => {
-                        (self.put(blocks, SpaceUse::Blocks), reply, false)
-                    }
-                    Job::Replacement(blocks, reply) => {
-                        (self.put(blocks, SpaceUse::Removal), reply, false)
-                    }
-                    Job::Remove(cids, reply) => {
-                        self.core.removing.fetch_add(1, Ordering::AcqRel);
-                        (self.remove(&cids), reply, false)
-                    }
-                    Job::Collect(dead, young, gone, reply) => {
-                        self.core.removing.fetch_add(1, Ordering::AcqRel);
-                        (self.collect(dead, young, &gone), reply, false)
-                    }
-                    Job::Move(moved, reply) => (self.relocate(moved), reply, false),
-                    Job::Rotate(reply) => (self.write().and_then(|()| self.rotate()), reply, true),
-                    Job::Flush(reply) => (self.flush(), reply, true),
-                    Job::UpdateCheckpoint(reply) => {
-                        self.update_checkpoint();
-                        (Ok(()), reply, true)
-                    }
-                };
-                match outcome {
-                    Ok(()) => replies.push(reply),
-                    // Invalid input fails only its own job.
-                    Err(e @ StoreError::Invalid { .. }) => drop(reply.send(Err(e))),
-                    Err(e) => {
-                        result = Err(e);
-                        replies.push(reply);
-                        break;
-                    }
-                }
-                if last || self.bytes >= GROUP_BYTES || replies.len() >= MAX_SLICES {
-                    break;
-                }
-                next = jobs.try_recv().ok();
-            }
-            if result.is_ok() {
-                result = self.write();
-            }
-            self.clear();
-            if result.is_err()
-                && self.core.removing.load(Ordering::Acquire)
-                    != self.core.removed.load(Ordering::Acquire)
-            {
-                self.core
-                    .tiering
-                    .lacks_tombstones
-                    .store(true, Ordering::Release);
-            }
-            self.core.removed.store(
-                self.core.removing.load(Ordering::Acquire),
-                Ordering::Release,
-            );
-            for reply in replies {
-                let _ = reply.send(duplicate(&result));
-            }
-            if let Some(before) = fetched_from {
-                self.downloaded(self.core.written.load(Ordering::Acquire) - before);
-            }
+        let mut deferred = None;
+        while let Some(first) = deferred.take().or_else(|| jobs.blocking_recv()) {
+            deferred = self.run_group(first, &mut jobs);
         }
+
         if let Err(e) = self.flush() {
-            tracing::warn!(error = %e, "the block store could not be flushed at its end");
+            tracing::warn!(error = %e, "failed to flush the block store while closing it");
         }
     }
 
+    /// Handles `first` and the queued jobs of its kind with a shared write, and replies to
+    /// them. Returns the job of another kind that ended the group, if any.
+    fn run_group(&mut self, first: Job, jobs: &mut mpsc::Receiver<Job>) -> Option<Job> {
+        let kind = mem::discriminant(&first);
+        let runs_alone = matches!(
+            first,
+            Job::Rotate(_) | Job::Flush(_) | Job::UpdateCheckpoint(_)
+        );
+        let fetched_from =
+            matches!(first, Job::Fetched(..)).then(|| self.core.written.load(Ordering::Acquire));
+
+        let mut replies = Vec::new();
+        let mut deferred = None;
+        let mut next = Some(first);
+        let mut result = Ok(());
+        while let Some(job) = next {
+            // Jobs that share a write also share its failure, and a full disk refuses puts but
+            // not removals.
+            if mem::discriminant(&job) != kind {
+                deferred = Some(job);
+                break;
+            }
+
+            let (outcome, reply) = self.handle(job);
+            match outcome {
+                Ok(()) => replies.push(reply),
+                // Invalid input fails only its own job.
+                Err(e @ StoreError::Invalid { .. }) => drop(reply.send(Err(e))),
+                Err(e) => {
+                    result = Err(e);
+                    replies.push(reply);
+                    break;
+                }
+            }
+
+            if runs_alone || self.bytes >= GROUP_BYTES || replies.len() >= MAX_SLICES {
+                break;
+            }
+            next = jobs.try_recv().ok();
+        }
+
+        if result.is_ok() {
+            result = self.write();
+        }
+        self.clear();
+        self.finish_removals(result.is_err());
+
+        for reply in replies {
+            let _ = reply.send(duplicate(&result));
+        }
+        if let Some(before) = fetched_from {
+            self.downloaded(self.core.written.load(Ordering::Acquire) - before);
+        }
+        deferred
+    }
+
+    /// Handles one job. Its records may only be gathered so far, so the caller sends the reply.
+    fn handle(&mut self, job: Job) -> (Result<(), StoreError>, Reply) {
+        match job {
+            Job::Put(blocks, reply) | Job::Fetched(blocks, reply) => {
+                (self.put(blocks, SpaceUse::Blocks), reply)
+            }
+            Job::Replacement(blocks, reply) => (self.put(blocks, SpaceUse::Removal), reply),
+            Job::Remove(cids, reply) => {
+                self.core.removing.fetch_add(1, Ordering::AcqRel);
+                (self.remove(&cids), reply)
+            }
+            Job::Collect(unreachable, young, removed, reply) => {
+                self.core.removing.fetch_add(1, Ordering::AcqRel);
+                (self.collect(unreachable, young, &removed), reply)
+            }
+            Job::Move(moved, reply) => (self.relocate(moved), reply),
+            Job::Rotate(reply) => (self.write().and_then(|()| self.rotate()), reply),
+            Job::Flush(reply) => (self.flush(), reply),
+            Job::UpdateCheckpoint(reply) => {
+                self.update_checkpoint();
+                (Ok(()), reply)
+            }
+        }
+    }
+
+    /// Records that all started removal jobs have taken effect. If they `failed`, blocks may
+    /// have left the index without a tombstone.
+    fn finish_removals(&self, failed: bool) {
+        let core = &self.core;
+        if failed && core.removing.load(Ordering::Acquire) != core.removed.load(Ordering::Acquire) {
+            core.tiering.lacks_tombstones.store(true, Ordering::Release);
+        }
+        core.removed
+            .store(core.removing.load(Ordering::Acquire), Ordering::Release);
+    }
+
+    /// Adds `bytes` to the running download, whose older pages are dropped from the page cache.
     fn downloaded(&mut self, bytes: u64) {
         let running = self
             .download
             .take()
-            .filter(|(_, last)| last.elapsed() < DOWNLOAD_PAUSE);
+            .filter(|(_, last)| last.elapsed() < DOWNLOAD_IDLE_TIMEOUT);
         let mut download = running.map(|(download, _)| download).unwrap_or_default();
+
         let (file, end) = {
             let active = self.core.active();
             (Arc::clone(&active.file), active.end)
@@ -319,7 +354,8 @@ impl Writer {
         self.download = Some((download, time::now()));
     }
 
-    fn present(&self, key: &BlockKey) -> bool {
+    /// Whether the block is stored once the gathered changes are applied.
+    fn is_present(&self, key: &BlockKey) -> bool {
         self.overlay
             .get(key)
             .copied()
@@ -329,6 +365,7 @@ impl Writer {
     /// Gathers records of blocks that are not stored.
     fn put(&mut self, blocks: Vec<KeyedBlock>, usage: SpaceUse) -> Result<(), StoreError> {
         self.core.healthy()?;
+
         for KeyedBlock {
             key,
             hash,
@@ -337,23 +374,27 @@ impl Writer {
         {
             let cid = *block.cid();
             // Another job may have put it meanwhile.
-            if self
-                .overlay
-                .get(&key)
-                .copied()
-                .unwrap_or_else(|| self.core.claim(&key).is_some())
-            {
+            let is_stored = match self.overlay.get(&key) {
+                Some(is_stored) => *is_stored,
+                None => self.core.claim(&key).is_some(),
+            };
+            if is_stored {
                 continue;
             }
+
             if self.bytes >= GROUP_BYTES {
                 self.write()?;
             }
             self.rotate_if_full(block.data().len())?;
+
             let data = block.into_data();
             let meta_len = record::push_put(&mut self.scratch, self.salt, &cid, &links, &data)
                 .ok_or_else(|| StoreError::Invalid {
-                    what: format!("the {} links of {cid}", links.len()),
-                    reason: format!("the limit is {} bytes", record::MAX_META_BYTES),
+                    what: format!("the block {cid} with {} links", links.len()),
+                    reason: format!(
+                        "its links exceed the limit of {} bytes",
+                        record::MAX_META_BYTES
+                    ),
                 })?;
             self.gather(
                 Cause::New(cid, usage),
@@ -371,10 +412,12 @@ impl Writer {
     /// missing.
     fn relocate(&mut self, moved: Vec<MovedRecord>) -> Result<(), StoreError> {
         self.core.healthy()?;
+
         for record in moved {
             if self.bytes >= GROUP_BYTES {
                 self.write()?;
             }
+
             match record {
                 MovedRecord::Block {
                     hash,
@@ -387,6 +430,7 @@ impl Writer {
                     {
                         continue;
                     }
+
                     self.rotate_if_full(data.len())?;
                     // The meta part was within its limit when it was first written.
                     let meta_len = record::push_copy(
@@ -399,7 +443,7 @@ impl Writer {
                     .unwrap_or(from.meta_len);
                     self.gather(Cause::Moved(from), key, hash, meta_len, from.data_len, data);
                 }
-                MovedRecord::Other {
+                MovedRecord::Tiered {
                     cid,
                     meta,
                     data,
@@ -408,13 +452,14 @@ impl Writer {
                 } => {
                     let hash = cid.hash().to_bytes();
                     let key = self.core.index().key(&hash);
-                    let cause = match is_new {
-                        true if self.core.claim(&key).is_none() => {
-                            Cause::New(*cid, SpaceUse::Blocks)
-                        }
-                        false if self.present(&key) => Cause::Replaced,
-                        _ => continue,
+                    let cause = if is_new && self.core.claim(&key).is_none() {
+                        Cause::New(*cid, SpaceUse::Blocks)
+                    } else if !is_new && self.is_present(&key) {
+                        Cause::Replaced
+                    } else {
+                        continue;
                     };
+
                     self.rotate_if_full(data.len())?;
                     if let Some(meta_len) =
                         record::push_copy(&mut self.scratch, self.salt, &meta, &data, data_len)
@@ -424,7 +469,7 @@ impl Writer {
                 }
                 MovedRecord::Tombstone { hash } => {
                     let key = self.core.index().key(&hash);
-                    if !self.present(&key) {
+                    if !self.is_present(&key) {
                         self.push_tombstone(key, hash)?;
                     }
                 }
@@ -445,12 +490,14 @@ impl Writer {
     /// concurrent put would find and rely on a block that is being removed.
     fn remove(&mut self, cids: &[Cid]) -> Result<(), StoreError> {
         self.core.healthy()?;
+
         for cid in cids {
             let hash = cid.hash().to_bytes();
             let key = self.core.index().key(&hash);
-            if !self.present(&key) {
+            if !self.is_present(&key) {
                 continue;
             }
+
             if self.bytes >= GROUP_BYTES {
                 self.write()?;
             }
@@ -463,25 +510,27 @@ impl Writer {
     /// As [`Writer::remove`], for blocks that have not moved and are still unreachable.
     fn collect(
         &mut self,
-        mut dead: Vec<UnreachableBlock>,
+        mut unreachable: Vec<UnreachableBlock>,
         young: YoungGenerations,
-        gone: &RemovedCids,
+        removed: &RemovedCids,
     ) -> Result<(), StoreError> {
         self.core.healthy()?;
         if self.bytes >= GROUP_BYTES {
             self.write()?;
         }
+
         {
             let mut index = self.core.index_mut();
             // Blocks in the overlay were put or removed by jobs of the same write.
-            dead.retain(|d| {
-                !self.overlay.contains_key(&d.key)
-                    && index.remove_unreachable(&d.key, d.location, young)
+            unreachable.retain(|block| {
+                !self.overlay.contains_key(&block.key)
+                    && index.remove_unreachable(&block.key, block.location, young)
             });
         }
-        for UnreachableBlock { key, hash, cid, .. } in dead {
+
+        for UnreachableBlock { key, hash, cid, .. } in unreachable {
             self.push_tombstone(key, hash)?;
-            gone.lock().push(cid);
+            removed.lock().push(cid);
         }
         Ok(())
     }
@@ -492,6 +541,7 @@ impl Writer {
         if self.bytes > 0 {
             return Ok(());
         }
+
         let end = self.core.active().end;
         if end > HEAD_BYTES as u64 && end + more as u64 > self.core.segment_limit() {
             self.rotate()
@@ -500,6 +550,8 @@ impl Writer {
         }
     }
 
+    /// Adds a record to the next write. Its head and meta part must be in the scratch buffer
+    /// already.
     fn gather(
         &mut self,
         cause: Cause,
@@ -522,6 +574,7 @@ impl Writer {
             data_len,
             hash,
         };
+
         self.bytes += RECORD_BYTES + meta_len as usize + data.len();
         if data.len() <= COPY_BYTES {
             self.scratch.extend_from_slice(&data);
@@ -529,6 +582,7 @@ impl Writer {
             self.parts.push(Part::Scratch(self.scratch.len()));
             self.parts.push(Part::Data(data));
         }
+
         self.overlay.insert(key, kind == RecordKind::Put);
         self.changes.push(Change { key, found, cause });
     }
@@ -538,11 +592,13 @@ impl Writer {
         if self.bytes == 0 {
             return Ok(());
         }
+
         let (segment, start, file) = {
             let active = self.core.active();
             (active.segment, active.end, Arc::clone(&active.file))
         };
         self.parts.push(Part::Scratch(self.scratch.len()));
+
         // Jobs that share a write are of one kind. Tombstones may use the reserved space.
         let usage = self.changes.iter().find_map(|change| match change.cause {
             Cause::New(_, usage) => Some(usage),
@@ -553,6 +609,7 @@ impl Writer {
             check_free_space(&file, self.bytes as u64, usage)
                 .map_err(StoreError::io("storing blocks"))?;
         }
+
         if let Err(e) = write_parts(&file, start, &self.scratch, &self.parts) {
             // A partial record must not precede the next write.
             if let Err(e) = file.set_len(start) {
@@ -560,16 +617,33 @@ impl Writer {
             }
             return Err(StoreError::io("storing blocks")(e));
         }
+
         let end = start + self.bytes as u64;
         self.core.active().end = end;
         self.core
             .written
             .fetch_add(self.bytes as u64, Ordering::AcqRel);
+        self.publish(segment, start, end);
+        self.clear();
+
+        if self.checkpoint.pending_bytes() >= UNSYNCED_BYTES {
+            sync(&self.core)?;
+        }
+        if self.checkpoint.pending_bytes() >= CHECKPOINT_BYTES {
+            self.update_checkpoint();
+        }
+        Ok(())
+    }
+
+    /// Applies the changes that were written from offset `start` to `end` of `segment` to the
+    /// cache, the index and the checkpoint, and notifies subscribers.
+    fn publish(&mut self, segment: u32, start: u64, end: u64) {
         let removed = self
             .changes
             .iter()
             .filter(|change| matches!(change.cause, Cause::Removal));
         self.core.cache.remove(removed.map(|change| &change.key));
+
         let subscribed = self.core.events.receiver_count() > 0;
         let mut index = self.core.index_mut();
         let now = self.core.generations().current();
@@ -602,6 +676,7 @@ impl Writer {
             self.checkpoint.push(found);
         }
         drop(index);
+
         let new = self.changes.iter().filter_map(|change| match change.cause {
             Cause::New(cid, _) => Some(cid),
             _ => None,
@@ -609,18 +684,10 @@ impl Writer {
         self.core.stored_again(new.clone());
         if subscribed {
             let new: Vec<Cid> = new.collect();
-            for some in new.chunks(EVENT_CIDS) {
-                let _ = self.core.events.send(some.into());
+            for chunk in new.chunks(EVENT_CIDS) {
+                let _ = self.core.events.send(chunk.into());
             }
         }
-        self.clear();
-        if self.checkpoint.waiting() >= UNSYNCED_BYTES {
-            sync(&self.core)?;
-        }
-        if self.checkpoint.waiting() >= CHECKPOINT_BYTES {
-            self.update_checkpoint();
-        }
-        Ok(())
     }
 
     /// Writes the checkpoint up to the last sync.
@@ -631,6 +698,7 @@ impl Writer {
         }
     }
 
+    /// Discards the gathered records.
     fn clear(&mut self) {
         self.scratch.clear();
         // Keeps the usual capacity: allocating it anew costs as much as filling it.
@@ -647,7 +715,7 @@ impl Writer {
             .checkpoint
             .write(u32::try_from(synced).unwrap_or(u32::MAX))
         {
-            tracing::debug!(error = %e, "a checkpoint could not be written");
+            tracing::debug!(error = %e, "failed to write a checkpoint");
         }
     }
 
@@ -662,19 +730,20 @@ impl Writer {
 
     /// Starts a new segment after making the old one durable.
     fn rotate(&mut self) -> Result<(), StoreError> {
-        let doing = "beginning a new block segment";
         self.flush()?;
+
         let segment = self.core.active().segment + 1;
         let (salt, active) = open::create(&self.core.dir, segment).map_err(|e| {
             // The next attempt uses the same name.
             let _ = std::fs::remove_file(super::core::segment_path(&self.core.dir, segment));
-            StoreError::io(doing)(e)
+            StoreError::io("creating a block segment")(e)
         })?;
+
         let path = checkpoint_path(&self.core.dir, segment);
         let _ = std::fs::remove_file(&path);
-        let loaded = checkpoint::load(Path::new(""), None);
-        self.checkpoint = Checkpoint::new(&path, salt, &loaded);
+        self.checkpoint = Checkpoint::new(&path, salt, &LoadedCheckpoint::empty());
         self.write_checkpoint(HEAD_BYTES as u64);
+
         self.salt = salt;
         self.core.index_mut().segments.insert(
             segment,

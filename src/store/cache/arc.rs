@@ -37,7 +37,7 @@ impl<K: Hash + Eq, V> List<K, V> {
         Some((value, weight))
     }
 
-    fn oldest(&mut self) -> Option<(K, V, u64)> {
+    fn pop_oldest(&mut self) -> Option<(K, V, u64)> {
         let (key, (value, weight)) = self.items.pop_lru()?;
         self.bytes -= weight;
         Some((key, value, weight))
@@ -49,8 +49,8 @@ pub(super) struct AdaptiveCache<K: Hash + Eq, V> {
     capacity: u64,
     /// Target size of `recent`, in bytes.
     target: u64,
-    /// The least `target`.
-    floor: u64,
+    /// The lower bound of `target`.
+    min_target: u64,
     recent: List<K, V>,
     frequent: List<K, V>,
     recent_ghosts: List<K, ()>,
@@ -63,7 +63,7 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
         AdaptiveCache {
             capacity,
             target: 0,
-            floor: 0,
+            min_target: 0,
             recent: List::new(),
             frequent: List::new(),
             recent_ghosts: List::new(),
@@ -72,10 +72,10 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
     }
 
     /// Keeps at least `bytes` for values that were used once.
-    pub(super) fn with_recent_floor(self, bytes: u64) -> Self {
+    pub(super) fn with_min_recent(self, bytes: u64) -> Self {
         AdaptiveCache {
             target: bytes,
-            floor: bytes,
+            min_target: bytes,
             ..self
         }
     }
@@ -120,10 +120,11 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
         weight: u64,
         evicted: &mut dyn FnMut(&K),
     ) {
-        let there = self.recent.items.contains(&key) || self.frequent.items.contains(&key);
-        if there || !self.accepts(weight) {
+        let is_cached = self.recent.items.contains(&key) || self.frequent.items.contains(&key);
+        if is_cached || !self.accepts(weight) {
             return;
         }
+
         let recent_ghost_bytes = self.recent_ghosts.bytes;
         let frequent_ghost_bytes = self.frequent_ghosts.bytes;
         // The fewer bytes of ghosts a list has, the more a hit there moves the target.
@@ -137,13 +138,14 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
             self.target = self
                 .target
                 .saturating_sub(step(frequent_ghost_bytes, recent_ghost_bytes))
-                .max(self.floor);
+                .max(self.min_target);
             self.evict_for(weight, true, evicted);
             self.frequent.push(key, value, weight);
         } else {
             self.evict_for(weight, false, evicted);
             self.recent.push(key, value, weight);
         }
+
         self.trim_ghosts();
     }
 
@@ -169,18 +171,21 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
         self.target
     }
 
-    /// Evicts values until `weight` bytes fit; `frequent`: after a hit on a ghost of that list.
+    /// Evicts values until `weight` bytes fit. `frequent` is set after a hit on a ghost of that
+    /// list.
     fn evict_for(&mut self, weight: u64, frequent: bool, evicted: &mut dyn FnMut(&K)) {
         while self.recent.bytes + self.frequent.bytes + weight > self.capacity {
             let over =
                 self.recent.bytes > self.target || (frequent && self.recent.bytes == self.target);
             let from_recent =
                 !self.recent.items.is_empty() && (over || self.frequent.items.is_empty());
-            let (from, ghosts) = match from_recent {
-                true => (&mut self.recent, &mut self.recent_ghosts),
-                false => (&mut self.frequent, &mut self.frequent_ghosts),
+            let (from, ghosts) = if from_recent {
+                (&mut self.recent, &mut self.recent_ghosts)
+            } else {
+                (&mut self.frequent, &mut self.frequent_ghosts)
             };
-            let Some((key, _, weight)) = from.oldest() else {
+
+            let Some((key, _, weight)) = from.pop_oldest() else {
                 return;
             };
             evicted(&key);
@@ -192,15 +197,17 @@ impl<K: Hash + Eq, V: Clone> AdaptiveCache<K, V> {
     /// twice as much.
     fn trim_ghosts(&mut self) {
         while self.recent.bytes + self.recent_ghosts.bytes > self.capacity
-            && self.recent_ghosts.oldest().is_some()
+            && self.recent_ghosts.pop_oldest().is_some()
         {}
-        let all = |cache: &Self| {
+
+        let total_bytes = |cache: &Self| {
             cache.recent.bytes
                 + cache.frequent.bytes
                 + cache.recent_ghosts.bytes
                 + cache.frequent_ghosts.bytes
         };
-        while all(self) > 2 * self.capacity && self.frequent_ghosts.oldest().is_some() {}
+        while total_bytes(self) > 2 * self.capacity && self.frequent_ghosts.pop_oldest().is_some() {
+        }
     }
 }
 
@@ -241,6 +248,7 @@ mod tests {
             if weight > self.capacity / 8 {
                 return false;
             }
+
             let b1 = bytes(&self.b1);
             let b2 = bytes(&self.b2);
             let was_once = take(&mut self.b1, key);
@@ -252,6 +260,7 @@ mod tests {
             } else if was_again {
                 self.target = self.target.saturating_sub(weight.max(weight * b1 / b2));
             }
+
             while bytes(&self.t1) + bytes(&self.t2) + weight > self.capacity {
                 let t1 = bytes(&self.t1);
                 let first =
@@ -263,11 +272,11 @@ mod tests {
                 }
             }
             if was_once || was_again {
-                &mut self.t2
+                self.t2.push((key, weight));
             } else {
-                &mut self.t1
+                self.t1.push((key, weight));
             }
-            .push((key, weight));
+
             while bytes(&self.t1) + bytes(&self.b1) > self.capacity {
                 self.b1.remove(0);
             }
@@ -354,9 +363,11 @@ mod tests {
                 ask(&mut cache, key, 10);
             }
         }
+
         for key in 1000..20_000 {
             ask(&mut cache, key, 10);
         }
+
         assert!(
             (0..50).all(|key| ask(&mut cache, key, 10)),
             "a plain LRU has lost them all"
@@ -374,6 +385,7 @@ mod tests {
             }
         }
         assert_eq!(cache.target(), 0);
+
         for _ in 0..6 {
             for key in 200..240 {
                 ask(&mut cache, key, 10);
@@ -390,6 +402,7 @@ mod tests {
     fn nothing_is_cached_without_capacity_or_above_the_size_limit() {
         let mut none = AdaptiveCache::new(0);
         assert!(!ask(&mut none, 1, 1) && !ask(&mut none, 1, 1));
+
         let mut small = AdaptiveCache::new(80);
         assert!(
             !ask(&mut small, 1, 11) && !ask(&mut small, 1, 11),

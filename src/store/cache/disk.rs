@@ -29,13 +29,13 @@ use crate::{
 const PAGE_BYTES: u64 = 4096;
 /// An eighth of the cache, up to this, is kept for new blocks: those that are fetched ahead must
 /// last until their read.
-const MAX_FLOOR_BYTES: u64 = 256 << 20;
+const MAX_RESERVED_BYTES: u64 = 256 << 20;
 
 /// A multihash.
 type Key = Vec<u8>;
 type Entries = AdaptiveCache<Key, Entry>;
 
-/// One request. However often it reads a block, that is one use.
+/// Identifies a request. Its repeated reads of a block count as one use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ReaderId(u64);
 
@@ -45,23 +45,30 @@ struct Entry {
     last_reader: Option<ReaderId>,
 }
 
-/// Cheap to clone.
+/// A cache of blocks in a folder. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct DiskCache(Arc<Shared>);
 
 struct Shared {
     dir: PathBuf,
     capacity: u64,
-    /// Read from the folder at the first use: most commands without a daemon have none.
+    /// Loaded from the folder on first use, because most commands without a daemon never need them.
     entries: OnceLock<Mutex<Entries>>,
     loaded: tokio::sync::OnceCell<()>,
-    /// Blocks that are being fetched for the cache, each with its first reader and the number of
-    /// all.
-    expected: Mutex<HashMap<Key, (ReaderId, usize)>>,
+    /// Blocks that are being fetched for the cache.
+    expected: Mutex<HashMap<Key, Waiters>>,
+    /// The next [`ReaderId`].
     readers: AtomicU64,
     hits: AtomicU64,
     evictions: AtomicU64,
+    /// Whether the last write failed, so that a series of failures is logged once.
     is_failing: AtomicBool,
+}
+
+/// The readers that wait for a block.
+struct Waiters {
+    first: ReaderId,
+    count: usize,
 }
 
 #[derive(Default)]
@@ -72,15 +79,20 @@ pub(crate) struct DiskCacheStat {
     pub evictions: u64,
 }
 
-/// See [`DiskCache::expect`].
-pub(crate) struct Expected<'a>(&'a DiskCache, Key);
+/// The guard of [`DiskCache::expect`].
+pub(crate) struct Expected<'a> {
+    cache: &'a Shared,
+    key: Key,
+}
 
 impl Drop for Expected<'_> {
     fn drop(&mut self) {
-        let mut expected = self.0.0.expected.lock();
-        match expected.get_mut(&self.1) {
-            Some((_, readers)) if *readers > 1 => *readers -= 1,
-            _ => drop(expected.remove(&self.1)),
+        let mut expected = self.cache.expected.lock();
+        match expected.get_mut(&self.key) {
+            Some(waiters) if waiters.count > 1 => waiters.count -= 1,
+            _ => {
+                expected.remove(&self.key);
+            }
         }
     }
 }
@@ -93,17 +105,17 @@ impl DiskCache {
             Err(error) if error.kind() != io::ErrorKind::StorageFull => return Err(error),
             _ => {}
         }
-        let (entries, loaded, expected, readers, hits, evictions, is_failing) = Default::default();
+
         Ok(DiskCache(Arc::new(Shared {
             dir,
             capacity,
-            entries,
-            loaded,
-            expected,
-            readers,
-            hits,
-            evictions,
-            is_failing,
+            entries: OnceLock::new(),
+            loaded: tokio::sync::OnceCell::new(),
+            expected: Mutex::default(),
+            readers: AtomicU64::new(0),
+            hits: AtomicU64::new(0),
+            evictions: AtomicU64::new(0),
+            is_failing: AtomicBool::new(false),
         })))
     }
 
@@ -114,13 +126,17 @@ impl DiskCache {
     /// Sends a block that arrives from the network to the cache, in place of the store, while the
     /// guard is held.
     pub(crate) fn expect(&self, cid: &Cid, reader: ReaderId) -> Expected<'_> {
-        self.0
-            .expected
-            .lock()
-            .entry(key(cid))
-            .or_insert((reader, 0))
-            .1 += 1;
-        Expected(self, key(cid))
+        let mut expected = self.0.expected.lock();
+        let waiters = expected.entry(key(cid)).or_insert(Waiters {
+            first: reader,
+            count: 0,
+        });
+        waiters.count += 1;
+
+        Expected {
+            cache: &self.0,
+            key: key(cid),
+        }
     }
 
     /// Caches the expected ones among fetched blocks, and returns the others.
@@ -132,15 +148,18 @@ impl DiskCache {
                 .expected
                 .lock()
                 .get(&key(new.block.cid()))
-                .map(|(reader, _)| *reader);
-            taken.extend(reader.map(|_| (new.block.clone(), reader)));
+                .map(|waiters| waiters.first);
+            if reader.is_some() {
+                taken.push((new.block.clone(), reader));
+            }
             reader.is_none()
         });
+
         if !taken.is_empty() {
             self.run(move |cache| {
-                taken
-                    .iter()
-                    .for_each(|(block, reader)| cache.write(block, *reader))
+                for (block, reader) in &taken {
+                    cache.write(block, *reader);
+                }
             })
             .await;
         }
@@ -151,7 +170,7 @@ impl DiskCache {
         self.run(move |cache| cache.write(&block, None)).await;
     }
 
-    /// The size of a cached block; this counts as no use.
+    /// The size of a cached block. Does not count as a use.
     pub(crate) async fn size(&self, cid: &Cid) -> Option<u32> {
         self.load().await;
         self.0.entries().peek(&key(cid)).map(|entry| entry.size)
@@ -200,6 +219,7 @@ impl DiskCache {
             .await;
     }
 
+    /// Runs `work` on a blocking thread.
     async fn run(&self, work: impl FnOnce(&Shared) + Send + 'static) {
         let cache = self.0.clone();
         let _ = spawn_blocking(move || work(&cache)).await;
@@ -208,25 +228,27 @@ impl DiskCache {
 
 impl Shared {
     fn entries(&self) -> MutexGuard<'_, Entries> {
-        lock(self.entries.get_or_init(|| {
-            let mut entries = Entries::new(self.capacity)
-                .with_recent_floor(MAX_FLOOR_BYTES.min(self.capacity / 8));
-            for (key, size) in self.files() {
-                if !entries.accepts(weight(size)) {
-                    self.unlink(&key);
-                }
-                entries.put_evicting(
-                    key,
-                    Entry {
-                        size,
-                        last_reader: None,
-                    },
-                    weight(size),
-                    &mut |old| self.unlink(old),
-                );
+        self.entries
+            .get_or_init(|| Mutex::new(self.load_entries()))
+            .lock()
+    }
+
+    /// Indexes the files in the folder, and removes those that do not fit.
+    fn load_entries(&self) -> Entries {
+        let reserved = MAX_RESERVED_BYTES.min(self.capacity / 8);
+        let mut entries = Entries::new(self.capacity).with_min_recent(reserved);
+
+        for (key, size) in self.files() {
+            if !entries.accepts(weight(size)) {
+                self.unlink(&key);
             }
-            Mutex::new(entries)
-        }))
+            let entry = Entry {
+                size,
+                last_reader: None,
+            };
+            entries.put_evicting(key, entry, weight(size), &mut |old| self.unlink(old));
+        }
+        entries
     }
 
     /// The blocks in the folder with their sizes, the oldest first.
@@ -241,6 +263,7 @@ impl Shared {
                 u32::try_from(found.len()).ok()?,
             ))
         };
+
         let mut all: Vec<_> = list(self.dir.clone())
             .flat_map(|dir| list(dir.path()))
             .filter_map(block)
@@ -265,11 +288,13 @@ impl Shared {
             self.remove(&key);
             return None;
         };
+
         let mut entries = self.entries();
         let last_reader = entries
             .peek(&key)
             .and_then(|entry| std::mem::replace(&mut entry.last_reader, reader));
         if reader.is_none() || reader != last_reader {
+            // Counts the use.
             entries.get(&key);
             self.hits.fetch_add(1, Relaxed);
         }
@@ -282,6 +307,7 @@ impl Shared {
         if !self.entries().accepts(weight(size)) || self.entries().peek(&key).is_some() {
             return;
         }
+
         let create = || File::create(self.path(&key));
         let written =
             create().or_else(|_| fs::create_dir_all(self.folder(&key)).and_then(|()| create()));
@@ -289,13 +315,19 @@ impl Shared {
             check_free_space(&file, size.into(), SpaceUse::Blocks)?;
             file.write_all(block.data())
         });
+
         let was_failing = self.is_failing.swap(written.is_err(), Relaxed);
         if let Err(error) = written {
             if !was_failing {
-                tracing::warn!(folder = %self.dir.display(), %error, "the disk cache cannot be written");
+                tracing::warn!(
+                    folder = %self.dir.display(),
+                    %error,
+                    "failed to write to the disk cache"
+                );
             }
             return self.unlink(&key);
         }
+
         let mut evicted = Vec::new();
         self.entries()
             .put_evicting(key, Entry { size, last_reader }, weight(size), &mut |old| {
@@ -319,6 +351,7 @@ fn key(cid: &Cid) -> Key {
     cid.hash().to_bytes()
 }
 
+/// The disk space that a block of `size` bytes takes.
 fn weight(size: u32) -> u64 {
     u64::from(size).max(1).next_multiple_of(PAGE_BYTES)
 }

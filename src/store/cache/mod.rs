@@ -67,6 +67,7 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
         if self.capacity == 0 {
             return None;
         }
+
         let mut state = self.lock();
         let found = state.cache.get(key);
         match found {
@@ -97,7 +98,6 @@ impl<K: Hash + Eq + Clone, V: Clone> Cache<K, V> {
         }
     }
 
-    /// Its statistics.
     pub(super) fn stat(&self) -> CacheStat {
         let state = self.lock();
         let (entries, bytes) = state.cache.size();

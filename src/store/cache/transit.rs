@@ -16,15 +16,17 @@ use parking_lot::{Mutex, MutexGuard};
 use super::OVERHEAD_BYTES;
 use crate::base::{Cid, LinkedBlock, cid::Multihash, time};
 
-/// Leaves that were fetched ahead: the windows of two prefetches.
+/// Capacity for leaves that were fetched ahead: the windows of two prefetches.
 const UNREAD_BYTES: usize = 64 << 20;
-/// Leaves that were read. A prefetch may be behind its reader, and ranges of a file share blocks.
+/// Capacity for leaves that were read. A prefetch may be behind its reader, and ranges of a file
+/// share blocks.
 const READ_BYTES: usize = 16 << 20;
-/// Blocks with links, which each path and each range passes again.
+/// Capacity for blocks with links, which every request for a path or range reads again.
 const BRANCH_BYTES: usize = 16 << 20;
-/// The memory is freed when no block has arrived for so long.
+/// The memory is freed when no block has arrived for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
+/// The in-memory buffer of blocks in transit.
 #[derive(Default)]
 pub(crate) struct Transit {
     state: Mutex<State>,
@@ -41,7 +43,7 @@ struct State {
     last_arrival: Option<Instant>,
 }
 
-/// See [`Transit::expect`].
+/// The guard of [`Transit::expect`].
 pub(crate) struct Expected<'a> {
     transit: &'a Transit,
     hash: Multihash,
@@ -77,7 +79,8 @@ impl Transit {
         self.was_used.load(Relaxed)
     }
 
-    /// Takes the expected ones out of fetched blocks, and second arrivals of those.
+    /// Moves the expected blocks from `blocks` into the buffer, and drops those that it holds
+    /// already.
     pub(crate) fn take_expected(&self, blocks: &mut Vec<LinkedBlock>) {
         if !self.was_used() {
             return;
@@ -92,9 +95,10 @@ impl Transit {
 
             // A slice would keep its whole message in memory.
             let bytes = Bytes::copy_from_slice(new.block.data());
-            match new.links.is_empty() {
-                true => state.unread.put(hash, bytes),
-                false => state.branches.put(hash, bytes),
+            if new.links.is_empty() {
+                state.unread.put(hash, bytes);
+            } else {
+                state.branches.put(hash, bytes);
             }
             state.last_arrival = Some(time::now());
             false
@@ -102,7 +106,10 @@ impl Transit {
     }
 
     pub(crate) fn get(&self, cid: &Cid) -> Option<Bytes> {
-        self.was_used().then(|| self.state().get(cid.hash()))?
+        if !self.was_used() {
+            return None;
+        }
+        self.state().get(cid.hash())
     }
 
     /// Whether the block is here, and has no links.
@@ -111,7 +118,7 @@ impl Transit {
         state.unread.blocks.contains(cid.hash()) || state.read.blocks.contains(cid.hash())
     }
 
-    /// Makes room for further leaves that are fetched ahead.
+    /// Marks a leaf as read, which frees capacity for further leaves that are fetched ahead.
     pub(crate) fn mark_read(&self, cid: &Cid) {
         let mut state = self.state();
         if let Some(bytes) = state.unread.remove(cid.hash()) {

@@ -21,13 +21,18 @@ use crate::{
 };
 
 /// Length of the file, in bytes.
-const BYTES: usize = 256 << 10;
+const FILE_BYTES: usize = 256 << 10;
 /// First bytes of a frame.
 const MAGIC: [u8; 4] = *b"JNL1";
 /// The redb table with the [`JournalMark`].
 pub(super) const TABLE: &str = "journal";
-/// The key of its row.
+/// The key of the mark's row.
 pub(super) const KEY: &[u8] = b"mark";
+
+// The first byte of an encoded change.
+const OP_PUT: u8 = 1;
+const OP_DELETE: u8 = 2;
+const OP_CLEAR: u8 = 3;
 
 /// The valid frames: those with this salt and consecutive numbers from `next` on, from the start of
 /// the file.
@@ -50,16 +55,28 @@ impl JournalMark {
     }
 }
 
+/// The valid frames of a journal.
+struct Replayed {
+    ops: Vec<Op>,
+    /// Sequence number of the next frame.
+    next: u64,
+    /// Offset at which the valid frames end.
+    end: usize,
+}
+
 /// A journal. Its owner stores the mark in redb.
 pub(super) struct Journal {
     file: File,
     mark: JournalMark,
-    /// Sequence number and offset of the next frame.
+    /// Sequence number of the next frame.
     next: u64,
+    /// Offset of the next frame.
     end: usize,
+    /// Whether redb must be synced before frames can be appended.
     behind: bool,
     /// A sync has failed: the state of the disk is unknown, and nothing more is written here.
     broken: bool,
+    /// The frame that [`Journal::append`] writes next.
     frame: Vec<u8>,
 }
 
@@ -76,6 +93,7 @@ impl Journal {
             offset: offset as u64,
             reason: format!("{reason}; restore it and the redb file beside it from one backup"),
         };
+
         if mark.is_none() {
             // A journal is written only after its mark is durable.
             let written = match File::open(path) {
@@ -89,8 +107,9 @@ impl Journal {
                     "the redb file beside it does not refer to this journal",
                 )));
             }
-            make(path).map_err(&io)?;
+            create_zeroed(path).map_err(&io)?;
         }
+
         let file = match OpenOptions::new().read(true).write(true).open(path) {
             Ok(file) => file,
             Err(e) if e.kind() == io::ErrorKind::NotFound => {
@@ -98,16 +117,19 @@ impl Journal {
             }
             Err(e) => return Err(io(e)),
         };
+
         let (ops, next) = match mark {
             Some(mark) => {
-                let (ops, next, _) = replay(&read(&file).map_err(&io)?, mark).map_err(damaged)?;
-                if file.metadata().map_err(&io)?.len() != BYTES as u64 {
+                let Replayed { ops, next, .. } =
+                    replay(&read(&file).map_err(&io)?, mark).map_err(damaged)?;
+                if file.metadata().map_err(&io)?.len() != FILE_BYTES as u64 {
                     return Err(damaged((0, "its length is wrong")));
                 }
                 (ops, next)
             }
             None => (Vec::new(), 0),
         };
+
         let behind = mark.is_none() || !ops.is_empty();
         let mark = mark.unwrap_or_else(|| JournalMark {
             salt: random::u64(),
@@ -137,11 +159,12 @@ impl Journal {
         if self.behind || self.broken {
             return false;
         }
+
         self.frame.clear();
         self.frame.resize(frames::HEAD_BYTES, 0);
         ops.iter().all(|op| {
             encode(op, &mut self.frame);
-            self.end + self.frame.len() <= BYTES
+            self.end + self.frame.len() <= FILE_BYTES
         })
     }
 
@@ -150,12 +173,16 @@ impl Journal {
     pub(super) fn append(&mut self) -> io::Result<()> {
         frames::seal(&mut self.frame, MAGIC, self.next, self.mark.salt);
         self.next += 1;
+
+        // Each flag is set before the step whose failure it records.
         self.behind = true;
         self.file.write_all_at(&self.frame, self.end as u64)?;
         self.broken = true;
         self.file.sync_data()?;
+
         self.end += self.frame.len();
-        (self.behind, self.broken) = (false, false);
+        self.behind = false;
+        self.broken = false;
         Ok(())
     }
 
@@ -178,7 +205,8 @@ impl Journal {
         }
     }
 
-    /// The row of [`Journal::mark`] is durable.
+    /// Restarts the journal from its beginning. Call it once the row of [`Journal::mark`] is
+    /// durable.
     pub(super) fn reset(&mut self) {
         self.mark.next = self.next;
         self.end = 0;
@@ -195,8 +223,8 @@ impl Journal {
     pub(super) fn check(&self) -> io::Result<Result<(), usize>> {
         let bytes = read(&self.file)?;
         Ok(match replay(&bytes, self.mark) {
-            Ok((_, next, _)) if self.broken || next == self.next => Ok(()),
-            Ok((_, _, end)) => Err(end),
+            Ok(replayed) if self.broken || replayed.next == self.next => Ok(()),
+            Ok(replayed) => Err(replayed.end),
             Err((offset, _)) => Err(offset),
         })
     }
@@ -205,7 +233,7 @@ impl Journal {
     pub(super) fn recreate(&mut self, path: &Path) -> io::Result<()> {
         // If opening the new file fails, frames in the old one would be lost.
         let broken = std::mem::replace(&mut self.broken, true);
-        make(path)?;
+        create_zeroed(path)?;
         self.file = OpenOptions::new().read(true).write(true).open(path)?;
         self.broken = broken;
         Ok(())
@@ -214,9 +242,9 @@ impl Journal {
 
 /// Reads the file; missing bytes at its end count as zeros.
 fn read(file: &File) -> io::Result<Vec<u8>> {
-    let mut bytes = vec![0; BYTES];
+    let mut bytes = vec![0; FILE_BYTES];
     let mut at = 0;
-    while at < BYTES {
+    while at < FILE_BYTES {
         match file.read_at(&mut bytes[at..], at as u64) {
             Ok(0) => break,
             Ok(more) => at += more,
@@ -228,7 +256,7 @@ fn read(file: &File) -> io::Result<Vec<u8>> {
 }
 
 /// Creates a file of zeros, so that appends change no metadata and each sync is one write.
-fn make(path: &Path) -> io::Result<()> {
+fn create_zeroed(path: &Path) -> io::Result<()> {
     let tmp = path.with_extension("journal.tmp");
     let _ = fs::remove_file(&tmp);
     let file = OpenOptions::new()
@@ -236,40 +264,42 @@ fn make(path: &Path) -> io::Result<()> {
         .create_new(true)
         .mode(0o600)
         .open(&tmp)?;
-    file.write_all_at(&vec![0; BYTES], 0)?;
+
+    file.write_all_at(&vec![0; FILE_BYTES], 0)?;
     file.sync_all()?;
     fs::rename(&tmp, path)?;
     path.parent().map_or(Ok(()), sync_dir)
 }
 
-/// Decodes the valid frames; returns their changes, the next sequence number, and their end. Each
-/// frame is synced before the next is written, so only the last can be torn: a bad one before a
-/// valid one is damage.
-fn replay(bytes: &[u8], mark: JournalMark) -> Result<(Vec<Op>, u64, usize), (usize, &'static str)> {
+/// Decodes the valid frames. Each frame is synced before the next is written, so only the last can
+/// be torn: a bad frame before a valid one is damage, returned as its offset and a reason.
+fn replay(bytes: &[u8], mark: JournalMark) -> Result<Replayed, (usize, &'static str)> {
     let mut ops = Vec::new();
     let mut next = mark.next;
     let mut end = 0;
-    while let Some((number, body)) = frames::open(&bytes[end..], MAGIC, mark.salt, BYTES) {
+    while let Some((number, body)) = frames::open(&bytes[end..], MAGIC, mark.salt, FILE_BYTES) {
         if number != next {
             break;
         }
-        decode(body, &mut ops).ok_or((end, "a frame does not hold whole changes"))?;
+        decode(body, &mut ops).ok_or((end, "a frame contains an invalid change"))?;
         next += 1;
         end += frames::HEAD_BYTES + body.len();
     }
-    if frames::any_from(next, &bytes[end..], MAGIC, mark.salt, BYTES) {
+
+    if frames::any_from(next, &bytes[end..], MAGIC, mark.salt, FILE_BYTES) {
         return Err((end, "a bad frame precedes good ones"));
     }
-    Ok((ops, next, end))
+    Ok(Replayed { ops, next, end })
 }
 
 fn encode(op: &Op, out: &mut Vec<u8>) {
     let (kind, key, value): (u8, &[u8], &[u8]) = match op {
-        Op::Put { key, value, .. } => (1, key, value),
-        Op::Delete { key, .. } => (2, key, b""),
-        Op::Clear { .. } => (3, b"", b""),
+        Op::Put { key, value, .. } => (OP_PUT, key, value),
+        Op::Delete { key, .. } => (OP_DELETE, key, b""),
+        Op::Clear { .. } => (OP_CLEAR, b"", b""),
     };
-    // Tables have at most 64 bytes, keys 4 KiB, values 64 MiB.
+
+    // Table names have at most 64 bytes, keys 4 KiB, values 64 MiB.
     out.extend_from_slice(&[kind, op.table().len() as u8]);
     out.extend_from_slice(&(key.len() as u32).to_le_bytes());
     out.extend_from_slice(&(value.len() as u32).to_le_bytes());
@@ -280,27 +310,31 @@ fn encode(op: &Op, out: &mut Vec<u8>) {
 
 /// Decodes changes that fill `body` exactly.
 fn decode(mut body: &[u8], ops: &mut Vec<Op>) -> Option<()> {
+    /// Bytes of the kind, and of the lengths of the table name, key and value.
     const HEAD: usize = 1 + 1 + 4 + 4;
+
     while !body.is_empty() {
         let head = body.get(..HEAD)?;
-        let table = usize::from(head[1]);
-        let key = u32_at(head, 2) as usize;
-        let value = u32_at(head, 6) as usize;
-        let (table, rest) = body.get(HEAD..)?.split_at_checked(table)?;
-        let (key, rest) = rest.split_at_checked(key)?;
-        let (value, rest) = rest.split_at_checked(value)?;
+        let table_len = usize::from(head[1]);
+        let key_len = u32_at(head, 2) as usize;
+        let value_len = u32_at(head, 6) as usize;
+
+        let (table, rest) = body.get(HEAD..)?.split_at_checked(table_len)?;
+        let (key, rest) = rest.split_at_checked(key_len)?;
+        let (value, rest) = rest.split_at_checked(value_len)?;
         let table = str::from_utf8(table).ok()?.to_owned();
+
         ops.push(match head[0] {
-            1 => Op::Put {
+            OP_PUT => Op::Put {
                 table,
                 key: key.into(),
                 value: value.into(),
             },
-            2 => Op::Delete {
+            OP_DELETE => Op::Delete {
                 table,
                 key: key.into(),
             },
-            3 => Op::Clear { table },
+            OP_CLEAR => Op::Clear { table },
             _ => return None,
         });
         body = rest;
@@ -318,6 +352,7 @@ pub fn fuzz(data: &[u8]) {
         next: u64::from(input.byte()),
     };
     let _ = replay(input.0, mark);
+
     let mut bytes = Vec::new();
     let mut written = Vec::new();
     for number in 0..u64::from(input.byte() % 8) {
@@ -343,9 +378,11 @@ pub fn fuzz(data: &[u8]) {
         frames::seal(&mut frame, MAGIC, mark.next + number, mark.salt);
         bytes.extend(frame);
     }
-    let (ops, ..) =
+
+    let Replayed { ops, .. } =
         replay(&bytes, mark).unwrap_or_else(|(offset, reason)| panic!("{offset}: {reason}"));
     assert_eq!(ops, written);
+
     for _ in 0..input.byte() % 3 {
         let at = usize::from(input.short());
         let to = input.byte();
@@ -353,7 +390,7 @@ pub fn fuzz(data: &[u8]) {
             *byte = to;
         }
     }
-    if let Ok((ops, _, end)) = replay(&bytes, mark) {
+    if let Ok(Replayed { ops, end, .. }) = replay(&bytes, mark) {
         assert!(written.starts_with(&ops) && end <= bytes.len());
     }
 }
@@ -405,12 +442,14 @@ mod tests {
                 table: "holds".into(),
             },
         ];
+
         append(&mut journal, &[put("a"), put("b")]);
         append(&mut journal, &other);
         assert_eq!(
             reopened(&path, first).unwrap(),
             [&[put("a"), put("b")][..], &other].concat()
         );
+
         journal.reset();
         let second = journal.mark;
         assert_eq!(reopened(&path, second).unwrap(), []);
@@ -420,6 +459,7 @@ mod tests {
             [put("c")],
             "older frames behind it do not count"
         );
+
         // An older redb file is refused, and frames of another journal are ignored.
         let refused = reopened(&path, first).unwrap_err().to_string();
         assert!(
@@ -430,9 +470,11 @@ mod tests {
             reopened(&path, JournalMark { salt: 1, next: 0 }).unwrap(),
             []
         );
+
         // The repair that docs/reference/repo.md describes for users without a backup.
         fs::write(&path, vec![0; 262_144]).unwrap();
         assert_eq!(reopened(&path, second).unwrap(), []);
+
         fs::write(&path, b"").unwrap();
         assert!(
             reopened(&path, second)
@@ -440,6 +482,7 @@ mod tests {
                 .to_string()
                 .contains("length")
         );
+
         fs::remove_file(&path).unwrap();
         assert!(
             reopened(&path, second)
@@ -459,6 +502,7 @@ mod tests {
         let torn = journal.end;
         append(&mut journal, &[put("b")]);
         let whole = fs::read(&path).unwrap();
+
         for bit in 0..journal.end * 8 {
             let mut bytes = whole.clone();
             bytes[bit / 8] ^= 1 << (bit % 8);
@@ -505,10 +549,12 @@ mod tests {
             !journal.frame(&vec![large.clone(); 3]),
             "more than it can ever hold"
         );
+
         append(&mut journal, std::slice::from_ref(&large));
         append(&mut journal, std::slice::from_ref(&large));
         assert!(!journal.frame(std::slice::from_ref(&large)));
         assert!(journal.frame(&[put("a")]));
+
         journal.reset();
         assert!(journal.frame(&[large]));
         journal.fall_behind();

@@ -41,6 +41,7 @@ impl Kv for MemoryKv {
         if is_empty_range(from, to) {
             return Ok(Vec::new());
         }
+
         let tables = self.tables();
         let Some(rows) = tables.get(table) else {
             return Ok(Vec::new());
@@ -62,6 +63,7 @@ impl Kv for MemoryKv {
 
     fn commit(&self, batch: Batch, _durability: Durability) -> Result<(), StoreError> {
         let ops = batch.checked()?;
+
         let mut tables = self.tables();
         for op in ops {
             match op {

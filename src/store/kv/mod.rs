@@ -33,6 +33,7 @@ pub type KvPair = (Vec<u8>, Vec<u8>);
 pub trait Kv: Send + Sync + 'static {
     /// The value of `key`; missing tables are empty.
     fn get(&self, table: &str, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError>;
+
     /// At most `limit` rows in the range, in ascending order.
     fn scan(
         &self,
@@ -41,11 +42,14 @@ pub trait Kv: Send + Sync + 'static {
         to: Bound<&[u8]>,
         limit: usize,
     ) -> Result<Vec<KvPair>, StoreError>;
+
     /// The row with the greatest key.
     fn last(&self, table: &str) -> Result<Option<KvPair>, StoreError>;
+
     /// Applies `batch` atomically and in order. Visible on return; `durability` says when it is
     /// durable.
     fn commit(&self, batch: Batch, durability: Durability) -> Result<(), StoreError>;
+
     /// Calls `row` with (table, key, value) for every row of `tables`, in this order and by
     /// ascending keys, from one snapshot. Stops at the first error of `row`.
     #[allow(clippy::type_complexity)]
@@ -54,14 +58,17 @@ pub trait Kv: Send + Sync + 'static {
         tables: &[&str],
         row: &mut dyn FnMut(&str, &[u8], &[u8]) -> std::io::Result<()>,
     ) -> Result<(), StoreError>;
+
     /// Verifies the stored data, if the engine supports it; commits wait meanwhile.
     fn check(&self) -> Result<(), StoreError> {
         Ok(())
     }
+
     /// Makes all earlier commits durable.
     fn sync(&self) -> Result<(), StoreError>;
-    /// Whether commits are dropped without an error now, which only an engine for data that can be
-    /// relearnt does.
+
+    /// Whether commits are currently discarded without an error. Only an engine for data that can
+    /// be relearnt does that.
     fn drops_writes(&self) -> bool {
         false
     }
@@ -95,7 +102,7 @@ pub(crate) enum Op {
 }
 
 impl Op {
-    /// The table it changes.
+    /// The name of the changed table.
     pub(crate) fn table(&self) -> &str {
         match self {
             Op::Put { table, .. } | Op::Delete { table, .. } | Op::Clear { table } => table,
@@ -144,7 +151,7 @@ impl Batch {
         self.ops.len()
     }
 
-    /// Whether it has no changes.
+    /// Whether the batch has no changes.
     pub fn is_empty(&self) -> bool {
         self.ops.is_empty()
     }

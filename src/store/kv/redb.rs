@@ -43,13 +43,14 @@ pub(crate) struct RedbKv {
     db: Database,
     path: PathBuf,
     journal: Option<Mutex<Journal>>,
-    /// Commits of the journal. Lock the journal first if both are needed.
-    newest: Mutex<Buffer>,
+    /// Changes that are durable in the journal, but not yet in redb. Lock the journal first if both
+    /// are needed.
+    buffered: Mutex<Buffer>,
     // Keeps the repo locked while the file is open.
     _lock: Option<Arc<Lock>>,
 }
 
-fn failed(e: impl Into<redb::Error>) -> StoreError {
+fn redb_error(e: impl Into<redb::Error>) -> StoreError {
     match e.into() {
         redb::Error::Io(source) => StoreError::io("using a redb file")(source),
         redb::Error::Corrupted(reason) => StoreError::Damaged {
@@ -93,10 +94,11 @@ impl RedbKv {
     ) -> Result<Self, StoreError> {
         // redb refuses a file whose creation was interrupted, so a new one is renamed when it is
         // complete.
-        let fresh = fs::metadata(path).map_or(true, |found| found.len() == 0);
-        let made = path.with_extension("redb.tmp");
-        let _ = fs::remove_file(&made);
-        let target = if fresh { &made } else { path };
+        let is_new = fs::metadata(path).map_or(true, |found| found.len() == 0);
+        let temporary = path.with_extension("redb.tmp");
+        let _ = fs::remove_file(&temporary);
+        let target = if is_new { &temporary } else { path };
+
         if let Ok(file) = File::open(target)
             && !was_closed(&file)
         {
@@ -108,19 +110,21 @@ impl RedbKv {
             .map_err(|e| match e.into() {
                 redb::Error::Corrupted(reason) => damaged(path, &reason),
                 redb::Error::Io(e) if e.kind() == io::ErrorKind::InvalidData => damaged(path, &e),
-                other => failed(other),
+                other => redb_error(other),
             })?;
-        if fresh {
-            let io = StoreError::io("making a redb file");
-            fs::rename(&made, path).map_err(&io)?;
+
+        if is_new {
+            let io = StoreError::io("creating a redb file");
+            fs::rename(&temporary, path).map_err(&io)?;
             path.parent().map_or(Ok(()), sync_dir).map_err(&io)?;
         }
+
         Ok(RedbKv {
             view: Mutex::default(),
             db,
             path: path.into(),
             journal: None,
-            newest: Mutex::default(),
+            buffered: Mutex::default(),
             _lock: lock,
         })
     }
@@ -137,14 +141,16 @@ impl RedbKv {
         let mark = match kv.get(journal::TABLE, journal::KEY)? {
             Some(row) => Some(
                 JournalMark::decode(&row)
-                    .ok_or_else(|| damaged(path, &"its row of the journal is none"))?,
+                    .ok_or_else(|| damaged(path, &"its reference to the journal is invalid"))?,
             ),
             None => None,
         };
-        let (mut journal, behind) = Journal::open(&path.with_extension("journal"), mark)?;
+
+        let (mut journal, missing_ops) = Journal::open(&path.with_extension("journal"), mark)?;
         if journal.is_behind() {
-            kv.checkpoint(&mut journal, behind)?;
+            kv.checkpoint(&mut journal, missing_ops)?;
         }
+
         kv.journal = Some(Mutex::new(journal));
         Ok(kv)
     }
@@ -160,27 +166,27 @@ impl RedbKv {
         let Some(mut journal) = self.journal() else {
             return Ok(());
         };
+
         let io = StoreError::io("checking a journal");
         let Err(offset) = journal.check().map_err(&io)? else {
             return Ok(());
         };
+
         self.checkpoint(&mut journal, Vec::new())?;
         let path = self.path.with_extension("journal");
         journal.recreate(&path).map_err(&io)?;
-        let what = path.display().to_string();
-        let offset = offset as u64;
-        let reason =
-            "it was replaced; nothing is lost, all its changes are in the redb file beside it"
-                .into();
+
         Err(StoreError::Damaged {
-            what,
-            offset,
-            reason,
+            what: path.display().to_string(),
+            offset: offset as u64,
+            reason: "it was replaced; nothing is lost, because all its changes are in the redb \
+         file beside it"
+                .into(),
         })
     }
 
-    fn newest(&self) -> MutexGuard<'_, Buffer> {
-        self.newest.lock()
+    fn buffered(&self) -> MutexGuard<'_, Buffer> {
+        self.buffered.lock()
     }
 
     /// Commits `ops` and everything in the journal to redb, and voids the journal.
@@ -201,20 +207,26 @@ impl RedbKv {
         if clears || !journal.frame(&ops) {
             return self.checkpoint(journal, ops);
         }
+
         // Visible only when durable: readers may treat a change as acknowledged.
         let Err(error) = journal.append() else {
-            self.newest().add(ops);
+            self.buffered().add(ops);
             return Ok(());
         };
-        tracing::warn!(%error, file = %self.path.display(), "the journal cannot be written; redb commits directly");
+
+        tracing::warn!(
+            %error,
+            file = %self.path.display(),
+            "failed to write the journal; committing to redb directly"
+        );
         self.checkpoint(journal, ops)
     }
 
     /// Applies buffered changes to redb without a sync: scans read only redb.
     fn apply_buffered(&self) -> Result<(), StoreError> {
-        let mut newest = self.newest();
-        self.write(&newest)?;
-        *newest = Buffer::default();
+        let mut buffered = self.buffered();
+        self.write(&buffered)?;
+        *buffered = Buffer::default();
         Ok(())
     }
 
@@ -223,13 +235,17 @@ impl RedbKv {
         if buffer.rows.is_empty() {
             return Ok(());
         }
+
         let txn = self.begin(redb::Durability::None)?;
         for (name, changes) in &buffer.rows {
-            let mut rows = txn.open_table(Table::new(name)).map_err(failed)?;
+            let mut rows = txn.open_table(Table::new(name)).map_err(redb_error)?;
             for (key, value) in changes {
                 match value {
-                    Some(value) => drop(rows.insert(&key.bytes[..], &value[..]).map_err(failed)?),
-                    None => drop(rows.remove(&key.bytes[..]).map_err(failed)?),
+                    Some(value) => drop(
+                        rows.insert(&key.bytes[..], &value[..])
+                            .map_err(redb_error)?,
+                    ),
+                    None => drop(rows.remove(&key.bytes[..]).map_err(redb_error)?),
                 }
             }
         }
@@ -237,8 +253,8 @@ impl RedbKv {
     }
 
     fn begin(&self, durability: redb::Durability) -> Result<WriteTransaction, StoreError> {
-        let mut txn = self.db.begin_write().map_err(failed)?;
-        txn.set_durability(durability).map_err(failed)?;
+        let mut txn = self.db.begin_write().map_err(redb_error)?;
+        txn.set_durability(durability).map_err(redb_error)?;
         // Saves the free pages: otherwise the next start after a crash reads the whole file three
         // times.
         txn.set_quick_repair(matches!(durability, redb::Durability::Immediate));
@@ -250,20 +266,21 @@ impl RedbKv {
         let mut ops = ops.into_iter().peekable();
         while let Some(op) = ops.next() {
             if let Op::Clear { table } = &op {
-                txn.delete_table(Table::new(table)).map_err(failed)?;
+                txn.delete_table(Table::new(table)).map_err(redb_error)?;
                 continue;
             }
+
             // Opening a table costs more than a change, so consecutive changes of one table share
             // it.
             let name = op.table().to_owned();
-            let mut rows = txn.open_table(Table::new(&name)).map_err(failed)?;
+            let mut rows = txn.open_table(Table::new(&name)).map_err(redb_error)?;
             let mut next = Some(op);
             while let Some(op) = next {
                 match op {
                     Op::Put { key, value, .. } => {
-                        drop(rows.insert(&key[..], &value[..]).map_err(failed)?)
+                        drop(rows.insert(&key[..], &value[..]).map_err(redb_error)?)
                     }
-                    Op::Delete { key, .. } => drop(rows.remove(&key[..]).map_err(failed)?),
+                    Op::Delete { key, .. } => drop(rows.remove(&key[..]).map_err(redb_error)?),
                     Op::Clear { .. } => {}
                 }
                 next = ops.next_if(|op| op.table() == name && !matches!(op, Op::Clear { .. }));
@@ -273,10 +290,10 @@ impl RedbKv {
     }
 
     fn finish(&self, txn: WriteTransaction) -> Result<(), StoreError> {
-        // Before, so that the view keeps no freed pages from being used again; after, because a
-        // read may have begun one.
+        // The view is dropped before the commit, so that it does not keep freed pages from being
+        // reused, and again afterwards, because a read may have started a new one.
         *self.view() = None;
-        let committed = txn.commit().map_err(failed);
+        let committed = txn.commit().map_err(redb_error);
         *self.view() = None;
         committed
     }
@@ -294,10 +311,11 @@ impl RedbKv {
         } = match &mut *view {
             Some(view) => view,
             none => none.insert(View {
-                transaction: self.db.begin_read().map_err(failed)?,
+                transaction: self.db.begin_read().map_err(redb_error)?,
                 tables: BTreeMap::new(),
             }),
         };
+
         if let Some(table) = tables.get(name) {
             return Ok(table.clone());
         }
@@ -315,11 +333,11 @@ impl RedbKv {
             .current(table)?
             .map(|rows| rows.range::<&[u8]>(range))
             .transpose()
-            .map_err(failed)?;
+            .map_err(redb_error)?;
         let rows = rows.into_iter().flatten();
         Ok(rows.map(|row| {
             row.map(|(key, value)| (key.value().to_vec(), value.value().to_vec()))
-                .map_err(failed)
+                .map_err(redb_error)
         }))
     }
 
@@ -327,20 +345,24 @@ impl RedbKv {
         match view.open_table(Table::new(name)) {
             Ok(table) => Ok(Some(table)),
             Err(TableError::TableDoesNotExist(_)) => Ok(None),
-            Err(e) => Err(failed(e)),
+            Err(e) => Err(redb_error(e)),
         }
     }
 }
 
 impl Kv for RedbKv {
     fn get(&self, table: &str, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
-        if let Some(value) = self.newest().get(table, key) {
+        if let Some(value) = self.buffered().get(table, key) {
             return Ok(value.clone());
         }
+
         let Some(rows) = self.current(table)? else {
             return Ok(None);
         };
-        Ok(rows.get(key).map_err(failed)?.map(|v| v.value().to_vec()))
+        Ok(rows
+            .get(key)
+            .map_err(redb_error)?
+            .map(|v| v.value().to_vec()))
     }
 
     fn scan(
@@ -353,7 +375,8 @@ impl Kv for RedbKv {
         if is_empty_range(from, to) {
             return Ok(Vec::new());
         }
-        if self.newest().rows.contains_key(table) {
+
+        if self.buffered().rows.contains_key(table) {
             self.apply_buffered()?;
         }
         self.rows(table, (from, to))?.take(limit).collect()
@@ -366,7 +389,7 @@ impl Kv for RedbKv {
         };
         Ok(rows
             .last()
-            .map_err(failed)?
+            .map_err(redb_error)?
             .map(|(k, v)| (k.value().to_vec(), v.value().to_vec())))
     }
 
@@ -390,13 +413,14 @@ impl Kv for RedbKv {
         row: &mut dyn FnMut(&str, &[u8], &[u8]) -> std::io::Result<()>,
     ) -> Result<(), StoreError> {
         self.apply_buffered()?;
-        let view = self.db.begin_read().map_err(failed)?;
+        let view = self.db.begin_read().map_err(redb_error)?;
+
         for &table in tables {
             let Some(rows) = self.table(&view, table)? else {
                 continue;
             };
-            for pair in rows.iter().map_err(failed)? {
-                let (key, value) = pair.map_err(failed)?;
+            for pair in rows.iter().map_err(redb_error)? {
+                let (key, value) = pair.map_err(redb_error)?;
                 row(table, key.value(), value.value())?;
             }
         }
@@ -405,18 +429,21 @@ impl Kv for RedbKv {
 
     fn check(&self) -> Result<(), StoreError> {
         self.check_journal()?;
+
         // Twice, so that both of redb's commit slots refer to the same pages.
         self.sync()?;
         self.sync()?;
+
         let copy = self.path.with_extension("redb.check");
         let io = StoreError::io("copying a redb file to check it");
         let checked = || -> Result<(), StoreError> {
             {
                 // redb can check only a file that is not in use; this lock prevents commits during
                 // the copy.
-                let _still = self.db.begin_write().map_err(failed)?;
+                let _writer = self.db.begin_write().map_err(redb_error)?;
                 fs::copy(&self.path, &copy).map_err(&io)?;
             }
+
             let opened = Database::builder().set_cache_size(1 << 20).open(&copy);
             let mut db = opened.map_err(|e| damaged(&self.path, &e))?;
             match db.check_integrity() {
@@ -428,6 +455,7 @@ impl Kv for RedbKv {
                 Err(e) => Err(damaged(&self.path, &e)),
             }
         };
+
         let outcome = checked();
         let _ = fs::remove_file(&copy);
         outcome

@@ -18,19 +18,20 @@ use parking_lot::RwLock;
 
 use super::{Batch, Durability, Kv, KvPair, Op, check_table, is_empty_range};
 use crate::{
-    base::time,
+    base::{
+        retry::{self, Retry},
+        time,
+    },
     store::{StoreError, files::Lock},
 };
 
 /// Interval of background flushes, in milliseconds.
-const FLUSH_EVERY_MS: u64 = 1_000;
-/// Attempts to open a folder that sled has not unlocked yet.
-const LOCK_TRIES: u32 = 100;
-/// Wait between these attempts.
-const LOCK_WAIT: Duration = Duration::from_millis(20);
+const FLUSH_INTERVAL_MS: u64 = 1_000;
+/// Attempts to open a folder that sled has not unlocked yet; they take about two seconds.
+const LOCK_ATTEMPTS: u32 = 110;
 
 /// Time before a failed folder is opened again.
-const RETRY_AFTER: Duration = Duration::from_secs(10);
+const REOPEN_COOLDOWN: Duration = Duration::from_secs(10);
 
 /// A sled folder.
 pub(crate) struct SledKv {
@@ -43,7 +44,7 @@ pub(crate) struct SledKv {
 
 enum SledState {
     Open(sled::Db),
-    /// Opening or using it failed at this time.
+    /// Opening or using the folder failed at this time.
     Unavailable(Instant),
 }
 
@@ -56,24 +57,32 @@ enum SledError {
     Io(io::Error),
 }
 
-fn guard<T>(run: impl FnOnce() -> Result<T, sled::Error>) -> Result<T, SledError> {
+impl SledError {
+    /// Whether the folder is still locked, which sled reports only in the text of its error.
+    fn is_locked(&self) -> bool {
+        matches!(self, SledError::Damaged(reason) if reason.contains("could not acquire lock"))
+    }
+}
+
+/// Runs a call into sled, and classifies its error or panic.
+fn catch_failure<T>(run: impl FnOnce() -> Result<T, sled::Error>) -> Result<T, SledError> {
     // sled panics on some corrupt data.
     match catch_unwind(AssertUnwindSafe(run)) {
         Ok(Ok(value)) => Ok(value),
-        Ok(Err(sled::Error::Io(e))) if !suspicious(&e) => Err(SledError::Io(e)),
+        Ok(Err(sled::Error::Io(e))) if !indicates_corruption(&e) => Err(SledError::Io(e)),
         Ok(Err(e)) => Err(SledError::Damaged(e.to_string())),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|s| (*s).to_owned()));
             Err(SledError::Damaged(
-                text.unwrap_or_else(|| "it panicked".into()),
+                text.unwrap_or_else(|| "sled panicked".into()),
             ))
         }
     }
 }
 
 /// Whether an I/O error of sled is a sign of corrupt files.
-fn suspicious(e: &io::Error) -> bool {
+fn indicates_corruption(e: &io::Error) -> bool {
     matches!(
         e.kind(),
         io::ErrorKind::UnexpectedEof
@@ -90,16 +99,18 @@ fn suspicious(e: &io::Error) -> bool {
 /// Opens the database. sled releases the file lock of a closed one on another thread, so this
 /// retries.
 fn open_db(dir: &Path, cache_bytes: u64) -> Result<sled::Db, SledError> {
-    for _ in 0..LOCK_TRIES {
+    let mut retry = Retry::new(retry::LOCAL);
+    for _ in 0..LOCK_ATTEMPTS {
         match try_open(dir, cache_bytes) {
-            Err(SledError::Damaged(reason)) if reason.contains("could not acquire lock") => {
+            Err(error) if error.is_locked() => {
                 // sled has no event to wait for.
                 #[allow(clippy::disallowed_methods)]
-                std::thread::sleep(LOCK_WAIT);
+                std::thread::sleep(retry.next_delay());
             }
             outcome => return outcome,
         }
     }
+
     Err(SledError::Io(io::Error::new(
         io::ErrorKind::WouldBlock,
         "the engine's files are still in use",
@@ -107,11 +118,11 @@ fn open_db(dir: &Path, cache_bytes: u64) -> Result<sled::Db, SledError> {
 }
 
 fn try_open(dir: &Path, cache_bytes: u64) -> Result<sled::Db, SledError> {
-    guard(|| {
+    catch_failure(|| {
         let db = sled::Config::new()
             .path(dir)
             .cache_capacity(cache_bytes)
-            .flush_every_ms(Some(FLUSH_EVERY_MS))
+            .flush_every_ms(Some(FLUSH_INTERVAL_MS))
             .mode(sled::Mode::LowSpace)
             .open()?;
         // Reads some rows to detect corruption early.
@@ -144,9 +155,13 @@ impl SledKv {
         let marker = dir.with_extension("opening");
         let mut opened = Ok(());
         if marker.exists() {
-            tracing::warn!(dir = %dir.display(), "the sled folder could not be opened last time; it is rebuilt");
+            tracing::warn!(
+                dir = %dir.display(),
+                "the last start failed to open the sled folder; rebuilding it"
+            );
             opened = set_aside(dir).map_err(SledError::Io);
         }
+
         let opened = opened.and_then(|()| {
             fs::write(&marker, b"").map_err(SledError::Io)?;
             match open_db(dir, cache_bytes) {
@@ -155,6 +170,7 @@ impl SledKv {
             }
         });
         let _ = fs::remove_file(&marker);
+
         let state = match opened {
             Ok(db) => SledState::Open(db),
             Err(error) => unavailable(dir, &error),
@@ -167,34 +183,37 @@ impl SledKv {
         }
     }
 
-    /// Runs `run`. If the data is corrupt, the store is recreated and `run` sees it empty.
+    /// Calls `run` with the database. If the data is corrupt, the store is recreated and `run` sees
+    /// it empty. While the store is unavailable, the result is `T::default()`.
     fn with<T: Default>(
         &self,
         run: impl Fn(&sled::Db) -> Result<T, sled::Error>,
     ) -> Result<T, StoreError> {
         let error = match &*self.state.read() {
-            SledState::Open(db) => match guard(|| run(db)) {
+            SledState::Open(db) => match catch_failure(|| run(db)) {
                 Ok(value) => return Ok(value),
                 Err(error) => Some(error),
             },
             SledState::Unavailable(since)
-                if time::now().saturating_duration_since(*since) < RETRY_AFTER =>
+                if time::now().saturating_duration_since(*since) < REOPEN_COOLDOWN =>
             {
                 return Ok(T::default());
             }
             SledState::Unavailable(_) => None,
         };
+
         let mut state = self.state.write();
         let old = std::mem::replace(&mut *state, SledState::Unavailable(time::now()));
         // Dropping the database flushes it, which may panic.
         let _ = catch_unwind(AssertUnwindSafe(|| drop(old)));
+
         let opened = match error {
             Some(SledError::Damaged(reason)) => rebuild(&self.dir, self.cache_bytes, &reason),
             Some(error) => Err(error),
             None => open_db(&self.dir, self.cache_bytes),
         };
         let outcome = opened.and_then(|db| {
-            let value = guard(|| run(&db))?;
+            let value = catch_failure(|| run(&db))?;
             *state = SledState::Open(db);
             Ok(value)
         });
@@ -211,13 +230,17 @@ impl SledKv {
     pub(super) fn try_now(&self) {
         let mut state = self.state.write();
         if let SledState::Unavailable(since) = &mut *state {
-            *since = since.checked_sub(RETRY_AFTER).unwrap_or(*since);
+            *since = since.checked_sub(REOPEN_COOLDOWN).unwrap_or(*since);
         }
     }
 }
 
 fn rebuild(dir: &Path, cache_bytes: u64, reason: &str) -> Result<sled::Db, SledError> {
-    tracing::warn!(dir = %dir.display(), reason, "the sled folder is damaged; it is moved aside and rebuilt");
+    tracing::warn!(
+        dir = %dir.display(),
+        reason,
+        "the sled folder is damaged; moving it aside and rebuilding it"
+    );
     set_aside(dir).map_err(SledError::Io)?;
     open_db(dir, cache_bytes)
 }
@@ -227,7 +250,11 @@ fn unavailable(dir: &Path, error: &SledError) -> SledState {
         SledError::Damaged(reason) => reason.clone(),
         SledError::Io(e) => e.to_string(),
     };
-    tracing::warn!(dir = %dir.display(), reason, "the sled folder cannot be used; peer data is not stored until it can");
+    tracing::warn!(
+        dir = %dir.display(),
+        reason,
+        "the sled folder is unavailable; peer data is not stored until it can be reopened"
+    );
     SledState::Unavailable(time::now())
 }
 
@@ -239,6 +266,7 @@ fn set_aside(dir: &Path) -> io::Result<()> {
         Ok(_) => fs::remove_file(path),
         Err(_) => Ok(()),
     };
+
     remove(&aside)?;
     match fs::rename(dir, &aside) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -263,7 +291,8 @@ impl Kv for SledKv {
         if is_empty_range(from, to) {
             return Ok(Vec::new());
         }
-        let skip = table.len() + 1;
+
+        let prefix_len = table.len() + 1;
         let from = match from {
             Bound::Unbounded => Bound::Included(full_key(table, b"")),
             bound => bound.map(|key| full_key(table, key)),
@@ -272,22 +301,23 @@ impl Kv for SledKv {
             Bound::Unbounded => Bound::Excluded(table_end(table)),
             bound => bound.map(|key| full_key(table, key)),
         };
+
         self.with(|db| {
             let rows = db.range((from.clone(), to.clone())).take(limit);
-            rows.map(|row| row.map(|(k, v)| (k[skip..].to_vec(), v.to_vec())))
+            rows.map(|row| row.map(|(k, v)| (k[prefix_len..].to_vec(), v.to_vec())))
                 .collect()
         })
     }
 
     fn last(&self, table: &str) -> Result<Option<KvPair>, StoreError> {
         check_table(table)?;
-        let skip = table.len() + 1;
+        let prefix_len = table.len() + 1;
         self.with(|db| {
             let row = db
                 .range(full_key(table, b"")..table_end(table))
                 .next_back()
                 .transpose()?;
-            Ok(row.map(|(k, v)| (k[skip..].to_vec(), v.to_vec())))
+            Ok(row.map(|(k, v)| (k[prefix_len..].to_vec(), v.to_vec())))
         })
     }
 
@@ -295,7 +325,7 @@ impl Kv for SledKv {
         let ops = batch.checked()?;
         self.with(|db| {
             let mut changes = sled::Batch::default();
-            for op in &ops {
+            for (position, op) in ops.iter().enumerate() {
                 match op {
                     Op::Put { table, key, value } => {
                         changes.insert(full_key(table, key), &value[..])
@@ -303,15 +333,11 @@ impl Kv for SledKv {
                     Op::Delete { table, key } => changes.remove(full_key(table, key)),
                     Op::Clear { table } => {
                         // Puts earlier in this batch are not in the tree yet, but are cleared too.
-                        for earlier in &ops {
-                            match earlier {
-                                Op::Put { table: t, key, .. } if t == table => {
-                                    changes.remove(full_key(t, key))
-                                }
-                                _ => {}
-                            }
-                            if std::ptr::eq(earlier, op) {
-                                break;
+                        for earlier in &ops[..position] {
+                            if let Op::Put { key, .. } = earlier
+                                && earlier.table() == table.as_str()
+                            {
+                                changes.remove(full_key(table, key));
                             }
                         }
                         for row in db.range(full_key(table, b"")..table_end(table)) {
@@ -320,6 +346,7 @@ impl Kv for SledKv {
                     }
                 }
             }
+
             db.apply_batch(changes)?;
             if durability == Durability::Immediate {
                 db.flush()?;
@@ -338,6 +365,7 @@ impl Kv for SledKv {
             .iter()
             .map(|t| self.scan(t, Bound::Unbounded, Bound::Unbounded, usize::MAX));
         let rows = rows.collect::<Result<Vec<_>, _>>()?;
+
         for (table, rows) in tables.iter().zip(rows) {
             for (key, value) in rows {
                 row(table, &key, &value)?;

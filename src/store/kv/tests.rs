@@ -87,6 +87,7 @@ fn all(kv: &dyn Kv) -> Vec<(String, Vec<u8>, Vec<u8>)> {
 fn conforms(steps: &[Step], open: &dyn Fn() -> Box<dyn Kv>) {
     let model = MemoryKv::new();
     let mut kv = Some(open());
+
     for step in steps {
         let engine = kv.as_deref().unwrap();
         match step {
@@ -115,6 +116,7 @@ fn conforms(steps: &[Step], open: &dyn Fn() -> Box<dyn Kv>) {
                 kv = Some(open());
             }
         }
+
         let engine = kv.as_deref().unwrap();
         assert_eq!(all(engine), all(&model));
         for table in TABLES {
@@ -166,6 +168,7 @@ proptest! {
             if !now {
                 continue;
             }
+
             // The state after a crash at this point.
             let copy = dir.path().join(number.to_string());
             fs::create_dir(&copy).unwrap();
@@ -195,6 +198,7 @@ fn buffered(path: &std::path::Path) -> WriteBehind {
 fn readers_see_whole_lazy_commits_while_buffers_are_written() {
     const WINDOW: u32 = 12;
     const END: u32 = 2_000;
+
     let dir = tempfile::tempdir().unwrap();
     let kv = buffered(&dir.path().join("x.redb"));
     let end_of = |keys: Vec<Vec<u8>>| {
@@ -215,6 +219,7 @@ fn readers_see_whole_lazy_commits_while_buffers_are_written() {
                 .collect(),
         )
     };
+
     std::thread::scope(|scope| {
         let writer = scope.spawn(|| {
             for number in 0..END {
@@ -230,6 +235,7 @@ fn readers_see_whole_lazy_commits_while_buffers_are_written() {
             assert!(ends.is_sorted(), "{ends:?}");
         }
     });
+
     drop(kv);
     assert_eq!(scanned(&buffered(&dir.path().join("x.redb"))), END);
 }
@@ -245,6 +251,7 @@ fn bad_names_and_sizes_are_refused_whole() {
     let kv = MemoryKv::new();
     let mut batch = one(b"k", b"v");
     batch.put("no spaces", b"k".to_vec(), b"v".to_vec());
+
     assert!(matches!(
         kv.commit(batch, Durability::Lazy),
         Err(StoreError::Invalid { .. })
@@ -262,10 +269,12 @@ fn redb_keeps_synced_commits_and_no_part_of_others() {
     let live = dir.path().join("live.redb");
     let copy = dir.path().join("copy.redb");
     let kv = buffered(&live);
+
     kv.commit(one(b"now", b"1"), Durability::Immediate).unwrap();
     kv.commit(one(b"lazy", b"1"), Durability::Lazy).unwrap();
     kv.sync().unwrap();
     kv.commit(one(b"lost", b"1"), Durability::Lazy).unwrap();
+
     // The state after a crash at this point.
     fs::copy(&live, &copy).unwrap();
     let after = RedbKv::open(&copy, 1 << 20, None).unwrap();
@@ -280,6 +289,7 @@ fn a_damaged_journal_is_reported_and_replaced() {
     let redb = dir.path().join("x.redb");
     let journal = dir.path().join("x.journal");
     let kv = RedbKv::journaled(&redb, 1 << 20, None).unwrap();
+
     kv.commit(one(b"first", b"1"), Durability::Immediate)
         .unwrap();
     kv.commit(one(b"second", b"1"), Durability::Immediate)
@@ -289,9 +299,11 @@ fn a_damaged_journal_is_reported_and_replaced() {
         .unwrap();
     kv.commit(one(b"fourth", b"1"), Durability::Immediate)
         .unwrap();
+
     let mut bytes = fs::read(&journal).unwrap();
     bytes[30] ^= 4;
     fs::write(&journal, &bytes).unwrap();
+
     // A new process must refuse the journal, because acknowledged changes are lost.
     let copy = dir.path().join("copy");
     fs::create_dir(&copy).unwrap();
@@ -305,6 +317,7 @@ fn a_damaged_journal_is_reported_and_replaced() {
         refused.contains("x.journal") && refused.contains("backup"),
         "{refused}"
     );
+
     // The running process has them in memory.
     let named = kv.check().unwrap_err().to_string();
     assert!(
@@ -314,6 +327,7 @@ fn a_damaged_journal_is_reported_and_replaced() {
     kv.check().unwrap();
     kv.commit(one(b"fifth", b"1"), Durability::Immediate)
         .unwrap();
+
     drop(kv);
     let kv = RedbKv::journaled(&redb, 1 << 20, None).unwrap();
     for key in [&b"first"[..], b"second", b"third", b"fourth", b"fifth"] {
@@ -329,10 +343,12 @@ fn redb_works_without_a_writable_journal() {
     let kv = RedbKv::journaled(&redb, 1 << 20, None).unwrap();
     kv.commit(one(b"before", b"1"), Durability::Immediate)
         .unwrap();
+
     kv.journal().unwrap().fail(&journal);
     for key in [&b"first"[..], b"second"] {
         kv.commit(one(key, b"1"), Durability::Immediate).unwrap();
     }
+
     let copy = dir.path().join("copy");
     fs::create_dir(&copy).unwrap();
     fs::copy(&redb, copy.join("x.redb")).unwrap();
@@ -345,6 +361,7 @@ fn redb_works_without_a_writable_journal() {
 fn an_interrupted_redb_file_is_recreated_and_a_foreign_one_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("repo.redb");
+
     // An interrupted creation by redb: the file has its length, but no header.
     for (name, len) in [
         ("repo.redb.tmp", 1 << 20),
@@ -355,6 +372,7 @@ fn an_interrupted_redb_file_is_recreated_and_a_foreign_one_refused() {
         let kv = RedbKv::open(&path, 1 << 20, None).unwrap();
         kv.commit(one(b"k", b"v"), Durability::Immediate).unwrap();
         drop(kv);
+
         assert!(
             RedbKv::open(&path, 1 << 20, None)
                 .unwrap()
@@ -369,6 +387,7 @@ fn an_interrupted_redb_file_is_recreated_and_a_foreign_one_refused() {
         );
         fs::remove_file(&path).unwrap();
     }
+
     fs::write(&path, vec![7; 1 << 20]).unwrap();
     let refused = RedbKv::open(&path, 1 << 20, None).err().unwrap();
     assert!(matches!(refused, StoreError::Damaged { .. }), "{refused}");
@@ -382,6 +401,7 @@ fn a_deleted_sled_folder_is_rebuilt() {
     let kv = SledKv::open(&path, 1 << 20, None);
     kv.commit(one(b"k", b"v"), Durability::Immediate).unwrap();
     drop(kv);
+
     fs::remove_dir_all(&path).unwrap();
     let kv = SledKv::open(&path, 1 << 20, None);
     assert_eq!(kv.get("a", b"k").unwrap(), None);
@@ -393,6 +413,7 @@ fn a_sled_folder_that_cannot_be_created_acts_as_an_empty_store() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("file");
     fs::write(&file, b"no folder").unwrap();
+
     let kv = SledKv::open(&file.join("soft"), 1 << 20, None);
     kv.commit(one(b"k", b"v"), Durability::Immediate).unwrap();
     assert_eq!(kv.get("a", b"k").unwrap(), None);
@@ -403,6 +424,7 @@ fn a_sled_folder_that_cannot_be_created_acts_as_an_empty_store() {
             .is_empty()
     );
     kv.sync().unwrap();
+
     // As if the retry interval had passed.
     fs::remove_file(&file).unwrap();
     fs::create_dir(&file).unwrap();
@@ -422,6 +444,7 @@ fn a_damaged_sled_folder_is_never_fatal() {
             .wrapping_add(1442695040888963407);
         random >> 33
     };
+
     for round in 0..12 {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("soft");
@@ -431,6 +454,7 @@ fn a_damaged_sled_folder_is_never_fatal() {
                 .unwrap();
         }
         drop(kv);
+
         for entry in fs::read_dir(&path).unwrap() {
             let file = entry.unwrap().path();
             if !file.is_file() {
@@ -449,6 +473,7 @@ fn a_damaged_sled_folder_is_never_fatal() {
             }
             fs::write(&file, bytes).unwrap();
         }
+
         let kv = SledKv::open(&path, 1 << 20, None);
         kv.commit(one(b"k", b"v"), Durability::Immediate).unwrap();
         for i in 0..400u32 {
@@ -465,10 +490,12 @@ fn a_redb_file_opens_without_a_full_scan_after_a_crash() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("x.redb");
     let copy = dir.path().join("copy.redb");
+
     for journaled in [false, true] {
-        let kv = match journaled {
-            true => RedbKv::journaled(&path, 1 << 20, None).unwrap(),
-            false => RedbKv::open(&path, 1 << 20, None).unwrap(),
+        let kv = if journaled {
+            RedbKv::journaled(&path, 1 << 20, None).unwrap()
+        } else {
+            RedbKv::open(&path, 1 << 20, None).unwrap()
         };
         for (n, durability) in [Durability::Lazy, Durability::Immediate, Durability::Lazy]
             .into_iter()
@@ -478,6 +505,7 @@ fn a_redb_file_opens_without_a_full_scan_after_a_crash() {
             batch.put("pins", format!("{n}").as_bytes(), vec![7; 10_000]);
             kv.commit(batch, durability).unwrap();
         }
+
         // The state after a crash at this point.
         std::fs::copy(&path, &copy).unwrap();
         let opened = ::redb::Database::builder()
@@ -493,6 +521,7 @@ fn a_redb_file_counts_as_closed_only_after_its_close() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("a.redb");
     let closed = || super::redb::was_closed(&fs::File::open(&path).unwrap());
+
     for _ in 0..2 {
         let kv = RedbKv::open(&path, 1 << 20, None).unwrap();
         assert!(!closed());
@@ -505,6 +534,7 @@ fn a_redb_file_counts_as_closed_only_after_its_close() {
             (kv.get(TABLES[0], &[1]).unwrap(), closed()),
             (Some(vec![2]), false)
         );
+
         drop(kv);
         assert!(closed());
     }

@@ -32,6 +32,7 @@ impl Key {
         let mut padded = [0; 16];
         let length = bytes.len().min(padded.len());
         padded[..length].copy_from_slice(&bytes[..length]);
+
         let number = u128::from_be_bytes(padded);
         Key {
             prefix: ((number >> 64) as u64, number as u64),
@@ -49,7 +50,8 @@ pub(super) struct Buffer {
     bytes: usize,
 }
 
-/// The memory that changes take in a [`Buffer`]; `None` with a cleared table, which it cannot show.
+/// The memory that changes take in a [`Buffer`]; `None` if one clears a table, which a buffer
+/// cannot represent.
 fn buffered_bytes(ops: &[Op]) -> Option<usize> {
     const ROW_BYTES: usize = 96;
     let bytes = |op: &Op| match op {
@@ -77,12 +79,13 @@ impl Buffer {
         }
     }
 
+    /// The buffered change of a key, if there is one: its value, or `None` if it was removed.
     pub(super) fn get(&self, table: &str, key: &[u8]) -> Option<&Option<Vec<u8>>> {
         self.rows.get(table)?.get(&Key::new(key))
     }
 
-    /// The `older` rows of a range with these changes.
-    fn over(
+    /// Merges the buffered changes into the `older` rows of a range, in key order.
+    fn overlay(
         &self,
         table: &str,
         range: (Bound<&[u8]>, Bound<&[u8]>),
@@ -94,6 +97,7 @@ impl Buffer {
             .map(|rows| rows.range((range.0.map(Key::new), range.1.map(Key::new))));
         let mut changes = changes.unwrap_or_default().peekable();
         let mut older = older.peekable();
+
         std::iter::from_fn(move || {
             while let Some(&(Key { bytes: key, .. }, value)) = changes.peek() {
                 match older.peek() {
@@ -124,7 +128,7 @@ struct Shared {
     redb: RedbKv,
     buffers: RwLock<Buffers>,
     /// Held to seal a buffer and to write to redb, which keeps commits in order.
-    turn: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
 impl Shared {
@@ -136,20 +140,22 @@ impl Shared {
         self.buffers.write()
     }
 
-    fn turn(&self) -> MutexGuard<'_, ()> {
-        self.turn.lock()
+    fn write_lock(&self) -> MutexGuard<'_, ()> {
+        self.write_lock.lock()
     }
 
-    /// After an error the buffer stays, so the next write tries again and reports it.
-    fn write_sealed(&self, _turn: &MutexGuard<'_, ()>) -> Result<(), StoreError> {
+    /// Writes the sealed buffer to redb. After an error the buffer stays, so the next write retries
+    /// and reports it.
+    fn write_sealed(&self, _guard: &MutexGuard<'_, ()>) -> Result<(), StoreError> {
         let sealed = self.buffers().sealed.clone();
         self.redb.write(&sealed)?;
         self.buffers_mut().sealed = Arc::default();
         Ok(())
     }
 
-    fn seal(&self, turn: &MutexGuard<'_, ()>) -> Result<(), StoreError> {
-        self.write_sealed(turn)?;
+    /// Writes the sealed buffer, and seals the open one in its place.
+    fn seal(&self, guard: &MutexGuard<'_, ()>) -> Result<(), StoreError> {
+        self.write_sealed(guard)?;
         let mut buffers = self.buffers_mut();
         buffers.sealed = Arc::new(std::mem::take(&mut buffers.open));
         Ok(())
@@ -157,10 +163,10 @@ impl Shared {
 
     /// Writes both buffers. No later commit reaches redb before the guard is dropped.
     fn drain(&self) -> Result<MutexGuard<'_, ()>, StoreError> {
-        let turn = self.turn();
-        self.seal(&turn)?;
-        self.write_sealed(&turn)?;
-        Ok(turn)
+        let guard = self.write_lock();
+        self.seal(&guard)?;
+        self.write_sealed(&guard)?;
+        Ok(guard)
     }
 }
 
@@ -176,7 +182,7 @@ impl WriteBehind {
         let shared = Arc::new(Shared {
             redb,
             buffers: RwLock::default(),
-            turn: Mutex::default(),
+            write_lock: Mutex::default(),
         });
         WriteBehind {
             shared,
@@ -195,14 +201,18 @@ impl WriteBehind {
     /// Hands the open buffer to a thread, once the one before is written.
     fn rotate(&self) -> Result<(), StoreError> {
         let mut writer = self.join_writer();
-        self.shared.seal(&self.shared.turn())?;
+        self.shared.seal(&self.shared.write_lock())?;
+
         let shared = self.shared.clone();
         let write = move || {
-            if let Err(error) = shared.write_sealed(&shared.turn()) {
-                tracing::error!(%error, "lazy commits cannot be written: check the disk and the space there");
+            if let Err(error) = shared.write_sealed(&shared.write_lock()) {
+                tracing::error!(
+                    %error,
+                    "failed to write buffered commits; check the disk and its free space"
+                );
             }
         };
-        // Without a thread the next rotation writes it.
+        // If no thread can be started, the next rotation writes the buffer.
         *writer = thread::Builder::new()
             .name("write-behind".into())
             .spawn(write)
@@ -215,7 +225,10 @@ impl Drop for WriteBehind {
     fn drop(&mut self) {
         drop(self.join_writer());
         if let Err(error) = self.shared.drain() {
-            tracing::warn!(%error, "lazy commits are undone, as by a crash");
+            tracing::warn!(
+                %error,
+                "failed to write buffered commits on closing; they are lost, as in a crash"
+            );
         }
     }
 }
@@ -231,6 +244,7 @@ impl Kv for WriteBehind {
             return Ok(value.clone());
         }
         drop(buffers);
+
         self.shared.redb.get(table, key)
     }
 
@@ -244,12 +258,13 @@ impl Kv for WriteBehind {
         if is_empty_range(from, to) {
             return Ok(Vec::new());
         }
+
         let buffers = self.shared.buffers();
         let range = (from, to);
         let stored = self.shared.redb.rows(table, range)?;
         buffers
             .open
-            .over(table, range, buffers.sealed.over(table, range, stored))
+            .overlay(table, range, buffers.sealed.overlay(table, range, stored))
             .take(limit)
             .collect()
     }
@@ -263,9 +278,10 @@ impl Kv for WriteBehind {
         let ops = batch.checked()?;
         let fits = |bytes: &usize| durability == Durability::Lazy && *bytes <= self.buffer_bytes;
         let Some(bytes) = buffered_bytes(&ops).filter(fits) else {
-            let _turn = self.shared.drain()?;
+            let _guard = self.shared.drain()?;
             return self.shared.redb.commit(Batch { ops }, durability);
         };
+
         if self.shared.buffers().open.bytes + bytes > self.buffer_bytes {
             self.rotate()?;
         }

@@ -1,16 +1,16 @@
-//! Reports the changes of pins once they are durable, whichever call has made them.
+//! Events for all changes of pins, sent once the changes are durable.
 
 use tokio::sync::broadcast;
 
-use super::{HOLDS, OwnerKind, PINS, Pin, Pins, pin, read_cid};
+use super::{HOLDS, OwnerKind, PINS, Pin, Pins, decode_pin, read_cid};
 use crate::base::Cid;
 
-/// Events that a subscriber may be behind.
-const QUEUE: usize = 4_096;
+/// Events that a subscriber may lag behind.
+const EVENT_BACKLOG: usize = 4_096;
 
 #[derive(Clone, Debug)]
 pub(crate) enum PinEvent {
-    /// Also for a new name or kind.
+    /// A pin was added, or got a new name or kind.
     Added(Pin),
     Removed(Cid),
     /// This node has a complete copy of a pin of its cluster.
@@ -22,7 +22,9 @@ impl PinEvent {
     /// The event for a row that is written or deleted.
     pub(super) fn of_row(table: &str, key: &[u8], value: Option<&[u8]>) -> Option<PinEvent> {
         match (table, value) {
-            (PINS, Some(value)) => pin(read_cid(key).ok()?, value).ok().map(PinEvent::Added),
+            (PINS, Some(value)) => decode_pin(read_cid(key).ok()?, value)
+                .ok()
+                .map(PinEvent::Added),
             (PINS, None) => read_cid(key).ok().map(PinEvent::Removed),
             (HOLDS, _) if key.starts_with(OwnerKind::ClusterCopy.prefix().as_bytes()) => {
                 let cid = read_cid(key.splitn(2, |byte| *byte == 0).nth(1)?).ok()?;
@@ -41,7 +43,7 @@ impl Pins {
     pub(crate) fn subscribe(&self) -> broadcast::Receiver<PinEvent> {
         self.group
             .events
-            .get_or_init(|| broadcast::Sender::new(QUEUE))
+            .get_or_init(|| broadcast::Sender::new(EVENT_BACKLOG))
             .subscribe()
     }
 }

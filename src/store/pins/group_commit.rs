@@ -24,12 +24,14 @@ use crate::{
 const MAX_WAITING: usize = 4096;
 /// If the last commit was faster than this, the next one runs on the caller's thread: switching
 /// threads would take as long.
-const QUICK: Duration = Duration::from_millis(1);
-/// While changes come one by one, only one in so many yields to others first, which costs a
-/// twentieth of its time.
+const FAST_COMMIT: Duration = Duration::from_millis(1);
+/// While changes arrive one at a time, only every n-th yields to other tasks first, because
+/// yielding costs a twentieth of a change's time.
 const YIELD_EVERY: usize = 16;
 
+/// A table and a key.
 type Row = (&'static str, Vec<u8>);
+/// Replies to the caller of a change, given the result of the commit.
 type Completion = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 type Job = Box<dyn FnOnce(&mut Transaction<'_>) -> Completion + Send>;
 
@@ -75,6 +77,7 @@ impl<'a> Transaction<'a> {
         )?;
         let mut keys: Vec<_> = rows.into_iter().map(|(key, _)| key).collect();
         keys.retain(|key| !self.changed.contains_key(&(table, key.clone())));
+
         let pending = self
             .changed
             .range((table, from.to_vec())..(table, to.to_vec()));
@@ -107,6 +110,7 @@ impl<'a> Transaction<'a> {
         if self.changed.is_empty() {
             return Ok(());
         }
+
         let mut batch = Batch::new();
         for ((table, key), value) in self.changed {
             match value {
@@ -123,20 +127,21 @@ pub(super) struct GroupCommit {
     state: Arc<dyn Kv>,
     queue: Mutex<Queue>,
     permits: Arc<Semaphore>,
-    /// Made for the first subscriber, since it takes the memory for all its slots.
+    /// Created for the first subscriber, because the channel allocates all its slots at once.
     pub(super) events: OnceLock<broadcast::Sender<PinEvent>>,
 }
 
 #[derive(Default)]
 struct Queue {
     waiting: Vec<Job>,
+    /// Whether a writer is committing groups.
     running: bool,
-    /// Whether the last commit took less than [`QUICK`].
-    quick: bool,
+    /// Whether the last commit took less than [`FAST_COMMIT`].
+    is_fast: bool,
     /// Whether a commit has reached the disk. From then on empty ones say nothing about its speed.
     measured: bool,
     /// How many groups in a row had only one change.
-    alone: usize,
+    single_change_groups: usize,
 }
 
 impl GroupCommit {
@@ -160,30 +165,38 @@ impl GroupCommit {
             .acquire_owned()
             .await
             .map_err(|_| StoreError::Closed)?;
-        // At most one change runs here, and only if the runtime has another worker, in case the
-        // disk blocks.
-        let (quick, alone) = {
+
+        // At most one change is committed on the caller's thread, and only if the runtime has
+        // another worker, in case the disk blocks.
+        let (is_fast, single_change_groups) = {
             let queue = self.lock();
             (
-                queue.quick && Handle::current().metrics().num_workers() > 1,
-                queue.alone,
+                queue.is_fast && Handle::current().metrics().num_workers() > 1,
+                queue.single_change_groups,
             )
         };
-        if quick && alone.is_multiple_of(YIELD_EVERY) {
+        if is_fast && single_change_groups.is_multiple_of(YIELD_EVERY) {
             // Lets other changes that are ready take their permits; else each would get a commit of
             // its own.
             tokio::task::yield_now().await;
         }
+
         let (reply, wait) = oneshot::channel();
         let job: Job = Box::new(move |tx| completion(run(tx), reply, permit));
-        let start = {
+        let starts_writer = {
             let mut queue = self.lock();
             queue.waiting.push(job);
             !std::mem::replace(&mut queue.running, true)
         };
-        if start {
-            let here = quick && self.permits.available_permits() == MAX_WAITING - 1;
-            if !here || self.commit_group(true) {
+
+        if starts_writer {
+            let runs_inline = is_fast && self.permits.available_permits() == MAX_WAITING - 1;
+            let has_more = if runs_inline {
+                self.commit_group(true)
+            } else {
+                true
+            };
+            if has_more {
                 let group = Arc::clone(self);
                 crate::base::spawn_blocking(move || while group.commit_group(false) {});
             }
@@ -194,47 +207,54 @@ impl GroupCommit {
     /// Commits all queued changes; returns whether more arrived meanwhile. Otherwise the writer has
     /// ended.
     fn commit_group(&self, on_runtime: bool) -> bool {
-        let mut idle = ResetOnPanic {
+        let mut panic_guard = ResetOnPanic {
             group: self,
-            ended: false,
+            disarmed: false,
         };
+
         let jobs = std::mem::take(&mut self.lock().waiting);
-        let begun = time::now();
+        let started = time::now();
         let mut tx = Transaction::new(&*self.state);
         let completions: Vec<Completion> = jobs.into_iter().map(|job| job(&mut tx)).collect();
-        let writes = !tx.changed.is_empty();
-        if writes && on_runtime {
+
+        let has_writes = !tx.changed.is_empty();
+        if has_writes && on_runtime {
             wake_another_worker();
         }
         let events = self
             .events
             .get()
-            .filter(|to| to.receiver_count() > 0)
-            .map(|to| (to, tx.events()));
+            .filter(|sender| sender.receiver_count() > 0)
+            .map(|sender| (sender, tx.events()));
         let outcome = tx.commit();
-        if let (Ok(()), Some((to, events))) = (&outcome, events) {
-            events.into_iter().for_each(|event| drop(to.send(event)));
-        }
-        // Update the state before replying: a caller may start the next group at once.
-        let more = {
-            let mut queue = self.lock();
-            if writes || !queue.measured {
-                (queue.quick, queue.measured) = (begun.elapsed() < QUICK, writes);
+        if let (Ok(()), Some((sender, events))) = (&outcome, events) {
+            for event in events {
+                let _ = sender.send(event);
             }
-            queue.alone = if completions.len() == 1 {
-                queue.alone + 1
+        }
+
+        // Update the state before replying: a caller may start the next group at once.
+        let has_more = {
+            let mut queue = self.lock();
+            if has_writes || !queue.measured {
+                queue.is_fast = started.elapsed() < FAST_COMMIT;
+                queue.measured = has_writes;
+            }
+            queue.single_change_groups = if completions.len() == 1 {
+                queue.single_change_groups + 1
             } else {
                 0
             };
             queue.running = !queue.waiting.is_empty();
             queue.running
         };
-        idle.ended = !more;
+
+        panic_guard.disarmed = !has_more;
         for completion in completions {
             completion(outcome.as_ref().map_err(StoreError::duplicate).copied());
         }
-        idle.ended = true;
-        more
+        panic_guard.disarmed = true;
+        has_more
     }
 
     fn lock(&self) -> MutexGuard<'_, Queue> {
@@ -258,7 +278,8 @@ fn completion<T: Send + 'static>(
     permit: OwnedSemaphorePermit,
 ) -> Completion {
     Box::new(move |committed| {
-        // First, or the caller's next change would count this one as company.
+        // Released before the reply, or the caller's next change would count this one as
+        // concurrent.
         drop(permit);
         let _ = reply.send(committed.and(outcome));
     })
@@ -267,12 +288,12 @@ fn completion<T: Send + 'static>(
 /// Lets the next change start a writer if this one panicked.
 struct ResetOnPanic<'a> {
     group: &'a GroupCommit,
-    ended: bool,
+    disarmed: bool,
 }
 
 impl Drop for ResetOnPanic<'_> {
     fn drop(&mut self) {
-        if !self.ended {
+        if !self.disarmed {
             let mut queue = self.group.lock();
             queue.running = false;
             queue.waiting.clear();

@@ -1,5 +1,6 @@
-//! Lists of roots that tell the cluster's garbage from users' unpinned content. They steer
-//! reclaiming, and keep nothing from garbage collection. Start with [`RootList`].
+//! Lists of roots that distinguish the cluster's garbage from users' unpinned content. They decide
+//! which blocks are reclaimed, but protect nothing from garbage collection. Start with
+//! [`RootList`].
 
 use std::{
     collections::HashMap,
@@ -22,23 +23,24 @@ use crate::{
     store::StoreError,
 };
 
-/// The most rows of one commit, and the most that wait for one.
+/// Maximum number of rows in one commit, and of rows that wait for a commit.
 const BATCH_ROWS: usize = 4_096;
 const MAX_ROW_BYTES: usize = 1_024;
-/// The table and the key of the name of the cluster's log.
-const HISTORY: (&str, &[u8]) = ("root_lists", b"history");
+/// The table with the name of the cluster's log.
+const HISTORY_TABLE: &str = "root_lists";
+const HISTORY_KEY: &[u8] = b"history";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum RootList {
-    /// Users added, fetched or unpinned these. Nothing below them is reclaimed.
+    /// Roots that users added, fetched or unpinned. Nothing below them is reclaimed.
     Own,
-    /// The cluster brought these or was given them. Their blocks are reclaimed once no hold keeps
-    /// them.
+    /// Roots that the cluster fetched or that were handed over to it. Their blocks are reclaimed
+    /// once no hold protects them.
     Released,
-    /// These came under another log, so the masters may have forgotten their pins. Nothing below
-    /// them is reclaimed.
+    /// Roots that were stored under another Raft log, so the masters may have forgotten their pins.
+    /// Nothing below them is reclaimed.
     Inherited,
-    /// Each of these has a hold of [`OwnerKind::Upload`].
+    /// Roots that have a hold of [`OwnerKind::Upload`].
     Uploads,
 }
 
@@ -85,7 +87,7 @@ impl ListedRoot {
         }
     }
 
-    /// In milliseconds; 0 after the clock was set back.
+    /// The time since the root was listed; 0 if the clock was set back.
     pub(crate) fn age_ms(&self) -> u64 {
         time::unix_ms().saturating_sub(self.since_ms)
     }
@@ -94,6 +96,7 @@ impl ListedRoot {
 /// Changes that wait for the next commit of the lists; `None` removes a row.
 type PendingRows = HashMap<(RootList, Cid), Option<ListedRoot>>;
 
+/// The in-memory state of the lists.
 #[derive(Default)]
 pub(super) struct Lists {
     pending: Mutex<PendingRows>,
@@ -182,7 +185,7 @@ impl Pins {
         Ok(self.state.get(list.table(), &root.to_bytes())?.is_some())
     }
 
-    /// Whether `root` is released as a [`RootState::Leftover`], by a pending row too.
+    /// Whether `root` is released as a [`RootState::Leftover`], in a saved or a pending row.
     pub(crate) fn is_leftover(&self, root: &Cid) -> Result<bool, StoreError> {
         if let Some(pending) = self.lists.pending().get(&(RootList::Released, *root)) {
             return Ok(pending.is_some_and(|row| row.state == RootState::Leftover));
@@ -203,7 +206,7 @@ impl Pins {
         Ok(self.releases() > 0 || self.history()?.is_some())
     }
 
-    /// All rows of a list, pending ones too.
+    /// Saves the pending rows, and returns all rows of a list.
     pub(crate) async fn listed(&self, list: RootList) -> Result<Vec<ListedRoot>, StoreError> {
         self.save_lists().await?;
 
@@ -217,7 +220,7 @@ impl Pins {
         spawn_blocking(read).await.map_err(|_| StoreError::Closed)?
     }
 
-    /// Removes those of these rows that have not changed since they were read.
+    /// Removes these rows, except those that have changed since they were read.
     pub(crate) async fn unlist(
         &self,
         list: RootList,
@@ -240,6 +243,7 @@ impl Pins {
                 .iter()
                 .map(|key| read_cid(&key[from.len()..]))
                 .collect::<Result<Vec<_>, _>>()?;
+
             for (key, root) in keys.into_iter().zip(roots) {
                 tx.delete(HOLDS, key);
                 put(
@@ -296,18 +300,18 @@ impl Pins {
         .await
     }
 
-    /// Ends the holds of uploads. One that was only proposed stays the user's own.
+    /// Ends the holds of uploads. An upload that was only proposed stays the user's own.
     pub(crate) async fn release_uploads(&self, rows: Vec<ListedRoot>) -> Result<(), StoreError> {
         let count = rows.len() as u64;
-        let (proposed, given): (Vec<_>, Vec<_>) = rows
+        let (proposed, confirmed): (Vec<_>, Vec<_>) = rows
             .into_iter()
             .partition(|row| row.state == RootState::Proposed);
 
-        for (rows, is_given) in [(proposed, false), (given, true)] {
+        for (rows, is_confirmed) in [(proposed, false), (confirmed, true)] {
             self.change_unchanged(RootList::Uploads, &rows, move |tx, root| {
                 tx.delete(HOLDS, upload_key(&root));
                 tx.delete(RootList::Uploads.table(), root.to_bytes());
-                if is_given {
+                if is_confirmed {
                     put(
                         tx,
                         RootList::Released,
@@ -325,14 +329,14 @@ impl Pins {
     /// The name of the cluster's log under which this node got its content; `None` outside a
     /// cluster.
     pub(crate) fn history(&self) -> Result<Option<String>, StoreError> {
-        let stored = self.state.get(HISTORY.0, HISTORY.1)?;
+        let stored = self.state.get(HISTORY_TABLE, HISTORY_KEY)?;
         stored
             .map(|bytes| String::from_utf8(bytes).map_err(damaged))
             .transpose()
     }
 
-    /// Adopts a log. If it is another than before, all content of the cluster becomes
-    /// [`RootList::Inherited`]. The name is written last, so that a crash repeats the work.
+    /// Stores the name of the cluster's log. If the name has changed, all content of the cluster
+    /// becomes [`RootList::Inherited`]. The name is written last, so that a crash repeats the work.
     pub(crate) async fn adopt_history(
         &self,
         history: Option<String>,
@@ -373,10 +377,11 @@ impl Pins {
             self.list_root(RootList::Inherited, root, RootState::Normal)
                 .await?;
         }
+
         self.change_lists(move |tx| {
             match history {
-                Some(name) => tx.put(HISTORY.0, HISTORY.1.to_vec(), name.into_bytes()),
-                None => tx.delete(HISTORY.0, HISTORY.1.to_vec()),
+                Some(name) => tx.put(HISTORY_TABLE, HISTORY_KEY.to_vec(), name.into_bytes()),
+                None => tx.delete(HISTORY_TABLE, HISTORY_KEY.to_vec()),
             }
             Ok(())
         })
@@ -399,6 +404,7 @@ impl Pins {
                         unchanged.push(row.root);
                     }
                 }
+
                 unchanged.into_iter().for_each(|root| change(tx, root));
                 Ok(())
             })
@@ -418,23 +424,26 @@ impl Pins {
             for ((list, root), row) in pending {
                 match row {
                     Some(row) => put(tx, list, row),
-                    None if may_list(tx, list, &root) => tx.delete(list.table(), root.to_bytes()),
+                    None if may_be_listed(tx, list, &root) => {
+                        tx.delete(list.table(), root.to_bytes())
+                    }
                     None => {}
                 }
             }
             change(tx)
         };
+
         self.group.change(run).await
     }
 }
 
 /// Lists the root of a removed pin as the user's own, unless it was given to the cluster.
 pub(super) fn list_unpinned(tx: &mut Transaction<'_>, root: Cid) {
-    let is_given = matches!(
+    let is_released = matches!(
         tx.get(RootList::Released.table(), &root.to_bytes()),
         Ok(Some(_))
     );
-    let list = if is_given {
+    let list = if is_released {
         RootList::Released
     } else {
         RootList::Own
@@ -442,17 +451,18 @@ pub(super) fn list_unpinned(tx: &mut Transaction<'_>, root: Cid) {
     put(tx, list, ListedRoot::new(root, RootState::Normal));
 }
 
+/// Lists `root` as released, and removes both its CID versions from the lists that prevent
+/// reclaiming.
 fn hand_over_in(tx: &mut Transaction<'_>, root: Cid) {
     let v0 = Cid::new_v0(*root.hash())
         .ok()
         .filter(|_| root.codec() == Codec::DagPb.code());
-    for version in v0
-        .into_iter()
-        .chain([Cid::new_v1(root.codec(), *root.hash())])
-    {
+    let v1 = Cid::new_v1(root.codec(), *root.hash());
+    for version in v0.into_iter().chain([v1]) {
         tx.delete(RootList::Own.table(), version.to_bytes());
         tx.delete(RootList::Inherited.table(), version.to_bytes());
     }
+
     put(
         tx,
         RootList::Released,
@@ -460,7 +470,8 @@ fn hand_over_in(tx: &mut Transaction<'_>, root: Cid) {
     );
 }
 
-fn may_list(tx: &Transaction<'_>, list: RootList, root: &Cid) -> bool {
+/// Whether a list has a row of `root`, or cannot be read.
+fn may_be_listed(tx: &Transaction<'_>, list: RootList, root: &Cid) -> bool {
     !matches!(tx.get(list.table(), &root.to_bytes()), Ok(None))
 }
 

@@ -41,7 +41,7 @@ pub enum PinKind {
 pub struct Pin {
     /// The pinned CID.
     pub cid: Cid,
-    /// Its scope.
+    /// The pin's scope.
     pub kind: PinKind,
     /// A label, at most [`MAX_NAME_BYTES`] long.
     pub name: Option<String>,
@@ -51,6 +51,9 @@ pub struct Pin {
 pub const MAX_NAME_BYTES: usize = 255;
 /// Longest owner of a hold, in bytes.
 pub const MAX_OWNER_BYTES: usize = 255;
+
+/// Size limit for decoding a [`PinRecord`].
+const MAX_RECORD_BYTES: usize = 4096;
 
 /// The hold of a running operation, which ends when the guard is dropped.
 pub(crate) type HoldGuard = TemporaryPin;
@@ -71,7 +74,7 @@ struct PinRecord {
 pub struct Pins {
     state: Arc<dyn Kv>,
     group: Arc<GroupCommit>,
-    under_way: Arc<TemporaryPins>,
+    temporary: Arc<TemporaryPins>,
     lists: Arc<lists::Lists>,
 }
 
@@ -81,7 +84,7 @@ impl Pins {
         Pins {
             group: Arc::new(GroupCommit::new(Arc::clone(&state))),
             state,
-            under_way: Arc::default(),
+            temporary: Arc::default(),
             lists: Arc::default(),
         }
     }
@@ -95,6 +98,7 @@ impl Pins {
         name: Option<String>,
     ) -> Result<bool, StoreError> {
         check_name(name.as_deref())?;
+
         let cid = *cid;
         self.add_root(&cid, move |tx| {
             let old = pin_in(tx, &cid)?;
@@ -130,12 +134,10 @@ impl Pins {
         cid: &Cid,
         run: impl FnOnce(&mut Transaction<'_>) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let under_way = self.under_way(cid);
-        let (done, _) = self
-            .group
-            .change(move |tx| Ok((run(tx)?, under_way)))
-            .await?;
-        Ok(done)
+        // The guard travels with the result, which is only dropped after the commit.
+        let guard = self.under_way(cid);
+        let (result, _) = self.group.change(move |tx| Ok((run(tx)?, guard))).await?;
+        Ok(result)
     }
 
     /// Removes the pin of `cid`, if it has the given `kind`; false if there was none.
@@ -153,7 +155,8 @@ impl Pins {
             .change(move |tx| {
                 let mut recovered = Vec::new();
                 for cid in &cids {
-                    // The hold of a recovery stands for the recursive pin that it could not make.
+                    // A recovery's hold stands in for the recursive pin that the recovery could not
+                    // create.
                     if kind != Some(PinKind::Direct) && tx.get(HOLDS, &recovery_key(cid))?.is_some()
                     {
                         recovered.push(recovery_key(cid));
@@ -196,6 +199,7 @@ impl Pins {
                     cid: to.to_string(),
                 });
             }
+
             tx.put(
                 PINS,
                 to.to_bytes(),
@@ -216,12 +220,12 @@ impl Pins {
     /// Protects `cid` and everything below it from garbage collection while the guard is held. Not
     /// durable: for content that is being fetched or added before it is pinned.
     pub fn under_way(&self, cid: &Cid) -> TemporaryPin {
-        self.under_way.enter(*cid)
+        self.temporary.enter(*cid)
     }
 
     /// All temporary pins.
     pub fn roots_under_way(&self) -> Vec<Cid> {
-        self.under_way.all()
+        self.temporary.all()
     }
 
     /// The pin of `cid`.
@@ -229,7 +233,7 @@ impl Pins {
         let Some(bytes) = self.state.get(PINS, &cid.to_bytes())? else {
             return Ok(None);
         };
-        pin(*cid, &bytes).map(Some)
+        decode_pin(*cid, &bytes).map(Some)
     }
 
     /// At most `limit` pins after `after`, ordered by the bytes of their CIDs.
@@ -238,7 +242,7 @@ impl Pins {
         let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let rows = self.state.scan(PINS, from, Bound::Unbounded, limit)?;
         rows.into_iter()
-            .map(|(key, value)| pin(read_cid(&key)?, &value))
+            .map(|(key, value)| decode_pin(read_cid(&key)?, &value))
             .collect()
     }
 
@@ -267,10 +271,13 @@ impl Pins {
                 reason: format!("use 1 to {MAX_OWNER_BYTES} bytes without NUL"),
             });
         }
+
         let key = hold_key(owner, &cid.to_bytes());
         self.add_root(cid, move |tx| {
             let is_new = tx.get(HOLDS, &key)?.is_none();
-            former.map_or(Ok(()), |former| release_in(tx, &former.key()))?;
+            if let Some(former) = former {
+                release_in(tx, &former.key())?;
+            }
             if is_new {
                 tx.put(HOLDS, key, Vec::new());
             }
@@ -300,10 +307,11 @@ impl Pins {
 
     /// Replaces the holds of a kind by recursive pins. An existing pin keeps its name.
     pub(crate) async fn pin_holds(&self, kind: OwnerKind) -> Result<(), StoreError> {
-        /// So many share a sync.
-        const AT_ONCE: usize = 256;
+        /// Number of changes that share a sync.
+        const BATCH: usize = 256;
+
         let holds = self.holds_of(kind)?;
-        for part in holds.chunks(AT_ONCE) {
+        for part in holds.chunks(BATCH) {
             try_join_all(part.iter().map(|hold| async move {
                 let name = if self.get(&hold.root)?.is_none() {
                     hold.owner.pin_name()
@@ -314,7 +322,8 @@ impl Pins {
             }))
             .await?;
         }
-        for part in holds.chunks(AT_ONCE) {
+
+        for part in holds.chunks(BATCH) {
             try_join_all(part.iter().map(|hold| self.release_for(&hold.owner))).await?;
         }
         Ok(())
@@ -330,8 +339,8 @@ impl Pins {
         self.holds_after(Some(kind), None, usize::MAX)
     }
 
-    /// At most `limit` of those that follow the hold `after`; without a kind, of all stored holds
-    /// but users' pins.
+    /// At most `limit` stored holds that follow `after`, of one kind or of all. Users' pins are not
+    /// included.
     pub(crate) fn holds_after(
         &self,
         kind: Option<OwnerKind>,
@@ -359,6 +368,7 @@ impl Pins {
         let mut to = prefix.as_bytes().to_vec();
         // No byte of UTF-8 is 0xff.
         to.push(0xff);
+
         let rows = self.state.scan(HOLDS, from, Bound::Excluded(&to), limit)?;
         rows.into_iter()
             .map(|(key, _)| {
@@ -393,30 +403,31 @@ pub fn check_name(name: Option<&str>) -> Result<(), StoreError> {
 
 fn pin_in(tx: &Transaction<'_>, cid: &Cid) -> Result<Option<Pin>, StoreError> {
     tx.get(PINS, &cid.to_bytes())?
-        .map(|bytes| pin(*cid, &bytes))
+        .map(|bytes| decode_pin(*cid, &bytes))
         .transpose()
 }
 
 fn release_in(tx: &mut Transaction<'_>, owner: &str) -> Result<(), StoreError> {
     let from = hold_key(owner, b"");
     let to = [owner.as_bytes(), &[1]].concat();
-    tx.keys(HOLDS, &from, &to)?
-        .into_iter()
-        .for_each(|key| tx.delete(HOLDS, key));
+    for key in tx.keys(HOLDS, &from, &to)? {
+        tx.delete(HOLDS, key);
+    }
     Ok(())
 }
 
-/// The key of a hold: owner, NUL, CID. It sorts holds by owner.
+/// The key of a recovery's hold on `root`.
 fn recovery_key(root: &Cid) -> Vec<u8> {
     hold_key(&Owner::recovery().key(), &root.to_bytes())
 }
 
+/// The key of a hold: owner, NUL, CID. It sorts holds by owner.
 fn hold_key(owner: &str, cid: &[u8]) -> Vec<u8> {
     [owner.as_bytes(), &[0], cid].concat()
 }
 
-fn pin(cid: Cid, bytes: &[u8]) -> Result<Pin, StoreError> {
-    let record: PinRecord = cbor::from_slice(bytes, 4096).map_err(damaged)?;
+fn decode_pin(cid: Cid, bytes: &[u8]) -> Result<Pin, StoreError> {
+    let record: PinRecord = cbor::from_slice(bytes, MAX_RECORD_BYTES).map_err(damaged)?;
     Ok(Pin {
         cid,
         kind: record.kind,
@@ -439,15 +450,16 @@ fn damaged(reason: impl ToString) -> StoreError {
 /// Fuzz target: a pin's row can be decoded and encoded again.
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(row: &[u8]) {
-    let Ok(found) = pin(Cid::default(), row) else {
+    let Ok(found) = decode_pin(Cid::default(), row) else {
         return;
     };
+
     let again = cbor::to_vec(&PinRecord {
         kind: found.kind,
         name: found.name.clone(),
     });
     assert_eq!(
-        pin(Cid::default(), &again).expect("what was written is read"),
+        decode_pin(Cid::default(), &again).expect("what was written is read"),
         found
     );
 }

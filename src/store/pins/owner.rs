@@ -10,10 +10,10 @@ use crate::base::Cid;
 pub(crate) enum OwnerKind {
     /// A user's pin, by its name if it has one.
     Pin,
-    /// A lone node's requests of the Pinning Service API, by their CID.
+    /// A standalone node's requests of the Pinning Service API, by their CID.
     Request,
-    /// A version of a dataset or model: on a lone node, or on its pusher until the cluster has its
-    /// copies.
+    /// A version of a dataset or model: on a standalone node, or on the member that pushed it until
+    /// the cluster has its copies.
     Version,
     /// The output of an attempt that the cluster has not accepted yet, by task and fence.
     Attempt,
@@ -25,7 +25,7 @@ pub(crate) enum OwnerKind {
     ClusterCopy,
     /// Content that this member has given to the cluster, until the pin has its copies.
     Upload,
-    /// What a recovery has found of an incomplete pin, until its root is pinned or unpinned.
+    /// The recovered part of an incomplete pin, until its root is pinned or unpinned.
     Recovery,
     /// The files tree.
     Files,
@@ -96,7 +96,7 @@ impl OwnerKind {
         self.is_complete() && !self.is_transient()
     }
 
-    /// Whether an export has the owner too. An import turns the other promises into pins.
+    /// Whether an export preserves the owner. An import turns the other promised holds into pins.
     pub(crate) fn is_exported(self) -> bool {
         matches!(
             self,

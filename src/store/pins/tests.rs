@@ -33,12 +33,14 @@ async fn pins_are_added_replaced_listed_and_removed() {
         pins.get(&cid(1)).unwrap().unwrap().name.as_deref(),
         Some("one")
     );
+
     assert!(pins.add(&cid(1), PinKind::Recursive, None).await.unwrap());
     assert!(matches!(
         pins.add(&cid(1), PinKind::Direct, None).await,
         Err(StoreError::PinnedRecursively { .. })
     ));
     assert!(!pins.remove(&cid(1), Some(PinKind::Direct)).await.unwrap());
+
     for n in 2..10 {
         pins.add(&cid(n), PinKind::Recursive, None).await.unwrap();
     }
@@ -51,6 +53,7 @@ async fn pins_are_added_replaced_listed_and_removed() {
         all.extend(page);
     }
     assert_eq!(all.len(), 9);
+
     assert!(pins.remove(&cid(1), None).await.unwrap());
     assert!(!pins.remove(&cid(1), None).await.unwrap());
     assert_eq!(pins.get(&cid(1)).unwrap(), None);
@@ -69,6 +72,7 @@ async fn holds_of_one_owner_do_not_affect_others() {
         pins.hold(owner, &cid(n)).await.unwrap();
     }
     assert_eq!(pins.holds("task:").unwrap().len(), 3);
+
     pins.release("task:1:1").await.unwrap();
     pins.release("task:1:1").await.unwrap();
     assert_eq!(
@@ -161,10 +165,12 @@ async fn concurrent_changes_share_the_next_sync() {
             Err(full())
         }
     });
+
     let one = cid(1);
     let mut first = Box::pin(pins.add(&one, PinKind::Recursive, None));
     assert!(first.as_mut().now_or_never().is_none());
     assert_eq!(commits.recv().unwrap(), 1);
+
     // The others queue up during the first sync; a change sees earlier changes of its group.
     let cids: Vec<Cid> = (2..102).map(cid).collect();
     let mut rest = Box::pin(join_all(
@@ -176,6 +182,7 @@ async fn concurrent_changes_share_the_next_sync() {
         pins.add(&cid(2), PinKind::Direct, None).await
     });
     assert!(refused.as_mut().now_or_never().is_none());
+
     go.send(true).unwrap();
     assert!(first.await.unwrap());
     assert_eq!(
@@ -187,6 +194,7 @@ async fn concurrent_changes_share_the_next_sync() {
         rest.as_mut().now_or_never().is_none(),
         "nothing is answered before it is synced"
     );
+
     go.send(true).unwrap();
     assert!(rest.await.into_iter().all(|new| new.unwrap()));
     assert!(matches!(
@@ -206,6 +214,7 @@ async fn concurrent_changes_share_the_next_sync() {
         failed += commits.recv().unwrap();
         go.send(false).unwrap();
     }
+
     assert!(
         failing
             .await
@@ -213,6 +222,7 @@ async fn concurrent_changes_share_the_next_sync() {
             .all(|new| matches!(new, Err(StoreError::Full { .. })))
     );
     assert_eq!(pins.get(&cid(200)).unwrap(), None);
+
     go.send(true).unwrap();
     assert!(pins.add(&cid(200), PinKind::Direct, None).await.unwrap());
 }
@@ -225,9 +235,11 @@ async fn committed_here() -> usize {
         noted.lock().push(std::thread::current().id());
         Ok(())
     });
+
     for n in 0..250 {
         assert!(pins.add(&cid(n), PinKind::Recursive, None).await.unwrap());
     }
+
     let threads = threads.lock();
     assert_eq!(
         (threads.len(), pins.list(None, 1000).unwrap().len()),
@@ -261,6 +273,7 @@ async fn concurrent_changes_of_one_task_are_not_committed_one_by_one_on_its_thre
         Ok(())
     });
     assert!(becomes_quick(&pins, &last_thread).await);
+
     let cids: Vec<Cid> = (0..250).map(cid).collect();
     try_join_all(cids.iter().map(|cid| pins.add(cid, PinKind::Direct, None)))
         .await
@@ -308,6 +321,7 @@ async fn timers_fire_while_a_commit_stalls_on_a_worker_thread() {
             Ok(())
         });
         assert!(becomes_quick(&pins, &last_thread).await);
+
         *stall.lock() = Some(resumed);
         let tasks = Tasks::new();
         tasks.spawn("timer", async move {
@@ -335,6 +349,7 @@ async fn a_change_without_effect_does_not_make_a_slow_disk_look_quick() {
             .unwrap_err();
         Ok(())
     });
+
     for n in 0..10 {
         pins.hold("task", &cid(n)).await.unwrap();
         pins.release("unknown").await.unwrap();
@@ -351,10 +366,12 @@ async fn a_hold_moves_to_another_owner_in_one_commit() {
     });
     pins.hold("task", &cid(1)).await.unwrap();
     pins.hold("task", &cid(2)).await.unwrap();
+
     let [cluster, task] = ["cluster", "task"].map(super::Owner::from_key);
     pins.hold_instead(&cluster, &cid(2), Some(task.clone()))
         .await
         .unwrap();
+
     assert_eq!(pins.holds("").unwrap(), [("cluster".to_owned(), cid(2))]);
     assert_eq!(*commits.lock(), [1, 1, 3]);
     assert!(pins.is_held(&cluster, &cid(2)).unwrap() && !pins.is_held(&task, &cid(2)).unwrap());
@@ -374,6 +391,7 @@ async fn pins_are_removed_atomically_and_updated() {
             .unwrap();
     }
     pins.add(&cid(9), PinKind::Direct, None).await.unwrap();
+
     assert_eq!(
         pins.remove_all(vec![cid(1), cid(8), cid(2)], None)
             .await
@@ -400,6 +418,7 @@ async fn pins_are_removed_atomically_and_updated() {
         pins.update(&cid(9), &cid(5), true).await,
         Err(StoreError::UpdateFrom { .. })
     ));
+
     pins.update(&cid(3), &cid(3), true).await.unwrap();
     pins.update(&cid(3), &cid(9), false).await.unwrap();
     let moved = pins.get(&cid(9)).unwrap().unwrap();
@@ -411,6 +430,7 @@ async fn pins_are_removed_atomically_and_updated() {
         pins.update(&cid(3), &cid(9), true).await,
         Err(StoreError::UpdateTo { .. })
     ));
+
     pins.update(&cid(3), &cid(4), true).await.unwrap();
     assert_eq!(pins.get(&cid(3)).unwrap(), None);
 }
@@ -422,6 +442,7 @@ fn temporary_pins_last_until_all_guards_are_dropped() {
     let again = pins.clone().under_way(&cid(1));
     let two = pins.under_way(&cid(2));
     assert_eq!(pins.roots_under_way().len(), 2);
+
     drop((one, two));
     assert_eq!(pins.roots_under_way(), [cid(1)]);
     drop(again);
@@ -439,6 +460,7 @@ async fn a_dropped_caller_keeps_its_temporary_pin_until_the_change_is_durable() 
         pass.lock().recv().unwrap();
         Ok(())
     });
+
     assert!(
         pins.add(&cid(1), PinKind::Recursive, None)
             .now_or_never()
@@ -450,6 +472,7 @@ async fn a_dropped_caller_keeps_its_temporary_pin_until_the_change_is_durable() 
         (pins.get(&cid(1)).unwrap(), pins.roots_under_way()),
         (None, vec![cid(1)])
     );
+
     // The next group starts when the first has replied.
     let two = cid(2);
     let next = pins.add(&two, PinKind::Direct, None);

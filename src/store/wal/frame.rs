@@ -41,6 +41,7 @@ impl SegmentHead {
         out[8..12].copy_from_slice(&FORMAT.to_le_bytes());
         out[12..20].copy_from_slice(&self.segment.to_le_bytes());
         out[20..28].copy_from_slice(&self.salt.to_le_bytes());
+
         let crc = crc32fast::hash(&out[..28]);
         out[28..].copy_from_slice(&crc.to_le_bytes());
         out
@@ -48,10 +49,10 @@ impl SegmentHead {
 
     pub(super) fn decode(bytes: &[u8]) -> Option<SegmentHead> {
         let bytes = bytes.get(..HEAD_BYTES)?;
-        let fine = bytes[..8] == FILE_MAGIC
+        let is_valid = bytes[..8] == FILE_MAGIC
             && u32_at(bytes, 8) == FORMAT
             && crc32fast::hash(&bytes[..28]) == u32_at(bytes, 28);
-        fine.then(|| SegmentHead {
+        is_valid.then(|| SegmentHead {
             segment: u64_at(bytes, 12),
             salt: u64_at(bytes, 20),
         })
@@ -176,11 +177,11 @@ pub(super) fn records(body: &[u8]) -> Option<Vec<Record<'_>>> {
 pub(super) fn entry(record: &Bytes, index: u64) -> Option<Bytes> {
     let head = record.get(..RECORD_HEAD_BYTES)?;
     let payload = record.slice(RECORD_HEAD_BYTES..);
-    let fine = head[0] == RecordKind::Entry as u8
+    let is_valid = head[0] == RecordKind::Entry as u8
         && u64_at(head, 1) == index
         && u32_at(head, 13) as usize == payload.len()
         && u32_at(head, 9) == record_crc(index, &payload);
-    fine.then_some(payload)
+    is_valid.then_some(payload)
 }
 
 #[cfg(test)]
@@ -194,10 +195,12 @@ mod tests {
             salt: 9,
         };
         assert_eq!(SegmentHead::decode(&head.encode()), Some(head));
+
         let mut builder = FrameBuilder::new(vec![1, 2, 3]);
         let at = builder.push(RecordKind::Entry, 7, b"seven");
         builder.push(RecordKind::Vote, 0, b"");
         let bytes = builder.finish(1, 9);
+
         let (number, body) = frame(&bytes, 9).unwrap();
         assert_eq!(number, 1);
         let found = records(body).unwrap();
@@ -207,6 +210,7 @@ mod tests {
         );
         assert_eq!(found[0].at + FRAME_HEAD_BYTES, at);
         assert_eq!(found[1].kind, RecordKind::Vote);
+
         assert_eq!(frame(&bytes, 10), None);
         for bit in 0..bytes.len() * 8 {
             let mut bad = bytes.clone();
@@ -216,6 +220,7 @@ mod tests {
         for len in 0..bytes.len() {
             assert_eq!(frame(&bytes[..len], 9), None);
         }
+
         let record = Bytes::from(bytes).slice(at..at + RECORD_HEAD_BYTES + 5);
         assert_eq!(entry(&record, 7).unwrap(), &b"seven"[..]);
         assert_eq!(entry(&record, 8), None);

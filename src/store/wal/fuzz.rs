@@ -12,11 +12,13 @@ use crate::base::fuzz::Input;
 /// can be read.
 pub fn wal(data: &[u8]) {
     let _ = Replay::default().segment(1, data);
+
     let mut input = Input(data);
     let mut replay = Replay::default();
     let mut files = Vec::new();
     let mut number = u64::from(input.byte());
     let mut index = u64::from(input.byte());
+
     for segment in 1..=2 {
         let head = SegmentHead { segment, salt: 9 };
         let mut bytes = head.encode().to_vec();
@@ -46,6 +48,7 @@ pub fn wal(data: &[u8]) {
             bytes.extend(frame.finish(number, head.salt));
             number = number.wrapping_add(1);
         }
+
         for _ in 0..input.byte() % 3 {
             let at = usize::from(input.short());
             let to = input.byte();
@@ -53,17 +56,20 @@ pub fn wal(data: &[u8]) {
                 *byte = to;
             }
         }
+
         let Ok(scanned) = replay.segment(segment, &bytes) else {
             return;
         };
         assert!((HEAD_BYTES..=bytes.len()).contains(&scanned.end));
         files.push(Bytes::from(bytes));
     }
+
     let _ = replay.check_start(1);
-    for (n, loc) in replay.entries.locs.iter().enumerate() {
-        let file = &files[loc.segment as usize - 1];
-        let record = file.slice(loc.offset as usize..(loc.offset + loc.len) as usize);
-        assert!(loc.offset as usize >= HEAD_BYTES + FRAME_HEAD_BYTES);
+    for (n, location) in replay.entries.locations.iter().enumerate() {
+        let file = &files[location.segment as usize - 1];
+        let record =
+            file.slice(location.offset as usize..(location.offset + location.len) as usize);
+        assert!(location.offset as usize >= HEAD_BYTES + FRAME_HEAD_BYTES);
         assert!(
             frame::entry(&record, replay.entries.first + n as u64).is_some(),
             "entry {n}"

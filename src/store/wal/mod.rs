@@ -30,11 +30,13 @@ mod writer;
 use frame::RecordKind;
 use state::{QueuedWrite, Shared};
 
-/// Checks the log in `dir`, which may be in use; changes nothing and blocks.
+/// Checks the log in `dir`, which may be in use, without changing it. Blocking.
 pub(crate) fn check(dir: &Path) -> Result<(), StoreError> {
+    const ATTEMPTS: usize = 3;
+
     // A concurrent write may look torn, so a failure is confirmed by reading again.
     let mut outcome = Ok(());
-    for _ in 0..3 {
+    for _ in 0..ATTEMPTS {
         outcome = writer::read(dir).map(drop);
         if outcome.is_ok() {
             break;
@@ -72,7 +74,7 @@ pub struct Wal {
     inner: Arc<Inner>,
 }
 
-/// Checks whether a log is still open.
+/// A handle that shows whether a log is still open, without keeping it open.
 pub(crate) struct WeakWal(Weak<Inner>);
 
 impl WeakWal {
@@ -90,6 +92,7 @@ impl Drop for Inner {
     fn drop(&mut self) {
         self.shared.lock().closed = true;
         self.shared.wake.notify_all();
+
         // An [`AppendDone`] may drop the last clone on the writing thread, which cannot join
         // itself.
         if let Some(writer) = self.writer.take()
@@ -108,7 +111,11 @@ impl Wal {
         segment_bytes: u32,
         lock: Option<Arc<Lock>>,
     ) -> Result<(Wal, Recovered), StoreError> {
-        let (writer, entries, files) = writer::Writer::open(dir, segment_bytes)?;
+        let writer::Opened {
+            writer,
+            entries,
+            files,
+        } = writer::Writer::open(dir, segment_bytes)?;
         let recovered = Recovered {
             vote: writer.hard_state().vote.clone(),
             committed: writer.hard_state().committed.clone(),
@@ -116,9 +123,10 @@ impl Wal {
             last: entries.last(),
             first: entries.last().map(|_| entries.first),
         };
+
         let shared = Arc::new(Shared::new(
             entries,
-            recovered.purged.as_ref().map(|p| p.0),
+            recovered.purged.as_ref().map(|(index, _)| *index),
             files,
         ));
         let thread = {
@@ -129,15 +137,12 @@ impl Wal {
             })
         };
         let writer = thread.map_err(StoreError::io("starting the log's thread"))?;
-        Ok((
-            Wal {
-                inner: Arc::new(Inner {
-                    shared,
-                    writer: Some(writer),
-                }),
-            },
-            recovered,
-        ))
+
+        let inner = Arc::new(Inner {
+            shared,
+            writer: Some(writer),
+        });
+        Ok((Wal { inner }, recovered))
     }
 
     pub(crate) fn downgrade(&self) -> WeakWal {
@@ -153,17 +158,16 @@ impl Wal {
         while state.queued_bytes > MAX_QUEUED_BYTES && state.poison.is_none() {
             shared.not_full.wait(&mut state);
         }
-        let refused = match state.check(&entries) {
-            Ok(()) => {
-                state.append(entries, done);
-                drop(state);
-                shared.wake.notify_one();
-                return;
-            }
-            Err(e) => e,
-        };
+
+        if let Err(error) = state.check(&entries) {
+            drop(state);
+            done(Err(error));
+            return;
+        }
+
+        state.append(entries, done);
         drop(state);
-        done(Err(refused));
+        shared.wake.notify_one();
     }
 
     /// Saves the vote; durable on return.
@@ -174,11 +178,13 @@ impl Wal {
     /// Saves the committed position; durable with the next write, or within a second.
     pub async fn save_committed(&self, committed: Vec<u8>) -> io::Result<()> {
         check_len(committed.len())?;
+
         let mut state = self.inner.shared.lock();
         state.healthy()?;
         state.committed = Some(committed);
         let idle = state.idle;
         drop(state);
+
         if idle {
             self.inner.shared.wake.notify_one();
         }
@@ -202,13 +208,8 @@ impl Wal {
     /// Removes all entries up to `index`, which may be beyond the last one, and saves `meta`;
     /// durable on return. An index below the previous purge is ignored.
     pub async fn purge_upto(&self, index: u64, meta: Vec<u8>) -> io::Result<()> {
-        if self
-            .inner
-            .shared
-            .lock()
-            .purged
-            .is_some_and(|purged| index < purged)
-        {
+        let purged = self.inner.shared.lock().purged;
+        if purged.is_some_and(|purged| index < purged) {
             return Ok(());
         }
         self.write_record(RecordKind::Purge, index, meta).await
@@ -225,13 +226,15 @@ impl Wal {
         if plan.on_disk.is_empty() {
             return Ok(plan.recent);
         }
+
         let task = crate::base::spawn_blocking(move || plan.read());
         task.await.map_err(io::Error::other)?
     }
 
-    /// Queues a record that is no entry, and waits until it is durable.
+    /// Queues a record other than an entry, and waits until it is durable.
     async fn write_record(&self, kind: RecordKind, index: u64, payload: Vec<u8>) -> io::Result<()> {
         check_len(payload.len())?;
+
         let (done, wait) = oneshot::channel();
         {
             let mut state = self.inner.shared.lock();
@@ -244,6 +247,7 @@ impl Wal {
                 done,
             });
         }
+
         self.inner.shared.wake.notify_one();
         wait.await
             .unwrap_or_else(|_| Err(io::Error::other("the log is closed")))

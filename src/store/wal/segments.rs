@@ -5,11 +5,24 @@ use std::{
     io::{self, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
+    sync::Arc,
     thread::{self, JoinHandle},
 };
 
 use super::frame::{HEAD_BYTES, SegmentHead};
 use crate::{base::random, store::files::sync_dir};
+
+/// The segment that is appended to.
+pub(super) struct ActiveSegment {
+    pub head: SegmentHead,
+    pub file: Arc<File>,
+    /// Size of the file, including the preallocated zeros.
+    pub bytes: u64,
+    /// Offset of the next frame.
+    pub end: u64,
+    /// The greatest index of an entry written to the segment.
+    pub max_index: Option<u64>,
+}
 
 /// A preallocated segment file with a temporary name.
 #[derive(Debug)]
@@ -22,7 +35,7 @@ pub(super) struct Spare {
 
 impl Spare {
     /// Creates the file of `segment`, `bytes` long; durable on return.
-    pub(super) fn make(dir: &Path, segment: u64, bytes: u64) -> io::Result<Spare> {
+    pub(super) fn create(dir: &Path, segment: u64, bytes: u64) -> io::Result<Spare> {
         let path = dir.join(format!("{segment:010}.tmp"));
         let _ = fs::remove_file(&path);
         let mut file = OpenOptions::new()
@@ -31,21 +44,24 @@ impl Spare {
             .create_new(true)
             .mode(0o600)
             .open(&path)?;
+
         let head = SegmentHead {
             segment,
             salt: random::u64(),
         };
         file.write_all(&head.encode())?;
+
         // Written zeros instead of fallocate: the first write to unwritten extents would change
         // metadata.
         let zeros = vec![0; 1 << 20];
-        let mut left = bytes.saturating_sub(HEAD_BYTES as u64);
-        while left > 0 {
-            let n = left.min(zeros.len() as u64);
+        let mut remaining = bytes.saturating_sub(HEAD_BYTES as u64);
+        while remaining > 0 {
+            let n = remaining.min(zeros.len() as u64);
             file.write_all(&zeros[..n as usize])?;
-            left -= n;
+            remaining -= n;
         }
         file.sync_all()?;
+
         Ok(Spare {
             path,
             head,
@@ -54,8 +70,8 @@ impl Spare {
         })
     }
 
-    /// As [`Spare::make`], on another thread, so that the log need not wait.
-    pub(super) fn make_aside(
+    /// As [`Spare::create`], on another thread, so that the log need not wait.
+    pub(super) fn create_in_background(
         dir: &Path,
         segment: u64,
         bytes: u64,
@@ -63,15 +79,22 @@ impl Spare {
         let dir = dir.to_owned();
         thread::Builder::new()
             .name("wal-spare".into())
-            .spawn(move || Spare::make(&dir, segment, bytes))
+            .spawn(move || Spare::create(&dir, segment, bytes))
             .ok()
     }
 
-    /// Renames the file to its final name.
-    pub(super) fn install(self, dir: &Path) -> io::Result<(SegmentHead, u64, File)> {
+    /// Renames the file to its final name; durable on return.
+    pub(super) fn install(self, dir: &Path) -> io::Result<ActiveSegment> {
         fs::rename(&self.path, path(dir, self.head.segment))?;
         sync_dir(dir)?;
-        Ok((self.head, self.bytes, self.file))
+
+        Ok(ActiveSegment {
+            head: self.head,
+            file: Arc::new(self.file),
+            bytes: self.bytes,
+            end: HEAD_BYTES as u64,
+            max_index: None,
+        })
     }
 }
 
@@ -96,6 +119,7 @@ pub(super) fn list(dir: &Path) -> io::Result<(Vec<u64>, Vec<PathBuf>)> {
             _ => {}
         }
     }
+
     segments.sort_unstable();
     Ok((segments, leftovers))
 }

@@ -22,13 +22,15 @@ use super::{
 /// Bytes of recent entries kept in memory, so that followers and the state machine rarely read the
 /// disk.
 const RECENT_BYTES: usize = 4 << 20;
+/// Bytes that a queued record counts in addition to its payload.
+const RECORD_OVERHEAD_BYTES: usize = 64;
 
 /// An item of the write queue.
 pub(super) enum QueuedWrite {
-    /// Entries to append; those from `valid` on were truncated while queued.
+    /// Entries to append; those from `truncated_from` on were truncated while queued.
     Append {
         entries: Vec<(u64, Bytes)>,
-        valid: u64,
+        truncated_from: u64,
         done: AppendDone,
     },
     /// Any other record.
@@ -43,8 +45,11 @@ pub(super) enum QueuedWrite {
 impl QueuedWrite {
     fn bytes(&self) -> usize {
         match self {
-            QueuedWrite::Append { entries, .. } => entries.iter().map(|(_, e)| e.len() + 64).sum(),
-            QueuedWrite::Record { payload, .. } => payload.len() + 64,
+            QueuedWrite::Append { entries, .. } => entries
+                .iter()
+                .map(|(_, entry)| entry.len() + RECORD_OVERHEAD_BYTES)
+                .sum(),
+            QueuedWrite::Record { payload, .. } => payload.len() + RECORD_OVERHEAD_BYTES,
         }
     }
 
@@ -54,6 +59,14 @@ impl QueuedWrite {
             QueuedWrite::Record { done, .. } => drop(done.send(result)),
         }
     }
+}
+
+/// An entry in a frame that the writing thread has written.
+pub(super) struct WrittenEntry {
+    pub index: u64,
+    /// Copied from the entry's [`QueuedWrite::Append`].
+    pub truncated_from: u64,
+    pub location: EntryLocation,
 }
 
 pub(super) struct Shared {
@@ -78,7 +91,7 @@ impl Shared {
             recent_bytes: 0,
             queue: VecDeque::new(),
             queued_bytes: 0,
-            in_flight_valid: u64::MAX,
+            in_flight_truncated_from: u64::MAX,
             committed: None,
             idle: false,
             poison: None,
@@ -106,8 +119,8 @@ pub(super) struct LogState {
     recent_bytes: usize,
     queue: VecDeque<QueuedWrite>,
     pub queued_bytes: usize,
-    /// Index from which on entries were truncated while they were being written.
-    in_flight_valid: u64,
+    /// Entries from this index on were truncated while they were being written.
+    in_flight_truncated_from: u64,
     /// A committed position to be written.
     pub committed: Option<Vec<u8>>,
     /// Whether the writer waits without a timeout, and so has to be woken for a committed position.
@@ -128,6 +141,7 @@ impl LogState {
     /// Checks that `entries` continue the log.
     pub(super) fn check(&self, entries: &[(u64, Bytes)]) -> io::Result<()> {
         self.healthy()?;
+
         let mut next = match (self.entries.last(), self.purged) {
             (Some(last), _) => Some(last + 1),
             (None, Some(purged)) => Some(purged + 1),
@@ -150,9 +164,10 @@ impl LogState {
             self.recent_bytes += entry.len();
             self.recent.push_back(entry.clone());
         }
+
         self.push(QueuedWrite::Append {
             entries,
-            valid: u64::MAX,
+            truncated_from: u64::MAX,
             done,
         });
     }
@@ -172,33 +187,37 @@ impl LogState {
     }
 
     fn truncate(&mut self, next: u64) {
-        let before = self.entries.locs.len();
+        let before = self.entries.locations.len();
         self.entries.truncate(next);
-        for _ in self.entries.locs.len()..before {
+        for _ in self.entries.locations.len()..before {
             if let Some(entry) = self.recent.pop_back() {
                 self.recent_bytes -= entry.len();
             }
         }
-        self.in_flight_valid = self.in_flight_valid.min(next);
+
+        self.in_flight_truncated_from = self.in_flight_truncated_from.min(next);
         for item in &mut self.queue {
-            if let QueuedWrite::Append { valid, .. } = item {
-                *valid = (*valid).min(next);
+            if let QueuedWrite::Append { truncated_from, .. } = item {
+                *truncated_from = (*truncated_from).min(next);
             }
         }
     }
 
     /// Drops entries from memory that are purged, or old and on disk.
     fn fit_recent(&mut self) {
-        let locs = &self.entries.locs;
+        let locations = &self.entries.locations;
         while let Some(oldest) = self.recent.front() {
-            let purged = self.recent.len() > locs.len();
+            let purged = self.recent.len() > locations.len();
             let on_disk = || {
-                locs.get(locs.len() - self.recent.len())
-                    .is_some_and(|loc| loc.segment != 0)
+                locations
+                    .get(locations.len() - self.recent.len())
+                    .is_some_and(|location| location.segment != 0)
             };
-            if !(purged || self.recent_bytes > RECENT_BYTES && on_disk()) {
+            let is_evictable = purged || (self.recent_bytes > RECENT_BYTES && on_disk());
+            if !is_evictable {
                 break;
             }
+
             self.recent_bytes -= oldest.len();
             self.recent.pop_front();
         }
@@ -221,8 +240,9 @@ impl LogState {
             bytes += more;
             out.extend(self.queue.pop_front());
         }
+
         self.queued_bytes -= bytes;
-        self.in_flight_valid = u64::MAX;
+        self.in_flight_truncated_from = u64::MAX;
         out
     }
 
@@ -237,17 +257,26 @@ impl LogState {
         self.queue.drain(..).collect()
     }
 
-    /// Updates the locations of written entries; each has the `valid` of its queue item.
-    pub(super) fn written(&mut self, locs: impl Iterator<Item = (u64, u64, EntryLocation)>) {
-        for (index, valid, loc) in locs {
-            if index >= valid.min(self.in_flight_valid) || index < self.entries.first {
+    /// Records the locations of written entries, except those that were truncated or purged
+    /// meanwhile.
+    pub(super) fn written(&mut self, entries: Vec<WrittenEntry>) {
+        for WrittenEntry {
+            index,
+            truncated_from,
+            location,
+        } in entries
+        {
+            if index >= truncated_from.min(self.in_flight_truncated_from)
+                || index < self.entries.first
+            {
                 continue;
             }
             let at = (index - self.entries.first) as usize;
-            if let Some(slot) = self.entries.locs.get_mut(at) {
-                *slot = loc;
+            if let Some(slot) = self.entries.locations.get_mut(at) {
+                *slot = location;
             }
         }
+
         self.fit_recent();
     }
 
@@ -258,25 +287,31 @@ impl LogState {
             recent: Vec::new(),
         };
         let recent_from = self.entries.next() - self.recent.len() as u64;
+
         let mut bytes = 0;
         for index in from..to_excl {
-            let Some(loc) = self.entries.get(index) else {
+            let Some(location) = self.entries.get(index) else {
                 break;
             };
             let recent = index
                 .checked_sub(recent_from)
                 .and_then(|at| self.recent.get(at as usize));
-            bytes += recent.map_or(loc.len as usize, Bytes::len);
+            bytes += recent.map_or(location.len as usize, Bytes::len);
             if bytes > max_bytes && index != from {
                 break;
             }
+
             match recent {
                 Some(entry) => plan.recent.push((index, entry.clone())),
                 None => {
-                    let file = self.files.get(&loc.segment);
+                    let file = self.files.get(&location.segment);
                     let file =
                         file.ok_or_else(|| io::Error::other("a log segment in use was removed"))?;
-                    plan.on_disk.push((index, loc, Arc::clone(file)));
+                    plan.on_disk.push(DiskEntry {
+                        index,
+                        location,
+                        file: Arc::clone(file),
+                    });
                 }
             }
         }
@@ -284,40 +319,54 @@ impl LogState {
     }
 }
 
+/// An entry that has to be read from a segment file.
+pub(super) struct DiskEntry {
+    index: u64,
+    location: EntryLocation,
+    file: Arc<File>,
+}
+
 /// A planned read: older entries from disk, then recent ones from memory.
 pub(super) struct ReadPlan {
-    pub on_disk: Vec<(u64, EntryLocation, Arc<File>)>,
+    pub on_disk: Vec<DiskEntry>,
     pub recent: Vec<(u64, Bytes)>,
 }
 
 impl ReadPlan {
-    /// Reads the entries; blocks.
+    /// Reads the entries. Blocking.
     pub(super) fn read(self) -> io::Result<Vec<(u64, Bytes)>> {
         let mut out = Vec::with_capacity(self.on_disk.len() + self.recent.len());
-        for (index, loc, file) in self.on_disk {
-            let mut record = vec![0; loc.len as usize];
-            let mut have = 0;
-            while have < record.len() {
+        for DiskEntry {
+            index,
+            location,
+            file,
+        } in self.on_disk
+        {
+            let mut record = vec![0; location.len as usize];
+            let mut filled = 0;
+            while filled < record.len() {
                 match pread(
                     &*file,
-                    &mut record[have..],
-                    u64::from(loc.offset) + have as u64,
+                    &mut record[filled..],
+                    u64::from(location.offset) + filled as u64,
                 ) {
                     Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                    Ok(n) => have += n,
+                    Ok(n) => filled += n,
                     Err(Errno::INTR) => {}
                     Err(e) => return Err(e.into()),
                 }
             }
+
             let entry = frame::entry(&record.into(), index).ok_or_else(|| {
                 let text = format!(
                     "log entry {index} is damaged in segment {} at {}",
-                    loc.segment, loc.offset
+                    location.segment, location.offset
                 );
                 io::Error::new(io::ErrorKind::InvalidData, text)
             })?;
             out.push((index, entry));
         }
+
         out.extend(self.recent);
         Ok(out)
     }

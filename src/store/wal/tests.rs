@@ -78,12 +78,14 @@ async fn step(wal: &Wal, model: &mut Model, random: &mut Random) {
             }
             append(wal, batch).unwrap();
         }
+
         9 | 10 => {
             let vote = random.below(1 << 30).to_le_bytes().to_vec();
             wal.save_vote(vote.clone()).await.unwrap();
             model.vote = Some(vote);
         }
         11 => wal.save_committed(vec![1, 2, 3]).await.unwrap(),
+
         12 => {
             let purged = model.purged.as_ref().map(|p| p.0);
             let keep = model.next().saturating_sub(1 + random.below(6));
@@ -95,6 +97,7 @@ async fn step(wal: &Wal, model: &mut Model, random: &mut Random) {
                 model.entries.retain(|&i, _| i <= keep);
             }
         }
+
         13 | 14 => {
             let from = model.entries.keys().next().copied().unwrap_or(model.next());
             let upto = from + random.below(12);
@@ -106,6 +109,7 @@ async fn step(wal: &Wal, model: &mut Model, random: &mut Random) {
             model.purged = Some((upto, meta));
             model.entries.retain(|&i, _| i > upto);
         }
+
         _ => {
             if let Some((&index, entry)) = model.entries.iter().nth(random.below(50) as usize) {
                 assert_eq!(
@@ -153,6 +157,7 @@ fn torn(
                 fresh
             }
         };
+
         let keep_all = Some(name) != newest || random.below(4) == 0;
         let from_begin = !before.contains_key(name);
         let begin = if from_begin { frame_end(bytes) } else { 0 };
@@ -186,11 +191,13 @@ async fn a_log_matches_the_model_after_crashes() {
         let (mut wal, found) = open(dir.path()).unwrap();
         assert_eq!(found, Recovered::default());
         let mut model = Model::default();
+
         for _ in 0..120 {
             if random.below(6) > 0 {
                 step(&wal, &mut model, &mut random).await;
                 continue;
             }
+
             let before = (files(dir.path()), model.clone());
             step(&wal, &mut model, &mut random).await;
             let after = files(dir.path());
@@ -198,6 +205,7 @@ async fn a_log_matches_the_model_after_crashes() {
             for (name, bytes) in torn(&before.0, &after, &mut random) {
                 fs::write(crashed.path().join(name), bytes).unwrap();
             }
+
             let (recovered, found) = open(crashed.path()).unwrap();
             let got = content(&recovered, &found).await;
             assert!(
@@ -205,6 +213,7 @@ async fn a_log_matches_the_model_after_crashes() {
                 "got {got:?}\nbefore {:?}\nafter {model:?}",
                 before.1
             );
+
             // The recovered log can be continued, and opened again.
             let mut model = got;
             for _ in 0..3 {
@@ -214,6 +223,7 @@ async fn a_log_matches_the_model_after_crashes() {
             let (recovered, found) = open(crashed.path()).unwrap();
             assert_eq!(content(&recovered, &found).await, model);
         }
+
         drop(wal);
         let found;
         (wal, found) = open(dir.path()).unwrap();
@@ -231,6 +241,7 @@ async fn a_flipped_bit_is_damage_or_cuts_the_last_write_alone() {
     }
     drop(wal);
     let good = files(dir.path());
+
     for _ in 0..60 {
         let crashed = tempfile::tempdir().unwrap();
         let mut bad = good.clone();
@@ -241,6 +252,7 @@ async fn a_flipped_bit_is_damage_or_cuts_the_last_write_alone() {
         for (name, bytes) in &bad {
             fs::write(crashed.path().join(name), bytes).unwrap();
         }
+
         match open(crashed.path()) {
             Ok((wal, found)) => {
                 let got = content(&wal, &found).await;
@@ -272,6 +284,7 @@ async fn a_crash_in_a_new_segments_first_frame_loses_nothing() {
         };
         wal.save_vote(vec![7; 1200]).await.unwrap();
         wal.save_committed(vec![9; 900]).await.unwrap();
+
         let mut index = 0;
         let mut before = files(dir.path());
         // Up to the write that starts segment 3; the purge is then in segment 2.
@@ -293,6 +306,7 @@ async fn a_crash_in_a_new_segments_first_frame_loses_nothing() {
             }
         }
         drop(wal);
+
         // The entry that started segment 3 is not acknowledged yet.
         model.entries.remove(&(index - 1));
         let made = files(dir.path()).remove("0000000003.wal").unwrap();
@@ -303,6 +317,7 @@ async fn a_crash_in_a_new_segments_first_frame_loses_nothing() {
             bytes[..upto].copy_from_slice(&made[..upto]);
             bytes
         };
+
         let mut states: Vec<(&str, Vec<u8>)> = Vec::new();
         for len in [
             0,
@@ -329,12 +344,14 @@ async fn a_crash_in_a_new_segments_first_frame_loses_nothing() {
             states.push(("0000000003.wal", bytes));
         }
         states.push(("0000000003.wal", fresh(first)));
+
         for (number, (name, bytes)) in states.into_iter().enumerate() {
             let crashed = tempfile::tempdir().unwrap();
             for (name, bytes) in &before {
                 fs::write(crashed.path().join(name), bytes).unwrap();
             }
             fs::write(crashed.path().join(name), bytes).unwrap();
+
             let (wal, found) =
                 open(crashed.path()).unwrap_or_else(|e| panic!("state {number}: {e}"));
             assert_eq!(
@@ -343,6 +360,7 @@ async fn a_crash_in_a_new_segments_first_frame_loses_nothing() {
                 "state {number}"
             );
             assert_eq!(content(&wal, &found).await, model, "state {number}");
+
             let mut more = model.clone();
             for at in 0..4 {
                 append(&wal, vec![(more.next(), Bytes::from(vec![at; 1200]))]).unwrap();
@@ -363,6 +381,7 @@ async fn a_missing_segment_is_damage() {
         append(&wal, vec![(i, Bytes::from(vec![0; 200]))]).unwrap();
     }
     drop(wal);
+
     for segment in [1, 2] {
         let copy = tempfile::tempdir().unwrap();
         for (name, bytes) in files(dir.path()) {
@@ -383,9 +402,11 @@ async fn purging_removes_segments_but_keeps_vote_and_committed() {
         append(&wal, vec![(i, Bytes::from(vec![0; 200]))]).unwrap();
     }
     assert!(files(dir.path()).len() > 8);
+
     wal.purge_upto(195, b"meta".to_vec()).await.unwrap();
     assert!(files(dir.path()).len() <= 2);
     assert!(wal.read(195, 200, 1 << 20).await.unwrap().is_empty());
+
     drop(wal);
     let (wal, found) = open(dir.path()).unwrap();
     assert_eq!(found.vote.as_deref(), Some(&b"vote"[..]));
@@ -393,6 +414,7 @@ async fn purging_removes_segments_but_keeps_vote_and_committed() {
     assert_eq!(found.purged, Some((195, b"meta".to_vec())));
     assert_eq!((found.first, found.last), (Some(196), Some(200)));
     assert_eq!(wal.read(196, 300, 1 << 20).await.unwrap().len(), 5);
+
     // As after installing a snapshot: the purge is beyond the last entry.
     wal.purge_upto(1000, b"snapshot".to_vec()).await.unwrap();
     assert!(append(&wal, vec![(201, Bytes::new())]).is_err());
@@ -407,12 +429,14 @@ async fn concurrent_appends_share_syncs_and_complete_in_order() {
     let dir = tempfile::tempdir().unwrap();
     let (wal, _) = Wal::open(dir.path(), 1 << 20, None).unwrap();
     let (tx, rx) = mpsc::sync_channel(4096);
+
     for i in 0..2000u64 {
         let tx = tx.clone();
         let done = Box::new(move |r: io::Result<()>| tx.send((i, r.is_ok())).unwrap());
         wal.append(vec![(i, Bytes::from(i.to_le_bytes().to_vec()))], done);
         assert_eq!(wal.read(i, i + 1, 1).await.unwrap().len(), 1);
     }
+
     for i in 0..2000 {
         assert_eq!(rx.recv().unwrap(), (i, true));
     }
@@ -434,6 +458,7 @@ async fn a_failed_write_stops_the_log() {
     let dir = tempfile::tempdir().unwrap();
     let (wal, _) = open(dir.path()).unwrap();
     append(&wal, vec![(0, Bytes::new())]).unwrap();
+
     // Without the folder no new segment can be created.
     fs::remove_dir_all(dir.path()).unwrap();
     let mut index = 1;
@@ -444,6 +469,7 @@ async fn a_failed_write_stops_the_log() {
         }
         assert!(index < 100, "the log continued without its folder");
     };
+
     assert!(first.to_string().contains("then restart"), "{first}");
     let later = append(&wal, vec![(index + 1, Bytes::new())]).unwrap_err();
     assert_eq!(later.to_string(), first.to_string());

@@ -12,10 +12,10 @@ use std::{
 };
 
 use super::{
-    frame::{FRAME_HEAD_BYTES, FrameBuilder, HEAD_BYTES, RecordKind, SegmentHead},
+    frame::{FRAME_HEAD_BYTES, FrameBuilder, HEAD_BYTES, RecordKind},
     replay::{Corruption, Entries, EntryLocation, HardState, Replay, ScannedSegment},
-    segments::{self, Spare},
-    state::{QueuedWrite, Shared},
+    segments::{self, ActiveSegment, Spare},
+    state::{QueuedWrite, Shared, WrittenEntry},
 };
 use crate::store::{
     StoreError,
@@ -25,14 +25,16 @@ use crate::store::{
 /// Bytes per frame, if it has more than one item.
 const GROUP_BYTES: usize = 8 << 20;
 /// How long a committed position waits to share a sync.
-const COMMITTED_WAIT: Duration = Duration::from_secs(1);
+const COMMITTED_DELAY: Duration = Duration::from_secs(1);
 /// Largest frame buffer that is reused, in bytes.
 const KEEP_BUFFER_BYTES: usize = 1 << 20;
+/// Lower bound for the configured size of a segment.
+const MIN_SEGMENT_BYTES: u64 = 4096;
 
 /// A segment before the current one.
 struct OldSegment {
     segment: u64,
-    greatest: Option<u64>,
+    max_index: Option<u64>,
 }
 
 /// The writer, which owns the log's files.
@@ -44,20 +46,24 @@ pub(super) struct Writer {
     /// First and last index of the written entries, as a replay would find them.
     range: Option<(u64, u64)>,
     old: VecDeque<OldSegment>,
-    head: SegmentHead,
-    file: Arc<File>,
-    bytes: u64,
-    end: u64,
-    greatest: Option<u64>,
+    active: ActiveSegment,
+    /// The thread that preallocates the next segment.
     spare: Option<JoinHandle<io::Result<Spare>>>,
+    /// The previous frame's buffer, for reuse.
     buffer: Vec<u8>,
+}
+
+/// A valid segment file.
+struct SegmentFile {
+    segment: u64,
+    scanned: ScannedSegment,
+    bytes: u64,
 }
 
 /// The content of a log's files.
 pub(super) struct LogFiles {
     replay: Replay,
-    /// Number, scan result and size of each valid segment.
-    segments: Vec<(u64, ScannedSegment, u64)>,
+    segments: Vec<SegmentFile>,
     /// Content of the newest segment.
     newest: Vec<u8>,
     /// Obsolete segments.
@@ -70,30 +76,35 @@ pub(super) struct LogFiles {
 pub(super) fn read(dir: &Path) -> Result<LogFiles, StoreError> {
     let io = StoreError::io("reading the log");
     let (mut numbers, leftovers) = segments::list(dir).map_err(&io)?;
+
     // A crash may interrupt the removal of old segments; the valid ones are consecutive up to the
     // newest.
-    let unbroken = numbers
+    let first_valid = numbers
         .windows(2)
         .rposition(|w| w[0] + 1 != w[1])
         .map_or(0, |at| at + 1);
-    let stale: Vec<u64> = numbers.drain(..unbroken).collect();
+    let stale: Vec<u64> = numbers.drain(..first_valid).collect();
+
     let mut replay = Replay::default();
     let mut found = Vec::new();
     let mut newest = Vec::new();
     for &segment in &numbers {
         let path = segments::path(dir, segment);
-        let damaged = |bad: Corruption| StoreError::Damaged {
+        let damaged = |corruption: Corruption| StoreError::Damaged {
             what: path.display().to_string(),
-            offset: bad.offset,
+            offset: corruption.offset,
             reason: format!(
-                "{}; this node must not vote with it: remove it from its cluster and join anew",
-                bad.reason
+                "{}; this node must not vote with a damaged log: remove it from its cluster and \
+                 join again",
+                corruption.reason
             ),
         };
+
         let mut file = File::open(&path).map_err(&io)?;
         drop_page_cache(&file);
         newest = Vec::new();
         file.read_to_end(&mut newest).map_err(&io)?;
+
         let scanned = replay.segment(segment, &newest).map_err(damaged)?;
         if scanned.torn && numbers.last() != Some(&segment) {
             let reason = "a bad record precedes a later segment".into();
@@ -102,20 +113,26 @@ pub(super) fn read(dir: &Path) -> Result<LogFiles, StoreError> {
                 reason,
             }));
         }
-        found.push((segment, scanned, newest.len() as u64));
+        found.push(SegmentFile {
+            segment,
+            scanned,
+            bytes: newest.len() as u64,
+        });
     }
+
     if let Some(&first) = numbers.first() {
         replay
             .check_start(first)
-            .map_err(|bad| StoreError::Damaged {
+            .map_err(|corruption| StoreError::Damaged {
                 what: dir.display().to_string(),
-                offset: bad.offset,
+                offset: corruption.offset,
                 reason: format!(
-                    "{}; remove this node from its cluster and join anew",
-                    bad.reason
+                    "{}; remove this node from its cluster and join again",
+                    corruption.reason
                 ),
             })?;
     }
+
     Ok(LogFiles {
         replay,
         segments: found,
@@ -125,8 +142,13 @@ pub(super) fn read(dir: &Path) -> Result<LogFiles, StoreError> {
     })
 }
 
-/// Result of [`Writer::open`]: the writer, the entries, and files to read them from.
-pub(super) type Opened = (Writer, Entries, BTreeMap<u32, Arc<File>>);
+/// Result of [`Writer::open`].
+pub(super) struct Opened {
+    pub writer: Writer,
+    pub entries: Entries,
+    /// The segment files from which the entries are read, by number.
+    pub files: BTreeMap<u32, Arc<File>>,
+}
 
 impl Writer {
     /// Replays the log and prepares it for writing.
@@ -143,11 +165,18 @@ impl Writer {
         for path in leftovers {
             fs::remove_file(path).map_err(&io)?;
         }
-        let last = found.last().map(|(segment, ..)| *segment);
+
+        let last = found.last().map(|file| file.segment);
+        let needs_first_frame = found.last().is_none_or(|file| file.scanned.frames == 0);
         let mut old = VecDeque::new();
         let mut files = BTreeMap::new();
-        let mut current = None;
-        for (segment, scanned, bytes) in found {
+        let mut active = None;
+        for SegmentFile {
+            segment,
+            scanned,
+            bytes,
+        } in found
+        {
             let path = segments::path(dir, segment);
             let file = OpenOptions::new()
                 .read(true)
@@ -158,42 +187,43 @@ impl Writer {
                 tracing::warn!(
                     segment,
                     offset = scanned.end,
-                    "the log ends in a torn write; it is cut off"
+                    "the log ends in a torn write; discarding that write"
                 );
-                cut(&file, &newest, scanned.end).map_err(&io)?;
+                erase_tail(&file, &newest, scanned.end).map_err(&io)?;
             }
+
             let file = Arc::new(file);
             files.insert(segment as u32, Arc::clone(&file));
             if last == Some(segment) {
-                current = Some((scanned, file, bytes));
+                active = Some(ActiveSegment {
+                    head: scanned.head,
+                    file,
+                    bytes,
+                    end: scanned.end as u64,
+                    max_index: scanned.max_index,
+                });
             } else {
                 old.push_back(OldSegment {
                     segment,
-                    greatest: scanned.greatest,
+                    max_index: scanned.max_index,
                 });
             }
         }
-        let segment_bytes = u64::from(segment_bytes).max(4096);
-        let (head, file, bytes, end, frames, greatest) = match current {
-            Some((scanned, file, bytes)) => (
-                scanned.head,
-                file,
-                bytes,
-                scanned.end as u64,
-                scanned.frames,
-                scanned.greatest,
-            ),
+
+        let segment_bytes = u64::from(segment_bytes).max(MIN_SEGMENT_BYTES);
+        let active = match active {
+            Some(active) => active,
             None => {
-                let spare = Spare::make(dir, 1, segment_bytes).map_err(&io)?;
-                let (head, bytes, file) = spare.install(dir).map_err(&io)?;
-                let file = Arc::new(file);
-                files.insert(1, Arc::clone(&file));
-                (head, file, bytes, HEAD_BYTES as u64, 0, None)
+                let spare = Spare::create(dir, 1, segment_bytes).map_err(&io)?;
+                let active = spare.install(dir).map_err(&io)?;
+                files.insert(1, Arc::clone(&active.file));
+                active
             }
         };
         for segment in stale {
             fs::remove_file(segments::path(dir, segment)).map_err(&io)?;
         }
+
         let Replay {
             hard_state,
             entries,
@@ -207,21 +237,22 @@ impl Writer {
             next_frame: next_frame.unwrap_or(1),
             range: entries.last().map(|last| (entries.first, last)),
             old,
-            head,
-            file,
-            bytes,
-            end,
-            greatest,
+            active,
             spare: None,
             buffer: Vec::new(),
         };
-        if frames == 0 {
+
+        if needs_first_frame {
             writer.begin().map_err(&io)?;
         } else {
             // Replayed records may not be durable yet.
-            writer.file.sync_all().map_err(&io)?;
+            writer.active.file.sync_all().map_err(&io)?;
         }
-        Ok((writer, entries, files))
+        Ok(Opened {
+            writer,
+            entries,
+            files,
+        })
     }
 
     pub(super) fn hard_state(&self) -> &HardState {
@@ -230,83 +261,51 @@ impl Writer {
 
     /// Writes until the log is closed.
     pub(super) fn run(mut self, shared: &Shared) {
-        loop {
-            let mut state = shared.lock();
-            let mut waited = false;
-            let items = loop {
-                let items = state.take(GROUP_BYTES);
-                if !items.is_empty() || state.committed.is_some() && (waited || state.closed) {
-                    break items;
-                }
-                if state.closed {
-                    return;
-                }
-                state.idle = waited;
-                waited = if waited {
-                    shared.wake.wait(&mut state);
-                    false
-                } else {
-                    shared.wake.wait_for(&mut state, COMMITTED_WAIT).timed_out()
-                };
-                state.idle = false;
-            };
-            // It may refer to an entry that is still queued, and must not be durable before that.
-            let committed = if state.is_empty() {
-                state.committed.take()
-            } else {
-                None
-            };
-            drop(state);
-            shared.not_full.notify_all();
+        while let Some((items, committed)) = next_group(shared) {
             match self.write(&items, committed, shared) {
-                Ok(locs) => {
-                    shared.lock().written(locs.into_iter());
+                Ok(written) => {
+                    shared.lock().written(written);
                     let purged = self.remove_old(shared);
-                    items.into_iter().for_each(|item| item.finish(Ok(())));
+                    for item in items {
+                        item.finish(Ok(()));
+                    }
                     if let Err(e) = purged {
-                        tracing::warn!(error = %e, "a log segment that is not needed any more could not be removed");
+                        tracing::warn!(error = %e, "failed to remove an obsolete log segment");
                     }
                 }
-                Err(e) => {
-                    tracing::error!(error = %e, "the log cannot be written; it stops");
-                    let text = format!(
-                        "the log cannot be written ({e}): check its disk and the space there, then restart"
-                    );
-                    let mut state = shared.lock();
-                    state.poison = Some(text.clone());
-                    let waiting = state.take_all();
-                    drop(state);
-                    shared.not_full.notify_all();
-                    for item in items.into_iter().chain(waiting) {
-                        item.finish(Err(io::Error::new(e.kind(), text.clone())));
-                    }
-                    return;
-                }
+                Err(error) => return poison(shared, items, &error),
             }
         }
     }
 
-    /// Writes and syncs one frame; returns the index and location of each entry, with the `valid`
-    /// of its queue item.
+    /// Writes and syncs one frame; returns the locations of its entries.
     fn write(
         &mut self,
         items: &[QueuedWrite],
         committed: Option<Vec<u8>>,
         shared: &Shared,
-    ) -> io::Result<Vec<(u64, u64, EntryLocation)>> {
+    ) -> io::Result<Vec<WrittenEntry>> {
         let mut frame = FrameBuilder::new(std::mem::take(&mut self.buffer));
-        let mut locs = Vec::new();
+        let mut written = Vec::new();
         for item in items {
             match item {
-                QueuedWrite::Append { entries, valid, .. } => {
+                QueuedWrite::Append {
+                    entries,
+                    truncated_from,
+                    ..
+                } => {
                     for (index, entry) in entries {
                         let at = frame.push(RecordKind::Entry, *index, entry);
-                        let loc = EntryLocation {
+                        let location = EntryLocation {
                             segment: 0,
                             offset: at as u32,
                             len: (frame.len() - at) as u32,
                         };
-                        locs.push((*index, *valid, loc));
+                        written.push(WrittenEntry {
+                            index: *index,
+                            truncated_from: *truncated_from,
+                            location,
+                        });
                     }
                 }
                 QueuedWrite::Record {
@@ -322,14 +321,17 @@ impl Writer {
         if let Some(committed) = &committed {
             frame.push(RecordKind::Committed, 0, committed);
         }
-        if self.end + frame.len() as u64 > self.bytes {
+
+        if self.active.end + frame.len() as u64 > self.active.bytes {
             self.rotate(frame.len() as u64, shared)?;
         }
-        let start = self.end;
-        self.put(frame)?;
-        for (_, _, loc) in &mut locs {
-            loc.segment = self.head.segment as u32;
-            loc.offset += start as u32;
+        let start = self.active.end;
+        self.write_frame(frame)?;
+
+        // So far the locations are relative to the frame.
+        for WrittenEntry { location, .. } in &mut written {
+            location.segment = self.active.head.segment as u32;
+            location.offset += start as u32;
         }
         for item in items {
             self.apply(item);
@@ -337,10 +339,12 @@ impl Writer {
         if committed.is_some() {
             self.hard_state.committed = committed;
         }
-        if self.spare.is_none() && self.end > self.bytes / 2 {
-            self.spare = Spare::make_aside(&self.dir, self.head.segment + 1, self.segment_bytes);
+
+        if self.spare.is_none() && self.active.end > self.active.bytes / 2 {
+            let next = self.active.head.segment + 1;
+            self.spare = Spare::create_in_background(&self.dir, next, self.segment_bytes);
         }
-        Ok(locs)
+        Ok(written)
     }
 
     /// Updates the state that the next segment repeats.
@@ -349,9 +353,10 @@ impl Writer {
             QueuedWrite::Append { entries, .. } => {
                 if let (Some((first, _)), Some((last, _))) = (entries.first(), entries.last()) {
                     self.range = Some((self.range.map_or(*first, |range| range.0), *last));
-                    self.greatest = self.greatest.max(Some(*last));
+                    self.active.max_index = self.active.max_index.max(Some(*last));
                 }
             }
+
             QueuedWrite::Record {
                 kind,
                 index,
@@ -375,11 +380,12 @@ impl Writer {
     }
 
     /// Appends a frame and syncs.
-    fn put(&mut self, frame: FrameBuilder) -> io::Result<()> {
-        let bytes = frame.finish(self.next_frame, self.head.salt);
-        self.file.write_all_at(&bytes, self.end)?;
-        self.file.sync_data()?;
-        self.end += bytes.len() as u64;
+    fn write_frame(&mut self, frame: FrameBuilder) -> io::Result<()> {
+        let bytes = frame.finish(self.next_frame, self.active.head.salt);
+        self.active.file.write_all_at(&bytes, self.active.end)?;
+        self.active.file.sync_data()?;
+
+        self.active.end += bytes.len() as u64;
         self.next_frame += 1;
         if bytes.capacity() <= KEEP_BUFFER_BYTES {
             self.buffer = bytes;
@@ -390,7 +396,7 @@ impl Writer {
     /// Writes a segment's first frame: the state from older segments.
     fn begin(&mut self) -> io::Result<()> {
         let frame = self.first_frame();
-        self.put(frame)
+        self.write_frame(frame)
     }
 
     fn first_frame(&self) -> FrameBuilder {
@@ -399,6 +405,7 @@ impl Writer {
             Some((_, last)) => frame.push(RecordKind::Begin, last, &[1]),
             None => frame.push(RecordKind::Begin, 0, &[]),
         };
+
         if let Some(vote) = &self.hard_state.vote {
             frame.push(RecordKind::Vote, 0, vote);
         }
@@ -415,41 +422,43 @@ impl Writer {
     fn rotate(&mut self, needed: u64, shared: &Shared) -> io::Result<()> {
         let needed =
             needed + HEAD_BYTES as u64 + self.first_frame().len() as u64 + FRAME_HEAD_BYTES as u64;
-        let segment = self.head.segment + 1;
-        let made = match self.spare.take() {
+        let segment = self.active.head.segment + 1;
+
+        let preallocated = match self.spare.take() {
             Some(thread) => thread
                 .join()
-                .map_err(|_| io::Error::other("the thread making a segment died"))?
+                .map_err(|_| io::Error::other("the thread that preallocates segments panicked"))?
                 .ok(),
             None => None,
         };
-        let spare = match made {
+        let spare = match preallocated {
             Some(spare) if spare.bytes >= needed => spare,
-            _ => Spare::make(&self.dir, segment, needed.max(self.segment_bytes))?,
+            _ => Spare::create(&self.dir, segment, needed.max(self.segment_bytes))?,
         };
-        let (head, bytes, file) = spare.install(&self.dir)?;
-        let file = Arc::new(file);
+        let active = spare.install(&self.dir)?;
+
         self.old.push_back(OldSegment {
-            segment: self.head.segment,
-            greatest: self.greatest.take(),
+            segment: self.active.head.segment,
+            max_index: self.active.max_index,
         });
         shared
             .lock()
             .files
-            .insert(segment as u32, Arc::clone(&file));
-        (self.head, self.bytes, self.file, self.end) = (head, bytes, file, HEAD_BYTES as u64);
+            .insert(segment as u32, Arc::clone(&active.file));
+        self.active = active;
         self.begin()
     }
 
     /// Removes the oldest segments whose entries are all purged.
     fn remove_old(&mut self, shared: &Shared) -> io::Result<()> {
-        let Some(purged) = self.hard_state.purged.as_ref().map(|p| p.0) else {
+        let Some((purged, _)) = self.hard_state.purged else {
             return Ok(());
         };
+
         while self
             .old
             .front()
-            .is_some_and(|old| old.greatest.is_none_or(|greatest| greatest <= purged))
+            .is_some_and(|old| old.max_index.is_none_or(|max_index| max_index <= purged))
         {
             let Some(old) = self.old.pop_front() else {
                 break;
@@ -470,8 +479,69 @@ impl Drop for Writer {
     }
 }
 
+/// Waits for the items and the committed position of the next frame. Returns `None` when the log is
+/// closed and nothing is left to write.
+fn next_group(shared: &Shared) -> Option<(Vec<QueuedWrite>, Option<Vec<u8>>)> {
+    let mut state = shared.lock();
+    let mut waited = false;
+    let items = loop {
+        let items = state.take(GROUP_BYTES);
+        let is_committed_due = state.committed.is_some() && (waited || state.closed);
+        if !items.is_empty() || is_committed_due {
+            break items;
+        }
+        if state.closed {
+            return None;
+        }
+
+        // After one delay with nothing to write, the thread sleeps until it is woken.
+        state.idle = waited;
+        waited = if waited {
+            shared.wake.wait(&mut state);
+            false
+        } else {
+            shared
+                .wake
+                .wait_for(&mut state, COMMITTED_DELAY)
+                .timed_out()
+        };
+        state.idle = false;
+    };
+
+    // The committed position may refer to an entry that is still queued, and must not become
+    // durable before that entry.
+    let committed = if state.is_empty() {
+        state.committed.take()
+    } else {
+        None
+    };
+    drop(state);
+
+    shared.not_full.notify_all();
+    Some((items, committed))
+}
+
+/// Stops the log after the write of `items` has failed: they, and all queued and later writes, get
+/// the error.
+fn poison(shared: &Shared, items: Vec<QueuedWrite>, error: &io::Error) {
+    tracing::error!(%error, "failed to write the Raft log; it accepts no more writes");
+    let text = format!(
+        "failed to write the Raft log: {error}; check the disk and its free space, then restart"
+    );
+
+    let mut state = shared.lock();
+    state.poison = Some(text.clone());
+    let waiting = state.take_all();
+    drop(state);
+
+    shared.not_full.notify_all();
+    for item in items.into_iter().chain(waiting) {
+        item.finish(Err(io::Error::new(error.kind(), text.clone())));
+    }
+}
+
 /// Overwrites a torn tail after `end` with zeros.
-fn cut(file: &File, bytes: &[u8], end: usize) -> io::Result<()> {
+fn erase_tail(file: &File, bytes: &[u8], end: usize) -> io::Result<()> {
     let last = bytes.iter().rposition(|&b| b != 0).map_or(end, |at| at + 1);
     file.write_all_at(&vec![0; last.saturating_sub(end)], end as u64)?;
     file.sync_all()
