@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{DamagedPack, Tiers};
+use crate::base::units::plural;
 
 pub(super) const UNREACHABLE: &str = "tier-unreachable";
 pub(super) const THROTTLED: &str = "tier-throttled";
@@ -11,6 +12,7 @@ pub(super) const DENIED: &str = "tier-denied";
 const DAMAGED: &str = "tier-damaged";
 pub(crate) const ALERTS: [&str; 4] = [UNREACHABLE, THROTTLED, DENIED, DAMAGED];
 
+/// The advice in messages about a damaged pack.
 pub(super) const REPAIR: &str =
     "put the object back, add or import the content again, or pin it again while a peer has it";
 
@@ -26,7 +28,7 @@ pub(crate) struct TierAlert {
 }
 
 impl Tiers {
-    /// The open alerts, at most one of a name for a tier. Sends no request.
+    /// The open alerts: at most one per name and tier. Sends no request.
     pub fn alerts(&self) -> Vec<TierAlert> {
         let mut alerts = Vec::new();
         let broken = self.blocks().broken_packs();
@@ -40,24 +42,29 @@ impl Tiers {
                     message,
                 })
             }));
+
             let is_here = |id: u64| self.catalog.pack(id).is_some_and(|pack| pack.tier == tier);
             let damaged: Vec<_> = broken.iter().filter(|(id, _)| is_here(**id)).collect();
-            let count = damaged.iter().map(|(_, count)| **count).sum();
-            if let Some(DamagedPack { object, reason, .. }) = damaged
+            let count: u64 = damaged.iter().map(|(_, count)| **count).sum();
+            let example = damaged
                 .first()
-                .and_then(|(id, _)| self.describe_damage(**id, count))
-            {
-                let message = format!(
-                    "the tier {tier} has lost {count} block(s) in {} pack(s), such as {object} ({reason}): 'ipfs-kit tier \
-                     check' names the pins; {REPAIR}. If no pin needs them, run 'ipfs-kit repo gc'",
-                    damaged.len()
-                );
-                alerts.push(TierAlert {
-                    name: DAMAGED.into(),
-                    tier,
-                    message,
-                });
-            }
+                .and_then(|(id, _)| self.describe_damage(**id, count));
+            let Some(DamagedPack { object, reason, .. }) = example else {
+                continue;
+            };
+
+            let message = format!(
+                "the tier {tier} has lost {} in {}, such as {object} ({reason}). \
+             `ipfs-kit tier check` lists the affected pins; {REPAIR}. If no pin is affected, \
+             run `ipfs-kit repo gc`",
+                plural(count, "block"),
+                plural(damaged.len(), "pack")
+            );
+            alerts.push(TierAlert {
+                name: DAMAGED.into(),
+                tier,
+                message,
+            });
         }
         alerts
     }
@@ -70,7 +77,8 @@ impl Tiers {
                 continue;
             }
 
-            // The alert has the results. A bucket may let the probe be deleted, and not a pack.
+            // Errors are reported by the alert. Packs are purged too, because a bucket may allow
+            // the deletion of the probe but not of a pack.
             if bucket.probe().await.is_ok() {
                 let _work = self.work.lock().await;
                 if let Ok(current) = self.catalog.bucket(Some(&bucket.spec.name)) {

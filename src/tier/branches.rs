@@ -1,9 +1,9 @@
-//! Copies of the blocks with links of partly archived DAGs, by which a recovery finds archived
-//! files by their paths. The blocks also stay where they are, so that a loss in the bucket never
-//! cuts the way to a file on the disk.
+//! Copies of the branches (blocks with links) of partly archived DAGs, which let a recovery find
+//! archived files by their paths. The blocks also stay where they are, so that a loss in the bucket
+//! never makes a file on the disk unreachable.
 //!
-//! Objects are named by their blocks and cut by the blocks' hashes, so a change of a DAG replaces
-//! few of them. All callers hold the lock `work`.
+//! The names and boundaries of the objects depend only on their blocks, so a change of a DAG
+//! replaces few of them. All callers hold the lock `work`.
 
 use std::collections::BTreeMap;
 
@@ -20,19 +20,20 @@ use crate::{
 
 const MAX_OBJECT_BYTES: u64 = 8 << 20;
 
-/// By name, the size and ETag of each object of a folder; `None` while it is not known to be there.
+/// The size and ETag of each branch object in a folder, by name; `None` while the object is not
+/// known to exist.
 pub(super) type BranchObjects = BTreeMap<String, Option<(u64, Option<String>)>>;
 
 impl Tiers {
-    /// Uploads the objects for these blocks, unless they are there. Returns the names of those that
-    /// are no longer needed.
+    /// Uploads the missing objects for these blocks. Returns the names of the objects that are no
+    /// longer needed.
     pub(super) async fn upload_branches(
         &self,
         bucket: &Bucket,
         mut cids: Vec<Cid>,
     ) -> Result<Vec<String>> {
         cids.sort_unstable_by(|one, other| one.hash().cmp(other.hash()));
-        let mut wanted = self.cut_into_objects(&cids).await?;
+        let mut wanted = self.group_into_objects(&cids).await?;
 
         let mut objects = self.catalog.branch_objects(bucket)?;
         let unneeded = objects
@@ -70,8 +71,12 @@ impl Tiers {
         Ok(unneeded)
     }
 
-    /// An object has 256 blocks on average.
-    async fn cut_into_objects<'a>(&self, sorted: &'a [Cid]) -> Result<BTreeMap<String, &'a [Cid]>> {
+    /// Groups blocks into named objects. An object ends with a hash whose last byte is 0, so it has
+    /// 256 blocks on average.
+    async fn group_into_objects<'a>(
+        &self,
+        sorted: &'a [Cid],
+    ) -> Result<BTreeMap<String, &'a [Cid]>> {
         let mut objects = BTreeMap::new();
         let mut start = 0;
         let mut bytes = 0;
@@ -96,7 +101,7 @@ impl Tiers {
             return Ok(());
         }
 
-        // After a crash, none of them counts as stored.
+        // Recorded first, so that none of these objects counts as stored after a crash.
         let mut objects = self.catalog.branch_objects(bucket)?;
         objects.extend(names.iter().map(|name| (name.clone(), None)));
         self.catalog.set_branch_objects(bucket, &objects).await?;
@@ -115,7 +120,7 @@ impl Tiers {
         &self,
         bucket: &Bucket,
         listing: &Listing,
-        reads: bool,
+        read_data: bool,
     ) -> Result<Vec<String>> {
         let mut objects = self.catalog.branch_objects(bucket)?;
         let mut damaged = Vec::new();
@@ -130,7 +135,7 @@ impl Tiers {
                 || unless_damaged(bucket.peek(name).await)?
                     .as_ref()
                     .is_some_and(is_as_written);
-            if !is_there || (reads && !is_intact(bucket, name).await?) {
+            if !is_there || (read_data && !is_intact(bucket, name).await?) {
                 damaged.push(name.clone());
             }
         }

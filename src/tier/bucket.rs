@@ -14,15 +14,22 @@ use object_store::{GetOptions, ObjectStore, ObjectStoreExt, aws::AmazonS3, path:
 use parking_lot::Mutex;
 
 use super::{
-    Result, TierOptions, TierSpec, alerts::TierAlert, failure::explain, format::PROBE,
-    objects::ObjectInfo, options::is_word, provider::Clients, transport::MAX_BODY_BYTES,
+    Result, TierOptions, TierSpec,
+    alerts::TierAlert,
+    failure::{Failure, explain},
+    format::PROBE,
+    objects::ObjectInfo,
+    options::is_word,
+    provider::Clients,
+    transport::MAX_BODY_BYTES,
 };
 use crate::{base::Kind, store::StoreError};
 
 /// An upload shows progress in steps of this size.
 const PIECE_BYTES: usize = 256 << 10;
 
-/// A key may allow one and not the other, so each has its own alert.
+/// The kind of a request. An access key may allow one kind and not another, so each has its own
+/// alert.
 #[derive(Clone, Copy)]
 pub(super) enum Access {
     Read,
@@ -30,13 +37,14 @@ pub(super) enum Access {
     Delete,
 }
 
-/// Reads any node's folder, and writes and deletes in this node's only.
+/// The client of a tier. It reads any node's folder, but writes and deletes only in this node's.
 pub(super) struct Bucket {
     pub spec: TierSpec,
     /// This node's folder below the prefix.
     pub folder: String,
     prefix: Path,
     pub store: AmazonS3,
+    /// As `store`, but writes with the tier's storage class.
     pack_store: AmazonS3,
     versioned: Arc<AtomicBool>,
     versioning_logged: Once,
@@ -45,7 +53,7 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    /// Sends no request.
+    /// Builds the clients without sending a request.
     pub fn new(
         spec: TierSpec,
         folder: String,
@@ -58,7 +66,7 @@ impl Bucket {
             pack_store,
             versioned,
         } = Clients::new(&spec, options, requests)?;
-        let versioning_logged = Once::new();
+
         Ok(Bucket {
             spec,
             folder,
@@ -66,12 +74,12 @@ impl Bucket {
             store,
             pack_store,
             versioned,
-            versioning_logged,
+            versioning_logged: Once::new(),
             failures: Mutex::default(),
         })
     }
 
-    /// The description, with versioning that a deletion has shown since `tier add`.
+    /// The tier's description, including versioning that a deletion has revealed since `tier add`.
     pub fn current_spec(&self) -> TierSpec {
         TierSpec {
             versioned: self.versioned.load(Ordering::Relaxed),
@@ -79,8 +87,8 @@ impl Bucket {
         }
     }
 
-    /// Logs once that deletions free no space, if that is so. Commands print a warning of their
-    /// own.
+    /// Logs once that deletions free no space, if the bucket has versioning. Commands print their
+    /// own warning.
     pub fn log_if_versioned(&self) {
         if let Some(warning) = self.current_spec().versioning_warning() {
             self.versioning_logged
@@ -97,16 +105,10 @@ impl Bucket {
         }
     }
 
+    /// The path of an object or folder below the tier's prefix.
     pub fn path(&self, names: &[&str]) -> Path {
-        self.prefix
-            .parts()
-            .chain(
-                names
-                    .iter()
-                    .flat_map(|name| name.split('/'))
-                    .map(Into::into),
-            )
-            .collect()
+        let parts = names.iter().flat_map(|name| name.split('/'));
+        self.prefix.parts().chain(parts.map(Into::into)).collect()
     }
 
     /// The URL of this node's folder.
@@ -114,6 +116,7 @@ impl Bucket {
         format!("{}/{}", self.spec.url.trim_end_matches('/'), self.folder)
     }
 
+    /// The alert for a failed request, unless a later one of its kind has succeeded.
     pub fn failure(&self) -> Option<TierAlert> {
         self.failures.lock().iter().flatten().next().cloned()
     }
@@ -124,13 +127,10 @@ impl Bucket {
             .chunks(PIECE_BYTES)
             .map(|piece| data.slice_ref(piece))
             .collect();
-        self.judge(
-            Access::Write,
-            self.store_for(name)
-                .put(&self.path(&[&self.folder, name]), pieces)
-                .await,
-        )
-        .map(drop)
+
+        let path = self.path(&[&self.folder, name]);
+        let written = self.store_for(name).put(&path, pieces).await;
+        self.record_outcome(Access::Write, written).map(drop)
     }
 
     /// Copies an object of `folder` on the server.
@@ -139,15 +139,13 @@ impl Bucket {
             .store_for(to)
             .copy(&self.path(&[folder, from]), &self.path(&[&self.folder, to]))
             .await;
-        self.judge(Access::Write, copied)
+        self.record_outcome(Access::Write, copied)
     }
 
     /// Deletes an object, if it exists.
     pub async fn delete(&self, name: &str) -> Result<()> {
-        match self.judge(
-            Access::Delete,
-            self.store.delete(&self.path(&[&self.folder, name])).await,
-        ) {
+        let deleted = self.store.delete(&self.path(&[&self.folder, name])).await;
+        match self.record_outcome(Access::Delete, deleted) {
             Err(StoreError::Tier {
                 kind: Kind::Corrupt,
                 ..
@@ -158,20 +156,21 @@ impl Bucket {
 
     /// Checks that the server has an object of this size.
     pub async fn confirm(&self, name: &str, bytes: u64) -> Result<ObjectInfo> {
-        let found = self.judge(
-            Access::Read,
-            self.store.head(&self.path(&[&self.folder, name])).await,
-        )?;
-        match found.size {
-            size if size == bytes => Ok(ObjectInfo::from(&found)),
-            size => Err(StoreError::tier(
-                Kind::Corrupt,
-                format!("{}/{name} has {size} of its {bytes} bytes", self.url()),
-            )),
+        let head = self.store.head(&self.path(&[&self.folder, name])).await;
+        let found = self.record_outcome(Access::Read, head)?;
+
+        if found.size != bytes {
+            let message = format!(
+                "{}/{name} has {} bytes instead of {bytes}",
+                self.url(),
+                found.size
+            );
+            return Err(StoreError::tier(Kind::Corrupt, message));
         }
+        Ok(ObjectInfo::from(&found))
     }
 
-    /// An object, or as much of a range as it has.
+    /// Reads an object, or the part of `range` that exists.
     pub async fn get(&self, folder: &str, name: &str, range: Option<Range<u64>>) -> Result<Bytes> {
         let reading = async {
             let found = self
@@ -181,6 +180,7 @@ impl Bucket {
                     GetOptions::new().with_range(range),
                 )
                 .await?;
+
             let mut data = Vec::with_capacity(
                 MAX_BODY_BYTES.min((found.range.end - found.range.start) as usize),
             );
@@ -190,12 +190,13 @@ impl Bucket {
             }
             Ok(data.into())
         };
-        self.judge(Access::Read, reading.await)
+
+        self.record_outcome(Access::Read, reading.await)
     }
 
     /// The folders below the prefix.
     pub async fn folders(&self) -> Result<Vec<String>> {
-        let listed = self.judge(
+        let listed = self.record_outcome(
             Access::Read,
             self.store.list_with_delimiter(Some(&self.prefix)).await,
         )?;
@@ -213,12 +214,17 @@ impl Bucket {
         self.delete(PROBE).await
     }
 
-    /// Opens or closes the alert, and words the error.
-    pub fn judge<T>(&self, access: Access, result: object_store::Result<T>) -> Result<T> {
+    /// Opens or closes the alert for this kind of access, and converts the request's error.
+    pub fn record_outcome<T>(&self, access: Access, result: object_store::Result<T>) -> Result<T> {
         let failure = &mut self.failures.lock()[access as usize];
         *failure = None;
+
         result.map_err(|error| {
-            let (kind, alert, reason) = explain(&error);
+            let Failure {
+                kind,
+                alert,
+                reason,
+            } = explain(&error);
             let message = format!("the tier {} ({}) {reason}", self.spec.name, self.spec.url);
             *failure = alert.map(|name| TierAlert {
                 name: name.into(),

@@ -18,46 +18,49 @@ use crate::{
     store::{Batch, Durability, Kv, StoreError},
 };
 
-/// One row, [`ALL`]: the tiers in the order of their adding, each with this node's folder.
+/// Table with one row, [`ALL`]: the tiers in the order in which they were added, each with this
+/// node's folder.
 const TIERS: &str = "tiers";
 const ALL: &[u8] = b"all";
+/// Table from a pack's id to its [`Pack`].
 const PACKS: &str = "tier_packs";
-/// By folder, the digest of the list of pins in it.
+/// Table from a folder to the digest of the list of pins in it.
 const SAVED_PINS: &str = "tier_pins";
-/// By folder, the identity of the repo that may change it.
+/// Table from a folder to the identity of the repo that may change it.
 const OWNERS: &str = "tier_owners";
-/// By folder, its [`Ownership`].
+/// Table from a folder to its [`Ownership`].
 const GENERATIONS: &str = "tier_generations";
-/// By folder, its [`BranchObjects`].
+/// Table from a folder to its [`BranchObjects`].
 const BRANCHES: &str = "tier_links";
-/// By pack, its [`Damage`].
+/// Table from a pack's id to its [`Damage`].
 const DAMAGE: &str = "tier_damage";
 
+/// The catalog's row for a pack.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Pack {
     pub tier: String,
-    /// The size of its CAR object.
+    /// The size of the pack's CAR object.
     pub bytes: u64,
-    /// The part of that which is the data of blocks.
+    /// The part of `bytes` that is block data.
     pub data_bytes: u64,
-    /// False before its upload is confirmed, and once its deletion has begun: then no stub points
-    /// into it.
+    /// False before the upload is confirmed, and once the deletion has begun. No stub points into
+    /// an incomplete pack.
     pub is_complete: bool,
-    /// That of its CAR object, if it is known.
+    /// The ETag of the CAR object, if it is known.
     #[serde(default)]
     pub etag: Option<String>,
     #[serde(default)]
     pub index: IndexPlace,
 }
 
-/// Its callers make one change at a time.
+/// The stored tiers, packs and damage. Callers must make one change at a time.
 pub(super) struct Catalog {
     state: Arc<dyn Kv>,
     buckets: Mutex<Vec<Arc<Bucket>>>,
     packs: Mutex<BTreeMap<u64, Pack>>,
     damage: Mutex<BTreeMap<u64, Damage>>,
-    /// Held until a commit has ended, also that of a cancelled caller, so that none overtakes
-    /// another.
+    /// Held until a commit has ended, even if its caller is cancelled, so that commits stay in
+    /// order.
     committing: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -73,6 +76,7 @@ impl Catalog {
             .into_iter()
             .map(|(spec, folder)| connect(spec, folder).map(Arc::new))
             .collect::<Result<_>>()?;
+
         Ok(Catalog {
             buckets: Mutex::new(buckets),
             packs: Mutex::new(rows_by_pack(&*state, PACKS)?),
@@ -94,15 +98,13 @@ impl Catalog {
             .iter()
             .rfind(|bucket| name.is_none_or(|name| name == bucket.spec.name))
             .cloned();
-        found.ok_or_else(|| match name {
-            Some(name) => StoreError::tier(
-                Kind::NotFound,
-                format!("there is no tier {name:?}; see 'ipfs-kit tier ls'"),
-            ),
-            None => StoreError::tier(
-                Kind::NotFound,
-                "this node has no tier; see 'ipfs-kit tier add --help'",
-            ),
+
+        found.ok_or_else(|| {
+            let message = match name {
+                Some(name) => format!("there is no tier {name:?}; see `ipfs-kit tier ls`"),
+                None => "this node has no tier; see `ipfs-kit tier add --help`".to_owned(),
+            };
+            StoreError::tier(Kind::NotFound, message)
         })
     }
 
@@ -124,6 +126,7 @@ impl Catalog {
             buckets.iter().map(|bucket| (&bucket.spec, &bucket.folder)),
         ));
         self.commit(TIERS, ALL, Some(row)).await?;
+
         *self.buckets.lock() = buckets;
         Ok(())
     }
@@ -143,10 +146,8 @@ impl Catalog {
 
     /// Whether the folder has packs, or copies of blocks with links.
     pub fn has_content(&self, bucket: &Bucket) -> bool {
-        self.packs
-            .lock()
-            .values()
-            .any(|pack| pack.tier == bucket.spec.name && pack.is_complete)
+        let is_here = |pack: &Pack| pack.tier == bucket.spec.name && pack.is_complete;
+        self.packs.lock().values().any(is_here)
             || self
                 .branch_objects(bucket)
                 .is_ok_and(|objects| !objects.is_empty())
@@ -175,7 +176,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// Copies of objects may have other ETags.
+    /// Forgets the ETags of a tier's packs after a move, because copies of objects may have
+    /// different ones.
     pub async fn forget_etags(&self, bucket: &Bucket) -> Result<()> {
         let mut packs = self.complete_packs(bucket);
         packs.retain_mut(|(_, pack)| pack.etag.take().is_some());
@@ -190,7 +192,7 @@ impl Catalog {
         self.damage.lock().keys().copied().collect()
     }
 
-    /// The damage counts even if a full disk refuses the commit.
+    /// Records damage. It takes effect in memory even if the commit fails, as on a full disk.
     pub async fn add_damage(&self, found: Vec<(u64, Damage)>) -> Result<()> {
         let batch = batch_of(DAMAGE, &found);
         self.damage.lock().extend(found);
@@ -199,9 +201,9 @@ impl Catalog {
 
     pub async fn remove_damage(&self, packs: &HashSet<u64>) -> Result<()> {
         let mut batch = Batch::new();
-        packs
-            .iter()
-            .for_each(|id| batch.delete(DAMAGE, cbor::to_vec(id)));
+        for id in packs {
+            batch.delete(DAMAGE, cbor::to_vec(id));
+        }
         self.commit_batch(batch).await?;
 
         self.damage.lock().retain(|id, _| !packs.contains(id));
@@ -272,6 +274,7 @@ impl Catalog {
             let _guard = guard;
             state.commit(batch, Durability::Immediate)
         };
+
         spawn_blocking(commit)
             .await
             .map_err(|_| StoreError::Closed)?
@@ -287,8 +290,9 @@ fn rows_by_pack<T: DeserializeOwned>(state: &dyn Kv, table: &str) -> Result<BTre
 
 fn batch_of<T: Serialize>(table: &str, rows: &[(u64, T)]) -> Batch {
     let mut batch = Batch::new();
-    rows.iter()
-        .for_each(|(id, row)| batch.put(table, cbor::to_vec(id), cbor::to_vec(row)));
+    for (id, row) in rows {
+        batch.put(table, cbor::to_vec(id), cbor::to_vec(row));
+    }
     batch
 }
 

@@ -16,30 +16,32 @@ use super::{
     objects::{Listing, ObjectInfo, unless_damaged},
 };
 use crate::{
-    base::{Cid, HasKind, Kind, random, spawn_blocking},
+    base::{Cid, HasKind, Kind, random, spawn_blocking, units::plural},
     store::{StoreError, blocks::Stub},
 };
 
-/// The most damaged packs that a routine check asks for in vain. All packs of a bucket may be
-/// frozen.
+/// A routine check stops requesting damaged packs after this many failures, because all packs of a
+/// bucket may be frozen (in an archive storage class).
 const MAX_ROUTINE_FAILURES: usize = 100;
-/// Of a longer list of pins only the digest is compared, unless data is read.
+/// For a longer list of pins only the digest is compared, unless the check reads data.
 const MAX_COMPARED_BYTES: u64 = 1 << 20;
 
+/// How thorough a check is.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Depth {
     /// A daemon's own check. It reads a damaged pack again only when its object has changed.
     Routine,
-    /// Also reads so many percent of the packs, chosen at random.
+    /// A check on request, which also reads this percentage of the packs, chosen at random.
     Requested(f64),
 }
 
-/// What a check has done.
+/// The result of a check.
 #[derive(Default)]
 pub(crate) struct Checked {
     pub packs: u64,
     pub read_packs: u64,
     pub read_bytes: u64,
+    /// A message for each repair.
     pub repaired: Vec<String>,
     /// Why tiers could not be checked.
     pub failures: Vec<StoreError>,
@@ -52,38 +54,39 @@ pub(crate) struct Checked {
 pub(crate) struct DamagedPack {
     /// The tier's name
     pub tier: String,
-    /// The URL of its object
+    /// The URL of the pack's object
     pub object: String,
-    /// The blocks that this node has nowhere else
+    /// The number of its blocks that this node has nowhere else
     pub blocks: u64,
-    /// What is wrong with it
+    /// Why the pack counts as damaged
     pub reason: String,
 }
 
 impl Tiers {
-    /// Checks every tier. [`Tiers::damaged`] has the damage that remains.
+    /// Checks every tier. [`Tiers::damaged`] returns the damage that remains.
     pub async fn check(&self, depth: Depth) -> Checked {
-        let mut done = Checked::default();
+        let mut report = Checked::default();
         for bucket in self.catalog.buckets() {
             let mut check = Check {
                 tiers: self,
                 bucket: &bucket,
                 depth,
-                done: &mut done,
+                report: &mut report,
             };
             if let Err(error) = Box::pin(check.run()).await {
-                done.failures.push(error);
+                report.failures.push(error);
             }
         }
 
         match Box::pin(self.blocks().repair_from_cache()).await {
             Ok(0) => {}
-            Ok(blocks) => done.repaired.push(format!(
-                "{blocks} lost block(s) were taken from the disk cache"
+            Ok(blocks) => report.repaired.push(format!(
+                "restored {} from the disk cache",
+                plural(blocks, "lost block")
             )),
-            Err(error) => done.obstacles.push(error),
+            Err(error) => report.obstacles.push(error),
         }
-        done
+        report
     }
 
     /// The damaged packs that have blocks. Sends no request.
@@ -115,15 +118,16 @@ struct Check<'a> {
     tiers: &'a Tiers,
     bucket: &'a Bucket,
     depth: Depth,
-    done: &'a mut Checked,
+    report: &'a mut Checked,
 }
 
 impl Check<'_> {
     async fn run(&mut self) -> Result<()> {
-        // The catalog first: the listing need not have a pack that is completed during it.
+        // The catalog is read first, because the listing may lack a pack that is completed
+        // meanwhile.
         let packs = BTreeMap::from_iter(self.tiers.catalog.complete_packs(self.bucket));
         let listing = self.bucket.objects(&self.bucket.folder).await?;
-        self.done.packs += packs.len() as u64;
+        self.report.packs += packs.len() as u64;
 
         self.find_missing(&packs, &listing).await?;
         self.check_owner_and_list(&listing).await?;
@@ -135,11 +139,11 @@ impl Check<'_> {
         self.read_packs(to_read, &listing).await?;
 
         let deleted = self.delete_replaced().await;
-        self.done.obstacles.extend(deleted.err());
+        self.report.obstacles.extend(deleted.err());
         Ok(())
     }
 
-    fn is_marked(&self, pack: u64) -> bool {
+    fn is_marked_damaged(&self, pack: u64) -> bool {
         self.tiers.catalog.damage(pack).is_some()
     }
 
@@ -168,6 +172,7 @@ impl Check<'_> {
         Ok(guard)
     }
 
+    /// Records the damage of packs that the listing lacks, or has with a wrong size.
     async fn find_missing(&self, packs: &BTreeMap<u64, Pack>, listing: &Listing) -> Result<()> {
         let broken = self.tiers.blocks().broken_packs();
         let mut found = Vec::new();
@@ -179,22 +184,23 @@ impl Check<'_> {
                 .catalog
                 .damage(*id)
                 .or_else(|| pack.damage_in(listing.get(&car_name(*id))));
-            found.extend(
-                damage
-                    .filter(|_| !broken.contains_key(id))
-                    .map(|damage| (*id, damage)),
-            );
+            if let Some(damage) = damage
+                && !broken.contains_key(id)
+            {
+                found.push((*id, damage));
+            }
         }
+
         self.tiers.record_damage(found).await
     }
 
-    /// A listing does not show that an object is frozen. Lifecycle rules go by age, so this asks
-    /// from the oldest pack on until one can be read.
+    /// Records the damage of frozen packs, which a listing does not reveal. Lifecycle rules go by
+    /// age, so this reads from the oldest pack on, until one can be read.
     async fn find_frozen(&self, packs: &BTreeMap<u64, Pack>, listing: &Listing) -> Result<()> {
         let mut unmarked: Vec<u64> = packs
             .keys()
             .copied()
-            .filter(|id| !self.is_marked(*id))
+            .filter(|id| !self.is_marked_damaged(*id))
             .collect();
         unmarked.sort_by_cached_key(|id| {
             listing
@@ -219,29 +225,28 @@ impl Check<'_> {
         self.tiers.record_damage(frozen).await.and(result)
     }
 
-    /// Packs of earlier releases, and those of a tier that has moved, get the ETags that they have
-    /// now.
+    /// Stores the current ETags of packs that have none: those of earlier releases, and those of a
+    /// tier that has moved.
     async fn learn_etags(&self, packs: &BTreeMap<u64, Pack>, listing: &Listing) -> Result<()> {
         let _work = self.lock_work().await?;
-        let learn = |id: &u64| {
-            let pack = self
-                .tiers
-                .catalog
-                .pack(*id)
-                .filter(|pack| pack.etag.is_none() && !self.is_marked(*id))?;
-            let etag = listing.get(&car_name(*id))?.etag.clone()?;
-            Some((
-                *id,
-                Pack {
-                    etag: Some(etag),
-                    ..pack
-                },
-            ))
-        };
-        let learned = packs.keys().filter_map(learn).collect();
+
+        let mut learned = Vec::new();
+        for &id in packs.keys() {
+            if let Some(mut pack) = self.tiers.catalog.pack(id)
+                && pack.etag.is_none()
+                && !self.is_marked_damaged(id)
+                && let Some(listed) = listing.get(&car_name(id))
+                && listed.etag.is_some()
+            {
+                pack.etag = listed.etag.clone();
+                learned.push((id, pack));
+            }
+        }
         self.tiers.catalog.set_packs(learned).await
     }
 
+    /// Checks the object `owner`, the list of pins and the branch objects, and repairs them if this
+    /// repo owns the folder.
     async fn check_owner_and_list(&mut self, listing: &Listing) -> Result<()> {
         let Check { tiers, bucket, .. } = *self;
         let work = self.lock_work().await?;
@@ -254,11 +259,12 @@ impl Check<'_> {
                 < tiers.catalog.ownership(bucket)?.generation.number
         {
             repair = tiers.advance(bucket).await;
-            repaired.extend(
-                repair
-                    .is_ok()
-                    .then(|| format!("{} was lost or old, and was written again", self.url(OWNER))),
-            );
+            if repair.is_ok() {
+                repaired.push(format!(
+                    "{} was lost or outdated, and was written again",
+                    self.url(OWNER)
+                ));
+            }
         }
 
         if repair.is_ok()
@@ -273,7 +279,7 @@ impl Check<'_> {
             if !list.starts_with(&saved) || (range.is_none() && !format::is_sealed(&list)) {
                 tiers.catalog.set_saved_pins(bucket, None).await?;
                 repaired.push(format!(
-                    "{} was lost, old or damaged, and is written again",
+                    "{} was lost, outdated or damaged, and will be written again",
                     self.url(PINS)
                 ));
             }
@@ -285,20 +291,20 @@ impl Check<'_> {
                 .await?;
             repaired.extend(lost.iter().map(|name| {
                 format!(
-                    "{} was lost or damaged, and is written again",
+                    "{} was lost or damaged, and will be written again",
                     self.url(name)
                 )
             }));
         }
 
         drop(work);
-        self.done.repaired.extend(repaired);
-        self.done.obstacles.extend(repair.err());
+        self.report.repaired.extend(repaired);
+        self.report.obstacles.extend(repair.err());
         Ok(())
     }
 
-    /// Asks for the packs that are damaged or have another ETag. Those that are back count again;
-    /// returns the others that can be read.
+    /// Requests the packs that are damaged or have a changed ETag. Those that are back unchanged
+    /// are marked as intact. Returns those whose data has to be read.
     async fn review_suspects(
         &mut self,
         packs: &BTreeMap<u64, Pack>,
@@ -311,9 +317,10 @@ impl Check<'_> {
             let Some(listed) = listing.get(&car_name(*id)) else {
                 continue;
             };
-            let was_read = is_routine && self.tiers.read_in_vain.lock().get(id) == Some(listed);
+            let was_read =
+                is_routine && self.tiers.confirmed_damaged.lock().get(id) == Some(listed);
             if (broken.contains_key(id) && !was_read)
-                || (pack.is_overwritten(listed) && !self.is_marked(*id))
+                || (pack.is_overwritten(listed) && !self.is_marked_damaged(*id))
             {
                 suspects.push((*id, pack));
             }
@@ -332,34 +339,38 @@ impl Check<'_> {
             match (found, self.tiers.catalog.damage(id)) {
                 (None, Some(_)) => failures += 1,
                 (Some(found), Some(damage)) if is_as_written(&found) && !damage.needs_reading => {
-                    _ = returned.insert(id)
+                    returned.insert(id);
                 }
                 (Some(found), None) if is_as_written(&found) && !broken.contains_key(&id) => {}
-                _ => _ = to_read.insert(id),
+                _ => {
+                    to_read.insert(id);
+                }
             }
             if is_routine && failures >= MAX_ROUTINE_FAILURES {
                 break;
             }
         }
 
-        self.accept(returned).await?;
+        self.mark_intact(returned).await?;
         Ok(to_read)
     }
 
-    async fn accept(&mut self, returned: HashSet<u64>) -> Result<()> {
+    async fn mark_intact(&mut self, returned: HashSet<u64>) -> Result<()> {
         for id in &returned {
-            self.done
+            self.report
                 .repaired
                 .push(format!("{} is intact again", self.url(&car_name(*id))));
         }
         self.tiers.clear_damage(returned).await
     }
 
+    /// A random sample of the packs without known damage, of the size that the check's depth asks
+    /// for.
     fn sample(&self, packs: &BTreeMap<u64, Pack>) -> Vec<u64> {
         let mut unmarked: Vec<u64> = packs
             .keys()
             .copied()
-            .filter(|id| !self.is_marked(*id))
+            .filter(|id| !self.is_marked_damaged(*id))
             .collect();
         unmarked.sort_by_cached_key(|_| random::u64());
         unmarked.truncate((unmarked.len() as f64 * self.read_percent() / 100.0).ceil() as usize);
@@ -370,7 +381,7 @@ impl Check<'_> {
         while !unread.is_empty() {
             // Under the lock, no pack has only some of its stubs.
             let work = self.lock_work().await?;
-            let batch = self.tiers.blocks().stubs_of_some(unread.clone()).await?;
+            let batch = self.tiers.blocks().stub_batch(unread.clone()).await?;
             drop(work);
 
             for (id, stubs) in batch {
@@ -395,14 +406,15 @@ impl Check<'_> {
         let Some(pack) = self.tiers.catalog.pack(id) else {
             return Ok(());
         };
+
         let reading = async {
-            let found = self.bucket.peek(&car_name(id)).await?;
-            Result::<_>::Ok((
-                found,
-                self.bucket
-                    .get(&self.bucket.folder, &car_name(id), Some(0..pack.bytes))
-                    .await?,
-            ))
+            let name = car_name(id);
+            let found = self.bucket.peek(&name).await?;
+            let car = self
+                .bucket
+                .get(&self.bucket.folder, &name, Some(0..pack.bytes))
+                .await?;
+            Result::<_>::Ok((found, car))
         };
         let (found, car) = match reading.await {
             Err(error) if error.kind() == Kind::Corrupt => {
@@ -413,33 +425,40 @@ impl Check<'_> {
             }
             read => read?,
         };
-        self.done.read_packs += 1;
-        self.done.read_bytes += car.len() as u64;
+        self.report.read_packs += 1;
+        self.report.read_bytes += car.len() as u64;
 
         let count = stubs.len();
-        let intact = intact_of(stubs, car.clone()).await?;
+        let intact = intact_blocks(stubs, car.clone()).await?;
         if intact.len() == count && found.bytes == pack.bytes {
             let refreshed = self.refresh(id, found, car).await;
             self.note_repair(refreshed);
-            let was_damaged = self.is_marked(id) || self.tiers.blocks().is_broken(&intact[0]);
-            return self
-                .accept(HashSet::from_iter(was_damaged.then_some(id)))
-                .await;
+            let was_damaged =
+                self.is_marked_damaged(id) || self.tiers.blocks().is_broken(&intact[0]);
+            if was_damaged {
+                self.mark_intact(HashSet::from([id])).await?;
+            }
+            return Ok(());
         }
         drop(car);
 
         let reason = pack
             .damage_in(Some(&found))
-            .map_or("the object has wrong bytes".into(), |damage| damage.reason);
+            .map_or("the object's content is corrupt".into(), |damage| {
+                damage.reason
+            });
         self.tiers
             .record_damage(vec![(id, Damage::of_data(reason))])
             .await?;
 
         let salvaged = self.salvage(id, &intact).await;
-        if let Some(listed) =
-            listed.filter(|_| salvaged.is_ok() || self.tiers.check_owner(self.bucket).is_err())
+        if let Some(listed) = listed
+            && (salvaged.is_ok() || self.tiers.check_owner(self.bucket).is_err())
         {
-            self.tiers.read_in_vain.lock().insert(id, listed.clone());
+            self.tiers
+                .confirmed_damaged
+                .lock()
+                .insert(id, listed.clone());
         }
         self.note_repair(salvaged);
         Ok(())
@@ -447,8 +466,8 @@ impl Check<'_> {
 
     fn note_repair(&mut self, result: Result<Option<String>>) {
         match result {
-            Ok(repaired) => self.done.repaired.extend(repaired),
-            Err(error) => self.done.obstacles.push(error),
+            Ok(repaired) => self.report.repaired.extend(repaired),
+            Err(error) => self.report.obstacles.push(error),
         }
     }
 
@@ -460,18 +479,14 @@ impl Check<'_> {
         let Some(pack) = tiers.catalog.pack(id).filter(|pack| pack.is_complete) else {
             return Ok(None);
         };
+
         let name = pack.index.name(id);
         if pack.etag != found.etag {
-            tiers
-                .catalog
-                .set_packs(vec![(
-                    id,
-                    Pack {
-                        etag: found.etag,
-                        ..pack
-                    },
-                )])
-                .await?;
+            let pack = Pack {
+                etag: found.etag,
+                ..pack
+            };
+            tiers.catalog.set_packs(vec![(id, pack)]).await?;
         }
 
         let stored = unless_damaged(bucket.get(&bucket.folder, &name, None).await)?;
@@ -485,6 +500,7 @@ impl Check<'_> {
         let Some(index) = rebuilt else {
             return Ok(None);
         };
+
         tiers.advance(bucket).await?;
         bucket.put(&name, index).await?;
         Ok(Some(format!(
@@ -493,15 +509,18 @@ impl Check<'_> {
         )))
     }
 
+    /// Moves the intact blocks of a damaged pack to new packs; returns a message if any were moved.
     async fn salvage(&self, id: u64, mut intact: &[Cid]) -> Result<Option<String>> {
         let _work = self.lock_work().await?;
         let mut moved = 0;
         while !intact.is_empty() {
             moved += self.tiers.pack(self.bucket, &mut intact, true).await?.len();
         }
+
         Ok((moved > 0).then(|| {
             format!(
-                "{moved} intact block(s) of {} were moved to a new pack",
+                "moved {} of {} to a new pack",
+                plural(moved, "intact block"),
                 self.url(&car_name(id))
             )
         }))
@@ -513,7 +532,7 @@ impl Check<'_> {
         let mut replaced = self.tiers.catalog.damaged_packs();
         replaced.retain(|id| !broken.contains_key(id));
         self.tiers
-            .read_in_vain
+            .confirmed_damaged
             .lock()
             .retain(|id, _| broken.contains_key(id));
         if replaced.is_empty() || self.tiers.check_owner(self.bucket).is_err() {
@@ -528,12 +547,13 @@ impl Check<'_> {
     }
 }
 
-/// Amazon's lifecycle rules freeze no object below 128 KiB by default.
+/// Whether the object is below 128 KiB, which Amazon's lifecycle rules do not freeze by default.
 fn is_small(object: &ObjectInfo) -> bool {
     object.bytes < 128 << 10
 }
 
-async fn intact_of(stubs: Vec<Stub>, car: Bytes) -> Result<Vec<Cid>> {
+/// The CIDs of the stubs whose data in `car` matches their hash.
+async fn intact_blocks(stubs: Vec<Stub>, car: Bytes) -> Result<Vec<Cid>> {
     let is_intact =
         move |stub: &Stub| format::block_at(&car, stub.cid, stub.at.offset, stub.size).is_some();
     let hashing = spawn_blocking(move || {

@@ -1,4 +1,4 @@
-//! Chooses the source of a tier's access key. No error has any text of a key or a token. Start at
+//! Chooses the source of a tier's access key. Errors never contain a key or a token. Start at
 //! [`provider`].
 
 use std::{
@@ -50,7 +50,7 @@ enum Credentials {
     Unusable(String),
 }
 
-/// The first source that is set. No other is tried when it fails.
+/// The first configured source of credentials. No other is tried when it fails.
 pub(super) fn provider(spec: &TierSpec, options: &TierOptions) -> AwsCredentialProvider {
     choose(spec, options).unwrap_or_else(|reason| Arc::new(Credentials::Unusable(reason)))
 }
@@ -73,7 +73,7 @@ fn choose(spec: &TierSpec, options: &TierOptions) -> Result<AwsCredentialProvide
 
 fn from_file(spec: &TierSpec, profile: Option<String>) -> Result<AwsCredentialProvider, String> {
     let path = key_path(spec)
-        .ok_or_else(|| format!("a profile needs --credentials-file, {SHARED_FILE} or HOME"))?;
+        .ok_or_else(|| format!("a profile needs `--credentials-file`, {SHARED_FILE} or HOME"))?;
     let profile = profile.unwrap_or_else(|| DEFAULT_PROFILE.into());
     Ok(Arc::new(Credentials::File { path, profile }))
 }
@@ -83,12 +83,12 @@ impl Credentials {
         match self {
             Credentials::Environment => key_file::key(&variable).ok_or_else(|| {
                 format!(
-                    "set {KEY_ID} and {SECRET} for the daemon, or add the tier with --credentials-file or --profile"
+                    "set {KEY_ID} and {SECRET} for the daemon, or add the tier with \
+                     `--credentials-file` or `--profile`"
                 )
             }),
-            Credentials::File { path, profile } => {
-                key_file::parse(&read_text(&path)?, &profile).map_err(|reason| format!("{} {reason}", path.display()))
-            }
+            Credentials::File { path, profile } => key_file::parse(&read_text(&path)?, &profile)
+                .map_err(|reason| format!("{} {reason}", path.display())),
             Credentials::Unusable(reason) => Err(reason),
         }
     }
@@ -107,25 +107,25 @@ impl CredentialProvider for Credentials {
     }
 }
 
-/// `AWS_PROFILE`, if the tier has a file with profiles. Blocks.
+/// `AWS_PROFILE`, if the tier has a file with profiles. Blocking.
 pub(super) fn default_profile(spec: &TierSpec) -> Option<String> {
     let profile = variable(PROFILE)?;
     let text = read_text(spec.credentials_file.as_ref()?).ok()?;
     key_file::has_profiles(&text).then_some(profile)
 }
 
-/// The region of the environment, or of the profile if one is named. Blocks.
+/// The region of the environment, or of the profile if one is named. Blocking.
 pub(super) fn default_region(spec: &TierSpec) -> Option<String> {
-    variable("AWS_REGION")
-        .or_else(|| variable("AWS_DEFAULT_REGION"))
-        .or_else(|| {
-            let profile = spec.profile.clone().or_else(|| variable(PROFILE))?;
-            let files = [key_path(spec), aws_path("AWS_CONFIG_FILE", "config")];
-            files
-                .iter()
-                .flatten()
-                .find_map(|path| key_file::value(&read_text(path).ok()?, &profile, "region"))
-        })
+    if let Some(region) = variable("AWS_REGION").or_else(|| variable("AWS_DEFAULT_REGION")) {
+        return Some(region);
+    }
+
+    let profile = spec.profile.clone().or_else(|| variable(PROFILE))?;
+    let files = [key_path(spec), aws_path("AWS_CONFIG_FILE", "config")];
+    files
+        .iter()
+        .flatten()
+        .find_map(|path| key_file::value(&read_text(path).ok()?, &profile, "region"))
 }
 
 /// A variable of the environment; an empty one counts as unset.
@@ -162,6 +162,6 @@ fn read_text(path: &Path) -> Result<String, String> {
         ));
     }
 
-    // This follows a byte order mark.
+    // A byte order mark selects the encoding.
     Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
 }

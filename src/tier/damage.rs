@@ -13,23 +13,26 @@ use crate::{
     store::StoreError,
 };
 
-/// A put waits no longer for a bucket, and then stores its blocks on the disk.
+/// How long a put waits for a bucket before it stores its blocks on the disk instead.
 const PEEK_TIMEOUT: Duration = Duration::from_secs(5);
-/// Each request extends the life of all answers by this time, or by [`PEEK_PACE`] times its own. So
-/// an operation that relies on many packs spends little of its time on asking again.
-const ANSWER_LIFETIME: Duration = Duration::from_secs(1);
-const PEEK_PACE: u32 = 10;
-const MAX_ANSWER_LIFETIME: Duration = Duration::from_secs(600);
+/// Each request extends the lifetime of the [`PresenceCache`] by this time, or by [`TTL_FACTOR`]
+/// times its own duration if that is longer. So an operation that relies on many packs spends
+/// little of its time on repeated requests.
+const PRESENCE_TTL: Duration = Duration::from_secs(1);
+const TTL_FACTOR: u32 = 10;
+const MAX_PRESENCE_TTL: Duration = Duration::from_secs(600);
 
+/// The recorded damage of a pack.
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct Damage {
     pub reason: String,
-    /// Whether its bytes may be wrong. If not, the object is intact once it is back with its size
-    /// and ETag.
+    /// Whether the pack's data may be wrong. If not, the object is intact once it is back with its
+    /// size and ETag.
     pub needs_reading: bool,
 }
 
 impl Damage {
+    /// The object is missing, frozen or of the wrong size.
     pub fn of_object(reason: impl ToString) -> Self {
         Damage {
             reason: reason.to_string(),
@@ -37,6 +40,7 @@ impl Damage {
         }
     }
 
+    /// The object's data may be wrong.
     pub fn of_data(reason: impl ToString) -> Self {
         Damage {
             reason: reason.to_string(),
@@ -46,7 +50,7 @@ impl Damage {
 }
 
 impl Pack {
-    /// The damage that the absence or the size of its object shows.
+    /// The pack's damage, if its object is missing or has the wrong size.
     pub fn damage_in(&self, found: Option<&ObjectInfo>) -> Option<Damage> {
         match found {
             None => Some(Damage::of_object("the object is missing")),
@@ -63,17 +67,17 @@ impl Pack {
     }
 }
 
-/// Whether packs were there when they were last asked for.
+/// Whether packs existed when they were last requested. All entries expire together.
 #[derive(Default)]
-pub(super) struct Answers {
+pub(super) struct PresenceCache {
     by_pack: HashMap<u64, bool>,
     since: Option<Instant>,
     lifetime: Duration,
 }
 
 impl Tiers {
-    /// Marks packs as damaged. One that is marked already keeps its reason, unless the new damage
-    /// is of its data.
+    /// Marks packs as damaged. A pack that is marked already keeps its reason, unless the new
+    /// damage affects its data.
     pub(super) async fn record_damage(&self, found: Vec<(u64, Damage)>) -> Result<()> {
         let _marking = self.marking.lock().await;
         self.record_locked(found).await
@@ -105,7 +109,11 @@ impl Tiers {
         let packs: HashSet<u64> = found.iter().map(|(id, _)| *id).collect();
         found.retain(|(id, damage)| damage.needs_reading || self.catalog.damage(*id).is_none());
         if let Err(error) = self.catalog.add_damage(found).await {
-            tracing::warn!(%error, "the damage of packs cannot be saved; the check after the next start may find it again");
+            tracing::warn!(
+                %error,
+                "failed to save which packs are damaged; a check has to find them again after a \
+             restart"
+            );
         }
 
         self.downloads.forget(&packs);
@@ -113,12 +121,12 @@ impl Tiers {
         self.blocks().mark_broken(packs).await
     }
 
-    /// Makes the blocks of packs that are intact again count.
+    /// Marks packs as intact again, so that their blocks count as stored.
     pub(super) async fn clear_damage(&self, packs: HashSet<u64>) -> Result<()> {
         if packs.is_empty() {
             return Ok(());
         }
-        *self.answers.lock().await = Answers::default();
+        *self.presence.lock().await = PresenceCache::default();
 
         let _marking = self.marking.lock().await;
         self.catalog.remove_damage(&packs).await?;
@@ -128,30 +136,30 @@ impl Tiers {
         Ok(())
     }
 
-    /// Whether the bucket has a pack as it was written, by a recent answer.
+    /// Whether the bucket has a pack as it was written, according to a recent response.
     pub(super) async fn is_present(&self, pack: u64) -> bool {
-        let mut answers = self.answers.lock().await;
-        if answers
+        let mut presence = self.presence.lock().await;
+        if presence
             .since
-            .is_none_or(|since| since.elapsed() > answers.lifetime.min(MAX_ANSWER_LIFETIME))
+            .is_none_or(|since| since.elapsed() > presence.lifetime.min(MAX_PRESENCE_TTL))
         {
-            *answers = Answers {
+            *presence = PresenceCache {
                 since: Some(time::now()),
-                ..Answers::default()
+                ..PresenceCache::default()
             };
         }
-        if let Some(known) = answers.by_pack.get(&pack) {
+        if let Some(known) = presence.by_pack.get(&pack) {
             return *known;
         }
 
         let began = time::now();
-        let is_present = self.ask_for(pack).await.unwrap_or(false);
-        answers.lifetime += ANSWER_LIFETIME.max(began.elapsed() * PEEK_PACE);
-        answers.by_pack.insert(pack, is_present);
+        let is_present = self.check_presence(pack).await.unwrap_or(false);
+        presence.lifetime += PRESENCE_TTL.max(began.elapsed() * TTL_FACTOR);
+        presence.by_pack.insert(pack, is_present);
         is_present
     }
 
-    async fn ask_for(&self, id: u64) -> Result<bool> {
+    async fn check_presence(&self, id: u64) -> Result<bool> {
         let Some(pack) = self.catalog.pack(id) else {
             return Ok(false);
         };
@@ -165,6 +173,7 @@ impl Tiers {
             Ok(Err(error)) if error.kind() == Kind::Corrupt => Some(Damage::of_object(error)),
             _ => return Ok(false),
         };
+
         match damage {
             Some(damage) => self.record_damage(vec![(id, damage)]).await.map(|()| false),
             // The owner of the folder may delete the pack at any time.

@@ -1,5 +1,5 @@
-//! Reads ranges of packs. A lone block costs its own bytes; neighbours share the download of a
-//! whole chunk.
+//! Reads ranges of packs. A single block is downloaded alone; reads of neighbouring blocks share
+//! the download of a whole chunk.
 
 use std::{
     collections::HashSet,
@@ -26,10 +26,10 @@ use crate::{
 };
 
 const CHUNK_BYTES: u64 = 4 << 20;
-/// Reads of a chunk that fetch only their own range.
-const LONE_READS: u8 = 2;
-/// A chunk is kept for so long after its last read.
-const LINGER: Duration = Duration::from_secs(3);
+/// The first reads of a chunk download only their own range; later ones download all of it.
+const MAX_RANGE_READS: u8 = 2;
+/// How long a chunk is kept after its last read.
+const CHUNK_TTL: Duration = Duration::from_secs(3);
 const MAX_REQUESTS: usize = 32;
 
 /// A request. It runs in a task, so that a stalled reader holds up no other, and ends with its last
@@ -49,8 +49,9 @@ pub(super) struct Object {
     pub bytes: u64,
 }
 
+/// Running and recent downloads from packs.
 pub(super) struct Downloads {
-    /// By pack and number.
+    /// Recently read chunks, by pack and chunk number.
     chunks: Mutex<LruCache<(u64, u64), Chunk>>,
     permits: Arc<Semaphore>,
     tasks: Tasks,
@@ -67,7 +68,7 @@ impl Downloads {
         }
     }
 
-    /// As much of the range as the object has.
+    /// Reads the part of `range` that the object has.
     pub async fn read(&self, object: &Object, range: Range<u64>) -> Result<Bytes> {
         let mut parts = Vec::new();
         for (start, download) in self.plan(object, &range) {
@@ -78,6 +79,7 @@ impl Downloads {
             let within = |at: u64| data.len().min(at.saturating_sub(start) as usize);
             parts.push(data.slice(within(range.start)..within(range.end)));
         }
+
         Ok(if parts.len() == 1 {
             parts.remove(0)
         } else {
@@ -86,7 +88,7 @@ impl Downloads {
     }
 
     /// As [`Downloads::read`], by a request of its own.
-    pub async fn read_anew(&self, object: &Object, range: Range<u64>) -> Result<Bytes> {
+    pub async fn read_uncached(&self, object: &Object, range: Range<u64>) -> Result<Bytes> {
         self.start(object, range)
             .await
             .map_err(|error| error.duplicate())
@@ -97,7 +99,7 @@ impl Downloads {
         let mut chunks = self.chunks.lock();
         while chunks
             .peek_lru()
-            .is_some_and(|(_, chunk)| chunk.last_read.elapsed() > LINGER)
+            .is_some_and(|(_, chunk)| chunk.last_read.elapsed() > CHUNK_TTL)
         {
             chunks.pop_lru();
         }
@@ -121,6 +123,7 @@ impl Downloads {
         if range.is_empty() {
             return Vec::new();
         }
+
         let first = range.start / CHUNK_BYTES;
         let last = (range.end - 1) / CHUNK_BYTES;
         let now = time::now();
@@ -129,30 +132,32 @@ impl Downloads {
             last_read: now,
             whole: None,
         };
+
         let mut chunks = self.chunks.lock();
         let is_sequential = chunks
             .peek(&(object.pack, first.wrapping_sub(1)))
-            .is_some_and(|before| before.reads > LONE_READS);
+            .is_some_and(|before| before.reads > MAX_RANGE_READS);
         let chunk = chunks.get_or_insert_mut((object.pack, first), unread);
-        (chunk.reads, chunk.last_read) = (chunk.reads.saturating_add(1), now);
-        if chunk.whole.is_none() && chunk.reads <= LONE_READS {
+        chunk.reads = chunk.reads.saturating_add(1);
+        chunk.last_read = now;
+        if chunk.whole.is_none() && chunk.reads <= MAX_RANGE_READS {
             return vec![(range.start, self.start(object, range.clone()))];
         }
-        let mut whole = |number: u64| {
+
+        let mut download_chunk = |number: u64| {
             let chunk = chunks.get_or_insert_mut((object.pack, number), unread);
             let start = number * CHUNK_BYTES;
             chunk.last_read = now;
-            (
-                start,
-                chunk
-                    .whole
-                    .get_or_insert_with(|| self.start(object, start..start + CHUNK_BYTES))
-                    .clone(),
-            )
+            let download = chunk
+                .whole
+                .get_or_insert_with(|| self.start(object, start..start + CHUNK_BYTES));
+            (start, download.clone())
         };
-        let needed = (first..=last).map(&mut whole).collect();
+        let needed = (first..=last).map(&mut download_chunk).collect();
+
+        // Prefetches the next chunk; the cache keeps its download running.
         if is_sequential && (last + 1) * CHUNK_BYTES < object.bytes {
-            drop(whole(last + 1));
+            drop(download_chunk(last + 1));
         }
         needed
     }
@@ -166,6 +171,7 @@ impl Downloads {
             let _permit = permits.acquire().await;
             let _ = reply.send(bucket.get(&bucket.folder, &name, Some(range)).await);
         }));
+
         let waiting = async move {
             let _task = task;
             result

@@ -1,5 +1,5 @@
-//! The meaning of a failed request. Of a response only the code and the region are shown: servers
-//! repeat the key's ID.
+//! Classifies and explains failed requests. Messages show only the error code and region of a
+//! response, because servers echo the access key's ID.
 
 use std::error::Error;
 
@@ -15,11 +15,25 @@ use super::{
 };
 use crate::base::Kind;
 
-/// The kind of a failure, its alert, and its reason, which follows the tier's name in a sentence.
-pub(super) fn explain(error: &object_store::Error) -> (Kind, Option<&'static str>, String) {
-    let denied = |reason| (Kind::Denied, Some(DENIED), reason);
-    let offline = |reason| (Kind::Offline, Some(UNREACHABLE), reason);
-    let corrupt = |reason| (Kind::Corrupt, None, reason);
+/// The explanation of a failed request.
+pub(super) struct Failure {
+    pub kind: Kind,
+    /// The name of the alert to open, if any.
+    pub alert: Option<&'static str>,
+    /// The rest of a sentence that starts with the tier's name.
+    pub reason: String,
+}
+
+pub(super) fn explain(error: &object_store::Error) -> Failure {
+    let failure = |kind, alert, reason| Failure {
+        kind,
+        alert,
+        reason,
+    };
+    let denied = |reason| failure(Kind::Denied, Some(DENIED), reason);
+    let offline = |reason| failure(Kind::Offline, Some(UNREACHABLE), reason);
+    let throttled = |reason| failure(Kind::Busy, Some(THROTTLED), reason);
+    let corrupt = |reason| failure(Kind::Corrupt, None, reason);
 
     if let Some(remedy) = cause::<NoCredentials>(error) {
         return denied(format!("has no credentials: {remedy}"));
@@ -27,15 +41,15 @@ pub(super) fn explain(error: &object_store::Error) -> (Kind, Option<&'static str
     if let Some(wrong) = cause::<WrongRegion>(error) {
         return denied(wrong.to_string());
     }
-    let Some(Refusal {
+    let Some(ErrorResponse {
         status,
         code,
         body,
-        answer,
-    }) = Refusal::of(error)
+        summary,
+    }) = ErrorResponse::of(error)
     else {
         let reason =
-            transport_failure(error).unwrap_or_else(|| "its answer is not that of S3".into());
+            transport_failure(error).unwrap_or_else(|| "the response is not valid S3".into());
         let remedy =
             certificate_remedy(&reason).unwrap_or("check the server and the tier's endpoint");
         return offline(format!("is unreachable: {reason}; {remedy}"));
@@ -43,119 +57,129 @@ pub(super) fn explain(error: &object_store::Error) -> (Kind, Option<&'static str
 
     let mentions = |words: &str| body.to_ascii_lowercase().contains(words);
     let lacks_checksum =
-        code == "MissingContentMD5" || mentions("object lock") && mentions("content-md5");
+        code == "MissingContentMD5" || (mentions("object lock") && mentions("content-md5"));
+    let is_kms_failure =
+        (code.starts_with("KMS.") && code != "KMS.ThrottlingException") || mentions("<code>kms:");
+
     match (status, code, error) {
         (_, "NoSuchBucket", _) => offline(format!(
-            "has no bucket ({answer}); create it, or check the tier's URL"
+            "has no bucket ({summary}); create it, or check the tier's URL"
         )),
         (_, "InvalidObjectState" | "ObjectNotInActiveTierError", _) => corrupt(format!(
-            "has an object in Glacier or another archive class ({answer}); restore it at the provider, copy it to a \
-             class that is read at once, and remove the lifecycle rule that moved it"
+            "has an object in Glacier or another archive class ({summary}); restore it at the \
+             provider, copy it to a class with instant access, and remove the lifecycle rule that \
+             moved it"
         )),
         // A missing KMS key can be a 404, and says nothing about the object.
-        _ if code.starts_with("KMS.") && code != "KMS.ThrottlingException"
-            || mentions("<code>kms:") =>
-        {
-            denied(format!(
-                "cannot use its KMS key ({answer}); check the key and the permissions for it"
-            ))
-        }
+        _ if is_kms_failure => denied(format!(
+            "cannot use its KMS key ({summary}); check the key and the permissions for it"
+        )),
         (_, _, object_store::Error::NotFound { path, .. }) => {
             corrupt(format!("has no object {path}"))
         }
-        (416, ..) => corrupt("has an object that is cut off".into()),
-        (429 | 503, ..) | (_, "KMS.ThrottlingException", _) => (
-            Kind::Busy,
-            Some(THROTTLED),
-            format!(
-                "is throttling requests ({answer}); try again later, or raise the provider's limits"
-            ),
-        ),
+        (416, ..) => corrupt("has a truncated object".into()),
+        (429 | 503, ..) | (_, "KMS.ThrottlingException", _) => throttled(format!(
+            "is throttling requests ({summary}); try again later, or raise the provider's limits"
+        )),
         (408, ..) => {
             offline("keeps timing out (RequestTimeout); check this machine's connection".into())
         }
         _ if lacks_checksum => denied(format!(
-            "has Object Lock, which needs checksums ({answer}); repeat 'ipfs-kit tier add' to turn them on"
+            "has Object Lock, which needs checksums ({summary}); repeat `ipfs-kit tier add` to \
+             turn them on"
         )),
         _ if code == "ObjectLocked" || mentions("object lock") || mentions("worm protected") => {
             denied(format!(
-                "protects an object by Object Lock ({answer}); wait until its retention ends, or lift its legal hold"
+                "protects an object with Object Lock ({summary}); wait until its retention ends, \
+                 or lift its legal hold"
             ))
         }
         (_, "InvalidStorageClass", _) => denied(format!(
-            "lacks the storage class ({answer}); check --storage-class"
+            "does not support the storage class ({summary}); check `--storage-class`"
         )),
         (400 | 501, ..) if mentions("side encryption") => denied(format!(
-            "refuses the server-side encryption ({answer}); check --sse and the server's KMS"
+            "refuses the server-side encryption ({summary}); check `--sse` and the server's KMS"
         )),
         (400..=403, ..) => denied(format!(
-            "refuses access ({answer}); check the credentials, their permissions and quota, the region and this \
-             machine's clock"
+            "refuses access ({summary}); check the credentials, their permissions and quota, the \
+             region and this machine's clock"
         )),
         _ => offline(format!(
-            "fails ({answer}); check the server, and the tier's endpoint and region"
+            "returned an error ({summary}); check the server, and the tier's endpoint and region"
         )),
     }
 }
 
-/// The reason why a service gave no key, which follows its name in a sentence.
+/// Why a credentials service returned no key, as the rest of a sentence that starts with the
+/// service's name.
 pub(super) fn of_key_service(error: &object_store::Error) -> String {
-    if let Some(refusal) = Refusal::of(error) {
+    if let Some(response) = ErrorResponse::of(error) {
         return format!(
-            "answers {}; check its address, the role and the token",
-            refusal.answer
+            "returned {}; check its address, the role and the token",
+            response.summary
         );
     }
     if let Some(reason) = transport_failure(error) {
         let remedy = certificate_remedy(&reason).unwrap_or("check its address and the token");
-        return format!("cannot be asked: {reason}; {remedy}");
+        return format!("cannot be queried: {reason}; {remedy}");
     }
 
-    // The library has no type for this error. Its others may quote the response.
-    match causes(error)
-        .last()
-        .map(ToString::to_string)
-        .as_deref()
-        .and_then(|text| text.strip_prefix("Failed to read "))
-    {
-        Some(file) => format!("cannot be asked: cannot read the {file}"),
-        None => "answers without a key".into(),
+    match unreadable_file(error) {
+        Some(file) => format!("cannot be used: cannot read the {file}"),
+        // Other errors of object_store may quote the response.
+        None => "returned no key".into(),
     }
+}
+
+/// The file that object_store failed to read, with the cause. The library reports this only as
+/// text.
+fn unreadable_file(error: &object_store::Error) -> Option<String> {
+    let text = causes(error).last()?.to_string();
+    text.strip_prefix("Failed to read ").map(str::to_owned)
+}
+
+/// Whether a listing failed because the bucket does not exist, according to the response quoted
+/// in the error.
+pub(super) fn is_missing_bucket(error: &object_store::Error) -> bool {
+    error.to_string().contains("<Code>NoSuchBucket<")
 }
 
 /// The status with which the bucket's server refused a request.
 pub(super) fn status(error: &object_store::Error) -> Option<u16> {
-    Refusal::of(error).map(|refusal| refusal.status)
+    ErrorResponse::of(error).map(|response| response.status)
 }
 
-struct Refusal<'a> {
+/// A response with an error status.
+struct ErrorResponse<'a> {
     status: u16,
     /// S3's name for the error; empty without one.
     code: &'a str,
     body: &'a str,
     /// The status and the code, for messages.
-    answer: String,
+    summary: String,
 }
 
-impl Refusal<'_> {
-    fn of(error: &object_store::Error) -> Option<Refusal<'_>> {
-        let refusal = cause::<RetryError>(error)?;
-        let status = refusal.status()?;
-        let body = refusal.body().unwrap_or_default();
+impl ErrorResponse<'_> {
+    fn of(error: &object_store::Error) -> Option<ErrorResponse<'_>> {
+        let response = cause::<RetryError>(error)?;
+        let status = response.status()?;
+        let body = response.body().unwrap_or_default();
         let code = element(body, "Code");
-        let answer = code.map_or_else(
+        let summary = code.map_or_else(
             || status.to_string(),
             |code| format!("{} {code}", status.as_u16()),
         );
-        Some(Refusal {
+
+        Some(ErrorResponse {
             status: status.as_u16(),
             code: code.unwrap_or_default(),
             body,
-            answer,
+            summary,
         })
     }
 }
 
+/// The root cause of a request that got no response.
 fn transport_failure(error: &object_store::Error) -> Option<String> {
     // An error of the JSON parser quotes the response.
     let is_transport = match cause::<HttpError>(error) {
@@ -168,10 +192,11 @@ fn transport_failure(error: &object_store::Error) -> Option<String> {
         .map(ToString::to_string)
 }
 
+/// Advice for an unknown certificate authority, which is recognised by the text of the TLS error.
 fn certificate_remedy(reason: &str) -> Option<&'static str> {
     reason
         .contains("UnknownIssuer")
-        .then_some("set tier.ca_file to the certificate of the server's authority")
+        .then_some("set `tier.ca_file` to the certificate of the server's authority")
 }
 
 fn cause<T: Error + 'static>(error: &object_store::Error) -> Option<&T> {

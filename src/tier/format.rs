@@ -16,16 +16,23 @@ use crate::{
     },
 };
 
+/// The object with the list of pins.
 pub(super) const PINS: &str = "pins";
+/// The object with the folder's [`Generation`].
 pub(super) const OWNER: &str = "owner";
+/// A temporary object that tests access to the bucket.
 pub(super) const PROBE: &str = "probe";
+/// The subfolder with the indexes of packs.
 pub(super) const INDEXES: &str = "index";
-/// The ending of the objects with copies of blocks with links.
+/// The name extension of branch objects, which hold copies of blocks with links.
 pub(super) const LINKS: &str = ".links";
 const MAGIC: &[u8] = b"IPKTIER1";
+/// Length of the SHA-256 that follows [`MAGIC`].
+const DIGEST_BYTES: usize = 32;
 
 /// A block's CID, the offset and size of its data, and its links.
 type IndexRow = (ByteBuf, u32, u32, Vec<ByteBuf>);
+/// A pin's CID, kind and name.
 type PinRow = (ByteBuf, PinKind, Option<String>);
 
 pub(super) fn car_name(pack: u64) -> String {
@@ -44,7 +51,7 @@ pub(super) enum IndexPlace {
 }
 
 impl IndexPlace {
-    /// The place for a pack of a folder whose objects are known.
+    /// Finds the place of a pack's index, given which objects exist in its folder.
     pub fn of(pack: u64, exists: impl Fn(&str) -> bool) -> Self {
         if exists(&IndexPlace::Beside.name(pack)) {
             IndexPlace::Beside
@@ -81,13 +88,14 @@ pub(super) fn decode_owner(bytes: &[u8]) -> Option<Generation> {
     unseal(bytes)?.pop()
 }
 
+/// The name of the branch object with these blocks.
 pub(super) fn links_name(cids: &[Cid]) -> String {
-    let digest = cids
-        .iter()
-        .fold(Sha256::new(), |digest, cid| {
-            digest.chain_update(cid.hash().to_bytes())
-        })
-        .finalize();
+    let mut hasher = Sha256::new();
+    for cid in cids {
+        hasher.update(cid.hash().to_bytes());
+    }
+
+    let digest = hasher.finalize();
     format!("{}{LINKS}", data_encoding::HEXLOWER.encode(&digest[..16]))
 }
 
@@ -120,16 +128,19 @@ impl NewPack {
     }
 
     pub fn push(&mut self, LinkedBlock { block, links }: LinkedBlock) {
-        let (cid, data) = (*block.cid(), block.data());
+        let cid = *block.cid();
+        let data = block.data();
         if self.car.is_empty() {
             self.car.extend(car::header(&[cid]));
         }
+
         self.car.extend(car::section_head(&cid, data.len()));
         let at = PackOffset {
             pack: self.id,
             offset: self.car.len() as u32,
         };
         self.car.extend_from_slice(data);
+
         self.links += links.len();
         self.stubs.push(ArchivedBlock {
             cid,
@@ -139,7 +150,7 @@ impl NewPack {
         });
     }
 
-    /// The memory that it takes, in bytes.
+    /// The memory that the pack takes, in bytes.
     pub fn weight(&self) -> u64 {
         (self.car.len() + size_of_val(&self.stubs[..]) + self.links * size_of::<Cid>()) as u64
     }
@@ -158,7 +169,7 @@ pub(super) fn block_at(car: &Bytes, cid: Cid, offset: u32, size: u32) -> Option<
     Block::verify(cid, car.slice_ref(data)).ok()
 }
 
-/// The intact blocks of a pack without an index, and whether all are.
+/// Reads a pack without its index. Returns the intact blocks, and whether the whole pack is intact.
 pub(super) fn read_car(car: Bytes) -> (Vec<LinkedBlock>, bool) {
     let mut reader = car::CarReader::new();
     let mut is_whole = reader.feed(car).and_then(|()| reader.finish()).is_ok();
@@ -180,11 +191,12 @@ pub(super) fn read_car(car: Bytes) -> (Vec<LinkedBlock>, bool) {
 
 /// The index of an intact pack.
 pub(super) fn rebuild_index(car: Bytes) -> Option<Bytes> {
+    let (blocks, _) = read_car(car.clone());
     let mut pack = NewPack::new(0);
-    read_car(car.clone())
-        .0
-        .into_iter()
-        .for_each(|block| pack.push(block));
+    for block in blocks {
+        pack.push(block);
+    }
+
     (pack.car == car).then(|| encode_index(&pack.stubs))
 }
 
@@ -202,19 +214,20 @@ pub(super) fn encode_index(stubs: &[ArchivedBlock]) -> Bytes {
 
 /// The blocks of an index, as stubs into `pack`; `None` if it is damaged.
 pub(super) fn decode_index(bytes: &[u8], pack: u64) -> Option<Vec<ArchivedBlock>> {
-    let stub = |(own, offset, size, links): IndexRow| {
+    let stub = |(cid_bytes, offset, size, links): IndexRow| {
         let links = links
             .iter()
             .map(|link| cid::decode(link).ok())
             .collect::<Option<_>>()?;
         let stub = ArchivedBlock {
-            cid: cid::decode(&own).ok()?,
+            cid: cid::decode(&cid_bytes).ok()?,
             links,
             size,
             at: PackOffset { pack, offset },
         };
         (size as usize <= MAX_BLOCK_BYTES).then_some(stub)
     };
+
     unseal(bytes)?.into_iter().map(stub).collect()
 }
 
@@ -237,9 +250,9 @@ pub(super) fn decode_pins(bytes: &[u8]) -> Option<Vec<Pin>> {
     unseal(bytes)?.into_iter().map(pin).collect()
 }
 
-/// The start of an encoded list, which differs between lists.
+/// The magic and the SHA-256 at the start of an encoded list.
 pub(super) fn digest(sealed: &[u8]) -> &[u8] {
-    &sealed[..MAGIC.len() + 32]
+    &sealed[..MAGIC.len() + DIGEST_BYTES]
 }
 
 /// The first eight bytes of an encoded list's SHA-256, big-endian.
@@ -255,6 +268,7 @@ fn binary(cid: &Cid) -> ByteBuf {
     cid.to_bytes().into()
 }
 
+/// Encodes rows as the magic, the SHA-256 of their CBOR, and that CBOR.
 fn seal<T: Serialize>(rows: Vec<T>) -> Bytes {
     let body = cbor::to_vec(&rows);
     [MAGIC, &Sha256::digest(&body)[..], &body].concat().into()
@@ -266,7 +280,7 @@ pub(super) fn is_sealed(bytes: &[u8]) -> bool {
 }
 
 fn body_of(sealed: &[u8]) -> Option<&[u8]> {
-    let (digest, body) = sealed.strip_prefix(MAGIC)?.split_at_checked(32)?;
+    let (digest, body) = sealed.strip_prefix(MAGIC)?.split_at_checked(DIGEST_BYTES)?;
     (Sha256::digest(body)[..] == *digest).then_some(body)
 }
 
@@ -292,6 +306,7 @@ mod tests {
             });
             links.push(*block.cid());
         }
+
         let index = encode_index(&pack.stubs);
         assert_eq!(decode_index(&index, 7).unwrap(), pack.stubs);
         for stub in pack.stubs {
@@ -301,6 +316,7 @@ mod tests {
             )
             .unwrap();
         }
+
         for at in 0..index.len() {
             let mut changed = index.to_vec();
             changed[at] ^= 1;

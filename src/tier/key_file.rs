@@ -8,7 +8,8 @@ pub(super) const SECRET: &str = "AWS_SECRET_ACCESS_KEY";
 const TOKEN: &str = "AWS_SESSION_TOKEN";
 pub(super) const DEFAULT_PROFILE: &str = "default";
 
-/// The key of a profile. The error follows the file's name in a sentence, and has none of its text.
+/// Reads the key of a profile. The error is the rest of a sentence that starts with the file's
+/// name, and never quotes the file.
 pub(super) fn parse(text: &str, profile: &str) -> Result<AwsCredential, String> {
     if let Some(key) = key(&|name| value(text, profile, name)) {
         return Ok(key);
@@ -30,8 +31,8 @@ pub(super) fn parse(text: &str, profile: &str) -> Result<AwsCredential, String> 
     }
     keys.pop().ok_or_else(|| {
         format!(
-            "{needs}, in no section or in [default] (--profile selects another), or the CSV columns \
-             'Access key ID' and 'Secret access key'"
+            "{needs}, outside any section or in [default] (`--profile` selects another), or the \
+             CSV columns 'Access key ID' and 'Secret access key'"
         )
     })
 }
@@ -46,6 +47,7 @@ pub(super) fn key(get: &dyn Fn(&str) -> Option<String>) -> Option<AwsCredential>
     })
 }
 
+/// The trimmed value, if it is safe in an HTTP header.
 fn header_text(value: &str) -> Option<String> {
     let value = value.trim();
     (!value.is_empty() && value.bytes().all(|byte| byte.is_ascii_graphic()))
@@ -70,6 +72,7 @@ pub(super) fn value(text: &str, profile: &str, name: &str) -> Option<String> {
             found = value.split_whitespace().next();
         }
     }
+
     found.map(|value| value.trim_matches(['"', '\'']).to_owned())
 }
 
@@ -88,7 +91,7 @@ fn section(line: &str) -> Option<&str> {
     )
 }
 
-/// The keys below a header that names their columns.
+/// The keys in a CSV table; `None` if no row names their columns.
 fn table(text: &str, separator: char) -> Option<Vec<AwsCredential>> {
     let mut rows = text.split(['\n', '\r']).map(|line| cells(line, separator));
     let (id, secret) = rows.find_map(|row| {

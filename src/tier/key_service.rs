@@ -22,7 +22,8 @@ use super::{
 /// The address to which ECS's relative URI refers.
 const ECS_AGENT: &str = "http://169.254.170.2";
 const MAX_RETRIES: usize = 4;
-/// Outlasts one silence only: all requests of the tier wait for the key.
+/// Long enough to retry after only one idle timeout, because all requests of the tier wait for the
+/// key.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -37,20 +38,15 @@ impl KeyService {
         let transport = |proxy| Transport::new(options, proxy).map_err(|error| error.to_string());
         let (name, builder) = if let Some(url) = &options.metadata_service {
             let builder = builder().with_metadata_endpoint(url.trim_end_matches('/'));
-            (
-                "tier.metadata_service",
-                builder.with_http_connector(transport(None)?),
-            )
+            let builder = builder.with_http_connector(transport(None)?);
+            ("tier.metadata_service", builder)
         } else if let Some(file) = variable("AWS_WEB_IDENTITY_TOKEN_FILE") {
-            (
-                "STS (web identity)",
-                web_identity(spec, file)?.with_http_connector(transport(spec.proxy.as_deref())?),
-            )
+            let builder =
+                web_identity(spec, file)?.with_http_connector(transport(spec.proxy.as_deref())?);
+            ("STS (web identity)", builder)
         } else if let Some(url) = container_url()? {
-            (
-                "the container's credentials service",
-                container(url, transport(None)?)?,
-            )
+            let builder = container(url, transport(None)?)?;
+            ("the container's credentials service", builder)
         } else {
             return Ok(None);
         };
@@ -98,6 +94,7 @@ fn web_identity(spec: &TierSpec, token_file: String) -> Result<AmazonS3Builder, 
             Key::RoleSessionName,
             variable("AWS_ROLE_SESSION_NAME").unwrap_or_else(|| "ipfs-kit".into()),
         );
+
     Ok(match variable("AWS_ENDPOINT_URL_STS") {
         Some(url) => builder.with_config(Key::StsEndpoint, url),
         None => builder,

@@ -35,7 +35,7 @@ use std::sync::{
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
@@ -49,12 +49,12 @@ pub(crate) use self::{
 use self::{
     bucket::Bucket,
     catalog::Catalog,
-    damage::Answers,
+    damage::PresenceCache,
     download::{Downloads, Object},
     objects::ObjectInfo,
 };
 use crate::{
-    base::{Block, Cid, HasKind, Kind, Tasks, spawn_blocking},
+    base::{Block, Cid, HasKind, Kind, Tasks, spawn_blocking, units::plural},
     store::{
         Blocks, Fault, Repo, StoreError,
         blocks::{Archive, PackOffset, bucket_name},
@@ -70,22 +70,24 @@ type Result<T, E = StoreError> = std::result::Result<T, E>;
 /// The tiers of a node.
 pub(crate) struct Tiers {
     repo: Repo,
+    /// The identity of the repo's folder, which differs in a copy of the repo.
     folder_id: Vec<u8>,
     options: TierOptions,
     catalog: Catalog,
     downloads: Downloads,
     /// Held while packs, stubs or tiers change.
     work: tokio::sync::Mutex<()>,
-    /// Held while packs are marked as damaged or intact. A holder of `work` or `answers` may take
+    /// Held while packs are marked as damaged or intact. A holder of `work` or `presence` may take
     /// it.
     marking: tokio::sync::Mutex<()>,
-    answers: tokio::sync::Mutex<Answers>,
-    /// The damaged packs that a check has read, with their objects at the time.
-    read_in_vain: Mutex<HashMap<u64, ObjectInfo>>,
+    presence: tokio::sync::Mutex<PresenceCache>,
+    /// The damaged packs that a check has read, with their objects at the time. Routine checks skip
+    /// them until the object changes.
+    confirmed_damaged: Mutex<HashMap<u64, ObjectInfo>>,
     moves: AtomicU64,
     has_written: AtomicBool,
     requests: Arc<AtomicU64>,
-    exist: watch::Sender<bool>,
+    has_tiers: watch::Sender<bool>,
 }
 
 /// A tier, and what this node has in it.
@@ -95,9 +97,9 @@ pub(crate) struct Tier {
     pub spec: TierSpec,
     /// This node's folder below the URL
     pub folder: String,
-    /// Its CAR objects
+    /// The number of packs (CAR objects) in the folder
     pub packs: u64,
-    /// Their bytes
+    /// The total size of the packs, in bytes
     pub bytes: u64,
     /// Whether the server honours conditional writes; null before the test
     #[serde(default)]
@@ -122,11 +124,11 @@ impl Tiers {
             requests,
             work: Default::default(),
             marking: Default::default(),
-            answers: Default::default(),
-            read_in_vain: Default::default(),
+            presence: Default::default(),
+            confirmed_damaged: Default::default(),
             moves: Default::default(),
             has_written: Default::default(),
-            exist: Default::default(),
+            has_tiers: Default::default(),
         });
         tiers.attach();
         Ok(tiers)
@@ -136,16 +138,21 @@ impl Tiers {
         Bucket::new(spec, folder, &self.options, self.requests.clone()).map(Arc::new)
     }
 
+    /// Makes this the block store's archive if there are tiers, and detaches it otherwise.
     fn attach(self: &Arc<Self>) {
-        let exist = !self.catalog.buckets().is_empty();
+        let has_tiers = !self.catalog.buckets().is_empty();
         self.blocks()
-            .set_archive(exist.then(|| Arc::downgrade(self) as Weak<dyn Archive>));
-        self.exist.send_replace(exist);
+            .set_archive(has_tiers.then(|| Arc::downgrade(self) as Weak<dyn Archive>));
+        self.has_tiers.send_replace(has_tiers);
     }
 
     /// Waits until the node has a tier.
     pub async fn in_use(&self) {
-        let _ = self.exist.subscribe().wait_for(|exist| *exist).await;
+        let _ = self
+            .has_tiers
+            .subscribe()
+            .wait_for(|has_tiers| *has_tiers)
+            .await;
     }
 
     fn blocks(&self) -> &Blocks {
@@ -163,7 +170,7 @@ impl Tiers {
             None => {
                 return Err(StoreError::tier(
                     Kind::Invalid,
-                    format!("a node has at most {MAX_TIERS} tiers"),
+                    format!("a node can have at most {MAX_TIERS} tiers"),
                 ));
             }
         };
@@ -173,6 +180,7 @@ impl Tiers {
             provider::negotiate(spec, stored, &folder, &self.options, &self.requests).await?;
         let bucket = self.connect(spec, folder)?;
         bucket.probe().await?;
+
         match &known {
             None => {
                 self.catalog
@@ -223,8 +231,8 @@ impl Tiers {
         };
 
         let message = format!(
-            "the tier {} exists, and its packs are not in {}: it lacks {} of {}, such as {example}. Copy them there and \
-             try again, or choose another name for a new tier",
+            "the tier {} exists, but its packs are not in {}: it lacks {} of {}, such as \
+             {example}. Copy them there and try again, or choose another name for a new tier",
             bucket.spec.name,
             bucket.url(),
             lacking.len(),
@@ -239,16 +247,23 @@ impl Tiers {
         let bucket = self.catalog.bucket(Some(name))?;
         let tier = self.describe(&bucket);
         if tier.packs > 0 {
-            let remedy = "restore or unpin their content, and run 'ipfs-kit repo gc'";
-            return Err(StoreError::tier(
-                Kind::Conflict,
-                format!("the tier {name} has {} pack(s); {remedy}", tier.packs),
-            ));
+            let message = format!(
+                "the tier {name} still has {}; restore or unpin the archived content, and run \
+             `ipfs-kit repo gc`",
+                plural(tier.packs, "pack")
+            );
+            return Err(StoreError::tier(Kind::Conflict, message));
         }
-        // A server that is gone must not keep its tier alive.
+
+        // A tier can be removed even if its server no longer exists.
         if let Err(error) = self.empty_folder(&bucket).await {
-            tracing::warn!(%error, folder = bucket.url(), "unused objects may be left");
+            tracing::warn!(
+                %error,
+                folder = bucket.url(),
+                "failed to empty the tier's folder; unused objects may be left"
+            );
         }
+
         let mut buckets = self.catalog.buckets();
         buckets.retain(|other| other.spec.name != name);
         self.catalog.set_buckets(buckets).await?;
@@ -259,11 +274,9 @@ impl Tiers {
     async fn empty_folder(&self, bucket: &Bucket) -> Result<()> {
         self.advance(bucket).await?;
         self.purge(bucket).await?;
-        self.delete_branches(
-            bucket,
-            self.catalog.branch_objects(bucket)?.into_keys().collect(),
-        )
-        .await?;
+
+        let branches = self.catalog.branch_objects(bucket)?.into_keys().collect();
+        self.delete_branches(bucket, branches).await?;
         bucket.delete(format::PINS).await?;
         bucket.delete(format::OWNER).await
     }
@@ -276,7 +289,7 @@ impl Tiers {
             .collect()
     }
 
-    /// Fails without this tier, or without any.
+    /// Fails if the named tier does not exist or, without a name, if there is no tier.
     pub fn require(&self, tier: Option<&str>) -> Result<()> {
         self.catalog.bucket(tier).map(drop)
     }
@@ -311,7 +324,7 @@ impl Tiers {
         Ok(self.object(pack)?.bucket.url())
     }
 
-    /// Requests since the start, repeated ones too.
+    /// The number of requests since the start, including retries.
     pub fn requests(&self) -> u64 {
         self.requests.load(Ordering::Relaxed)
     }
@@ -348,6 +361,7 @@ impl Tiers {
             )
         };
         let row = self.catalog.pack(pack).ok_or_else(unknown)?;
+
         Ok(Object {
             bucket: self.catalog.bucket(Some(&row.tier))?,
             pack,
@@ -361,17 +375,15 @@ impl Tiers {
         if let Some(block) = verify(cid, self.downloads.read(&object, range.clone()).await?).await {
             return Ok(block);
         }
-        // The bytes may have been damaged on their way, or be older than a repair.
-        verify(cid, self.downloads.read_anew(&object, range).await?)
-            .await
-            .ok_or_else(|| {
-                let url = object.bucket.url();
-                let name = format::car_name(at.pack);
-                StoreError::tier(
-                    Kind::Corrupt,
-                    format!("{url}/{name} has other bytes at offset {}", at.offset),
-                )
-            })
+
+        // The bytes may have been damaged in transit, or have been cached before a repair.
+        let data = self.downloads.read_uncached(&object, range).await?;
+        verify(cid, data).await.ok_or_else(|| {
+            let url = object.bucket.url();
+            let name = format::car_name(at.pack);
+            let message = format!("{url}/{name} is corrupt at offset {}", at.offset);
+            StoreError::tier(Kind::Corrupt, message)
+        })
     }
 }
 
@@ -398,27 +410,19 @@ impl Archive for Tiers {
 
     fn check(&self) -> BoxFuture<'_, Result<()>> {
         Box::pin(async {
-            Tiers::check(self, Depth::Requested(0.0))
-                .await
-                .failures
-                .pop()
-                .map_or(Ok(()), Err)
+            let mut report = Tiers::check(self, Depth::Requested(0.0)).await;
+            report.failures.pop().map_or(Ok(()), Err)
         })
     }
 
     fn faults(&self) -> Vec<Fault> {
-        let fault = |DamagedPack {
-                         object,
-                         blocks,
-                         reason,
-                         ..
-                     }| {
-            Fault::of(
-                object,
-                format!(
-                    "{reason}; {blocks} block(s) are lost, and 'ipfs-kit tier check' names their pins"
-                ),
-            )
+        let fault = |pack: DamagedPack| {
+            let reason = format!(
+                "{}; {} lost, `ipfs-kit tier check` lists the affected pins",
+                pack.reason,
+                plural(pack.blocks, "block")
+            );
+            Fault::of(pack.object, reason)
         };
         self.damaged().into_iter().map(fault).collect()
     }

@@ -1,5 +1,5 @@
-//! The requests by which a node learns what its bucket really has, and writes without overwriting
-//! another's change.
+//! Requests that list and inspect a bucket's objects, and conditional writes, which do not
+//! overwrite another writer's change.
 
 use std::collections::BTreeMap;
 
@@ -11,15 +11,16 @@ use object_store::{
 use super::{
     Result,
     bucket::{Access, Bucket},
+    failure,
     format::PROBE,
 };
 use crate::base::{HasKind, Kind};
 
-/// What a server says about an object.
+/// The metadata of an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ObjectInfo {
     pub bytes: u64,
-    /// Without quotes, which servers set differently in listings and in headers.
+    /// The ETag without quotes, which servers use differently in listings and in headers.
     pub etag: Option<String>,
     pub modified_ms: i64,
 }
@@ -55,7 +56,7 @@ impl Expected {
     }
 }
 
-/// `None` if the object is missing, damaged or frozen.
+/// Turns the error for a missing, damaged or frozen object into `None`.
 pub(super) fn unless_damaged<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(error) if error.kind() == Kind::Corrupt => Ok(None),
@@ -64,17 +65,15 @@ pub(super) fn unless_damaged<T>(result: Result<T>) -> Result<Option<T>> {
 }
 
 impl Bucket {
-    /// Costs one request for 1,000 objects. A bucket that was deleted has none, and opens its
-    /// alert.
+    /// Lists a folder, with one request per 1,000 objects. A deleted bucket gives an empty listing
+    /// and opens an alert.
     pub async fn objects(&self, folder: &str) -> Result<Listing> {
         let listed = self
             .store
             .list_with_delimiter(Some(&self.path(&[folder])))
             .await;
-        let is_deleted = listed
-            .as_ref()
-            .is_err_and(|error| error.to_string().contains("<Code>NoSuchBucket<"));
-        let objects = match self.judge(Access::Read, listed) {
+        let is_deleted = listed.as_ref().is_err_and(failure::is_missing_bucket);
+        let objects = match self.record_outcome(Access::Read, listed) {
             Err(_) if is_deleted => Vec::new(),
             listed => listed?.objects,
         };
@@ -85,7 +84,8 @@ impl Bucket {
             .collect())
     }
 
-    /// Reads the first byte of an object. Unlike HEAD and a listing, that fails for a frozen one.
+    /// Reads the first byte of an object. Unlike HEAD and a listing, that fails for a frozen
+    /// object: one in an archive storage class.
     pub async fn peek(&self, name: &str) -> Result<ObjectInfo> {
         let reading = async {
             let first_byte = GetOptions::new().with_range(Some(0..1_u64));
@@ -96,12 +96,12 @@ impl Bucket {
             let info = ObjectInfo::from(&found.meta);
             found.bytes().await.map(|_| info)
         };
-        self.judge(Access::Read, reading.await)
+        self.record_outcome(Access::Read, reading.await)
     }
 
     /// The condition that an object stays as it is now.
     pub async fn version_of(&self, name: &str) -> Result<Expected> {
-        let found = self.judge(
+        let found = self.record_outcome(
             Access::Read,
             self.store.head(&self.path(&[&self.folder, name])).await,
         );
@@ -125,7 +125,7 @@ impl Bucket {
         let read = reading.await;
         let is_absent = matches!(read, Err(Error::NotFound { .. }));
 
-        match unless_damaged(self.judge(Access::Read, read))? {
+        match unless_damaged(self.record_outcome(Access::Read, read))? {
             Some(found) => Ok(found),
             None if is_absent => Ok((Bytes::new(), Expected::Absent)),
             None => Ok((Bytes::new(), self.version_of(name).await?)),
@@ -152,30 +152,29 @@ impl Bucket {
             Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(false),
             written => written.map(|_| true),
         };
-        self.judge(Access::Write, written)
+        self.record_outcome(Access::Write, written)
     }
 
     /// Tests whether the server honours conditions. Some ignore them, and some refuse every write
     /// that has one.
     pub async fn honours_conditions(&self) -> Result<bool> {
+        const WRONG_ETAG: &str = "\"0123456789abcdef0123456789abcdef\"";
+
         let data = Bytes::from_static(b"?");
         let trial = async {
             self.delete(PROBE).await?;
             let put = |expected| self.put_if(PROBE, data.clone(), expected);
             let honours = put(Expected::Absent).await?
                 && !put(Expected::Absent).await?
-                && !put(Expected::Version(
-                    "\"0123456789abcdef0123456789abcdef\"".into(),
-                ))
-                .await?
+                && !put(Expected::Version(WRONG_ETAG.into())).await?
                 && put(self.version_of(PROBE).await?).await?;
             Result::<bool>::Ok(honours)
         };
         let honours = trial.await.unwrap_or(false);
 
-        // Tells a server that refuses conditions from one that fails.
+        // A plain write distinguishes a server that refuses conditions from one that is failing.
         self.put(PROBE, data).await?;
-        // A refusal opens its alert.
+        // A refused deletion is reported by its alert.
         let _ = self.delete(PROBE).await;
         Ok(honours)
     }

@@ -22,10 +22,12 @@ const SSE_KMS: &str = "aws:kms";
 /// Turns off an option that a repeated `tier add` would keep.
 const NONE: &str = "none";
 
+/// The settings that all tiers of a node share.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TierOptions {
     /// The folder and the size of the disk cache.
     pub disk_cache: Option<(PathBuf, u64)>,
+    /// The node's memory budget, in bytes.
     pub max_memory: Option<u64>,
     /// `None` for [`TierOptions::CHECK_INTERVAL`].
     pub check_interval: Option<Duration>,
@@ -42,7 +44,7 @@ impl TierOptions {
             .map_or(MAX_BUFFER_BYTES, |budget| MAX_BUFFER_BYTES.min(budget / 16))
     }
 
-    /// Fits the repo's caches into the memory budget. Their defaults fit the smallest one.
+    /// Fits the repo's caches into the memory budget. Their default sizes fit the smallest budget.
     pub(crate) fn limit_caches(&self, store: &mut StoreOptions) {
         let Some(budget) = self.max_memory else {
             return;
@@ -66,14 +68,14 @@ pub(crate) struct TierSpec {
     pub region: Option<String>,
     /// A file on the node with the access key; null for the node's environment
     pub credentials_file: Option<PathBuf>,
-    /// The profile in that file, or else in the node's `~/.aws/credentials`
+    /// The profile in the credentials file, or else in the node's `~/.aws/credentials`
     pub profile: Option<String>,
     /// The storage class of new packs; in a request null keeps it, and `none` removes it
     pub storage_class: Option<String>,
     /// Server-side encryption: `AES256`, `aws:kms` or `aws:kms:dsse`; in a request null keeps it,
     /// and `none` removes it
     pub sse: Option<String>,
-    /// The KMS key for it; in a request null keeps it, and `none` removes it
+    /// The KMS key for server-side encryption; in a request null keeps it, and `none` removes it
     pub sse_kms_key: Option<String>,
     /// Whether the bucket is named in the host instead of the path
     #[serde(default)]
@@ -97,8 +99,8 @@ impl TierSpec {
     pub(crate) fn versioning_warning(&self) -> Option<String> {
         self.versioned.then(|| {
             format!(
-                "the bucket of the tier {} has versioning: deletions free no space without a lifecycle rule that \
-                 expires noncurrent versions",
+                "the bucket of the tier {} has versioning: deletions free no space without a \
+                 lifecycle rule that expires noncurrent versions",
                 self.name
             )
         })
@@ -114,14 +116,15 @@ impl TierSpec {
             (&self.sse_kms_key, &stored.sse_kms_key),
             (&self.proxy, &stored.proxy),
         ];
+
         self.virtual_hosts != stored.virtual_hosts
             || options
                 .iter()
                 .any(|(asked, got)| asked.as_deref().is_some_and(is_on) && got.is_none())
     }
 
-    /// Keeps the class and the encryption of `known` unless they are given: no request would fail
-    /// without them.
+    /// Keeps the storage class and the encryption of `known` unless they are given. Losing them
+    /// would go unnoticed, because requests succeed without them.
     pub(super) fn inherit_storage_options(&mut self, known: Option<&TierSpec>) {
         let class = self
             .storage_class
@@ -140,6 +143,7 @@ impl TierSpec {
         if self.uses_kms() && self.sse_kms_key.is_none() {
             self.sse_kms_key = known.and_then(|known| known.sse_kms_key.clone());
         }
+
         self.sse.take_if(|sse| !is_on(sse));
         self.sse_kms_key.take_if(|key| !is_on(key));
     }
@@ -154,19 +158,22 @@ impl TierSpec {
             Some("GLACIER" | "DEEP_ARCHIVE")
         ) {
             return Err(
-                "GLACIER and DEEP_ARCHIVE cannot be read at once; use GLACIER_IR or STANDARD_IA",
+                "GLACIER and DEEP_ARCHIVE have no instant access; use GLACIER_IR or STANDARD_IA",
             );
         }
         if !self.storage_class.as_deref().is_none_or(is_word) {
-            return Err("a storage class is a word such as STANDARD_IA");
+            return Err("invalid storage class: expected a name such as STANDARD_IA");
         }
+
         if !self.uses_kms() && self.sse.as_deref().is_some_and(|sse| sse != "AES256") {
-            return Err("--sse is AES256, aws:kms, aws:kms:dsse or none");
+            return Err("invalid `--sse`: expected AES256, aws:kms, aws:kms:dsse or none");
         }
         match &self.sse_kms_key {
-            Some(_) if !self.uses_kms() => Err("--sse-kms-key needs --sse aws:kms or aws:kms:dsse"),
+            Some(_) if !self.uses_kms() => {
+                Err("`--sse-kms-key` needs `--sse aws:kms` or `--sse aws:kms:dsse`")
+            }
             Some(key) if !key.is_ascii() || !is_line(key, MAX_KMS_KEY_BYTES) => {
-                Err("a KMS key is an ID, an alias or an ARN of at most 2,048 bytes")
+                Err("invalid KMS key: expected an ID, an alias or an ARN of at most 2,048 bytes")
             }
             _ => Ok(()),
         }
@@ -178,24 +185,26 @@ impl TierSpec {
             .as_deref()
             .is_some_and(|name| !is_line(name, MAX_PROFILE_BYTES))
         {
-            return Err("a profile is a name of 1 to 255 bytes");
+            return Err("invalid profile: expected a name of 1 to 255 bytes");
         }
+
         if self
             .proxy
             .as_deref()
             .is_some_and(|url| !url.starts_with("http://") || check_endpoint(url).is_err())
         {
-            return Err("the proxy has to be http://HOST[:PORT], without a user");
+            return Err("invalid proxy: expected http://HOST[:PORT], without a user");
         }
+
         let has_domain = |url: &str| Url::parse(url).is_ok_and(|url| url.domain().is_some());
         if self.virtual_hosts && !self.endpoint.as_deref().is_none_or(has_domain) {
-            return Err("--virtual-hosts needs an endpoint with a host name, not an IP address");
+            return Err("`--virtual-hosts` needs an endpoint with a host name, not an IP address");
         }
         Ok(())
     }
 
-    /// Checks all fields, and returns the bucket and the prefix. Errors repeat no URL, which may
-    /// have a password.
+    /// Checks all fields, and returns the bucket and the prefix. Errors never quote a URL, which
+    /// may contain a password.
     pub(super) fn parse(&self) -> Result<(&str, Path)> {
         let invalid = |message: &str| StoreError::tier(Kind::Invalid, message);
         check_name(&self.name)?;
@@ -205,7 +214,8 @@ impl TierSpec {
         }
         if !self.region.as_deref().is_none_or(is_word) {
             return Err(invalid(
-                "a region is a word such as eu-west-1; check --region and AWS_REGION",
+                "invalid region: expected a name such as eu-west-1; check `--region` and \
+                 AWS_REGION",
             ));
         }
         self.check_storage_options().map_err(invalid)?;
@@ -217,15 +227,13 @@ impl TierSpec {
             .filter(|rest| rest.len() <= MAX_URL_BYTES)
             .unwrap_or_default();
         let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-        let parsed = Path::parse(prefix)
-            .ok()
-            .filter(|_| is_word(bucket))
-            .map(|prefix| (bucket, prefix));
-        parsed.ok_or_else(|| {
-            invalid(
-                "a tier's URL is s3://BUCKET or s3://BUCKET/PREFIX, of at most 512 bytes; --endpoint names the server",
-            )
-        })
+        match Path::parse(prefix) {
+            Ok(prefix) if is_word(bucket) => Ok((bucket, prefix)),
+            _ => Err(invalid(
+                "invalid tier URL: expected s3://BUCKET or s3://BUCKET/PREFIX, of at most 512 \
+         bytes; name the server with `--endpoint`",
+            )),
+        }
     }
 }
 
@@ -252,10 +260,9 @@ pub(crate) fn check_endpoint(text: &str) -> Result<(), String> {
         && text
             .parse::<hyper::Uri>()
             .is_ok_and(|uri| matches!(uri.scheme_str(), Some("http" | "https")));
-    match is_http && text.len() <= MAX_URL_BYTES && !text.contains(['@', '?', '#']) {
-        true => Ok(()),
-        false => Err(
-            "has to be http://HOST[:PORT] or https://HOST[:PORT], without a user or a query".into(),
-        ),
+    if is_http && text.len() <= MAX_URL_BYTES && !text.contains(['@', '?', '#']) {
+        return Ok(());
     }
+
+    Err("has to be http://HOST[:PORT] or https://HOST[:PORT], without a user or a query".into())
 }

@@ -27,7 +27,9 @@ use crate::{
 };
 
 pub(super) const MAX_OWNER_BYTES: u64 = 1_024;
+/// The number of its own latest writes that a repo recognises.
 const MAX_TOKENS: usize = 16;
+/// Attempts to raise the generation.
 const MAX_ATTEMPTS: usize = 3;
 const CONCURRENT_COPIES: usize = 8;
 
@@ -37,8 +39,10 @@ const CONCURRENT_COPIES: usize = 8;
 pub(super) struct Ownership {
     /// The last generation that this repo has written; number 0 before the first.
     pub generation: Generation,
-    /// The tokens of its latest writes. One that was given up may still have reached the bucket.
+    /// The tokens of this repo's latest writes. An abandoned write may still have reached the
+    /// bucket.
     tokens: Vec<u64>,
+    /// Whether another repo has changed the folder since.
     pub is_superseded: bool,
     /// Whether the server honours conditional writes; `None` before the test.
     pub conditional_writes: Option<bool>,
@@ -52,16 +56,15 @@ pub(super) struct StoredOwner {
     version: Expected,
 }
 
-/// Inode and time of creation: a rename keeps them, a copy does not. Device numbers can change with
-/// each boot.
+/// Identifies a folder by its inode and time of creation: a rename keeps them, a copy does not. The
+/// device number is left out, because it can change with each boot.
 pub(super) fn identify(folder: &Path) -> Vec<u8> {
     let created = |found: &std::fs::Metadata| found.created().ok()?.duration_since(UNIX_EPOCH).ok();
-    cbor::to_vec(
-        &folder
-            .metadata()
-            .ok()
-            .map(|found| (found.ino(), created(&found))),
-    )
+    let identity = folder
+        .metadata()
+        .ok()
+        .map(|found| (found.ino(), created(&found)));
+    cbor::to_vec(&identity)
 }
 
 impl Tiers {
@@ -70,13 +73,14 @@ impl Tiers {
         let tier = &bucket.spec.name;
         let message = if self.catalog.ownership(bucket)?.is_superseded {
             format!(
-                "this repo only reads the tier {tier}: the bucket has newer changes, so the repo was restored from a \
-                 snapshot or has a clone; 'ipfs-kit tier recover {tier}' copies everything to a folder of its own"
+                "this repo can only read the tier {tier}: the bucket has newer changes, so the \
+                 repo was restored from a snapshot or has a clone; run \
+                 `ipfs-kit tier recover {tier}` to copy everything to a folder of its own"
             )
         } else if self.is_copy(bucket)? {
             format!(
-                "this repo is a copy, and only reads the tier {tier}; repeat 'ipfs-kit tier add' to copy its packs to a \
-                 folder of its own"
+                "this repo is a copy, and can only read the tier {tier}; repeat \
+                 `ipfs-kit tier add` to copy its packs to a folder of its own"
             )
         } else {
             return Ok(());
@@ -103,16 +107,13 @@ impl Tiers {
             None => self.has_foreign_pack(bucket).await?,
         };
         if is_newer && generation != Some(own.generation) {
-            self.catalog
-                .set_ownership(
-                    bucket,
-                    &Ownership {
-                        is_superseded: true,
-                        ..own
-                    },
-                )
-                .await?;
+            let superseded = Ownership {
+                is_superseded: true,
+                ..own
+            };
+            self.catalog.set_ownership(bucket, &superseded).await?;
         }
+
         Ok(StoredOwner {
             generation,
             version,
@@ -138,8 +139,8 @@ impl Tiers {
         Ok(false)
     }
 
-    /// Raises the generation, which shuts out every other repo that knows this folder. Fails if one
-    /// was faster.
+    /// Raises the generation, which fences off every other repo that knows this folder. Fails if
+    /// another repo has raised it first.
     pub(super) async fn advance(&self, bucket: &Bucket) -> Result<()> {
         self.advance_with(bucket, &|_| ()).await
     }
@@ -164,7 +165,7 @@ impl Tiers {
                     .insert(bucket.honours_conditions().await?),
             };
 
-            // A write whose answer was lost has succeeded.
+            // An earlier write may have succeeded although its response was lost.
             if let Some(found) = stored
                 .generation
                 .filter(|found| found.number >= own.generation.number)
@@ -194,23 +195,15 @@ impl Tiers {
             };
             if is_written {
                 self.has_written.store(true, Ordering::Relaxed);
-                return self
-                    .catalog
-                    .set_ownership(
-                        bucket,
-                        &Ownership {
-                            generation: next,
-                            ..own
-                        },
-                    )
-                    .await;
+                own.generation = next;
+                return self.catalog.set_ownership(bucket, &own).await;
             }
         }
 
         Err(StoreError::tier(
             Kind::Busy,
             format!(
-                "{}/{OWNER} does not keep what is written; try again",
+                "failed to update {}/{OWNER}: the write did not take effect; try again",
                 bucket.url()
             ),
         ))
@@ -218,16 +211,11 @@ impl Tiers {
 
     /// Records whether the server at the tier's current address honours conditional writes.
     pub(super) async fn test_conditions(&self, bucket: &Bucket) -> Result<()> {
-        let conditional_writes = Some(bucket.honours_conditions().await?);
-        self.catalog
-            .set_ownership(
-                bucket,
-                &Ownership {
-                    conditional_writes,
-                    ..self.catalog.ownership(bucket)?
-                },
-            )
-            .await
+        let is_supported = bucket.honours_conditions().await?;
+
+        let mut own = self.catalog.ownership(bucket)?;
+        own.conditional_writes = Some(is_supported);
+        self.catalog.set_ownership(bucket, &own).await
     }
 
     /// Has the server copy this repo's packs to a new folder, which the repo owns. The old folder
@@ -273,7 +261,7 @@ impl Tiers {
         Ok(new)
     }
 
-    /// Two repos may have one key.
+    /// A name for a new folder: the peer id and a random suffix, because two repos may share a key.
     pub(super) fn new_folder_name(&self) -> String {
         format!("{}-{:08x}", self.repo.peer_id(), random::u64() as u32)
     }

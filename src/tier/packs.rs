@@ -1,10 +1,12 @@
-//! The life of a pack. A crash between any two steps leaves at most objects that a later reclaiming
-//! deletes.
+//! Uploads, restores and deletes packs. A crash between any two steps leaves at most unused
+//! objects, which are reclaimed later.
 //!
-//! Upload: an incomplete row, the CAR object, its confirmation, its index, the complete row, the
-//! stubs, a new generation. That comes last, as a snapshot of the repo from before it would take
-//! the pack for unused. Deletion: a census without stubs, the incomplete row, a new generation, the
-//! index, the CAR object, no row.
+//! An upload stores an incomplete catalog row, uploads and confirms the CAR object, uploads its
+//! index, completes the row, writes the stubs, and raises the generation. The generation comes
+//! last, because an earlier snapshot of the repo would take the pack for unused.
+//!
+//! A deletion needs a census that finds no stubs. It marks the row as incomplete, raises the
+//! generation, deletes the index and the CAR object, and removes the row.
 
 use std::collections::HashSet;
 
@@ -23,7 +25,7 @@ use crate::{
 
 /// Blocks that a restore reads at a time.
 const READ_AHEAD: usize = 16;
-/// The most blocks that one reclaiming moves out of sparse packs.
+/// Limit on the blocks that one run of [`Tiers::reclaim_packs`] moves out of a tier's sparse packs.
 const MAX_REPACKED: u64 = 1 << 19;
 
 /// The source of a new pack's CAR object.
@@ -59,8 +61,8 @@ impl Tiers {
         Ok(())
     }
 
-    /// Packs the first blocks of `cids`: the `archived` ones, or the others. Damaged ones stay
-    /// where they are.
+    /// Builds and stores one pack from the front of `cids`: of the blocks that are `archived`, or
+    /// else of those on the disk. Damaged blocks stay where they are.
     pub(super) async fn pack(
         &self,
         bucket: &Bucket,
@@ -76,6 +78,7 @@ impl Tiers {
         let mut pack = NewPack::new(random::u64());
         let limit = self.options.buffer_bytes();
         pack.car.reserve(limit as usize + MAX_BLOCK_BYTES);
+
         while pack.weight() < limit
             && let Some(cid) = cids.split_off_first()
         {
@@ -91,6 +94,7 @@ impl Tiers {
         Ok(pack)
     }
 
+    /// Uploads a pack, replaces its blocks by stubs, and raises the generation.
     async fn store(&self, bucket: &Bucket, pack: NewPack) -> Result<Vec<ArchivedBlock>> {
         if !pack.stubs.is_empty() {
             self.upload(bucket, Car::Built(pack.car), &pack.stubs)
@@ -101,8 +105,8 @@ impl Tiers {
         Ok(pack.stubs)
     }
 
-    /// Creates the pack that `stubs` list in their order. Only when it has returned may they be
-    /// written.
+    /// Creates the pack with the blocks of `stubs`, in their order. The stubs may be written only
+    /// after this has returned.
     pub(super) async fn upload(
         &self,
         bucket: &Bucket,
@@ -112,8 +116,9 @@ impl Tiers {
         let Some(id) = stubs.first().map(|stub| stub.at.pack) else {
             return Ok(());
         };
+
         self.read_owner(bucket).await?;
-        // A bucket that refuses deletions has its alert, and still takes uploads.
+        // A bucket that refuses deletions may still accept uploads; its alert reports the error.
         let _ = self.purge(bucket).await;
         self.check_owner(bucket)?;
 
@@ -137,52 +142,50 @@ impl Tiers {
         bucket
             .put(&row.index.name(id), format::encode_index(stubs))
             .await?;
-        self.catalog
-            .set_packs(vec![(
-                id,
-                Pack {
-                    is_complete: true,
-                    etag,
-                    ..row
-                },
-            )])
-            .await
+
+        let row = Pack {
+            is_complete: true,
+            etag,
+            ..row
+        };
+        self.catalog.set_packs(vec![(id, row)]).await
     }
 
-    /// Moves the archived ones of these blocks to the disk, and adds their packs to `left`. Lost
-    /// ones are skipped.
+    /// Moves those of these blocks that are archived to the disk, and adds their packs to
+    /// `source_packs`. Lost blocks are skipped.
     pub async fn restore(
         &self,
         cids: Vec<Cid>,
         moved: &mut Amount,
-        left: &mut HashSet<u64>,
+        source_packs: &mut HashSet<u64>,
     ) -> Result<()> {
         let load = |cid: Cid| async move {
             let Some(pack) = self.blocks().pack_of(&cid).await? else {
                 return Ok(None);
             };
-            Result::<_>::Ok(
-                self.blocks()
-                    .load_or_cached(&cid)
-                    .await?
-                    .map(|block| (pack, block)),
-            )
+            let block = self.blocks().load_or_cached(&cid).await?;
+            Result::<_>::Ok(block.map(|block| (pack, block)))
         };
         let mut loaded = stream::iter(cids)
             .map(load)
             .buffered(READ_AHEAD)
             .boxed()
             .try_chunks(READ_AHEAD);
-        while let Some(some) = loaded.next().await {
-            let (packs, blocks): (Vec<_>, Vec<_>) =
-                some.map_err(|error| error.1)?.into_iter().flatten().unzip();
-            left.extend(packs);
-            blocks
-                .iter()
-                .for_each(|new| moved.count(new.block.data().len() as u32));
+
+        while let Some(chunk) = loaded.next().await {
+            let (packs, blocks): (Vec<_>, Vec<_>) = chunk
+                .map_err(|error| error.1)?
+                .into_iter()
+                .flatten()
+                .unzip();
+            source_packs.extend(packs);
+            for new in &blocks {
+                moved.count(new.block.data().len() as u32);
+            }
             self.blocks().restore(blocks).await?;
             self.note_move();
         }
+
         self.blocks().sync().await
     }
 
@@ -202,17 +205,14 @@ impl Tiers {
         if sparse.is_empty() {
             return Ok(());
         }
-        let live = Vec::from_iter(
-            self.blocks()
-                .census(sparse.clone())
-                .await?
-                .listed
-                .into_values(),
-        );
+
+        let listed = self.blocks().census(sparse.clone()).await?.listed;
+        let live = Vec::from_iter(listed.into_values());
         let mut rest = &live[..];
         while !rest.is_empty() {
             self.pack(bucket, &mut rest, true).await?;
         }
+
         self.delete_unused(bucket, Some(&sparse)).await.map(drop)
     }
 
@@ -229,22 +229,19 @@ impl Tiers {
         } else {
             self.blocks().census(HashSet::new()).await?
         };
+
         let mut sparse = HashSet::new();
         let mut repacked = 0;
         for (id, pack) in packs {
             match census.live.get(&id) {
                 None => {
-                    self.catalog
-                        .set_packs(vec![(
-                            id,
-                            Pack {
-                                is_complete: false,
-                                ..pack
-                            },
-                        )])
-                        .await?
+                    let pack = Pack {
+                        is_complete: false,
+                        ..pack
+                    };
+                    self.catalog.set_packs(vec![(id, pack)]).await?;
                 }
-                // A check moves what is intact of these.
+                // A damaged pack is left to the check, which salvages its intact blocks.
                 Some(_) if self.catalog.damage(id).is_some() => {}
                 Some(live) if live.bytes * 2 < pack.data_bytes && repacked < MAX_REPACKED => {
                     repacked += live.blocks;
@@ -253,6 +250,7 @@ impl Tiers {
                 Some(_) => {}
             }
         }
+
         self.purge(bucket).await?;
         Ok(sparse)
     }
@@ -267,7 +265,8 @@ impl Tiers {
             return Ok(());
         }
 
-        // An object that the server keeps locked does not always come before the others.
+        // In random order, so that an object that the server keeps locked does not always block the
+        // others.
         incomplete.sort_by_cached_key(|_| random::u64());
         self.advance(bucket).await?;
         for (id, pack) in incomplete {

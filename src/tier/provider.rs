@@ -39,7 +39,7 @@ pub(super) struct Clients {
 }
 
 impl Clients {
-    /// Sends no request.
+    /// Builds the clients without sending a request.
     pub fn new(
         spec: &TierSpec,
         options: &TierOptions,
@@ -47,7 +47,10 @@ impl Clients {
     ) -> Result<Clients> {
         let (bucket, _) = spec.parse()?;
         Clients::build(spec, bucket, options, requests).map_err(|error| {
-            StoreError::tier(Kind::Invalid, format!("the tier {}: {error}", spec.name))
+            StoreError::tier(
+                Kind::Invalid,
+                format!("failed to configure the tier {}: {error}", spec.name),
+            )
         })
     }
 
@@ -78,13 +81,16 @@ impl Clients {
                 ..Default::default()
             })
             .with_http_connector(transport);
+
         if let Some(endpoint) = &spec.endpoint {
-            builder = builder.with_endpoint(match spec.virtual_hosts {
-                true => endpoint
+            let endpoint = if spec.virtual_hosts {
+                endpoint
                     .trim_end_matches('/')
-                    .replacen("://", &format!("://{bucket}."), 1),
-                false => endpoint.clone(),
-            });
+                    .replacen("://", &format!("://{bucket}."), 1)
+            } else {
+                endpoint.clone()
+            };
+            builder = builder.with_endpoint(endpoint);
         }
         if spec.checksums {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
@@ -147,7 +153,7 @@ pub(super) async fn negotiate(
         clients = Clients::new(&spec, options, requests.clone())?;
         written = clients.pack_store.put(&probe, "?".into()).await.or(written);
     }
-    let written = written.map_err(|error| failed(&spec, &error))?;
+    let written = written.map_err(|error| request_error(&spec, &error))?;
 
     let read = clients
         .store
@@ -157,21 +163,18 @@ pub(super) async fn negotiate(
     // The bucket's own probe reports a refused deletion.
     let _ = clients.store.delete(&probe).await;
     spec.versioned = clients.versioned.load(Ordering::Relaxed);
-    let read = read.map_err(|error| failed(&spec, &error))?;
+    let read = read.map_err(|error| request_error(&spec, &error))?;
 
     // Servers ignore headers that they do not know.
-    if spec.sse.is_some()
-        && !written
-            .extensions
-            .get::<StoredAs>()
-            .is_some_and(|stored| stored.is_encrypted)
-    {
-        return Err(refusal(
+    let stored_as = written.extensions.get::<StoredAs>();
+    if spec.sse.is_some() && !stored_as.is_some_and(|stored| stored.is_encrypted) {
+        return Err(tier_error(
             &spec,
             Kind::Invalid,
-            "ignores server-side encryption; pass --sse none to do without",
+            "ignores server-side encryption; pass `--sse none` to use it without encryption",
         ));
     }
+
     let class = read
         .get::<StoredAs>()
         .and_then(|stored| stored.class.as_deref())
@@ -181,17 +184,17 @@ pub(super) async fn negotiate(
         .as_ref()
         .is_some_and(|wanted| !wanted.eq_ignore_ascii_case(class))
     {
-        return Err(refusal(
+        return Err(tier_error(
             &spec,
             Kind::Invalid,
-            "ignores the storage class; pass --storage-class none to do without",
+            "ignores the storage class; pass `--storage-class none` to use its default class",
         ));
     }
     Ok(spec)
 }
 
-/// The environment's region and profile apply only here, so that a later environment cannot break a
-/// stored tier.
+/// Fills in the options that `tier add` left out. The environment's region and profile apply only
+/// here, so that a later environment cannot break a stored tier.
 fn with_defaults(mut spec: TierSpec, known: Option<&TierSpec>) -> TierSpec {
     spec.inherit_storage_options(known);
 
@@ -212,12 +215,12 @@ fn with_defaults(mut spec: TierSpec, known: Option<&TierSpec>) -> TierSpec {
     spec
 }
 
-fn failed(spec: &TierSpec, error: &object_store::Error) -> StoreError {
-    let (kind, _, reason) = failure::explain(error);
-    refusal(spec, kind, &reason)
+fn request_error(spec: &TierSpec, error: &object_store::Error) -> StoreError {
+    let failure = failure::explain(error);
+    tier_error(spec, failure.kind, &failure.reason)
 }
 
-fn refusal(spec: &TierSpec, kind: Kind, reason: &str) -> StoreError {
+fn tier_error(spec: &TierSpec, kind: Kind, reason: &str) -> StoreError {
     StoreError::tier(
         kind,
         format!("the tier {} ({}) {reason}", spec.name, spec.url),

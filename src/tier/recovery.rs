@@ -1,4 +1,5 @@
-//! What a new node needs from the bucket: the list of pins, and copies of another node's packs.
+//! Recovery from a bucket: saves the list of pins there, and lets a new node take over that list
+//! and copies of another node's packs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,9 +40,9 @@ pub(crate) struct Adopted {
 }
 
 impl Tiers {
-    /// Writes the list of pins, and copies of the blocks in `branches`, to the tiers that are its
-    /// keys. `complete_at` is the value of [`Tiers::moves`] before the pins were read; `None` if
-    /// content was being added, whose root they may lack.
+    /// Writes the list of pins to each tier named in `branches`, with copies of the blocks given
+    /// for it. `complete_at` is the value of [`Tiers::moves`] before the pins were read; `None` if
+    /// content was being added, whose root the pins may lack.
     pub async fn save_pins(
         &self,
         pins: Vec<Pin>,
@@ -59,15 +60,13 @@ impl Tiers {
                 continue;
             };
 
-            // The list is of use without the copies too. The old list needs the old ones.
+            // The new list is saved even if the upload fails. Old branch objects are deleted only
+            // after that, because the old list needs them.
             let uploaded = self.upload_branches(&bucket, cids).await;
             let is_complete = uploaded.is_ok() && complete_at == Some(self.moves());
-            match self
-                .save_list(&bucket, &list, is_complete)
-                .await
-                .and(uploaded)
-            {
-                // A bucket that refuses deletions has its alert.
+            let saved = self.save_list(&bucket, &list, is_complete).await;
+            match saved.and(uploaded) {
+                // A refused deletion is reported by the bucket's alert.
                 Ok(unneeded) => _ = self.delete_branches(&bucket, unneeded).await,
                 Err(error) => result = Err(error),
             }
@@ -75,8 +74,8 @@ impl Tiers {
         result
     }
 
-    /// Whether a tier lacks its list of pins or copies of blocks with links, or has packs that are
-    /// newer.
+    /// Whether a tier lacks its list of pins or a branch object, or has packs that are newer than
+    /// its list.
     pub fn needs_list(&self) -> bool {
         self.buckets_with_lists().iter().any(|bucket| {
             matches!(self.catalog.saved_pins(bucket), Ok(None))
@@ -152,7 +151,8 @@ impl Tiers {
     ) -> Result<Adopted> {
         let folder = self.prepare_recovery(tier, from).await?;
 
-        // Blocks whose packs are gone have to count as lacking.
+        // The check makes blocks whose packs are lost count as missing, so that they are recovered
+        // too.
         if let Some(failure) = self.check(Depth::Requested(0.0)).await.failures.pop() {
             return Err(failure);
         }
@@ -170,6 +170,7 @@ impl Tiers {
                 ..Adopted::default()
             },
         };
+
         adoption.take_packs().await?;
         adoption.take_branches().await?;
         adoption.take_list().await?;
@@ -195,6 +196,7 @@ impl Tiers {
     }
 }
 
+/// A running [`Tiers::adopt`].
 struct Adoption<'a> {
     tiers: &'a Tiers,
     bucket: &'a Bucket,
@@ -250,16 +252,16 @@ impl Adoption<'_> {
             else {
                 continue;
             };
-            let (mut lacking, _) = spawn_blocking(move || format::read_car(car))
+            let (mut missing, _) = spawn_blocking(move || format::read_car(car))
                 .await
                 .map_err(|_| StoreError::Closed)?;
-            lacking.retain(|found| blocks.claim(found.block.cid()).is_none());
-            lacking
-                .iter()
-                .for_each(|found| self.adopted.added.count(found.block.data().len() as u32));
+            missing.retain(|found| blocks.claim(found.block.cid()).is_none());
+            for found in &missing {
+                self.adopted.added.count(found.block.data().len() as u32);
+            }
 
             // A put that waited for space would wait for the lock `work`.
-            blocks.put_needed(lacking).await?;
+            blocks.put_needed(missing).await?;
         }
         blocks.sync().await
     }
@@ -308,39 +310,34 @@ impl Adoption<'_> {
         };
 
         stubs.iter().for_each(|stub| (self.on_block)(&stub.cid));
-        let lacking: Vec<_> = stubs
+        let missing: Vec<_> = stubs
             .iter()
             .filter(|stub| blocks.claim(&stub.cid).is_none())
             .cloned()
             .collect();
-        if lacking.is_empty() {
+        if missing.is_empty() {
             return Ok(());
         }
 
         // A block that this node has found damaged may have come from this very object.
-        let has_its_size = self
+        let has_expected_size = self
             .listing
             .get(&car_name(pack))
             .is_some_and(|found| found.bytes == format::car_bytes(&stubs));
-        if !has_its_size || lacking.iter().any(|stub| blocks.is_broken(&stub.cid)) {
-            return self.take_by_reading(pack, Some(lacking)).await;
+        if !has_expected_size || missing.iter().any(|stub| blocks.is_broken(&stub.cid)) {
+            return self.take_by_reading(pack, Some(missing)).await;
         }
 
-        self.tiers
-            .upload(
-                self.bucket,
-                Car::Copied {
-                    folder: &self.adopted.folder,
-                    pack,
-                },
-                &stubs,
-            )
-            .await?;
-        self.put_stubs(&lacking).await
+        let car = Car::Copied {
+            folder: &self.adopted.folder,
+            pack,
+        };
+        self.tiers.upload(self.bucket, car, &stubs).await?;
+        self.put_stubs(&missing).await
     }
 
-    /// Downloads a pack, and archives its intact blocks anew: the `wanted` ones, or without an
-    /// index all.
+    /// Downloads a pack, and archives its intact blocks in a new one: those in `wanted`, or all if
+    /// the pack has no index.
     async fn take_by_reading(
         &mut self,
         pack: u64,
@@ -351,7 +348,7 @@ impl Adoption<'_> {
             .get(&self.adopted.folder, &car_name(pack), None)
             .await?;
         let extract = move || match wanted {
-            Some(stubs) => intact_of(&car, stubs),
+            Some(stubs) => intact_blocks(&car, stubs),
             None => format::read_car(car),
         };
         let (intact, is_whole) = spawn_blocking(extract)
@@ -383,17 +380,18 @@ impl Adoption<'_> {
 
     async fn put_stubs(&mut self, stubs: &[ArchivedBlock]) -> Result<()> {
         self.tiers.blocks().put_stubs(stubs).await?;
-        stubs
-            .iter()
-            .for_each(|stub| self.adopted.added.count(stub.size));
+        for stub in stubs {
+            self.adopted.added.count(stub.size);
+        }
+
         self.tiers
             .advance_with(self.bucket, &|next| next.is_list_outdated = true)
             .await
     }
 }
 
-/// The intact ones of these blocks, and whether all are.
-fn intact_of(car: &Bytes, stubs: Vec<ArchivedBlock>) -> (Vec<LinkedBlock>, bool) {
+/// Reads the blocks of `stubs` from `car`. Returns the intact ones, and whether all are intact.
+fn intact_blocks(car: &Bytes, stubs: Vec<ArchivedBlock>) -> (Vec<LinkedBlock>, bool) {
     let count = stubs.len();
     let read = |stub: ArchivedBlock| {
         Some(LinkedBlock {
@@ -407,6 +405,8 @@ fn intact_of(car: &Bytes, stubs: Vec<ArchivedBlock>) -> (Vec<LinkedBlock>, bool)
     (intact, is_whole)
 }
 
+/// The only node folder whose name starts with `from` or, without that, the only folder of another
+/// node.
 async fn choose_folder(bucket: &Bucket, from: Option<&str>) -> Result<String> {
     let mut all = bucket.folders().await?;
     all.retain(|folder| {
@@ -414,6 +414,7 @@ async fn choose_folder(bucket: &Bucket, from: Option<&str>) -> Result<String> {
             .split_once('-')
             .is_some_and(|(peer, _)| id_text::decode::<PeerId>(peer).is_ok())
     });
+
     let fits =
         |folder: &&String| from.map_or(**folder != bucket.folder, |from| folder.starts_with(from));
     let url = &bucket.spec.url;
@@ -426,7 +427,7 @@ async fn choose_folder(bucket: &Bucket, from: Option<&str>) -> Result<String> {
         _ => Err(StoreError::tier(
             Kind::Invalid,
             format!(
-                "name one of the folders in {url} by --from: {}; this node's is {}",
+                "choose one of the folders in {url} with `--from`: {}; this node's is {}",
                 all.join(", "),
                 bucket.folder
             ),

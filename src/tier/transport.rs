@@ -1,6 +1,6 @@
-//! Carries the requests of object_store over the node's HTTP client, with a limit on silence.
+//! Sends the requests of object_store through the node's HTTP client, with an idle timeout.
 //!
-//! It also reads what the library drops of a response, and marks more failures as worth a retry.
+//! It also reads response headers that the library discards, and makes more failures retryable.
 
 use std::{
     error::Error,
@@ -28,17 +28,19 @@ use crate::web::{Body, Client, ClientOptions};
 
 pub(super) const STORAGE_CLASS: &str = "x-amz-storage-class";
 /// How long a server may neither take nor send a byte.
-const SILENCE: Duration = Duration::from_secs(20);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The longest body of an error.
 const MAX_ERROR_BYTES: usize = 64 << 10;
 /// The longest body of any other response.
 pub(super) const MAX_BODY_BYTES: usize = 1 << 30;
 
 #[derive(Debug, thiserror::Error)]
-#[error("is in the region {right}, not {used}; repeat 'ipfs-kit tier add' with --region {right}")]
+#[error(
+    "is in the region {actual}, not {used}; repeat `ipfs-kit tier add` with `--region {actual}`"
+)]
 pub(super) struct WrongRegion {
     used: String,
-    right: String,
+    actual: String,
 }
 
 /// An extension of each response: how the server keeps the object.
@@ -92,7 +94,7 @@ impl HttpService for Transport {
         if let Some(wrong) = self.wrong_region(&head, &body) {
             return Err(HttpError::new(HttpErrorKind::Unknown, wrong));
         }
-        // Amazon sends this with 400, which the library does not repeat.
+        // Amazon sends this code with status 400, which the library does not retry.
         if element(&body, "Code") == Some("RequestTimeout") {
             head.status = StatusCode::REQUEST_TIMEOUT;
         }
@@ -116,6 +118,7 @@ impl Transport {
         })
     }
 
+    /// Notes the versioning, encryption and storage class that a successful response shows.
     fn observe(&self, head: &mut Parts) {
         // A version ID alone proves nothing: Garage sends one. With versioning suspended, the
         // marker's is "null".
@@ -144,13 +147,14 @@ impl Transport {
             Some(_) => head.status.is_redirection(),
             None => head.status.is_redirection() || head.status == StatusCode::BAD_REQUEST,
         };
+
         let used = self.region.as_deref()?;
-        let right = header(head, "x-amz-bucket-region")
+        let actual = header(head, "x-amz-bucket-region")
             .filter(|name| is_word(name))
             .or(element(body, "Region"))?;
-        (is_about_region && right != used).then(|| WrongRegion {
+        (is_about_region && actual != used).then(|| WrongRegion {
             used: used.into(),
-            right: right.into(),
+            actual: actual.into(),
         })
     }
 
@@ -160,6 +164,7 @@ impl Transport {
             let bytes = request.body().content_length();
             request.headers_mut().insert(CONTENT_LENGTH, bytes.into());
         }
+
         let progress = Arc::new(Notify::new());
         let sent = progress.clone();
         let watch = move |frame| {
@@ -173,15 +178,18 @@ impl Transport {
         let response = loop {
             tokio::select! {
                 response = &mut sending => break response.map_err(transient)?,
-                moved = tokio::time::timeout(SILENCE, progress.notified()) => moved.map_err(|_| silent())?,
+                sent = tokio::time::timeout(IDLE_TIMEOUT, progress.notified()) => {
+                    sent.map_err(|_| idle_error())?;
+                }
             }
         };
+
         let limit = if response.status().is_success() {
             MAX_BODY_BYTES
         } else {
             MAX_ERROR_BYTES
         };
-        Ok(response.map(|body| guarded(body, limit)))
+        Ok(response.map(|body| limit_body(body, limit)))
     }
 }
 
@@ -195,35 +203,40 @@ pub(super) fn element<'a>(body: &'a str, name: &str) -> Option<&'a str> {
     is_word(text).then_some(text)
 }
 
-/// The body, which fails when it stalls or passes `limit` bytes.
-fn guarded(body: Body, limit: usize) -> HttpResponseBody {
+/// Wraps a body so that it fails when it stalls or exceeds `limit` bytes.
+fn limit_body(body: Body, limit: usize) -> HttpResponseBody {
     let frames = stream::try_unfold(
         (body.into_data_stream(), limit),
-        |(mut pieces, left)| async move {
-            let Some(piece) = tokio::time::timeout(SILENCE, pieces.next())
+        |(mut pieces, remaining)| async move {
+            let Some(piece) = tokio::time::timeout(IDLE_TIMEOUT, pieces.next())
                 .await
-                .map_err(|_| silent())?
+                .map_err(|_| idle_error())?
             else {
                 return Ok::<_, HttpError>(None);
             };
+
             let piece = piece.map_err(transient)?;
             let too_long =
                 || HttpError::new_boxed(HttpErrorKind::Decode, "the response is too long".into());
-            let left = left.checked_sub(piece.len()).ok_or_else(too_long)?;
-            Ok(Some((Frame::data(piece), (pieces, left))))
+            let remaining = remaining.checked_sub(piece.len()).ok_or_else(too_long)?;
+            Ok(Some((Frame::data(piece), (pieces, remaining))))
         },
     );
+
     // The lock only makes the stream `Sync`.
     let mut frames = Mutex::new(frames.boxed());
     let frames = stream::poll_fn(move |cx| frames.get_mut().poll_next_unpin(cx));
     HttpResponseBody::new(StreamBody::new(frames))
 }
 
-/// The library repeats this kind for every request, conditional writes too.
+/// An error of the kind that the library retries for every request, including conditional writes.
 fn transient(error: impl Into<Box<dyn Error + Send + Sync>>) -> HttpError {
     HttpError::new_boxed(HttpErrorKind::Request, error.into())
 }
 
-fn silent() -> HttpError {
-    transient(format!("no answer for {} s", SILENCE.as_secs()))
+fn idle_error() -> HttpError {
+    transient(format!(
+        "timed out after {}s without a response",
+        IDLE_TIMEOUT.as_secs()
+    ))
 }
