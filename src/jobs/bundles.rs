@@ -1,5 +1,5 @@
-//! The node's part in packing a [bundle](crate::cluster::model::bundle), and what a stage's tasks
-//! say about their program.
+//! Packs a [bundle](crate::cluster::model::bundle) on the node, and adds a stage's program to the
+//! parameters of its tasks.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -22,12 +22,13 @@ use crate::{
 };
 
 /// How long a new bundle is kept from garbage collection. The job's input may be added meanwhile.
-const BUNDLE_LEASE: Duration = Duration::from_secs(3600);
-/// How long, and how often, the workers are asked while none answers.
+const BUNDLE_TTL: Duration = Duration::from_secs(3600);
+/// How long to wait for a worker that runs this node's programs.
 const WORKERS_TIMEOUT: Duration = Duration::from_secs(30);
+/// The interval between polls for such a worker.
 const WORKERS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The Pythons of the workers that would run this node's programs.
+/// The Python interpreters on the workers that would run this node's programs.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct WorkerPythons {
     /// The oldest patch release of each kind, by the name of its environment in a bundle.
@@ -55,8 +56,8 @@ pub(crate) struct PackedBundle {
 }
 
 impl Jobs {
-    /// Asks the connected workers, or only this node if `is_local` or without a cluster. Fails if
-    /// none runs bundles.
+    /// Lists the Python interpreters of the connected workers, or of this node if `is_local` or
+    /// without a cluster. Fails if no worker runs bundles.
     pub async fn pythons(&self, is_local: bool) -> Result<WorkerPythons, Error> {
         let has_workers = |cluster: &Cluster| {
             !is_local && !matches!(cluster.check_member(), Err(ClusterError::NotMember))
@@ -66,7 +67,8 @@ impl Jobs {
             cluster: self.cluster.clone().filter(has_workers),
             ..self.for_owner()
         };
-        let asking = async {
+
+        let polling = async {
             loop {
                 match jobs
                     .handlers(SENT_KIND, self.content.repo().peer_id())
@@ -77,17 +79,17 @@ impl Jobs {
                 }
             }
         };
-        let Ok(answer) = tokio::time::timeout(WORKERS_TIMEOUT, asking.boxed()).await else {
-            let why =
-                "no worker that runs this node's programs answers; see 'ipfs-kit cluster status'";
-            return Err(Error::refused(Kind::Offline, why));
+        let Ok(answer) = tokio::time::timeout(WORKERS_TIMEOUT, polling.boxed()).await else {
+            let message = "no worker that runs this node's programs is responding; check \
+                 `ipfs-kit cluster status`";
+            return Err(Error::refused(Kind::Offline, message));
         };
 
         let handlers = answer?.unwrap_or_default();
         if !handlers.iter().any(|handler| handler.bundles) {
-            let why = "programs with libraries, folders, arguments or variables need a newer release; \
-                       upgrade the masters and at least one worker";
-            return Err(Error::Invalid(why.into()));
+            let message = "programs with libraries, folders, arguments or variables need a newer \
+             release; upgrade the masters and at least one worker";
+            return Err(Error::Invalid(message.into()));
         }
 
         let mut all: Vec<Python> = handlers
@@ -95,6 +97,7 @@ impl Jobs {
             .flat_map(|handler| handler.pythons)
             .collect();
         all.sort();
+
         let mut pythons = BTreeMap::new();
         for python in all {
             pythons.entry(python.environment()).or_insert(python);
@@ -102,7 +105,7 @@ impl Jobs {
         Ok(WorkerPythons { pythons })
     }
 
-    /// Stores the bundle of these parts.
+    /// Assembles a bundle from stored parts, and holds it for [`BUNDLE_TTL`].
     pub async fn pack(&self, parts: BundleParts) -> Result<PackedBundle, Error> {
         let BundleParts {
             manifest,
@@ -121,16 +124,16 @@ impl Jobs {
             import: ImportParams::default(),
             ..self.clone()
         };
+
         let mut entries = Vec::new();
         for (name, path) in &folders {
-            match jobs.link(name, jobs.resolve(path).await?).await? {
-                (entry, true) => entries.push(entry),
-                _ => {
-                    return Err(Error::Invalid(format!(
-                        "the bundle's '{name}' is not a folder"
-                    )));
-                }
+            let (entry, is_folder) = jobs.link(name, jobs.resolve(path).await?).await?;
+            if !is_folder {
+                return Err(Error::Invalid(format!(
+                    "invalid bundle: `{name}` is not a folder"
+                )));
             }
+            entries.push(entry);
         }
 
         let storing = async {
@@ -144,12 +147,12 @@ impl Jobs {
         if !jobs.content.has_all_blocks(&root).boxed().await? {
             return Err(Error::refused(
                 Kind::NotFound,
-                "this node lacks blocks of the bundle's parts; pack it again",
+                "blocks of the bundle are missing on this node; pack it again",
             ));
         }
 
         self.tasks.spawn("lease of a bundle", async move {
-            tokio::time::sleep(BUNDLE_LEASE).await;
+            tokio::time::sleep(BUNDLE_TTL).await;
             drop(hold);
         });
         Ok(PackedBundle {
@@ -178,15 +181,14 @@ impl Run<'_> {
                     WorkError::Content(error) => Error::Content(error),
                     error => Error::Invalid(error.to_string()),
                 })?;
-        bundle
-            .needs
-            .iter()
-            .for_each(|need| handlers::add_need(params, need));
+        for need in &bundle.needs {
+            handlers::add_need(params, need);
+        }
         Ok(())
     }
 
-    /// Tells the workers which entries to cache, unless one of an earlier release would show that
-    /// to the program.
+    /// Tells the workers to cache the `with` entries. Skipped if any worker runs an earlier
+    /// release, which would pass the unknown parameter on to the program.
     pub async fn share_entries(&self, params: &mut BTreeMap<String, String>, plan: &Plan) {
         if !plan.with.is_empty()
             && let Ok(Some(handlers)) = self.jobs.handlers(&plan.kind, self.author).await

@@ -1,39 +1,36 @@
-//! The calls of members to the leader about jobs. They are JSON, which programs also send over
-//! pubsub.
+//! The job requests that members send to the leader. They are encoded as JSON, which programs can
+//! also send over pubsub.
 
 use futures::FutureExt;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use super::{
-    Error, Job, JobState, JobStatus, Jobs, from_json,
+    Error, INVALID_JSON, Job, JobState, JobStatus, Jobs, from_json,
     reuse::{Cached, Key},
-    run::is_transient,
     to_json,
 };
 use crate::{
-    base::{HasKind, Kind, random},
+    base::{HasKind, Kind, random, retry::is_transient},
     cluster::TaskId,
 };
 
 /// The longest wait of one call, in milliseconds.
 const MAX_WAIT_MS: u32 = 20_000;
-/// How the answer of an earlier release to a request or a field that it does not know begins.
-const UNKNOWN_TO_LEADER: &str = "unexpected JSON: unknown ";
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(crate) enum Request {
-    /// The job's ID derives from the caller and `key`, so a repetition is the same job. Waits while
-    /// the job is pending.
+    /// Submits a job, and waits while it is pending. The job's ID derives from the caller and
+    /// `key`, so the request is idempotent.
     Submit {
         key: String,
         job: Box<Job>,
         wait_ms: Option<u32>,
-        /// The name of the caller's API token, if that may not pin.
+        /// The name of the caller's API token, if the token may not pin.
         #[serde(skip_serializing_if = "Option::is_none")]
         token: Option<String>,
     },
-    /// Waits for the job's end.
+    /// Returns a job's status, after waiting up to `wait_ms` for the job to end.
     Status {
         id: String,
         wait_ms: Option<u32>,
@@ -49,7 +46,7 @@ pub(crate) enum Request {
         after: Option<u64>,
         limit: Option<usize>,
     },
-    /// The ends of the logs of a few tasks, for callers that cannot read a stream.
+    /// Returns the log tails of a few tasks, for callers that cannot read a stream.
     Logs {
         id: String,
         state: Option<JobState>,
@@ -73,33 +70,55 @@ pub(crate) enum Request {
     },
     /// Reads the cache of results.
     LookUp(Vec<Key>),
-    /// Puts the results of completed tasks into it.
+    /// Caches the results of completed tasks.
     Remember(Vec<TaskId>),
-    /// Puts the results of chunks that have shared a task into it. Only masters may, and not over
+    /// Caches the results of chunks that shared a task. Only masters may send this, and not over
     /// pubsub.
     RememberJoined(Vec<Cached>),
 }
 
 impl Request {
-    /// How long the leader may take, beyond the usual.
+    /// How long the leader may take in addition to the usual call timeout.
     pub(super) fn wait_ms(&self) -> u32 {
         match self {
             Request::Submit { wait_ms, .. } | Request::Status { wait_ms, .. } => {
                 wait_ms.unwrap_or(0).min(MAX_WAIT_MS)
             }
-            // It may have to fetch a checkpoint.
+            // The leader may have to fetch a checkpoint.
             Request::Tasks { .. } | Request::Logs { .. } => MAX_WAIT_MS / 4,
             _ => 0,
         }
     }
 }
 
-/// The leader's answer. Its errors are final, unlike those of the call.
+/// The leader's response. Its errors are final, unlike transport errors.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Response {
     Ok(serde_json::Value),
     Error { kind: Kind, message: String },
+}
+
+/// A [`Response`], classified for the caller.
+enum CallOutcome {
+    Ok(serde_json::Value),
+    /// The leader runs an earlier release that does not know the request or one of its fields.
+    Unsupported,
+    Failed(Error),
+}
+
+impl Response {
+    /// Classifies the response. Released leaders report an unsupported request only as text:
+    /// [`INVALID_JSON`], then serde's "unknown variant" or "unknown field".
+    fn classify(self) -> CallOutcome {
+        match self {
+            Response::Ok(value) => CallOutcome::Ok(value),
+            Response::Error { kind, message } => match message.strip_prefix(INVALID_JSON) {
+                Some(cause) if cause.starts_with("unknown ") => CallOutcome::Unsupported,
+                _ => CallOutcome::Failed(Error::refused(kind, message)),
+            },
+        }
+    }
 }
 
 impl From<Error> for Response {
@@ -112,40 +131,36 @@ impl From<Error> for Response {
 }
 
 impl Jobs {
-    /// Calls the leader.
+    /// Sends a request to the leader and decodes the response.
     pub async fn call<T: DeserializeOwned>(&self, mut request: Request) -> Result<T, Error> {
-        let response = loop {
-            let response = from_json(
-                self.cluster()?
-                    .call_jobs(to_json(&request), request.wait_ms())
-                    .boxed()
-                    .await?,
-            )?;
-            if !matches!(&response, Response::Error { message, .. } if message.starts_with(UNKNOWN_TO_LEADER))
-            {
-                break response;
-            }
+        loop {
+            let json = self
+                .cluster()?
+                .call_jobs(to_json(&request), request.wait_ms())
+                .boxed()
+                .await?;
 
-            match &mut request {
-                // That leader has no quotas.
-                Request::Submit { token, .. } if token.is_some() => *token = None,
-                _ => {
-                    return Err(Error::refused(
-                        Kind::Conflict,
-                        "the leader runs an earlier release; upgrade it first",
-                    ));
+            match from_json::<Response>(json)?.classify() {
+                CallOutcome::Ok(value) => {
+                    return serde_json::from_value(value)
+                        .map_err(|error| Error::refused(Kind::Bug, error.to_string()));
                 }
+                CallOutcome::Failed(error) => return Err(error),
+                CallOutcome::Unsupported => match &mut request {
+                    // Such a leader has no quotas, so it does not need the token's name.
+                    Request::Submit { token, .. } if token.is_some() => *token = None,
+                    _ => {
+                        return Err(Error::refused(
+                            Kind::Conflict,
+                            "the leader runs an earlier release; upgrade it first",
+                        ));
+                    }
+                },
             }
-        };
-
-        match response {
-            Response::Ok(value) => serde_json::from_value(value)
-                .map_err(|error| Error::refused(Kind::Bug, error.to_string())),
-            Response::Error { kind, message } => Err(Error::refused(kind, message)),
         }
     }
 
-    /// Hands a job to the cluster; returns when it no longer needs this node.
+    /// Submits a detached job, and returns once the job no longer needs this node.
     pub async fn submit(
         &self,
         mut job: Job,
@@ -156,17 +171,19 @@ impl Jobs {
         job.check()?;
         self.cluster()?.check_member()?;
 
-        // What this node fetches for the job is the cluster's, and must not keep its copies after
-        // the job's removal.
+        // Blocks that this node fetches for the job belong to the cluster, and must be reclaimable
+        // once the job is removed.
         let jobs = self.for_cluster();
         let inputs = jobs.resolve_inputs(&mut job).await?;
         let _inputs = self.content.hold_all(&inputs).await?;
         jobs.check_push(&job).await?;
+
         for cid in inputs {
-            // Content that no peer has is an error now, and not a job that waits.
+            // Fail now if no peer has the content, rather than leave the job waiting.
             jobs.link("", cid).await?;
             self.content.announce(&cid).await;
         }
+
         let key = key.unwrap_or_else(|| data_encoding::HEXLOWER.encode(&random::bytes::<16>()));
         let request = |wait_ms| Request::Submit {
             key: key.clone(),
@@ -174,21 +191,18 @@ impl Jobs {
             wait_ms,
             token: token.clone(),
         };
+
         let mut status: JobStatus = self.call(request(None)).await?;
         while status.state == JobState::Pending {
-            status =
-                self.call(request(Some(MAX_WAIT_MS)))
-                    .await
-                    .map_err(|error| match is_transient(&error) {
-                        true => Error::refused(
-                            error.kind(),
-                            format!(
-                                "{error}; job {} needs this node while it is pending",
-                                status.id
-                            ),
-                        ),
-                        false => error,
-                    })?;
+            status = match self.call(request(Some(MAX_WAIT_MS))).await {
+                Ok(status) => status,
+                Err(error) if is_transient(&error) => {
+                    let id = &status.id;
+                    let message = format!("{error}; job {id} needs this node while it is pending");
+                    return Err(Error::refused(error.kind(), message));
+                }
+                Err(error) => return Err(error),
+            };
         }
         Ok(status)
     }

@@ -1,4 +1,4 @@
-//! Sans-IO: why a job as a whole fails, or a call about one.
+//! Sans-IO: the errors that fail a whole job or a job request.
 
 use crate::{
     base::{Cid, HasKind, Kind},
@@ -9,21 +9,21 @@ use crate::{
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
-    /// Its description, its input or a result cannot be used.
+    /// The job's description, its input or a result is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// It would keep more than its submitter may.
+    /// The job would exceed its submitter's quota.
     #[error("{0}")]
     OverQuota(String),
     #[error(
-        "results of its tasks were lost several times before the cluster had copied them; run the job again"
+        "task results were lost repeatedly before the cluster could copy them; run the job again"
     )]
     ResultsLost,
     #[error(transparent)]
     Content(#[from] ContentError),
     #[error(transparent)]
     Cluster(Box<ClusterError>),
-    /// A stage cannot run, and the results of the one `before` are pinned.
+    /// A stage could not run. `before` is the pinned result of the previous stage.
     #[error("{error}")]
     Stage { before: Box<Cid>, error: Box<Error> },
 }

@@ -13,79 +13,125 @@ use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use super::{
     Error, JobState, digest,
-    run::{Detached, Run, is_transient},
+    run::{Detached, Run},
     status::shortened,
 };
 use crate::{
-    base::{Cid, HasKind, Kind, PeerId, random},
+    base::{
+        Cid, HasKind, Kind, PeerId, random,
+        retry::{self, Retry, is_transient},
+    },
     cluster::{
         Cluster, ClusterError, MemberStatus, ReceiptBody, TaskId, TaskRecord, TaskSpec, TaskState,
         model::{
-            MemberState, SpecError,
-            handlers::BYTES,
+            MemberState, SignedSpec, SpecError,
+            handlers::{BYTES, OTHER_VERSION},
             spec::{BULK, IN_JOB, MAX_LIFE_MS, NEAR},
+            view::ShownState,
         },
         state::MAX_ATTEMPTS,
     },
     store::pins::HoldGuard,
 };
 
-/// Most tasks at a time: fewer than the calls that a master serves for one member.
+/// The maximum number of tasks in flight: fewer than the calls that a master serves for one member.
 pub const MAX_AT_ONCE: usize = 1_536;
-/// Results that are fetched at once.
+/// The maximum number of concurrent result fetches.
 pub const FETCHES: usize = 64;
-/// How often the fetch of a result asks whether its worker is lost.
-const CHECK_WORKER: Duration = Duration::from_secs(2);
-/// How often a stage in which no task ends asks why.
-const CHECK_WAITING: Duration = Duration::from_secs(3);
-/// The pause before a submission, a cancellation or an attempt on this node is repeated.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Most tasks that are submitted again at a time; the others wait behind them, and cost the masters
-/// nothing.
-const RETRIES: usize = 32;
-/// Most tasks for one chunk whose results cannot be fetched, or whose records are deleted.
+/// How often a result fetch checks whether the result's worker is lost.
+const WORKER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// How often a stalled stage asks the leader why its tasks are waiting.
+const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// The maximum number of submissions that retry concurrently. The others queue behind them and put
+/// no load on the masters.
+const MAX_CONCURRENT_RETRIES: usize = 32;
+/// The maximum number of runs for a chunk whose result cannot be fetched or whose task record is
+/// deleted.
 const MAX_RUNS: usize = 3;
-/// Time limit of one wait for a task's outcome.
+/// The timeout of one long poll for a task's outcome.
 const RECEIPT_TIMEOUT: Duration = Duration::from_secs(60);
-/// The lifetime of a task that has expired once. Not the first choice, because masters keep its
-/// record for so long.
-const LONG_LIFE: Duration = Duration::from_millis(MAX_LIFE_MS);
-/// For so long every leader derives the same IDs for the tasks of a detached job, which have one to
-/// two such times to end.
+/// The lifetime of a task that is resubmitted after it expired. It is not the default because
+/// masters keep a task's record for its whole lifetime.
+const LONG_TASK_TTL: Duration = Duration::from_millis(MAX_LIFE_MS);
+/// The creation times of a detached job's tasks are rounded down to windows of this length, so that
+/// a new leader derives the same task IDs. A task expires at the end of the next window.
 const WINDOW_MS: u64 = 3_600_000;
 /// The longest name of an entry in the list of tasks, in bytes.
 const MAX_NAME_BYTES: usize = 256;
 
 type Params = BTreeMap<String, String>;
 
-/// The work on some entries.
+/// A task for one range of a stage's entries.
 pub struct Task {
     pub input: Cid,
-    /// Workers fetch the input from this node.
+    /// Protects the input, which workers fetch from this node.
     pub _hold: HoldGuard,
-    /// The part with most of its bytes, or else the largest entry; and the size of all.
+    /// A scheduling hint: the pin part with most of the input's bytes, or else the largest entry.
     pub near: Option<Cid>,
+    /// The total size of the entries.
     pub bytes: u64,
-    /// Their positions in the stage's input, and the name of the first.
+    /// The positions of the entries in the stage's input.
     pub range: Range<usize>,
+    /// The name of the first entry.
     pub first: String,
-    /// How often it has failed before.
+    /// The number of times that the task has failed before.
     pub retry: u32,
 }
 
+/// How a task ended.
 pub enum Ended {
     Completed {
         result: Option<Cid>,
         worker: Option<Box<PeerId>>,
     },
-    /// Its handler has failed, perhaps because of one entry.
+    /// The handler failed, perhaps because of one entry.
     Failed(String),
-    /// It was refused, cancelled or lost.
+    /// The handler no longer has the version that the task requires.
+    HandlerChanged(String),
+    /// The task was refused, cancelled or lost.
     Stopped(String),
 }
 
+impl Ended {
+    /// Classifies a failed task. Receipts carry an error only as text, in which the worker or the
+    /// leader marks a version mismatch with [`OTHER_VERSION`].
+    fn from_failure(error: String) -> Self {
+        if error.contains(OTHER_VERSION) {
+            Ended::HandlerChanged(error)
+        } else {
+            Ended::Failed(error)
+        }
+    }
+}
+
+/// A task on its way to the leader.
+enum Submission<'a> {
+    Foreground(ForegroundSubmission<'a>),
+    Detached(&'a Detached<'a>, Box<TaskSpec>),
+}
+
+/// A foreground job's task, which this node signs.
+struct ForegroundSubmission<'a> {
+    input: Cid,
+    params: &'a Params,
+    /// Zero selects the default lifetime.
+    lifetime: Duration,
+    /// The spec of an attempt that got no response. The leader may have accepted it, so the next
+    /// attempt sends the same spec, which has the same task ID.
+    unanswered: Option<Box<SignedSpec>>,
+}
+
+/// The result of one attempt to submit a task.
+enum Attempt {
+    Accepted(TaskId),
+    /// The attempt failed for this transient reason.
+    Deferred(String),
+}
+
+/// Runs the tasks of one stage.
 pub struct Executor<'a> {
     run: &'a Run<'a>,
+    /// The index of the stage in the job's plan.
     number: usize,
     params: Params,
     fetches: Semaphore,
@@ -93,7 +139,8 @@ pub struct Executor<'a> {
     unfinished: Mutex<BTreeSet<TaskId>>,
     /// Why the last submission was not accepted.
     refusal: Mutex<Option<String>>,
-    /// Of a foreground job, whose tasks are cancelled when it stops. Delays the node's stop.
+    /// Set for a foreground job, whose tasks are cancelled when the executor is dropped. The token
+    /// delays the node's shutdown until they are.
     foreground: Option<TaskTrackerToken>,
 }
 
@@ -105,15 +152,18 @@ impl Drop for Executor<'_> {
         let Some(cluster) = self.run.jobs.cluster.clone() else {
             return;
         };
+
         let ids = std::mem::take(&mut *self.unfinished.lock());
         self.run
             .jobs
             .tasks
             .spawn("the end of a job's tasks", async move {
-                // After that the tasks have expired.
-                let _ =
-                    tokio::time::timeout(LONG_LIFE, cancel(&cluster, ids.into_iter().collect()))
-                        .await;
+                // Give up once the tasks have expired anyway.
+                let _ = tokio::time::timeout(
+                    LONG_TASK_TTL,
+                    cancel(&cluster, ids.into_iter().collect()),
+                )
+                .await;
                 drop(running);
             });
     }
@@ -121,19 +171,15 @@ impl Drop for Executor<'_> {
 
 impl<'a> Executor<'a> {
     pub fn new(run: &'a Run<'a>, number: usize, params: Params) -> Self {
-        let fetches = Semaphore::new(FETCHES);
-        let retries = Semaphore::new(RETRIES);
-        let foreground = run.detached.is_none().then(|| run.jobs.stages.token());
-        let (unfinished, refusal) = Default::default();
         Executor {
             run,
             number,
             params,
-            fetches,
-            retries,
-            unfinished,
-            refusal,
-            foreground,
+            fetches: Semaphore::new(FETCHES),
+            retries: Semaphore::new(MAX_CONCURRENT_RETRIES),
+            unfinished: Mutex::default(),
+            refusal: Mutex::default(),
+            foreground: run.detached.is_none().then(|| run.jobs.stages.token()),
         }
     }
 
@@ -141,13 +187,14 @@ impl<'a> Executor<'a> {
         &self.run.plans[self.number].kind
     }
 
-    /// Asks the leader now and then why a task waits, and puts the answer into the stage's
-    /// progress; never returns.
+    /// Periodically asks the leader why a task is waiting, and shows the reason in the stage's
+    /// progress. Never returns.
     pub async fn report_waiting(&self) {
         loop {
-            tokio::time::sleep(CHECK_WAITING).await;
+            tokio::time::sleep(STALL_CHECK_INTERVAL).await;
             let task = self.unfinished.lock().first().copied();
             let mut waiting = self.refusal.lock().clone();
+
             if let (Some(task), Some(cluster)) = (task, &self.run.jobs.cluster) {
                 waiting = cluster
                     .task_waits(task)
@@ -157,132 +204,138 @@ impl<'a> Executor<'a> {
                     .flatten()
                     .or(waiting);
             }
+
             self.run
                 .update(self.number, |stage| stage.waiting = waiting);
         }
     }
 
-    /// Runs a task and fetches its result. Only its worker has that, so the task runs again if the
-    /// worker is lost first.
+    /// Runs a task and fetches its result. Only the worker has the result, so the task runs again
+    /// if the worker is lost before the fetch completes.
     pub async fn run(&self, task: &Task) -> Result<(Option<TaskId>, Ended), Error> {
         if self.run.is_local() {
-            let (id, ended) = self.run_here(task.input).boxed().await;
+            let (id, outcome) = self.run_here(task.input).boxed().await;
             if let Ended::Completed {
                 result: Some(result),
                 ..
-            } = ended
+            } = outcome
             {
-                // The runner holds it for some minutes only.
+                // The runner holds the result for only a few minutes.
                 self.run
                     .holds
                     .insert(result, self.run.jobs.content.hold(result).await?);
             }
-            return Ok((id, ended));
+            return Ok((id, outcome));
         }
+
         let mut runs = 0;
         loop {
             runs += 1;
-            let (id, ended) = self.run_in_cluster(task, runs).await?;
+            let (id, outcome) = self.run_in_cluster(task, runs).await?;
             let Ended::Completed {
                 result: Some(result),
                 ref worker,
-            } = ended
+            } = outcome
             else {
-                return Ok((id, ended));
+                return Ok((id, outcome));
             };
+
             match self.fetch(result, worker.as_deref().copied()).boxed().await {
-                Ok(()) => return Ok((id, ended)),
+                Ok(()) => return Ok((id, outcome)),
                 Err(error @ Error::OverQuota(_)) => return Err(error),
                 Err(error)
                     if runs < MAX_RUNS
                         && matches!(error.kind(), Kind::NotFound | Kind::Timeout) =>
                 {
-                    tracing::info!(%result, "a task of a job runs again, because its result cannot be fetched: {error}");
+                    tracing::info!(%result, "failed to fetch a result; rerunning its task: {error}");
                 }
                 Err(error) => return Ok((id, Ended::Stopped(error.to_string()))),
             }
         }
     }
 
-    /// Runs a task on this node, with as many attempts as in a cluster. Only a failure with a log
-    /// has an ID.
+    /// Runs a task on this node, with as many attempts as in a cluster. Returns an ID only for a
+    /// failed task that has a log.
     async fn run_here(&self, input: Cid) -> (Option<TaskId>, Ended) {
+        let jobs = self.run.jobs;
         let mut attempts = 1;
+        let mut retry = Retry::new(retry::SERVICE);
+
         loop {
             let id = TaskId(random::bytes());
-            match self
-                .run
-                .jobs
-                .run_task_as(id, self.kind().into(), Some(input), self.params.clone())
-                .await
-            {
+            let running =
+                jobs.run_task_as(id, self.kind().into(), Some(input), self.params.clone());
+            match running.await {
                 Ok(result) => {
-                    return (
-                        None,
-                        Ended::Completed {
-                            result: result.cid,
-                            worker: None,
-                        },
-                    );
+                    let outcome = Ended::Completed {
+                        result: result.cid,
+                        worker: None,
+                    };
+                    return (None, outcome);
                 }
                 Err(error) if error.retryable() && attempts < MAX_ATTEMPTS => attempts += 1,
                 Err(error) => {
-                    let has_log = self
-                        .run
-                        .jobs
-                        .runner
-                        .output_here(id, None, 0)
-                        .await
-                        .is_some();
-                    return (has_log.then_some(id), Ended::Failed(error.to_string()));
+                    let has_log = jobs.runner.output_here(id, None, 0).await.is_some();
+                    return (
+                        has_log.then_some(id),
+                        Ended::from_failure(error.to_string()),
+                    );
                 }
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            retry.wait().await;
         }
     }
 
-    async fn run_in_cluster(
-        &self,
-        task: &Task,
-        run: usize,
-    ) -> Result<(Option<TaskId>, Ended), Error> {
-        let Run {
-            jobs,
-            job,
-            detached,
-            ..
-        } = self.run;
+    /// The stage's parameters, with the scheduling hints for one task.
+    fn task_params(&self, task: &Task) -> Params {
+        let Run { job, detached, .. } = self.run;
         let mut params = self.params.clone();
         params.insert(
             IN_JOB.into(),
             detached.as_ref().map_or("", |detached| detached.id).into(),
         );
+
         if let Some(near) = task.near {
             params
                 .entry(NEAR.into())
                 .or_insert_with(|| near.to_string());
             params.insert(BYTES.into(), task.bytes.to_string());
         }
-        if job.parallel.is_none_or(|most| most >= MAX_AT_ONCE) {
+        if job.parallel.is_none_or(|limit| limit >= MAX_AT_ONCE) {
             params.insert(BULK.into(), String::new());
         }
-        // For workers without a connection to this node.
-        jobs.content.announce(&task.input).await;
-        let mut life = Duration::ZERO;
+
+        params
+    }
+
+    /// Submits a task and waits for its outcome. `run` numbers the reruns after a lost result.
+    async fn run_in_cluster(
+        &self,
+        task: &Task,
+        run: usize,
+    ) -> Result<(Option<TaskId>, Ended), Error> {
+        let params = self.task_params(task);
+        // Workers without a connection to this node have to find the input.
+        self.run.jobs.content.announce(&task.input).await;
+
+        let mut lifetime = Duration::ZERO;
         let mut runs = 1;
         loop {
-            let submitting = match detached {
-                None => self.submit(task.input, &params, life).boxed(),
+            let submission = match &self.run.detached {
+                None => Submission::Foreground(ForegroundSubmission {
+                    input: task.input,
+                    params: &params,
+                    lifetime,
+                    unanswered: None,
+                }),
                 Some(detached) => {
-                    let is_first = runs == 1 && life.is_zero();
-                    self.submit_detached(
-                        detached,
-                        self.spec(detached, task, params.clone(), run, is_first),
-                    )
-                    .boxed()
+                    let is_first = runs == 1 && lifetime.is_zero();
+                    let spec = self.spec(detached, task, params.clone(), run, is_first);
+                    Submission::Detached(detached, Box::new(spec))
                 }
             };
-            let id = match submitting.await {
+
+            let id = match self.submit(submission).boxed().await {
                 Ok(id) => id,
                 Err(error) if matches!(error.kind(), Kind::Invalid | Kind::Denied) => {
                     return Err(error.into());
@@ -295,23 +348,28 @@ impl<'a> Executor<'a> {
                 Err(error) => return Ok((None, Ended::Stopped(error.to_string()))),
             };
             *self.refusal.lock() = None;
+
             let outcome = match self.outcome(id, task).boxed().await {
-                // Its record was deleted while this node was suspended or cut off.
+                // The task's record was deleted while this node was suspended or partitioned.
                 Err(error) if error.kind() == Kind::NotFound && runs < MAX_RUNS => None,
                 Err(error) => return Ok((Some(id), Ended::Stopped(error.to_string()))),
                 Ok(outcome) => Some(outcome),
             };
             self.unfinished.lock().remove(&id);
+
             match outcome {
                 None => runs += 1,
-                Some((TaskState::TimedOut, _)) if life != LONG_LIFE => life = LONG_LIFE,
+                Some((TaskState::TimedOut, _)) if lifetime != LONG_TASK_TTL => {
+                    lifetime = LONG_TASK_TTL
+                }
                 Some((_, ended)) => return Ok((Some(id), ended)),
             }
         }
     }
 
+    /// Waits until a submitted task reaches a final state.
     async fn outcome(&self, id: TaskId, task: &Task) -> Result<(TaskState, Ended), ClusterError> {
-        let mut seen = 0;
+        let mut seen_index = 0;
         loop {
             let body = match &self.run.detached {
                 None => match self
@@ -326,15 +384,16 @@ impl<'a> Executor<'a> {
                     receipt => receipt?.body,
                 },
                 Some(detached) => {
-                    let record = detached.leader.task_change(id, seen).await?;
-                    seen = record.changed_index;
-                    self.note(task, &record);
+                    let record = detached.leader.task_change(id, seen_index).await?;
+                    seen_index = record.changed_index;
+                    self.record_in_journal(task, &record);
                     if !record.state.is_final() {
                         continue;
                     }
                     ReceiptBody::of(&record)
                 }
             };
+
             let ReceiptBody::Outcome {
                 state,
                 result,
@@ -345,31 +404,31 @@ impl<'a> Executor<'a> {
             else {
                 continue;
             };
+
             let error = error.unwrap_or_else(|| state.to_string());
-            let ended = match state {
+            let outcome = match state {
                 TaskState::Completed => Ended::Completed {
                     result,
                     worker: worker.map(Box::new),
                 },
-                TaskState::Failed => Ended::Failed(error),
+                TaskState::Failed => Ended::from_failure(error),
                 _ => Ended::Stopped(error),
             };
-            return Ok((state, ended));
+            return Ok((state, outcome));
         }
     }
 
-    /// Lists a task of a detached job.
-    fn note(&self, task: &Task, record: &TaskRecord) {
+    /// Updates a task's entry in the task list of a detached job.
+    fn record_in_journal(&self, task: &Task, record: &TaskRecord) {
         self.run.journal(|journal| {
             let listed = journal.task(&record.id.to_string());
             listed.stage.clone_from(&self.run.plans[self.number].name);
-            (listed.entries, listed.first) =
-                (task.range.len(), shortened(&task.first, MAX_NAME_BYTES));
-            (listed.worker, listed.error) = (
-                record.worker.map(|worker| worker.to_string()),
-                record.error.clone(),
-            );
+            listed.entries = task.range.len();
+            listed.first = shortened(&task.first, MAX_NAME_BYTES);
+            listed.worker = record.worker.map(|worker| worker.to_string());
+            listed.error.clone_from(&record.error);
             listed.ended_ms = record.state.is_final().then_some(record.changed_ms);
+
             listed.state = match record.state {
                 TaskState::Pending => JobState::Pending,
                 TaskState::Assigned | TaskState::Running => JobState::Running,
@@ -383,8 +442,8 @@ impl<'a> Executor<'a> {
         });
     }
 
-    /// The spec of a detached job's task. The next leader derives the same first one, and so finds
-    /// the task in the log.
+    /// Builds the spec of a detached job's task. The spec of the first submission is deterministic,
+    /// so that a new leader finds the task in the log instead of running it again.
     fn spec(
         &self,
         job: &Detached<'_>,
@@ -394,18 +453,18 @@ impl<'a> Executor<'a> {
         is_first: bool,
     ) -> TaskSpec {
         let now_ms = job.leader.now_ms();
-        let (created_ms, life_ms) = match is_first {
-            true => (
-                now_ms - now_ms.saturating_sub(job.round_ms) % WINDOW_MS,
-                2 * WINDOW_MS,
-            ),
-            false => (now_ms, MAX_LIFE_MS),
+        let (created_ms, life_ms) = if is_first {
+            let window_start_ms = now_ms - now_ms.saturating_sub(job.round_ms) % WINDOW_MS;
+            (window_start_ms, 2 * WINDOW_MS)
+        } else {
+            (now_ms, MAX_LIFE_MS)
         };
+
         let hash = digest(&(job.round_ms, self.number, task.range.start, task.retry, run));
         let spec = TaskSpec {
             cluster: job.leader.cluster(),
             author: self.run.author,
-            nonce: std::array::from_fn(|at| hash[at]),
+            nonce: std::array::from_fn(|index| hash[index]),
             kind: self.kind().into(),
             input: Some(task.input),
             params,
@@ -415,131 +474,145 @@ impl<'a> Executor<'a> {
         spec.transient(created_ms)
     }
 
-    /// Submits a task of a detached job; waits while the cluster has no capacity for it.
-    async fn submit_detached(
-        &self,
-        job: &Detached<'_>,
-        spec: TaskSpec,
-    ) -> Result<TaskId, ClusterError> {
-        let id = spec.id();
+    /// Submits a task, and retries while the cluster is busy or unreachable.
+    async fn submit(&self, mut submission: Submission<'_>) -> Result<TaskId, ClusterError> {
         let mut permit = None;
-        while let Err(error) = job.leader.submit(&spec).await {
-            if !is_transient(&error) {
-                return Err(error);
-            } else if spec.not_after_ms <= job.leader.now_ms() {
-                return Err(ClusterError::Refused {
-                    kind: Kind::Conflict,
-                    message: error.to_string(),
-                });
+        let mut retry = Retry::new(retry::SERVICE);
+
+        loop {
+            let attempt = match &mut submission {
+                Submission::Foreground(task) => self.try_submit_foreground(task).await?,
+                Submission::Detached(job, spec) => self.try_submit_detached(job, spec).await?,
+            };
+            match attempt {
+                Attempt::Accepted(id) => return Ok(id),
+                Attempt::Deferred(reason) => *self.refusal.lock() = Some(reason),
             }
-            *self.refusal.lock() = Some(error.to_string());
+
+            // The wait for a permit takes the place of the first delay.
             match permit {
                 None => permit = self.retries.acquire().await.ok(),
-                Some(_) => tokio::time::sleep(RETRY_PAUSE).await,
+                Some(_) => retry.wait().await,
             }
         }
-        self.unfinished.lock().insert(id);
-        Ok(id)
     }
 
-    /// Submits a task; waits while the cluster has no capacity for it or cannot be reached.
-    async fn submit(
+    async fn try_submit_detached(
         &self,
-        input: Cid,
-        params: &Params,
-        life: Duration,
-    ) -> Result<TaskId, ClusterError> {
-        let cluster = self.run.jobs.cluster()?;
-        let mut unanswered = None;
-        let mut permit = None;
-        loop {
-            // The same spec is the same task, which may have been accepted already.
-            let was_unanswered = unanswered.is_some();
-            let signed = match unanswered.take() {
-                Some(signed) => signed,
-                None => {
-                    cluster
-                        .sign_task(
-                            self.run.job.priority,
-                            self.kind(),
-                            Some(input),
-                            params.clone(),
-                            life,
-                        )
-                        .await?
-                }
-            };
-            let id = signed.spec.id();
-            self.unfinished.lock().insert(id);
-            let Err(error) = cluster.offer_task(&signed).await else {
-                return Ok(id);
-            };
-            let is_busy = error.kind() == Kind::Busy;
-            if matches!(
-                error,
-                ClusterError::NoLeader { .. } | ClusterError::Timeout { .. }
-            ) || is_busy && was_unanswered
-            {
-                unanswered = Some(signed);
-            } else {
-                self.unfinished.lock().remove(&id);
-                if !is_busy && !matches!(error, ClusterError::Spec(SpecError::Expired { .. })) {
-                    return Err(error);
-                }
+        job: &Detached<'_>,
+        spec: &TaskSpec,
+    ) -> Result<Attempt, ClusterError> {
+        match job.leader.submit(spec).await {
+            Ok(_) => {
+                let id = spec.id();
+                self.unfinished.lock().insert(id);
+                Ok(Attempt::Accepted(id))
             }
-            *self.refusal.lock() = Some(error.to_string());
-            match permit {
-                None => permit = self.retries.acquire().await.ok(),
-                Some(_) => tokio::time::sleep(RETRY_PAUSE).await,
+            Err(error) if !is_transient(&error) => Err(error),
+            // The spec has expired. A conflict makes the caller build a new one.
+            Err(error) if spec.not_after_ms <= job.leader.now_ms() => Err(ClusterError::Refused {
+                kind: Kind::Conflict,
+                message: error.to_string(),
+            }),
+            Err(error) => Ok(Attempt::Deferred(error.to_string())),
+        }
+    }
+
+    async fn try_submit_foreground(
+        &self,
+        task: &mut ForegroundSubmission<'_>,
+    ) -> Result<Attempt, ClusterError> {
+        let cluster = self.run.jobs.cluster()?;
+        let was_unanswered = task.unanswered.is_some();
+        let signed = match task.unanswered.take() {
+            Some(signed) => *signed,
+            None => {
+                cluster
+                    .sign_task(
+                        self.run.job.priority,
+                        self.kind(),
+                        Some(task.input),
+                        task.params.clone(),
+                        task.lifetime,
+                    )
+                    .await?
+            }
+        };
+
+        // Recorded first, so that the task is cancelled if the job is dropped during the call.
+        let id = signed.spec.id();
+        self.unfinished.lock().insert(id);
+        let Err(error) = cluster.offer_task(&signed).await else {
+            return Ok(Attempt::Accepted(id));
+        };
+
+        let is_busy = error.kind() == Kind::Busy;
+        let is_unanswered = matches!(
+            error,
+            ClusterError::NoLeader { .. } | ClusterError::Timeout { .. }
+        );
+        if is_unanswered || (is_busy && was_unanswered) {
+            task.unanswered = Some(Box::new(signed));
+        } else {
+            self.unfinished.lock().remove(&id);
+            if !is_busy && !matches!(error, ClusterError::Spec(SpecError::Expired { .. })) {
+                return Err(error);
             }
         }
+        Ok(Attempt::Deferred(error.to_string()))
     }
 
     /// Fetches a result, which its worker keeps for a limited time.
     async fn fetch(&self, result: Cid, worker: Option<PeerId>) -> Result<(), Error> {
-        // The pin of the job's results syncs them.
         let _slot = self.fetches.acquire().await;
+        // The blocks are synced later, when the job's result is pinned.
         let content = self.run.jobs.content.without_syncs();
         let Some(worker) =
             worker.filter(|worker| *worker != content.repo().keypair().public().to_peer_id())
         else {
             return self.run.holds.fetch(&content, result).await;
         };
+
         let cluster = self.run.jobs.cluster()?;
         content.hint(&result, worker);
         tokio::select! {
             fetched = self.run.holds.fetch_from(&content, result, Some(worker)) => fetched,
             () = until_lost(cluster, worker) => {
-                let message = format!("the worker {worker} is lost, and with it the result {result}; run the job again");
+                let message = format!(
+                    "failed to fetch result {result}: worker {worker} is lost; run the job again"
+                );
                 Err(Error::refused(Kind::NotFound, message))
             }
         }
     }
 }
 
-/// Cancels tasks; waits while the cluster cannot be reached.
+/// Cancels tasks, and retries while the cluster is unreachable.
 pub async fn cancel(cluster: &Cluster, ids: Vec<TaskId>) {
-    let one = |id| async move {
+    let cancel_one = |id| async move {
+        let mut retry = Retry::new(retry::SERVICE);
         while let Err(ClusterError::NoLeader { .. } | ClusterError::Timeout { .. }) =
             cluster.cancel_task(id).await
         {
-            tokio::time::sleep(RETRY_PAUSE).await;
+            retry.wait().await;
         }
     };
-    stream::iter(ids).for_each_concurrent(FETCHES, one).await;
+    stream::iter(ids)
+        .for_each_concurrent(FETCHES, cancel_one)
+        .await;
 }
 
 /// Returns when a member is lost or removed.
 async fn until_lost(cluster: &Cluster, peer: PeerId) {
-    let is_there = |member: &MemberStatus| {
-        member.peer == peer && member.state != MemberState::Lost.to_string()
+    let is_present = |member: &MemberStatus| {
+        member.peer == peer && member.shown_state() != Some(ShownState::Logged(MemberState::Lost))
     };
     loop {
-        tokio::time::sleep(CHECK_WORKER).await;
+        tokio::time::sleep(WORKER_CHECK_INTERVAL).await;
         if cluster
             .status()
             .await
-            .is_ok_and(|status| !status.members.iter().any(is_there))
+            .is_ok_and(|status| !status.members.iter().any(is_present))
         {
             return;
         }

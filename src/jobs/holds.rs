@@ -1,4 +1,4 @@
-//! Keeps a running job's content from garbage collection on the node that runs it.
+//! Protects a running job's content from garbage collection on the node that runs the job.
 //!
 //! A job may wait for days, so it holds roots. An `adding()` guard protects every block that the
 //! node stores meanwhile, and is held only during a local write.
@@ -27,7 +27,7 @@ pub struct Holds<'a> {
     quota: Option<(&'a Quota, &'a Charge)>,
     /// `None` if this node has to store all results.
     pub remote: Option<Remote>,
-    /// The results of chunks by their keys in a journal, for a stage that runs again.
+    /// The result of each chunk by its journal key, kept in case the stage has to run again.
     chunks: Mutex<HashMap<String, Option<Cid>>>,
 }
 
@@ -40,16 +40,17 @@ impl<'a> Holds<'a> {
         }
     }
 
-    /// Returns whether the root is new.
+    /// Keeps `hold` until the job ends. Returns whether the root is new.
     pub fn insert(&self, root: Cid, hold: HoldGuard) -> bool {
         self.roots.lock().insert(root, hold).is_none()
     }
 
-    /// `Some` once results have stayed on other members.
+    /// The tracker of remote results, once any result has been left on another member.
     pub fn active_remote(&self) -> Option<&Remote> {
         self.remote.as_ref().filter(|remote| remote.is_active())
     }
 
+    /// The number of remote results that were lost so far.
     pub fn losses(&self) -> usize {
         self.remote.as_ref().map_or(0, Remote::losses)
     }
@@ -60,24 +61,26 @@ impl<'a> Holds<'a> {
             .is_some_and(|remote| remote.is_lost(result))
     }
 
+    /// Records a chunk's result for [`Holds::surviving_result`].
     pub fn note_chunk(&self, key: &str, result: Option<Cid>) {
         if self.remote.is_some() {
             self.chunks.lock().insert(key.to_owned(), result);
         }
     }
 
-    /// After a loss: the result that a chunk has had, unless that is lost.
+    /// The earlier result of a chunk, if the stage is rerun after a loss and this result survived.
+    /// The inner `None` is a chunk without output.
     pub fn surviving_result(&self, key: &str) -> Option<Option<Cid>> {
         let result = *self.chunks.lock().get(key)?;
         (self.losses() > 0 && result.is_none_or(|result| !self.is_lost(&result))).then_some(result)
     }
 
-    /// Takes an earlier result, if it is complete and within the quota.
+    /// Fetches and holds an earlier result. Fails if it is incomplete or exceeds the quota.
     pub async fn fetch(&self, content: &Content, result: Cid) -> Result<(), Error> {
         self.fetch_from(content, result, None).await
     }
 
-    /// Fetches a result and holds it, or leaves it on the `worker` that has just made it.
+    /// Fetches a result and holds it, or leaves it on the `worker` that has just produced it.
     pub async fn fetch_from(
         &self,
         content: &Content,
@@ -91,13 +94,14 @@ impl<'a> Holds<'a> {
         let hold = content.hold(result).await?;
         let remote = match &self.remote {
             Some(remote) => remote
-                .takes(content, result)
+                .place(content, result)
                 .boxed()
                 .await?
                 .map(|bytes| (remote, bytes)),
             None => None,
         };
 
+        // A remote result is read only to verify it or to count its bytes.
         let progress = PinProgress::default();
         let is_trusted = worker.is_some() && self.quota.is_none() && !self.is_lost(&result);
         let reading = match remote {
@@ -106,7 +110,7 @@ impl<'a> Holds<'a> {
             None => content.fetch_counted(&result, &progress).boxed(),
         };
         let charge = match self.quota {
-            Some((quota, _)) => Some(within(quota, &progress, reading).await?),
+            Some((quota, _)) => Some(within_quota(quota, &progress, reading).await?),
             None => reading.await.map(|()| None)?,
         };
 
@@ -134,22 +138,22 @@ impl Jobs {
     }
 }
 
-/// Fetches a DAG whose root the caller holds; returns its bytes.
+/// Fetches a DAG whose root the caller holds, and returns its size in bytes.
 pub async fn fetch_held(content: &Content, root: Cid) -> Result<u64, ContentError> {
     let progress = PinProgress::default();
     content.fetch_counted(&root, &progress).boxed().await?;
     Ok(progress.bytes())
 }
 
-/// As [`fetch_held`], but stores nothing.
+/// Like [`fetch_held`], but stores no blocks.
 pub async fn measure(content: &Content, root: Cid) -> Result<u64, ContentError> {
     let progress = PinProgress::default();
     content.read_counted(root, &progress).boxed().await?;
     Ok(progress.bytes())
 }
 
-/// Awaits a walk that counts in `progress`, but stops it as soon as its blocks exceed the quota.
-pub async fn within(
+/// Drives a DAG walk that reports to `progress`, and aborts it as soon as it exceeds the quota.
+pub async fn within_quota(
     quota: &Quota,
     progress: &PinProgress,
     mut fetching: BoxFuture<'_, Result<(), ContentError>>,

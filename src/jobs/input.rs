@@ -19,21 +19,21 @@ use crate::{
     work::Registry,
 };
 
-/// The name of a list's part in the input of a task.
+/// The name of the file that holds a task's lines of a list.
 const LIST: &str = "list";
 const MAX_LIST_BYTES: u64 = 64 * 1024 * 1024;
-/// The built-in kinds that read files. To the others a link is a block like any other.
+/// The built-in kinds that read files. The other kinds treat a symbolic link as a plain block.
 const FILE_KINDS: [&str; 2] = ["hash", "word-count"];
 
-/// What a stage runs over.
+/// The items that a stage runs over.
 pub enum Input {
-    /// The names of these are paths.
+    /// Entries of a folder, each named by its path.
     Entries(Vec<DirEntry>),
     Lines(Vec<String>),
 }
 
 impl Input {
-    /// Reads the folder or list `over`, and notes what it leaves out.
+    /// Reads the folder or list `over`. Skipped entries are reported in `notes`.
     pub async fn read(
         run: &Run<'_>,
         over: Cid,
@@ -43,7 +43,7 @@ impl Input {
         let jobs = run.data();
         let invalid = |problem: &str| Error::Invalid(format!("{over} {problem}"));
         let needs_files = plan.each || plan.glob.is_some();
-        let is_folder = jobs.link("", over).await?.1;
+        let (_, is_folder) = jobs.link("", over).await?;
 
         let input = if is_folder && needs_files {
             let mut files = links::files(jobs, over, notes).boxed().await?;
@@ -56,21 +56,25 @@ impl Input {
         } else if is_folder {
             Input::Entries(entries(run, over, plan, notes).boxed().await?)
         } else if needs_files {
-            return Err(invalid("is no folder, which --each and --glob need"));
+            return Err(invalid(
+                "is not a folder; `--each` and `--glob` require one",
+            ));
         } else {
             Input::Lines(
                 lines(&jobs.content.cat_all(over, MAX_LIST_BYTES).await?)
-                    .map_err(|why| invalid(&why))?,
+                    .map_err(|reason| invalid(&reason))?,
             )
         };
+
         if input.len() == 0 {
             let problem = match plan.glob {
-                Some(_) => "has no file that matches --glob",
-                None => "is empty; --over needs a folder with entries or a list with lines",
+                Some(_) => "has no file that matches `--glob`",
+                None => "is empty; `--over` requires a non-empty folder or list",
             };
             notes.insert(0, problem.into());
             return Err(invalid(&notes.join("; ")));
         }
+
         let is_taken = |name: &&String| match &input {
             Input::Entries(entries) => entries
                 .iter()
@@ -79,7 +83,7 @@ impl Input {
         };
         match plan.with.keys().find(is_taken) {
             Some(name) => Err(invalid(&format!(
-                "has an entry '{name}' too; choose another name in --with"
+                "already has an entry named `{name}`; choose another name in `--with`"
             ))),
             None => Ok(input),
         }
@@ -93,10 +97,10 @@ impl Input {
     }
 
     /// The path of an entry, or a line.
-    pub fn name(&self, at: usize) -> &[u8] {
+    pub fn name(&self, index: usize) -> &[u8] {
         match self {
-            Input::Entries(entries) => &entries[at].name,
-            Input::Lines(lines) => lines[at].as_bytes(),
+            Input::Entries(entries) => &entries[index].name,
+            Input::Lines(lines) => lines[index].as_bytes(),
         }
     }
 
@@ -108,15 +112,15 @@ impl Input {
         }
     }
 
-    /// A program sees which entries share its task, so reuse may change the chunks only with
-    /// `each`.
+    /// Divides the input into chunks. A program sees which entries share its task, so reuse may
+    /// affect the chunks only with `each`.
     pub fn chunks(&self, plan: &Plan, is_reused: bool) -> Vec<Range<usize>> {
         let all = 0..self.len();
         let sizes: Vec<_> = all
             .clone()
-            .map(|at| self.entries().get(at).map_or(0, |entry| entry.tsize))
+            .map(|index| self.entries().get(index).map_or(0, |entry| entry.tsize))
             .collect();
-        let ranks = || Vec::from_iter(all.clone().map(|at| chunks::rank(self.name(at))));
+        let ranks = || Vec::from_iter(all.clone().map(|index| chunks::rank(self.name(index))));
 
         if plan.reduce {
             vec![all]
@@ -129,7 +133,7 @@ impl Input {
         }
     }
 
-    /// A chunk's entries in the folder of its task; lines are stored as a file.
+    /// The entries of a chunk's input folder. The lines of a list are stored as one file.
     pub async fn part(
         &self,
         jobs: &Jobs,
@@ -144,6 +148,7 @@ impl Input {
     }
 }
 
+/// The first component of an entry's path.
 pub fn top_name(entry: &DirEntry) -> &[u8] {
     entry
         .name
@@ -152,12 +157,14 @@ pub fn top_name(entry: &DirEntry) -> &[u8] {
         .unwrap_or_default()
 }
 
+/// Decodes a list into its non-blank lines.
 fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
     // A byte order mark may announce UTF-16, which PowerShell and Excel write.
     let (text, _, malformed) = encoding_rs::UTF_8.decode(bytes);
     if malformed || text.contains('\0') {
-        return Err("is neither a folder nor a text in UTF-8".into());
+        return Err("is neither a folder nor UTF-8 text".into());
     }
+
     let lines = text
         .split(['\r', '\n'])
         .filter(|line| !line.trim().is_empty());
@@ -168,8 +175,8 @@ fn lines(bytes: &[u8]) -> Result<Vec<String>, String> {
     Ok(lines)
 }
 
-/// The entries of a folder. Only built-in kinds get parts of subfolders: a program may need their
-/// files together.
+/// Lists the entries of a folder. Subfolders are divided only for built-in kinds, because a program
+/// may need their files together.
 async fn entries(
     run: &Run<'_>,
     mut over: Cid,
@@ -196,13 +203,14 @@ async fn entries(
         .fold(0, u64::saturating_add);
     let largest = top
         .iter()
-        .find(|entry| entry.tsize > chunks::SMALL.1.max(total / 2));
+        .find(|entry| entry.tsize > chunks::SMALL_BYTES.max(total / 2));
     if let Some(largest) = largest
         && matches!(jobs.link("", largest.cid).await, Ok((_, true)))
     {
         let name = printable(&largest.name);
         notes.push(format!(
-            "one task got '{name}', which is most of the input; --glob '*' divides subfolders"
+            "one task got `{name}`, which is most of the input; pass `--glob '*'` to divide \
+             subfolders"
         ));
     }
     Ok(top)
@@ -211,19 +219,23 @@ async fn entries(
 /// Opens the subfolders that are too large for one task. Only the first blocks of large entries are
 /// fetched.
 async fn open_large(jobs: &Jobs, top: Vec<DirEntry>) -> Result<Vec<DirEntry>, Error> {
-    let large = chunks::most_bytes(top.iter().map(|entry| entry.tsize)) + 1;
+    let large = chunks::max_bytes(top.iter().map(|entry| entry.tsize)) + 1;
     let opened = match open(jobs, top.clone(), large).await {
-        // Then only the tasks fail whose entries cannot be read.
+        // Continue undivided, so that only the tasks with unreadable entries fail.
         Err(Error::Content(_)) => return Ok(top),
         opened => opened?,
     };
+
+    // A subfolder that fits into a small chunk stays whole.
     let mut entries = Vec::new();
     for parts in opened.chunk_by(|a, b| top_name(a) == top_name(b)) {
         let whole = top
             .binary_search_by(|entry| entry.name[..].cmp(top_name(&parts[0])))
-            .map(|at| &top[at]);
+            .map(|index| &top[index]);
         match whole {
-            Ok(whole) if parts.len() <= chunks::SMALL.0 && whole.tsize <= chunks::SMALL.1 => {
+            Ok(whole)
+                if parts.len() <= chunks::SMALL_ENTRIES && whole.tsize <= chunks::SMALL_BYTES =>
+            {
                 entries.push(whole.clone())
             }
             _ => entries.extend_from_slice(parts),
@@ -237,32 +249,38 @@ async fn open(jobs: &Jobs, mut level: Vec<DirEntry>, bytes: u64) -> Result<Vec<D
     let mut found = Vec::new();
     let mut count = level.len();
     let mut path_bytes = 0;
+
     for _ in 0..MAX_DEPTH {
         let list = |entry: DirEntry| async move {
             let may_open = entry.tsize >= bytes && Codec::from(entry.cid.codec()) == Codec::DagPb;
-            let inner = match may_open && jobs.link("", entry.cid).await?.1 {
-                true => Some(Box::pin(jobs.content.directory_links(entry.cid)).await?),
-                false => None,
+            let children = if may_open && jobs.link("", entry.cid).await?.1 {
+                Some(Box::pin(jobs.content.directory_links(entry.cid)).await?)
+            } else {
+                None
             };
-            Ok::<_, ContentError>((entry, inner))
+            Ok::<_, ContentError>((entry, children))
         };
+
         let mut listed = stream::iter(std::mem::take(&mut level))
             .map(list)
             .buffer_unordered(READS);
-        while let Some((entry, inner)) = listed.next().await.transpose()? {
-            let Some(inner) = inner.filter(|inner| !inner.is_empty()) else {
+        while let Some((entry, children)) = listed.next().await.transpose()? {
+            let Some(children) = children.filter(|children| !children.is_empty()) else {
                 found.push(entry);
                 continue;
             };
-            for below in inner {
-                let name = [&entry.name[..], b"/", &below.name].concat();
-                (count, path_bytes) = (count + 1, path_bytes + name.len());
+
+            for child in children {
+                let name = [&entry.name[..], b"/", &child.name].concat();
+                count += 1;
+                path_bytes += name.len();
                 if count > MAX_ENTRIES || path_bytes > MAX_PATH_BYTES {
                     return Err(too_large());
                 }
-                level.push(DirEntry { name, ..below });
+                level.push(DirEntry { name, ..child });
             }
         }
+
         if level.is_empty() {
             found.sort_by(|a, b| a.name.cmp(&b.name));
             return Ok(found);

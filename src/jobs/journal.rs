@@ -1,5 +1,5 @@
-//! Sans-IO: what a detached job has done so far. A checkpoint stores it, and another leader or a
-//! retry continues from it.
+//! Sans-IO: the progress of a detached job. A checkpoint stores the journal, and a new leader or a
+//! retry resumes from it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -8,13 +8,13 @@ use serde::{Deserialize, Serialize};
 use super::status::{JobStage, JobState, JobTask, JobTasks};
 use crate::base::Cid;
 
-/// The latest tasks of a job that are listed.
+/// The number of tasks that a job lists. Older ones are dropped.
 const MAX_TASKS: usize = 20_000;
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Journal {
-    /// Results by [`stage_key`] and [`chunk_key`], with the sizes of their DAGs. A checkpoint has
-    /// them as links.
+    /// Results by [`stage_key`] and [`chunk_key`], with their DAG sizes. A checkpoint stores them
+    /// as links.
     #[serde(skip)]
     pub results: BTreeMap<String, (Cid, u64)>,
     /// The chunks that were split.
@@ -23,8 +23,9 @@ pub struct Journal {
     pub completed: BTreeMap<usize, (JobStage, Vec<String>)>,
     /// When the job was submitted or last retried.
     round_ms: u64,
+    /// The listed tasks, by sequence number.
     tasks: BTreeMap<u64, JobTask>,
-    /// The keys of `tasks` by ID.
+    /// The sequence number of each task, by task ID.
     #[serde(skip)]
     numbers: HashMap<String, u64>,
 }
@@ -38,7 +39,7 @@ pub fn chunk_key(stage: usize, input: &Cid) -> String {
 }
 
 impl Journal {
-    /// Notes a completed stage, whose chunks are no longer needed.
+    /// Records a completed stage, and forgets its chunks.
     pub fn complete(&mut self, number: usize, stage: JobStage, notes: Vec<String>) {
         let prefix = format!("{number}-");
         self.results.retain(|key, _| !key.starts_with(&prefix));
@@ -46,13 +47,14 @@ impl Journal {
         self.completed.insert(number, (stage, notes));
     }
 
-    /// The task of this ID, which is added if it is new.
+    /// Returns the entry of task `id`, and inserts it if it is new.
     pub fn task(&mut self, id: &str) -> &mut JobTask {
         if self.tasks.len() > MAX_TASKS
             && let Some((_, oldest)) = self.tasks.pop_first()
         {
             self.numbers.remove(&oldest.id);
         }
+
         let next = self.tasks.last_key_value().map_or(1, |(last, _)| last + 1);
         let number = *self.numbers.entry(id.into()).or_insert(next);
         self.tasks.entry(number).or_insert_with(|| JobTask {
@@ -61,15 +63,17 @@ impl Journal {
         })
     }
 
-    /// Prepares a journal that was read for a coordinator.
+    /// Prepares a restored journal for the round that began at `round_ms`. In a new round, failed
+    /// tasks count as retried.
     pub fn resume(&mut self, round_ms: u64) {
         if std::mem::replace(&mut self.round_ms, round_ms) != round_ms {
-            let failed = self
-                .tasks
-                .values_mut()
-                .filter(|task| task.state == JobState::Failed);
-            failed.for_each(|task| task.state = JobState::Retried);
+            for task in self.tasks.values_mut() {
+                if task.state == JobState::Failed {
+                    task.state = JobState::Retried;
+                }
+            }
         }
+
         self.numbers = self
             .tasks
             .iter()
@@ -79,20 +83,21 @@ impl Journal {
 
     /// Marks the tasks that have not ended as cancelled.
     pub fn cancel_rest(&mut self, now_ms: u64) {
-        for task in self
-            .tasks
-            .values_mut()
-            .filter(|task| !task.state.has_ended())
-        {
-            (task.state, task.ended_ms) = (JobState::Cancelled, Some(now_ms));
+        for task in self.tasks.values_mut() {
+            if !task.state.has_ended() {
+                task.state = JobState::Cancelled;
+                task.ended_ms = Some(now_ms);
+            }
         }
     }
 
+    /// Lists up to `limit` tasks with sequence numbers above `after`.
     pub fn page(&self, state: Option<JobState>, after: u64, limit: usize) -> JobTasks {
         let later = self.tasks.range(after.saturating_add(1)..);
         let mut matching = later.filter(|(_, task)| state.is_none_or(|state| task.state == state));
         let page: Vec<_> = matching.by_ref().take(limit).collect();
         let next = matching.next().and(page.last()).map(|(number, _)| **number);
+
         JobTasks {
             tasks: page.into_iter().map(|(_, task)| task.clone()).collect(),
             next,

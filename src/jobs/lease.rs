@@ -1,34 +1,35 @@
-//! A hold of the cluster that lasts as long as a value in this process, and expires if the process
-//! dies.
+//! A cluster pin that lasts until its [`Lease`] is dropped, and expires if this process dies.
 
 use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::{sync::oneshot, time::timeout};
 
-use super::{Error, Jobs, run::is_transient};
+use super::{Error, Jobs};
 use crate::{
-    base::{Cid, random},
+    base::{
+        Cid, random,
+        retry::{self, Retry, is_transient},
+    },
     cluster::{
         Cluster, ClusterError,
         catalog::{Change, Entry, EntryId, Owner},
     },
 };
 
-const LIFETIME: Duration = Duration::from_secs(3_600);
+const LEASE_TTL: Duration = Duration::from_secs(3_600);
 const RENEWAL_INTERVAL: Duration = Duration::from_secs(600);
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 pub struct Lease {
     _release: oneshot::Sender<()>,
 }
 
 impl Lease {
-    /// Waits while the cluster cannot be reached.
+    /// Pins `root` under a new lease, and retries while the cluster is unreachable.
     pub async fn new(jobs: &Jobs, owner: &Owner, root: Cid) -> Result<Lease, Error> {
         let cluster = jobs.cluster()?;
         let owner = owner.to_string();
-        // A key of its own, so that the end of an earlier lease on this root does not end this one.
+        // The key is unique, so that releasing an earlier lease on this root does not end this one.
         let id = EntryId::new(&owner, format!("lease/{:x}", random::u64()));
         let entry = Entry {
             id,
@@ -38,24 +39,24 @@ impl Lease {
         let (_release, released) = oneshot::channel();
         jobs.tasks.spawn(
             "lease of a job",
-            keep(cluster.clone(), entry.clone(), released).boxed(),
+            renew_until_released(cluster.clone(), entry.clone(), released).boxed(),
         );
 
+        let mut retry = Retry::new(retry::SERVICE);
         loop {
             match renew(cluster, &entry).await {
                 Ok(()) => return Ok(Lease { _release }),
                 Err(error) if !is_transient(&error) => return Err(error.into()),
-                Err(_) => {}
+                Err(_) => retry.wait().await,
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
 }
 
-async fn keep(cluster: Cluster, entry: Entry, mut released: oneshot::Receiver<()>) {
+async fn renew_until_released(cluster: Cluster, entry: Entry, mut released: oneshot::Receiver<()>) {
     while timeout(RENEWAL_INTERVAL, &mut released).await.is_err() {
         if let Err(error) = renew(&cluster, &entry).await {
-            tracing::warn!(%error, "the lease on a job's results is renewed later");
+            tracing::warn!(%error, "failed to renew the lease on a job's results; retrying later");
         }
     }
 
@@ -64,13 +65,13 @@ async fn keep(cluster: Cluster, entry: Entry, mut released: oneshot::Receiver<()
         .boxed()
         .await
     {
-        tracing::debug!(%error, "the lease on a job's results is left to expire");
+        tracing::debug!(%error, "failed to release the lease on a job's results; it will expire");
     }
 }
 
 async fn renew(cluster: &Cluster, entry: &Entry) -> Result<(), ClusterError> {
     let entry = Entry {
-        expires_ms: Some(cluster.time_in(LIFETIME)),
+        expires_ms: Some(cluster.time_in(LEASE_TTL)),
         ..entry.clone()
     };
     cluster.put_entries(vec![entry], None).boxed().await

@@ -25,20 +25,20 @@ use crate::{
     },
 };
 
-/// Entries whose type is read at once.
+/// The maximum number of entries whose type is read concurrently.
 pub const READS: usize = 64;
-/// The most that is fetched only to find links: the first block of a small file is all of it, and
-/// belongs on a worker.
+/// The fetch budget for finding links. The first block of a small file is the whole file, which
+/// only a worker needs.
 const MAX_FETCHED_BYTES: u64 = 16 << 20;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// The most paths in a note.
+/// The maximum number of paths listed in a note.
 const MAX_NAMED: usize = 5;
 
 /// Which entries a scan reads.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Extent {
     All,
-    /// Those that this node stores, and [`MAX_FETCHED_BYTES`] of the others.
+    /// The entries that this node stores, and up to [`MAX_FETCHED_BYTES`] of the others.
     Nearby,
 }
 
@@ -49,7 +49,7 @@ pub async fn files(
     notes: &mut Vec<String>,
 ) -> Result<Vec<DirEntry>, Error> {
     let paths = flatten(scan(&jobs.content, root, Extent::All).await?).await?;
-    notes.extend(describe(&paths.broken).map(|links| format!("left out {links}")));
+    notes.extend(describe(&paths.broken).map(|links| format!("skipped {links}")));
     Ok(paths.files)
 }
 
@@ -63,8 +63,8 @@ pub async fn follow(
     let tree = scan(&jobs.content, root, Extent::Nearby).await?;
     if tree.unread > 0 {
         notes.push(format!(
-            "{} entries were not searched for symbolic links, because they are on other nodes or too many; a link \
-             among them is not followed, unless you pass --glob '*'",
+            "{} entries were not searched for symbolic links, because they are on other nodes or \
+             too many; pass `--glob '*'` to follow links among them",
             tree.unread
         ));
     }
@@ -77,14 +77,15 @@ pub async fn follow(
         folders,
         broken,
     } = flatten(tree).await?;
-    notes.extend(describe(&broken).map(|links| format!("left out {links}")));
+    notes.extend(describe(&broken).map(|links| format!("skipped {links}")));
 
     let write = async {
         // Each folder begins empty, and the paths after it fill it.
         let (cid, tsize) = jobs.content.put_directory(&[], &jobs.import).await?;
         let mut entries = folders;
         for folder in &mut entries {
-            (folder.cid, folder.tsize) = (cid, tsize);
+            folder.cid = cid;
+            folder.tsize = tsize;
         }
         entries.extend(files);
         store_paths(jobs, entries).await
@@ -94,13 +95,13 @@ pub async fn follow(
     Ok(followed)
 }
 
-/// A note if an entry of `with` has links that dangle in a task. Tasks get it whole, so its other
-/// links work.
+/// Returns a note if an entry of `with` has links that would dangle in a task. Tasks get the entry
+/// whole, so its internal links work.
 pub async fn check_shared(jobs: &Jobs, name: &str, root: Cid) -> Result<Option<String>, Error> {
     let tree = scan(&jobs.content, root, Extent::Nearby).await?;
     if matches!(tree.nodes.get(&root), Some(Node::Link(_))) {
         return Err(Error::Invalid(format!(
-            "'{name}' of --with is a symbolic link; name its target instead"
+            "`--with` entry `{name}` is a symbolic link; pass its target instead"
         )));
     }
     if !tree.has_links() {
@@ -108,10 +109,10 @@ pub async fn check_shared(jobs: &Jobs, name: &str, root: Cid) -> Result<Option<S
     }
 
     Ok(describe(&flatten(tree).await?.broken)
-        .map(|links| format!("'{name}' of --with has {links}")))
+        .map(|links| format!("`--with` entry `{name}` has {links}")))
 }
 
-/// The first of some paths, and the number of the others.
+/// Formats the first few paths, followed by the number of the others.
 pub(crate) fn name_some<T: AsRef<[u8]>>(paths: &[T]) -> String {
     let named = Vec::from_iter(
         paths
@@ -127,7 +128,7 @@ pub(crate) fn name_some<T: AsRef<[u8]>>(paths: &[T]) -> String {
 }
 
 fn describe(broken: &[Vec<u8>]) -> Option<String> {
-    let what = "symbolic links that lead out of the folder, to nothing or in a circle";
+    let what = "symbolic links that are dangling, cyclic or point outside the folder";
     (!broken.is_empty()).then(|| format!("{what}: {}", name_some(broken)))
 }
 
@@ -137,6 +138,7 @@ async fn flatten(tree: Tree) -> Result<Paths, Error> {
         .map_err(|_| ClusterError::Stopped)?
 }
 
+/// Reads the folders and symbolic links below `root`, breadth first.
 async fn scan(content: &Content, root: Cid, extent: Extent) -> Result<Tree, Error> {
     let fetched = &AtomicU64::new(0);
     let read_one = move |cid: Cid| async move {
@@ -164,15 +166,15 @@ async fn scan(content: &Content, root: Cid, extent: Extent) -> Result<Tree, Erro
             .buffer_unordered(READS);
         while let Some((cid, node)) = nodes.next().await {
             let node = match node {
-                // Then only the tasks fail whose entries cannot be read.
+                // Skip the entry, so that only its own task fails.
                 Err(_) if extent == Extent::Nearby => continue,
                 node => node?,
             };
 
             match &node {
-                Some(Node::Folder(inner)) => {
-                    entries += inner.len();
-                    for entry in inner {
+                Some(Node::Folder(children)) => {
+                    entries += children.len();
+                    for entry in children {
                         name_bytes += entry.name.len();
                         if Codec::from(entry.cid.codec()) == Codec::DagPb && seen.insert(entry.cid)
                         {
@@ -200,6 +202,7 @@ async fn scan(content: &Content, root: Cid, extent: Extent) -> Result<Tree, Erro
     }
 }
 
+/// Like [`read`], but uses the network only while `fetched` is within the budget.
 async fn read_nearby(
     content: &Content,
     cid: Cid,
@@ -208,13 +211,11 @@ async fn read_nearby(
     let mut found = read(&content.offline(), cid).await;
     if found.is_err() && fetched.load(Ordering::Relaxed) < MAX_FETCHED_BYTES {
         found = read(&content.with_timeout(FETCH_TIMEOUT), cid).await;
-        // After a timeout, each further fetch could take as long.
-        fetched.fetch_add(
-            found
-                .as_ref()
-                .map_or(MAX_FETCHED_BYTES, |(_, bytes)| *bytes),
-            Ordering::Relaxed,
-        );
+        // A failure uses up the budget, because each further fetch could time out too.
+        let cost = found
+            .as_ref()
+            .map_or(MAX_FETCHED_BYTES, |(_, bytes)| *bytes);
+        fetched.fetch_add(cost, Ordering::Relaxed);
     }
     Ok(found?.0)
 }

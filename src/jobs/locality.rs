@@ -1,7 +1,7 @@
-//! Where the cluster keeps the entries of a stage, and chunks that follow those parts.
+//! Finds the parts of a spread pin that hold a stage's entries, and aligns the chunks with them.
 //!
-//! Only chunks of `--each` follow them. A program that sees its whole chunk would otherwise give
-//! results that depend on the sizes of the workers.
+//! Only the chunks of `--each` are aligned. A program that sees its whole chunk would otherwise
+//! give results that depend on the sizes of the workers.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -14,7 +14,7 @@ use crate::{
     dag::{hamt::hash_name, read::DirEntry},
 };
 
-/// Empty for a list, and outside a cluster.
+/// Maps a stage's entries to pin parts. Empty for a list, and outside a cluster.
 #[derive(Default)]
 pub struct Locality {
     /// The roots of the parts; `None` stands for all entries whose place is unknown.
@@ -63,10 +63,11 @@ impl Locality {
 
     fn sort(&mut self, entries: &mut Vec<DirEntry>, is_reused: bool) {
         let mut placed = Vec::from_iter(self.parts.drain(..).zip(entries.drain(..)));
-        match is_reused {
+        if is_reused {
             // Unlike the parts, this order stays the same when other files change.
-            true => placed.sort_by_cached_key(|(_, entry)| shard_order(&entry.name)),
-            false => placed.sort_by_key(|(part, _)| *part),
+            placed.sort_by_cached_key(|(_, entry)| shard_order(&entry.name));
+        } else {
+            placed.sort_by_key(|(part, _)| *part);
         }
         (self.parts, *entries) = placed.into_iter().unzip();
     }
@@ -96,17 +97,17 @@ impl Locality {
 
     /// The part with most of a chunk's bytes.
     pub fn near(&self, input: &Input, chunk: Range<usize>) -> Option<Cid> {
+        let parts = self.parts.get(chunk.clone())?;
+        let entries = input.entries().get(chunk)?;
+
         let mut bytes = BTreeMap::<usize, u64>::new();
-        for (part, entry) in self
-            .parts
-            .get(chunk.clone())?
-            .iter()
-            .zip(input.entries().get(chunk)?)
-        {
+        for (part, entry) in parts.iter().zip(entries) {
             let sum = bytes.entry(*part).or_default();
             *sum = sum.saturating_add(entry.tsize);
         }
-        self.roots[bytes.into_iter().max_by_key(|(_, sum)| *sum)?.0]
+
+        let (largest, _) = bytes.into_iter().max_by_key(|(_, sum)| *sum)?;
+        self.roots[largest]
     }
 }
 

@@ -1,4 +1,4 @@
-//! Reads what the tasks of a detached job print.
+//! Reads the logs of a detached job's tasks.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -11,13 +11,13 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::{Error, JobState, JobStatus, JobTasks, Jobs, Request, status::JobTask};
 use crate::cluster::Fence;
 
-/// Tasks whose logs are read at once.
+/// The maximum number of logs that are read concurrently.
 const READS: usize = 16;
 /// The pause between two passes over the tasks, in milliseconds.
-const PAUSE_MS: u32 = 500;
-/// The end of a log in an answer that is no stream.
+const POLL_INTERVAL_MS: u32 = 500;
+/// The size of a log's tail in a response that is not streamed.
 const TAIL_BYTES: usize = 2_048;
-/// A longer line is passed on before its end.
+/// An incomplete line is held back until it reaches this length.
 const MAX_LINE_BYTES: usize = 4_096;
 
 /// Lines that a task of a job has printed.
@@ -25,17 +25,29 @@ const MAX_LINE_BYTES: usize = 4_096;
 pub(crate) struct JobLog {
     /// Task ID
     pub task: String,
-    /// Name of its stage
+    /// Name of the task's stage
     pub stage: String,
-    /// Name of its first entry
+    /// Name of the task's first entry
     pub first: String,
-    /// Peer ID of the member that runs or ran it
+    /// Peer ID of the member that runs or ran the task
     pub worker: Option<String>,
-    /// The lines; remarks of the node, such as the task's error, are in square brackets
+    /// Log lines; messages from the node, such as the task's error, are in square brackets
     pub text: String,
 }
 
-/// How far the log of a task is read.
+impl JobLog {
+    fn new(task: JobTask, text: String) -> Self {
+        JobLog {
+            task: task.id,
+            stage: task.stage,
+            first: task.first,
+            worker: task.worker,
+            text,
+        }
+    }
+}
+
+/// The read position in a task's log.
 #[derive(Clone, Copy, Default)]
 struct Cursor {
     attempt: Option<Fence>,
@@ -46,7 +58,8 @@ struct Cursor {
 type Sink = mpsc::Sender<Result<JobLog, Error>>;
 
 impl Jobs {
-    /// The logs of a job's tasks, or of those in a state; with `follow` until the job ends.
+    /// Streams the logs of a job's tasks, optionally only of those in `state`. With `follow`,
+    /// continues until the job ends.
     pub fn logs(
         &self,
         id: String,
@@ -57,9 +70,11 @@ impl Jobs {
         let (sink, logs) = mpsc::channel(READS);
         self.tasks.spawn("logs of a job", async move {
             tokio::select! {
-                read = jobs.send_logs(id, state, follow, &sink).boxed() => if let Err(error) = read {
-                    let _ = sink.send(Err(error)).await;
-                },
+                sent = jobs.send_logs(id, state, follow, &sink).boxed() => {
+                    if let Err(error) = sent {
+                        let _ = sink.send(Err(error)).await;
+                    }
+                }
                 () = sink.closed() => {}
             }
         });
@@ -75,6 +90,7 @@ impl Jobs {
     ) -> Result<(), Error> {
         let mut cursors = HashMap::<String, Cursor>::new();
         let mut wait_ms = None;
+
         loop {
             let status: JobStatus = self
                 .call(Request::Status {
@@ -83,8 +99,9 @@ impl Jobs {
                 })
                 .await?;
             let is_last = !follow || status.state.has_ended();
+
             let mut after = Some(0);
-            let mut read = HashMap::new();
+            let mut next_cursors = HashMap::new();
             while after.is_some() {
                 let page: JobTasks = self
                     .call(Request::Tasks {
@@ -94,77 +111,56 @@ impl Jobs {
                         limit: None,
                     })
                     .await?;
-                let read_on = |task: JobTask| {
+
+                let read_more = |task: JobTask| {
                     let mut cursor = cursors.get(&task.id).copied().unwrap_or_default();
                     async move {
-                        (
-                            self.read_log(&task, &mut cursor, is_last).await,
-                            task,
-                            cursor,
-                        )
+                        let text = self.read_log(&task, &mut cursor, is_last).await;
+                        (task, text, cursor)
                     }
                 };
-                let mut logs = stream::iter(page.tasks).map(read_on).buffered(READS);
-                while let Some((
-                    text,
-                    JobTask {
-                        id,
-                        stage,
-                        first,
-                        worker,
-                        ..
-                    },
-                    cursor,
-                )) = logs.next().await
-                {
-                    read.insert(id.clone(), cursor);
+
+                let mut logs = stream::iter(page.tasks).map(read_more).buffered(READS);
+                while let Some((task, text, cursor)) = logs.next().await {
+                    next_cursors.insert(task.id.clone(), cursor);
                     if !text.is_empty() {
-                        let _ = sink
-                            .send(Ok(JobLog {
-                                task: id,
-                                stage,
-                                first,
-                                worker,
-                                text,
-                            }))
-                            .await;
+                        let _ = sink.send(Ok(JobLog::new(task, text))).await;
                     }
                 }
                 after = page.next;
             }
+
             if is_last {
                 return Ok(());
             }
-            (cursors, wait_ms) = (read, Some(PAUSE_MS));
+            cursors = next_cursors;
+            wait_ms = Some(POLL_INTERVAL_MS);
         }
     }
 
+    /// Reads the last [`TAIL_BYTES`] of each task's log.
     pub(super) async fn log_tails(&self, tasks: Vec<JobTask>) -> Vec<JobLog> {
         let read = |task: JobTask| async move {
             let mut text = self.read_log(&task, &mut Cursor::default(), true).await;
             let text =
                 text.split_off(text.ceil_char_boundary(text.len().saturating_sub(TAIL_BYTES)));
-            JobLog {
-                task: task.id,
-                stage: task.stage,
-                first: task.first,
-                worker: task.worker,
-                text,
-            }
+            JobLog::new(task, text)
         };
         futures::future::join_all(tasks.into_iter().map(read)).await
     }
 
-    /// What a task has printed since `cursor`.
+    /// Reads a task's log from `cursor`, and advances the cursor. `is_last` marks the final read.
     async fn read_log(&self, task: &JobTask, cursor: &mut Cursor, is_last: bool) -> String {
         let (Ok(id), false) = (task.id.parse(), cursor.is_done) else {
             return String::new();
         };
         cursor.is_done = is_last || task.state.has_ended();
+
         let mut bytes = Vec::new();
         let mut remarks = Vec::new();
         let mut until = None;
-        // A program that prints faster than this reads would have no end.
+        // Stop at the length that the first read reports: the program may print faster than this
+        // reads.
         while let Some(cluster) = &self.cluster
             && task.worker.is_some()
             && until.is_none_or(|until| cursor.offset < until)
@@ -177,42 +173,36 @@ impl Jobs {
                 Ok(part) if part.data.is_empty() => break,
                 Ok(part) => {
                     if part.offset > cursor.offset {
-                        bytes.extend(
-                            format!(
-                                "[{} bytes are no longer kept]\n",
-                                part.offset - cursor.offset
-                            )
-                            .bytes(),
-                        );
+                        let skipped = part.offset - cursor.offset;
+                        bytes.extend(format!("[{skipped} bytes are no longer kept]\n").bytes());
                     }
-                    (cursor.attempt, cursor.offset) =
-                        (part.fence, part.offset + part.data.len() as u64);
+                    cursor.attempt = part.fence;
+                    cursor.offset = part.offset + part.data.len() as u64;
                     until.get_or_insert(part.printed);
                     bytes.extend(part.data);
                 }
                 Err(error) => {
-                    remarks.push(format!("[its log cannot be read: {error}]\n"));
+                    remarks.push(format!("[failed to read the log: {error}]\n"));
                     break;
                 }
             }
         }
+
+        // An incomplete last line is terminated on the final read, and otherwise left for the next
+        // one.
         let unfinished = bytes
             .iter()
             .rev()
             .take_while(|byte| **byte != b'\n')
             .count();
         if cursor.is_done {
-            remarks.extend(
-                task.error
-                    .iter()
-                    .map(|error| format!("[{}: {error}]\n", task.state.name())),
-            );
-            bytes.extend(
-                (unfinished > 0)
-                    .then_some(b'\n')
-                    .into_iter()
-                    .chain(remarks.concat().into_bytes()),
-            );
+            if let Some(error) = &task.error {
+                remarks.push(format!("[{}: {error}]\n", task.state.name()));
+            }
+            if unfinished > 0 {
+                bytes.push(b'\n');
+            }
+            bytes.extend(remarks.concat().into_bytes());
         } else if unfinished < MAX_LINE_BYTES {
             bytes.truncate(bytes.len() - unfinished);
             cursor.offset = cursor.offset.saturating_sub(unfinished as u64);

@@ -34,7 +34,6 @@ mod versions;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
@@ -65,7 +64,9 @@ use crate::{
 /// Time limit for cancelling the tasks of foreground jobs when the node stops.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the result of a task that ran without a cluster is kept from garbage collection.
-const KEPT: Duration = Duration::from_secs(600);
+const LOCAL_RESULT_TTL: Duration = Duration::from_secs(600);
+/// The prefix of a JSON decoding error. Members of other releases match it, so it must not change.
+const INVALID_JSON: &str = "unexpected JSON: ";
 
 /// The jobs of a node. Cheap to clone.
 #[derive(Clone)]
@@ -79,7 +80,7 @@ pub(crate) struct Jobs {
     import: ImportParams,
     tasks: Tasks,
     stopping: CancellationToken,
-    /// Counts the stages that have tasks to cancel or results to remember.
+    /// Tracks the stages that still have tasks to cancel or results to cache.
     stages: TaskTracker,
 }
 
@@ -94,7 +95,6 @@ impl Jobs {
         import: ImportParams,
         tasks: &Tasks,
     ) -> Self {
-        let (stopping, stages) = Default::default();
         let cluster = online.as_ref().map(|(_, cluster)| cluster.clone());
         let jobs = Jobs {
             content,
@@ -104,8 +104,8 @@ impl Jobs {
             runner,
             import,
             tasks: tasks.clone(),
-            stopping,
-            stages,
+            stopping: CancellationToken::new(),
+            stages: TaskTracker::new(),
         };
 
         if let Some((net, cluster)) = online {
@@ -141,7 +141,7 @@ impl Jobs {
             .is_err()
         {
             tracing::warn!(
-                "some tasks of this node's jobs may continue; 'ipfs-kit task list' shows them"
+                "timed out cancelling the tasks of this node's jobs; check `ipfs-kit task list`"
             );
         }
 
@@ -162,7 +162,8 @@ impl Jobs {
             .await
     }
 
-    /// `task` is new for each attempt, and names its log and the hold on its result.
+    /// Like [`Jobs::run_task`], with a given ID. The ID must be new for each attempt, and names the
+    /// log and the hold on the result.
     async fn run_task_as(
         &self,
         task: TaskId,
@@ -172,46 +173,47 @@ impl Jobs {
     ) -> Result<TaskResult, WorkError> {
         // A task that fails or is dropped may have stored an output too.
         let (keep, kept) = oneshot::channel();
-        let holder = self.runner.clone();
+        let runner = self.runner.clone();
         self.tasks.spawn("result of a task", async move {
             if kept.await.is_ok() {
-                tokio::time::sleep(KEPT).await;
+                tokio::time::sleep(LOCAL_RESULT_TTL).await;
             }
-            holder.release_here(&task).await;
+            runner.release_here(&task).await;
         });
-        let done = tokio::select! {
+
+        let result = tokio::select! {
             biased;
             () = self.tasks.stopped() => return Err(WorkError::Stopped),
-            done = self.runner.run_here(task, kind, input, params) => done?,
+            result = self.runner.run_here(task, kind, input, params) => result?,
         };
-        if done.cid.is_some() {
+        if result.cid.is_some() {
             let _ = keep.send(());
         }
-        Ok(done)
+        Ok(result)
     }
 
+    /// Resolves a CID, an IPFS path or an IPNS path.
     async fn resolve(&self, path: &str) -> Result<Cid, Error> {
-        let path = match ContentPath::is_named(path) {
-            true => Box::pin(self.names.resolve_path(path))
+        let path = if ContentPath::is_named(path) {
+            Box::pin(self.names.resolve_path(path))
                 .await
-                .map_err(|error| Error::Invalid(error.to_string()))?,
-            false => DagPath::parse(path).map_err(ContentError::from)?,
+                .map_err(|error| Error::Invalid(error.to_string()))?
+        } else {
+            DagPath::parse(path).map_err(ContentError::from)?
         };
         Ok(Box::pin(self.content.resolve(&path)).await?)
     }
 
-    /// A directory's entry for `cid`, and whether that is a directory itself.
+    /// Builds a directory entry for `cid`. Also returns whether `cid` is itself a directory.
     pub async fn link(&self, name: &str, cid: Cid) -> Result<(DirEntry, bool), ContentError> {
         let stat = Box::pin(self.content.node_stat(&cid.into())).await?;
         let tsize = stat.cumulative_size.unwrap_or(stat.block_size);
-        Ok((
-            DirEntry {
-                name: name.into(),
-                cid,
-                tsize,
-            },
-            stat.kind == EntryKind::Directory,
-        ))
+        let entry = DirEntry {
+            name: name.into(),
+            cid,
+            tsize,
+        };
+        Ok((entry, stat.kind == EntryKind::Directory))
     }
 
     /// Stores a file without a pin; returns its entry.
@@ -238,7 +240,7 @@ fn to_json(value: &impl serde::Serialize) -> String {
 
 fn from_json<T: serde::de::DeserializeOwned>(json: impl AsRef<[u8]>) -> Result<T, Error> {
     serde_json::from_slice(json.as_ref())
-        .map_err(|error| Error::Invalid(format!("unexpected JSON: {error}")))
+        .map_err(|error| Error::Invalid(format!("{INVALID_JSON}{error}")))
 }
 
 /// The SHA2-256 of a value in CBOR.

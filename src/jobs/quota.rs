@@ -20,7 +20,7 @@ use crate::{base::PeerId, config::value::size};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Account {
-    /// Includes the leecher's tokens, of which it could create any number.
+    /// A leecher together with its tokens, of which it could create any number.
     Leecher(PeerId),
     /// The tokens of this name on all masters and workers.
     Token(String),
@@ -30,7 +30,7 @@ impl fmt::Display for Account {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Account::Leecher(peer) => write!(f, "the leecher {peer}"),
-            Account::Token(name) => write!(f, "the token '{name}'"),
+            Account::Token(name) => write!(f, "the token `{name}`"),
         }
     }
 }
@@ -79,11 +79,11 @@ impl Drop for Charge {
     }
 }
 
-/// What one job counts for.
+/// The bytes that one job counts towards its quota.
 #[derive(Clone, Copy, Default, Serialize, Deserialize)]
 pub struct Usage<T> {
     pub inputs: T,
-    /// The results of its tasks, or of a completed job its own.
+    /// The results of the job's tasks, or the merged result once the job has completed.
     pub results: T,
     pub journal: T,
 }
@@ -126,8 +126,8 @@ impl Quota {
         }
 
         Err(Error::OverQuota(format!(
-            "the jobs of {} need more than their quota of {}; remove some with 'ipfs-kit job rm', or raise the \
-             cluster setting jobs.quota",
+            "the jobs of {} exceed their quota of {}; remove some with `ipfs-kit job rm`, or raise \
+             the cluster setting `jobs.quota`",
             self.account,
             size(self.max_bytes)
         )))

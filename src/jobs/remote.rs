@@ -2,7 +2,7 @@
 //!
 //! They stay on their workers until their stage ends. Then the cluster copies the merged folder
 //! from there, under a lease. If a result is lost before that, the stage runs again for it. Start
-//! with [`Remote::takes`].
+//! with [`Remote::place`].
 
 use std::{
     collections::{HashMap, HashSet},
@@ -16,32 +16,39 @@ use tokio::sync::OnceCell;
 use super::{Error, Jobs, executor::FETCHES, lease::Lease, results::store_paths};
 use crate::{
     base::{Cid, PeerId, random},
-    cluster::{Cluster, catalog::Owner, state::HOLDS_LEVEL},
+    cluster::{
+        Cluster,
+        catalog::Owner,
+        model::{MemberState, view::ShownState},
+        state::HOLDS_LEVEL,
+    },
     content::{Content, PinProgress, Purpose},
     dag::read::DirEntry,
 };
 
-/// Of the results of one detached job, the leader stores at most so many bytes, and this part of
-/// its capacity.
+/// The maximum size of one detached job's results in the leader's store.
 const LEADER_BYTES: u64 = 64 << 20;
+/// One job's results may also take at most `1 / LEADER_SHARE` of the leader's capacity.
 const LEADER_SHARE: u64 = 32;
 /// How often the results of a long stage are copied. Workers keep them for an hour at least.
 pub const COPY_INTERVAL: Duration = Duration::from_secs(1_200);
 /// How often a stage that is ending asks whether the workers with its results are alive.
 const WORKERS_INTERVAL: Duration = Duration::from_secs(2);
-/// A result counts as lost when one of its blocks takes longer.
+/// A result counts as lost if fetching one of its blocks takes longer than this.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Tracks the results of one job that stay on other members.
 pub struct Remote {
-    /// Stores nothing that it reads, and what it writes is reclaimed.
+    /// A handle that does not store the blocks it reads, and whose writes can be reclaimed.
     pub jobs: Jobs,
     cluster: Cluster,
-    /// Of the leases. It names no detached job, whose clean-up would keep them.
+    /// The owner of the leases. It is not the ID of a detached job, whose cleanup would keep them.
     owner: Owner,
-    /// The most bytes of results that this node stores; it also leaves half of its free space.
+    /// The maximum size of the results that this node stores. They also have to leave half of its
+    /// free space.
     max_local_bytes: u64,
     /// Whether the cluster can spread pins.
-    is_possible: OnceCell<bool>,
+    can_spread: OnceCell<bool>,
     state: Mutex<State>,
 }
 
@@ -55,8 +62,9 @@ struct State {
     results: HashMap<Cid, RemoteResult>,
     lost: HashSet<Cid>,
     losses: usize,
-    /// On the results of stages, and on those of the tasks of running stages.
+    /// The leases on the merged results of stages.
     stage_leases: Vec<Lease>,
+    /// The leases on the task results of running stages.
     task_leases: Vec<Lease>,
 }
 
@@ -67,7 +75,7 @@ struct RemoteResult {
 }
 
 impl Remote {
-    /// `None` if the job runs without a cluster.
+    /// Returns `None` if the job runs without a cluster.
     pub fn new(jobs: &Jobs, is_detached: bool) -> Option<Remote> {
         let capacity = jobs.content.repo().blocks().capacity().unwrap_or(u64::MAX);
         Some(Remote {
@@ -83,7 +91,7 @@ impl Remote {
             } else {
                 u64::MAX
             },
-            is_possible: OnceCell::new(),
+            can_spread: OnceCell::new(),
             state: Mutex::default(),
         })
     }
@@ -97,12 +105,13 @@ impl Remote {
         self.state().is_active
     }
 
-    /// The declared size of a result that stays on other members; `None` if this node is to fetch
-    /// it.
-    pub async fn takes(&self, content: &Content, result: Cid) -> Result<Option<u64>, Error> {
+    /// Decides where a result is stored. Returns its declared size if it stays on other members, or
+    /// `None` if this node should fetch it.
+    pub async fn place(&self, content: &Content, result: Cid) -> Result<Option<u64>, Error> {
         if content.has_all_blocks(&result).boxed().await? {
             return Ok(None);
         }
+
         let stat = content
             .for_purpose(Purpose::Job)
             .node_stat(&result.into())
@@ -110,17 +119,18 @@ impl Remote {
             .await?;
         let bytes = stat.cumulative_size.unwrap_or(stat.block_size);
 
-        if !self.is_active() && (self.reserve(bytes).await || !self.is_possible().await) {
+        if !self.is_active() && (self.reserve(bytes).await || !self.can_spread().await) {
             if !content.repo().blocks().has(&result).await.unwrap_or(true) {
                 self.state().fetched.push(result);
             }
             return Ok(None);
         }
+
         self.state().is_active = true;
         Ok(Some(bytes))
     }
 
-    /// Counts a result, and returns whether this node has the space for all so far.
+    /// Adds a result to the local total, and returns whether this node has space for the total.
     async fn reserve(&self, bytes: u64) -> bool {
         let total = {
             let mut state = self.state();
@@ -130,21 +140,23 @@ impl Remote {
         total <= self.max_local_bytes && self.jobs.has_space_for(total).await
     }
 
-    async fn is_possible(&self) -> bool {
+    async fn can_spread(&self) -> bool {
         let ask = || {
             self.cluster
                 .feature_level()
                 .map(|level| level.map(|level| level >= HOLDS_LEVEL))
                 .boxed()
         };
-        // Without an answer a fetch would fill this node, whereas a lease waits for the masters.
-        self.is_possible
+        // If the level is unknown, assume support: a fetch would fill this node, whereas a lease
+        // waits for the masters.
+        self.can_spread
             .get_or_try_init(ask)
             .await
             .copied()
             .unwrap_or(true)
     }
 
+    /// Records a result that stays on other members.
     pub fn insert(&self, result: Cid, worker: Option<PeerId>, bytes: u64) {
         let mut state = self.state();
         state.results.insert(
@@ -167,7 +179,8 @@ impl Remote {
         self.state().losses
     }
 
-    /// Awaits the end of a stage that began at so many `losses`, unless results are lost.
+    /// Awaits `end`, the last step of a stage. Fails with [`Error::ResultsLost`] if the loss count
+    /// exceeds `losses`, its value when the stage began.
     pub async fn unless_lost<T>(
         &self,
         losses: usize,
@@ -188,6 +201,7 @@ impl Remote {
             },
         };
 
+        // The step may have failed because a result is lost.
         let all = Vec::from_iter(self.state().results.keys().copied());
         self.check(all).boxed().await;
         Err(if self.losses() == losses {
@@ -197,6 +211,7 @@ impl Remote {
         })
     }
 
+    /// Checks the results whose workers are no longer alive.
     async fn check_absent_workers(&self) {
         let Ok(status) = self.cluster.status().await else {
             return;
@@ -204,24 +219,25 @@ impl Remote {
         let alive: HashSet<PeerId> = status
             .members
             .iter()
-            .filter(|it| it.state == "alive")
-            .map(|it| it.peer)
+            .filter(|member| member.shown_state() == Some(ShownState::Logged(MemberState::Alive)))
+            .map(|member| member.peer)
             .collect();
 
-        let mut doubtful = Vec::new();
+        let mut suspects = Vec::new();
         for (cid, result) in &self.state().results {
             if result.worker.is_some_and(|worker| !alive.contains(&worker)) {
-                doubtful.push(*cid);
+                suspects.push(*cid);
             }
         }
-        self.check(doubtful).await;
+        self.check(suspects).await;
     }
 
-    /// Reads results, and marks those as lost that no member sends.
+    /// Reads `results`, and marks the unreadable ones as lost.
     async fn check(&self, results: Vec<Cid>) {
         if results.is_empty() {
             return;
         }
+
         let content = &self.jobs.content.with_timeout(CHECK_TIMEOUT);
         content.repo().blocks().transit().clear();
 
@@ -245,8 +261,8 @@ impl Remote {
             .await;
     }
 
-    /// Has the cluster copy the result of a stage, and keep it while the job runs. Returns a note
-    /// if copies are lacking.
+    /// Replicates a stage's result under a lease that lasts while the job runs. Returns a note if
+    /// it has too few copies.
     pub async fn copy(&self, root: Cid) -> Result<Option<String>, Error> {
         self.jobs.content.announce(&root).await;
         let lease = Lease::new(&self.jobs, &self.owner, root).await?;
@@ -255,10 +271,10 @@ impl Remote {
 
         let wanted = status.replicas.len().min(status.target as usize);
         Ok((status.complete() < wanted)
-            .then(|| format!("its result had {} of {wanted} copies", status.complete())))
+            .then(|| format!("the result had {} of {wanted} copies", status.complete())))
     }
 
-    /// Gives up the results of tasks, once those of all their stages are copied.
+    /// Releases the task results. Call it once the merged results of their stages are replicated.
     pub async fn forget_tasks(&self) -> Result<(), Error> {
         let fetched = {
             let mut state = self.state();
@@ -275,11 +291,13 @@ impl Remote {
             .map_err(|error| Error::Content(error.into()))
     }
 
-    /// For a foreground job, which has no checkpoints; never returns.
+    /// Periodically leases the new task results of a foreground job, which has no checkpoints.
+    /// Never returns.
     pub async fn lease_regularly(&self) {
         let mut folders = Vec::new();
         loop {
             tokio::time::sleep(COPY_INTERVAL).await;
+
             let mut entries = Vec::new();
             for (cid, result) in &mut self.state().results {
                 if !std::mem::replace(&mut result.is_leased, true) {
@@ -305,7 +323,7 @@ impl Remote {
             match leasing.await {
                 Ok(lease) => self.state().task_leases.push(lease),
                 Err(error) => {
-                    tracing::warn!(%error, "the results of a job's tasks stay on their workers only")
+                    tracing::warn!(%error, "failed to replicate task results; only workers have them")
                 }
             }
         }
@@ -313,8 +331,8 @@ impl Remote {
 }
 
 impl Jobs {
-    /// The same jobs for content that the cluster keeps: a folder that is listed as the user's own
-    /// would keep this member's copies of its entries after their pin is removed.
+    /// Returns a handle for content that the cluster keeps. A folder that is listed as the user's
+    /// own would keep this member's copies of its entries after their pin is removed.
     pub(super) fn for_cluster(&self) -> Jobs {
         Jobs {
             content: self.content.for_purpose(Purpose::Job),
@@ -322,7 +340,7 @@ impl Jobs {
         }
     }
 
-    /// Whether `bytes` are at most half of the free space, if need be after reclaiming.
+    /// Whether `bytes` fit into half of the free space. Reclaims space first if necessary.
     pub(super) async fn has_space_for(&self, bytes: u64) -> bool {
         let blocks = self.content.repo().blocks();
         let Some(capacity) = blocks.capacity() else {
@@ -336,8 +354,8 @@ impl Jobs {
         needed <= blocks.free_bytes()
     }
 
-    /// Whether an input is in a spread pin. If so, frees space first: what is left here of its
-    /// upload cannot be reclaimed while the job holds it.
+    /// Returns whether any input is in a spread pin. If so, frees space first: the blocks left here
+    /// from its upload cannot be reclaimed while the job holds it.
     pub(super) async fn prepare_for_spread(&self, inputs: &[Cid]) -> bool {
         for input in inputs {
             if self.content.is_in_spread_pin(*input).boxed().await {

@@ -1,5 +1,5 @@
-//! Merges the results of a job's tasks into one folder. Only folders that several results have are
-//! read.
+//! Merges the results of a job's tasks into one folder. A subfolder is read only if it occurs in
+//! several results.
 
 use std::collections::BTreeMap;
 
@@ -12,9 +12,9 @@ use crate::{
     dag::{dir::printable, read::DirEntry},
 };
 
-/// The deepest folder that is merged.
+/// The maximum depth of the folders that are merged.
 pub const MAX_DEPTH: usize = 64;
-/// Most entries that are read for one stage.
+/// The maximum number of entries that are read for one stage.
 const MAX_ENTRIES: usize = 4_000_000;
 
 type Folder = BTreeMap<Vec<u8>, Item>;
@@ -25,7 +25,7 @@ enum Item {
     Merged(Folder),
 }
 
-/// The results so far.
+/// The merged results of a stage, in memory.
 #[derive(Default)]
 pub struct Results {
     root: Folder,
@@ -40,13 +40,13 @@ struct Counts {
 }
 
 impl Results {
-    /// Counts the entries of a result that will be added; an error when they are too many.
+    /// Counts the entries of a result that will be added. Fails if the stage has too many.
     pub fn reserve(&mut self, entries: Vec<DirEntry>) -> Result<Vec<DirEntry>, Error> {
         count(&mut self.counts.read, entries, 0)
     }
 
-    /// Adds the entries of a result. Two different files of one name are an error, after which none
-    /// is added.
+    /// Adds the entries of a result. If two different files have the same name, fails and adds
+    /// nothing.
     pub async fn add(&mut self, jobs: &Jobs, entries: Vec<DirEntry>) -> Result<(), Error> {
         let changes = changes(jobs, &self.root, entries, &mut self.counts, 0).await?;
         apply(&mut self.root, changes);
@@ -91,7 +91,7 @@ fn count(total: &mut usize, entries: Vec<DirEntry>, depth: usize) -> Result<Vec<
     Ok(entries)
 }
 
-/// The additions of `entries` to `folder`.
+/// Computes the items that merging `entries` would add to `folder`.
 fn changes<'a>(
     jobs: &'a Jobs,
     folder: &'a Folder,
@@ -105,6 +105,7 @@ fn changes<'a>(
         } else {
             entries
         };
+
         let mut added = Folder::new();
         for DirEntry { name, cid, tsize } in entries {
             let item = match folder.get(&name) {
@@ -114,17 +115,17 @@ fn changes<'a>(
                     continue;
                 }
                 Some(Item::Link(other, _)) => {
-                    let known = folder_entries(jobs, &name, *other).await?;
+                    let existing = folder_entries(jobs, &name, *other).await?;
                     let new = folder_entries(jobs, &name, cid).await?;
                     let mut merged =
-                        changes(jobs, &Folder::new(), known, counts, depth + 1).await?;
+                        changes(jobs, &Folder::new(), existing, counts, depth + 1).await?;
                     let inner = changes(jobs, &merged, new, counts, depth + 1).await?;
                     apply(&mut merged, inner);
                     Item::Merged(merged)
                 }
-                Some(Item::Merged(known)) => {
+                Some(Item::Merged(existing)) => {
                     let new = folder_entries(jobs, &name, cid).await?;
-                    Item::Merged(changes(jobs, known, new, counts, depth + 1).await?)
+                    Item::Merged(changes(jobs, existing, new, counts, depth + 1).await?)
                 }
             };
             added.insert(name, item);
@@ -136,20 +137,23 @@ fn changes<'a>(
 fn apply(folder: &mut Folder, changes: Folder) {
     for (name, item) in changes {
         match (folder.get_mut(&name), item) {
-            (Some(Item::Merged(known)), Item::Merged(inner)) => apply(known, inner),
+            (Some(Item::Merged(existing)), Item::Merged(inner)) => apply(existing, inner),
             (_, item) => drop(folder.insert(name, item)),
         }
     }
 }
 
-/// The entries of one of two different items of the same name, which must be a folder.
+/// Lists one of two different items with the same name. Fails unless it is a folder, because only
+/// folders can be merged.
 async fn folder_entries(jobs: &Jobs, name: &[u8], cid: Cid) -> Result<Vec<DirEntry>, Error> {
     if let (_, true) = jobs.link("", cid).await? {
         return Ok(jobs.content.directory_links(cid).await?);
     }
+
     let name = printable(name);
     Err(Error::Invalid(format!(
-        "another task has left a different '{name}'; name the outputs after their inputs, or use --reduce"
+        "output conflict: another task wrote a different `{name}`; name the outputs after their \
+         inputs, or use `--reduce`"
     )))
 }
 

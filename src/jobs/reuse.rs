@@ -1,9 +1,9 @@
 //! The cache of results, by a hash of kind, parameters and input; the parameters name the handler's
 //! version.
 //!
-//! The cluster's cache is a table, which the leader fills from the records of completed tasks, and
-//! from what masters report of joint tasks. Jobs without a cluster have one in the repo. Both name
-//! results and pin none: one that cannot be fetched is a miss.
+//! The cluster's cache is a table, which the leader fills from the records of completed tasks and
+//! from masters' reports of joint tasks. Jobs without a cluster use a cache in the repo. Neither
+//! cache pins its results: a result that cannot be fetched is a miss.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -34,30 +34,32 @@ use crate::{
     store::kv::{Batch, Durability, Kv},
 };
 
-/// A cache has so many buckets, each with its latest [`WAYS`] results.
+/// The number of buckets in a cache. Each keeps its latest [`WAYS`] results.
 const BUCKETS: u16 = 1 << 14;
 const WAYS: usize = 16;
-/// The most keys of one lookup, and the most results of one write, whose buckets fit into a log
-/// entry.
+/// The maximum number of keys in one lookup.
 pub const MAX_KEYS: usize = 1_000;
+/// The maximum number of results in one write. Their buckets have to fit into a log entry.
 pub const MAX_WRITES: usize = 32;
-/// Results that wait to be written, and how long a few wait for more.
-const QUEUE: usize = 4_096;
-const LINGER: Duration = Duration::from_millis(50);
-/// Time limit for a block of a cached result.
+/// The maximum number of results that wait to be written.
+const QUEUE_CAPACITY: usize = 4_096;
+/// How long the writer waits for a batch to fill.
+const BATCH_DELAY: Duration = Duration::from_millis(50);
+/// The timeout for fetching one block of a cached result.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(3);
-/// After so many results in a row that no member has sent, only this node's are reused.
+/// After this many consecutive failed fetches, only results that this node stores are reused.
 const MAX_MISSES: usize = 2 * FETCHES;
 
+/// A cache key: the hash of a task's kind, input and parameters, without scheduling hints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Key(#[serde(with = "serde_bytes")] [u8; 32]);
 
 impl Key {
     fn of(kind: &str, params: &BTreeMap<String, String>, input: &Cid) -> Self {
-        let seen = params
+        let relevant = params
             .iter()
             .filter(|(name, _)| ![IN_JOB, NEAR, BULK, BYTES, SHARED].contains(&name.as_str()));
-        Key(digest(&(kind, Vec::from_iter(seen), input)))
+        Key(digest(&(kind, Vec::from_iter(relevant), input)))
     }
 
     fn bucket(&self) -> String {
@@ -68,11 +70,12 @@ impl Key {
     }
 }
 
+/// A cache entry.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Cached {
     key: Key,
     pub result: Option<Cid>,
-    /// The members that have had the result.
+    /// The members that had the result when it was cached.
     holders: Vec<PeerId>,
 }
 
@@ -96,7 +99,7 @@ fn find(keys: &[Key], read: Read<'_>) -> Vec<Cached> {
         .collect()
 }
 
-/// The buckets that `new` results change.
+/// Inserts `new` results, and returns the changed buckets.
 fn insert(new: Vec<Cached>, read: Read<'_>) -> BTreeMap<String, Vec<Cached>> {
     let mut changed = BTreeMap::<String, Vec<Cached>>::new();
     for cached in new {
@@ -142,6 +145,7 @@ pub async fn remember(leader: &JobLeader, from: PeerId, tasks: &[TaskId]) -> Res
             holders,
         })
     };
+
     let new = tasks.iter().take(MAX_WRITES).filter_map(cached).collect();
     write_rows(leader, new).await
 }
@@ -172,7 +176,7 @@ async fn write_rows(leader: &JobLeader, new: Vec<Cached>) -> Result<(), Error> {
     Ok(leader.write(writes).await?)
 }
 
-/// The cache as one stage uses it. Its errors are misses.
+/// One stage's view of the cache. Cache errors count as misses.
 pub struct Reuse {
     jobs: Jobs,
     is_local: bool,
@@ -181,8 +185,8 @@ pub struct Reuse {
     found: Mutex<HashMap<Key, Cached>>,
     fetches: Semaphore,
     misses: AtomicUsize,
-    new: mpsc::Sender<(Option<TaskId>, Cached)>,
-    /// Outlives an interrupted job until its results are written.
+    writes: mpsc::Sender<(Option<TaskId>, Cached)>,
+    /// The task that writes to the cache. It drains its queue even if the job is interrupted.
     writer: JoinHandle<()>,
 }
 
@@ -193,24 +197,21 @@ impl Reuse {
         kind: &str,
         params: &BTreeMap<String, String>,
     ) -> Self {
-        let (new, queue) = mpsc::channel(QUEUE);
+        let (writes, queue) = mpsc::channel(QUEUE_CAPACITY);
         let writer = jobs.tasks.spawn(
             "results of a job",
             write(jobs.clone(), is_local, queue).boxed(),
         );
-        let kind = kind.into();
-        let params = params.clone();
-        let fetches = Semaphore::new(FETCHES);
-        let (found, misses) = Default::default();
+
         Reuse {
             jobs: jobs.clone(),
             is_local,
-            kind,
-            params,
-            found,
-            fetches,
-            misses,
-            new,
+            kind: kind.into(),
+            params: params.clone(),
+            found: Mutex::default(),
+            fetches: Semaphore::new(FETCHES),
+            misses: AtomicUsize::new(0),
+            writes,
             writer,
         }
     }
@@ -219,17 +220,19 @@ impl Reuse {
         Key::of(&self.kind, &self.params, input)
     }
 
-    /// Reads what the cache has for these inputs.
+    /// Loads the cache entries for `inputs`, for [`Reuse::has`] and [`Reuse::fetch`].
     pub async fn look_up(&self, inputs: &[Cid]) {
         for part in inputs.chunks(MAX_KEYS) {
             let keys = Vec::from_iter(part.iter().map(|input| self.key(input)));
             let kv = self.jobs.content.repo().soft().clone();
-            let found = match self.is_local {
-                true => spawn_blocking(move || find(&keys, &|bucket| read_local(&*kv, bucket)))
+            let found = if self.is_local {
+                spawn_blocking(move || find(&keys, &|bucket| read_local(&*kv, bucket)))
                     .await
-                    .ok(),
-                false => self.jobs.call(Request::LookUp(keys)).await.ok(),
+                    .ok()
+            } else {
+                self.jobs.call(Request::LookUp(keys)).await.ok()
             };
+
             let Some(found) = found else { return };
             self.found
                 .lock()
@@ -242,28 +245,29 @@ impl Reuse {
         self.found.lock().contains_key(&self.key(input))
     }
 
-    /// The result for an input that was looked up, once the job holds all of it.
+    /// Fetches and holds the cached result of an input that was looked up.
     pub async fn fetch(&self, input: &Cid, holds: &Holds<'_>) -> Option<Cached> {
         let cached = self.found.lock().get(&self.key(input))?.clone();
         let Some(result) = cached.result else {
             return Some(cached);
         };
+
         let _slot = self.fetches.acquire().await;
         let content = self.jobs.content.without_syncs();
         if holds.fetch(&content.offline(), result).await.is_ok() {
             return Some(cached);
         }
-        let own = content.repo().keypair().public().to_peer_id();
-        if cached.holders.iter().all(|peer| *peer == own)
+
+        let local_peer = content.repo().keypair().public().to_peer_id();
+        if cached.holders.iter().all(|peer| *peer == local_peer)
             || self.misses.load(Ordering::Relaxed) >= MAX_MISSES
         {
             return None;
         }
-        cached
-            .holders
-            .iter()
-            .filter(|peer| **peer != own)
-            .for_each(|peer| content.hint(&result, *peer));
+
+        for peer in cached.holders.iter().filter(|peer| **peer != local_peer) {
+            content.hint(&result, *peer);
+        }
         if holds
             .fetch(&content.with_timeout(BLOCK_TIMEOUT), result)
             .await
@@ -272,33 +276,29 @@ impl Reuse {
             self.misses.fetch_add(1, Ordering::Relaxed);
             return None;
         }
+
         self.misses.store(0, Ordering::Relaxed);
         Some(cached)
     }
 
-    /// Caches a result. `task` is the task of the cluster that had just this input, if there was
-    /// one.
+    /// Caches a result. `task` is the cluster task that ran exactly this input, if any.
     pub async fn remember(&self, task: Option<TaskId>, input: &Cid, result: Option<Cid>) {
-        let _ = self
-            .new
-            .send((
-                task,
-                Cached {
-                    key: self.key(input),
-                    result,
-                    holders: Vec::new(),
-                },
-            ))
-            .await;
+        let cached = Cached {
+            key: self.key(input),
+            result,
+            holders: Vec::new(),
+        };
+        let _ = self.writes.send((task, cached)).await;
     }
 
-    /// Waits until the next job finds all results.
+    /// Waits until all results are written, so that the next job finds them.
     pub async fn finish(self) {
-        drop(self.new);
+        drop(self.writes);
         let _ = self.writer.await;
     }
 }
 
+/// Writes queued results to the cache in batches.
 async fn write(jobs: Jobs, is_local: bool, mut queue: mpsc::Receiver<(Option<TaskId>, Cached)>) {
     let mut batch = Vec::new();
     while queue.recv_many(&mut batch, MAX_WRITES).await > 0 {
@@ -309,20 +309,23 @@ async fn write(jobs: Jobs, is_local: bool, mut queue: mpsc::Receiver<(Option<Tas
             .filter(|(task, _)| task.is_none())
             .map(|(_, cached)| cached)
             .collect();
-        let error = match is_local {
-            true => write_local(&jobs, others).await,
-            false => report(&jobs, tasks, others)
+
+        let error = if is_local {
+            write_local(&jobs, others).await
+        } else {
+            report(&jobs, tasks, others)
                 .await
                 .err()
-                .map(|error| error.to_string()),
+                .map(|error| error.to_string())
         };
         if let Some(error) = error {
-            tracing::warn!(error, "some results of a job cannot be reused");
-            // Each further write could take as long.
+            tracing::warn!(error, "failed to cache some results of a job");
+            // Drop the backlog, because each further write could be as slow to fail.
             while queue.try_recv().is_ok() {}
         }
+
         if queue.len() < MAX_WRITES && !queue.is_closed() {
-            tokio::time::sleep(LINGER).await;
+            tokio::time::sleep(BATCH_DELAY).await;
         }
     }
 }
@@ -366,6 +369,7 @@ mod tests {
             holders: Vec::new(),
         });
         let cache = insert(new.collect(), &|_| None);
+
         let found = find(&[key(0), key(1)], &|bucket| cache.get(bucket).cloned());
         assert_eq!(
             Vec::from_iter(found.iter().map(|cached| cached.key)),

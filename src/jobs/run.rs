@@ -16,7 +16,7 @@ use super::{
     stage::{self, Outcome},
 };
 use crate::{
-    base::{Cid, HasKind, Kind, PeerId, Role, alongside, heavy},
+    base::{Cid, PeerId, Role, alongside, heavy, retry::is_transient},
     cluster::{
         Cluster, ClusterError,
         catalog::{Entry, USER},
@@ -28,13 +28,15 @@ use crate::{
 };
 
 /// How long the results of a caller that may not pin are kept from garbage collection.
-const UNPINNED_LIFETIME: Duration = Duration::from_secs(3600);
+const UNPINNED_TTL: Duration = Duration::from_secs(3600);
 const UNPINNED_NOTE: &str =
-    "the results are kept for an hour and not pinned, because the token lacks the scope write";
-/// How often a stage runs while results of its tasks are lost before they are copied.
+    "the results are kept for an hour and not pinned, because the token lacks the scope `write`";
+/// The maximum number of runs for a stage whose task results are lost before they are copied.
 const MAX_STAGE_RUNS: usize = 3;
+/// The cost of planning a byte of a job, relative to decoding it. Compiling globs is slow.
+const PLANNING_COST_FACTOR: usize = 64;
 
-/// A job that runs.
+/// A running job.
 pub struct Run<'a> {
     pub jobs: &'a Jobs,
     /// [`Jobs::for_cluster`], if an input is spread.
@@ -47,10 +49,10 @@ pub struct Run<'a> {
     pub detached: Option<Detached<'a>>,
 }
 
-/// What only a detached job has.
+/// The additional state of a detached job.
 pub struct Detached<'a> {
     pub id: &'a str,
-    /// When it was submitted or last retried, by the log's clock.
+    /// When the job was submitted or last retried, by the log's clock.
     pub round_ms: u64,
     pub leader: &'a JobLeader,
     pub journal: &'a Mutex<Journal>,
@@ -86,6 +88,7 @@ impl Jobs {
             .unwrap_or(Err(ClusterError::Stopped.into()))
     }
 
+    /// Runs a validated job, then pushes or pins its result.
     async fn run_checked(
         &self,
         mut job: Job,
@@ -105,6 +108,7 @@ impl Jobs {
             .is_some_and(|cluster| *cluster.watch_role().borrow() == Some(Role::Leecher));
         let may_pin = !job.is_unpinned && !is_leecher;
         let holds = Holds::new(None, Remote::new(self, false).filter(|_| may_pin));
+
         let author = self.content.repo().keypair().public().to_peer_id();
         let plans = self.plan(&job, author).await?;
         let run = Run {
@@ -117,52 +121,56 @@ impl Jobs {
             holds: &holds,
             detached: None,
         };
+
         let leasing = holds
             .remote
             .as_ref()
             .map(|remote| remote.lease_regularly().boxed());
-        let ended = alongside(run.stages().boxed(), leasing).await;
+        let outcome = alongside(run.stages().boxed(), leasing).await;
+
         let Some(last) = run.last_result() else {
-            return ended;
+            return outcome;
         };
         if job.is_unpinned {
-            return self.keep_unpinned(last, ended?).await;
+            return self.keep_unpinned(last, outcome?).await;
         }
 
-        let mut ended = match ended {
+        let mut outcome = match outcome {
             Ok(mut output) if output.failed.is_empty() => {
                 self.push(&job, last).await.map(|version| {
                     output.set_pushed(version);
                     output
                 })
             }
-            ended => ended.map_err(|error| Error::Stage {
+            outcome => outcome.map_err(|error| Error::Stage {
                 before: Box::new(last),
                 error: Box::new(error),
             }),
         };
 
-        // Also after an error: the stages before may have taken hours. A version holds its files
-        // itself.
-        if ended.as_ref().is_ok_and(|output| output.pushed.is_some()) {
-            return ended;
+        // A pushed version pins its files itself.
+        if outcome.as_ref().is_ok_and(|output| output.pushed.is_some()) {
+            return outcome;
         }
+
+        // Pin the last result even after an error: the earlier stages may have taken hours.
         let name = job.name.as_ref().unwrap_or(&plans[0].name);
         if holds.active_remote().is_none() || self.content.has_all_blocks(&last).boxed().await? {
             self.pin_result(last, name).await?;
-            return ended;
+            return outcome;
         }
 
         self.pin_in_cluster(last, name).boxed().await?;
-        if let Ok(output) = &mut ended {
+        if let Ok(output) = &mut outcome {
             output.notes.push(format!(
-                "the result is too large for this node, so the cluster pins it; 'ipfs-kit cluster pin rm {last}' frees it"
+                "the result is too large for this node, so the cluster pins it; run \
+                 `ipfs-kit cluster pin rm {last}` to free it"
             ));
         }
-        ended
+        outcome
     }
 
-    /// Pins a result that has its copies under a lease.
+    /// Adds a permanent cluster pin for a result that is already replicated under a lease.
     async fn pin_in_cluster(&self, result: Cid, job: &str) -> Result<(), ClusterError> {
         let cluster = self.cluster()?;
         let entry = Entry::new(USER, result);
@@ -173,26 +181,18 @@ impl Jobs {
         {
             return Ok(());
         }
-        cluster
-            .put_entries(
-                vec![Entry {
-                    name: Some(format!("job result: {job}")),
-                    ..entry
-                }],
-                None,
-            )
-            .await
+
+        let entry = Entry {
+            name: Some(format!("job result: {job}")),
+            ..entry
+        };
+        cluster.put_entries(vec![entry], None).await
     }
 
-    /// A pin that exists keeps its name.
+    /// Pins a result on this node. An existing pin keeps its name.
     async fn pin_result(&self, result: Cid, job: &str) -> Result<(), ContentError> {
-        let name = self
-            .content
-            .repo()
-            .pins()
-            .get(&result)?
-            .is_none()
-            .then(|| format!("job result: {job}"));
+        let is_new = self.content.repo().pins().get(&result)?.is_none();
+        let name = is_new.then(|| format!("job result: {job}"));
         self.content
             .pin(&result, PinKind::Recursive, name)
             .boxed()
@@ -200,11 +200,12 @@ impl Jobs {
             .map(drop)
     }
 
+    /// Holds the results of a caller that may not pin for [`UNPINNED_TTL`].
     async fn keep_unpinned(&self, results: Cid, mut output: JobOutput) -> Result<JobOutput, Error> {
         let hold = self.content.hold(results).await?;
         self.content.announce(&results).await;
         self.tasks.spawn("results of a job", async move {
-            tokio::time::sleep(UNPINNED_LIFETIME).await;
+            tokio::time::sleep(UNPINNED_TTL).await;
             drop(hold);
         });
 
@@ -214,17 +215,19 @@ impl Jobs {
 
     /// The job's plan, with `reuse` decided. Fails if no handler can run one of its stages.
     pub(super) async fn plan(&self, job: &Job, author: PeerId) -> Result<Vec<Plan>, Error> {
-        // Compiling a glob takes far longer than decoding its text.
-        heavy::step(super::to_json(job).len() * 64).await;
+        heavy::step(super::to_json(job).len() * PLANNING_COST_FACTOR).await;
         let mut plans = job.plan()?;
+
         for plan in &mut plans {
             let handlers = self.handlers(&plan.kind, author).await?.unwrap_or_default();
             if plan.each && !handlers.is_empty() && !handlers.iter().any(|handler| handler.each) {
                 return Err(Error::Invalid(format!(
-                    "--each needs a program, and the kind '{}' is none",
+                    "`--each` cannot be used with the task kind `{}`, which does not run a \
+                     program; remove it, or pass `--program`",
                     plan.kind
                 )));
             }
+
             plan.reuse.get_or_insert(
                 !handlers.is_empty() && handlers.iter().all(|handler| handler.deterministic),
             );
@@ -232,8 +235,8 @@ impl Jobs {
         Ok(plans)
     }
 
-    /// The handlers of a kind that answer now; `None` if the leader is of a release that cannot
-    /// tell.
+    /// Lists the handlers of `kind` that respond now. Returns `None` if the leader's release cannot
+    /// list handlers.
     pub(super) async fn handlers(
         &self,
         kind: &str,
@@ -247,27 +250,24 @@ impl Jobs {
                 .map_err(|error| Error::Invalid(error.to_string()))?;
             return Ok(Some(vec![handler]));
         }
+
         match self.cluster()?.handlers(kind, author).boxed().await {
             Err(ClusterError::Outdated { .. }) => Ok(None),
-            // A job waits for its masters.
+            // Report none, so that the job waits for the masters instead of failing.
             Err(error) if is_transient(&error) => Ok(Some(Vec::new())),
             handlers => Ok(Some(handlers?)),
         }
     }
 }
 
-/// Whether the same call may succeed later.
-pub fn is_transient(error: &impl HasKind) -> bool {
-    matches!(error.kind(), Kind::Offline | Kind::Timeout | Kind::Busy)
-}
-
 impl Run<'_> {
-    /// Runs the stages. After a failed task, those that depend on its stage are left out.
+    /// Runs the stages. If a task fails, the stages that depend on its stage are skipped.
     pub async fn stages(&self) -> Result<JobOutput, Error> {
         self.progress
             .send_replace(self.plans.iter().map(JobStage::pending).collect());
         let mut output = JobOutput::default();
         let mut running = FuturesUnordered::new();
+
         loop {
             self.progress.send_modify(|stages| {
                 for (number, plan) in self.plans.iter().enumerate() {
@@ -281,13 +281,17 @@ impl Run<'_> {
                     }
                 }
             });
+
             let Some(Outcome { failed, notes, .. }) = running.next().await.transpose()? else {
                 break;
             };
             output.failed.extend(failed);
             output.notes.extend(notes);
         }
-        if let Some(target) = self.job.push.as_ref().filter(|_| !output.failed.is_empty()) {
+
+        if let Some(target) = &self.job.push
+            && !output.failed.is_empty()
+        {
             output.notes.push(format!(
                 "nothing was pushed to {target}, because tasks have failed"
             ));
@@ -306,6 +310,7 @@ impl Run<'_> {
         Ok(output)
     }
 
+    /// The result of the last stage that has one.
     fn last_result(&self) -> Option<Cid> {
         self.progress
             .borrow()
@@ -314,6 +319,7 @@ impl Run<'_> {
             .find_map(|stage| stage.cid.as_ref()?.parse().ok())
     }
 
+    /// Runs one stage, unless the journal shows it as completed.
     async fn stage(&self, number: usize) -> Result<Outcome, Error> {
         let completed = self.journal(|journal| journal.completed.get(&number).cloned());
         if let Some((before, notes)) = completed.flatten()
@@ -333,12 +339,16 @@ impl Run<'_> {
                 Err(Error::ResultsLost) if runs < MAX_STAGE_RUNS => runs += 1,
                 outcome => break outcome?,
             }
-            self.update(number, |stage| (stage.reused, stage.empty) = (0, 0));
+            self.update(number, |stage| {
+                stage.reused = 0;
+                stage.empty = 0;
+            });
         };
         if runs > 1 {
             let name = &self.plans[number].name;
             outcome.notes.push(format!(
-                "{name}: some tasks ran again, because their results were lost; the others count as reused"
+                "{name}: some tasks ran again, because their results were lost; the others count \
+                 as reused"
             ));
         }
 
@@ -349,9 +359,11 @@ impl Run<'_> {
             } else {
                 JobState::Failed
             };
-            (stage.cid, stage.seconds_left, stage.waiting) =
-                (Some(outcome.cid.to_string()), None, None);
+            stage.cid = Some(outcome.cid.to_string());
+            stage.seconds_left = None;
+            stage.waiting = None;
         });
+
         let stage = self.progress.borrow()[number].clone();
         self.journal(|journal| {
             journal
@@ -379,11 +391,13 @@ impl Run<'_> {
             return Ok(cid);
         };
 
-        let waiting =
-            format!("members copy its result; 'ipfs-kit cluster pin status {cid}' says how far");
+        let waiting = format!(
+            "members are copying the result; see `ipfs-kit cluster pin status {cid}` for progress"
+        );
         self.update(number, |stage| stage.waiting = Some(waiting));
         notes.extend(remote.copy(cid).boxed().await?);
 
+        // Another running stage would still need its task results.
         let running = self
             .progress
             .borrow()
@@ -396,7 +410,7 @@ impl Run<'_> {
         Ok(cid)
     }
 
-    /// What reads and writes the folders of inputs and results.
+    /// The handle through which input and result folders are read and written.
     pub fn data(&self) -> &Jobs {
         let remote = self.holds.active_remote().map(|remote| &remote.jobs);
         remote.or(self.spread.as_ref()).unwrap_or(self.jobs)
@@ -416,13 +430,13 @@ impl Run<'_> {
         self.jobs.resolve(&path).await
     }
 
-    /// Changes what users see of a stage.
+    /// Updates the reported progress of a stage.
     pub fn update(&self, number: usize, change: impl FnOnce(&mut JobStage)) {
         self.progress
             .send_modify(|stages| change(&mut stages[number]));
     }
 
-    /// Uses the journal, if the job is detached.
+    /// Calls `access` with the journal. Returns `None` for a foreground job, which has none.
     pub fn journal<T>(&self, access: impl FnOnce(&mut Journal) -> T) -> Option<T> {
         self.detached
             .as_ref()

@@ -1,5 +1,5 @@
-//! Sans-IO: the description of a job, as requests and job files have it, and the checked plan that
-//! follows from it.
+//! Sans-IO: the description of a job in requests and job files, and the validated plan derived from
+//! it.
 
 use std::{collections::BTreeMap, num::NonZeroUsize, time::Duration};
 
@@ -14,15 +14,16 @@ use crate::{
     dag::dir::check_entry,
 };
 
-/// What stages call the job's `over`.
+/// The name by which stages refer to the job's `over`.
 const INPUT: &str = "input";
 const MAX_NAME_BYTES: usize = 128;
-/// Shorter than the usual CIDs, which therefore never name a stage.
+/// Stage names are shorter than common CIDs, so that a CID is never taken for one.
 const MAX_STAGE_NAME_BYTES: usize = 32;
 const MAX_RETRIES: u32 = 100;
-const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The default of a stage's `retry_delay`.
+const DEFAULT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Earlier releases refuse keys that they do not know.
+/// Whether a field can be omitted. Earlier releases reject keys that they do not know.
 fn is_unset<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
@@ -36,28 +37,29 @@ pub struct Job {
     pub kind: String,
     /// CID of a folder or a list, `dataset:NAME[@VERSION]` or `model:…`, or a path below one.
     pub over: String,
-    /// Further entries of every task's input by their names, each written as `over`.
+    /// Additional entries for every task's input, by name. Values have the same syntax as `over`.
     pub with: BTreeMap<String, String>,
-    /// Entries for each task; by default as many as make about 100 tasks, and fewer where they are
+    /// Entries per task. The default aims for about 100 tasks, with fewer entries where they are
     /// large.
     pub chunk: Option<NonZeroUsize>,
-    /// Most tasks at a time; 0 runs them on this node alone. By default 256, and more while tasks
-    /// are short.
+    /// Maximum number of concurrent tasks; 0 runs them on this node alone. The default is 256, or
+    /// more while tasks are short.
     pub parallel: Option<usize>,
-    /// Later stages, each of which runs over the results of the one before: kinds, or programs as
-    /// `/ipfs/CID`.
+    /// Later stages, each of which runs over the previous stage's results: task kinds, or programs
+    /// as `/ipfs/CID`.
     pub then: Vec<String>,
     /// Parameters of every task.
     pub params: BTreeMap<String, String>,
     /// Priority of every task.
     pub priority: u8,
-    /// Its name in lists; by default that of its first stage.
+    /// Name of the job. Defaults to the name of its first stage.
     #[serde(skip_serializing_if = "is_unset")]
     pub name: Option<String>,
     /// CID of a program to run, instead of `kind`.
     #[serde(skip_serializing_if = "is_unset")]
     pub program: Option<String>,
-    /// A last stage, written as in `then`, whose only task gets all results of the one before.
+    /// A final stage, written as in `then`, whose single task gets all results of the previous
+    /// stage.
     #[serde(skip_serializing_if = "is_unset")]
     pub reduce: Option<String>,
     /// The first stage gets only the files, at any depth, that match one of these patterns.
@@ -66,26 +68,26 @@ pub struct Job {
     /// The first stage's program runs once for each file, and its standard output is the result.
     #[serde(skip_serializing_if = "is_unset")]
     pub each: bool,
-    /// Whether results of the same handler, parameters and input are reused; by default those of
+    /// Whether to reuse results with the same handler, parameters and input. On by default for
     /// deterministic handlers.
     #[serde(skip_serializing_if = "is_unset")]
     pub reuse: Option<bool>,
     /// Runs every task, and replaces the results that later jobs reuse.
     #[serde(skip_serializing_if = "is_unset")]
     pub refresh: bool,
-    /// `dataset:NAME` or `model:NAME`, whose next version the result becomes if every task
+    /// `dataset:NAME` or `model:NAME` to push the result to, as a new version, if every task
     /// completes.
     #[serde(skip_serializing_if = "is_unset")]
     pub push: Option<String>,
-    /// What that version was made from: references or CIDs; by default the job's inputs and
+    /// Sources of the pushed version, as references or CIDs. Defaults to the job's inputs and
     /// programs.
     #[serde(skip_serializing_if = "is_unset")]
     pub sources: Vec<String>,
-    /// How often a failed task is repeated.
+    /// Number of times to retry a failed task.
     #[serde(skip_serializing_if = "is_unset")]
     pub retries: u32,
-    /// Stages with settings of their own, instead of `kind`, `program`, `then` and `reduce`. The
-    /// last has the job's result.
+    /// Stages with their own settings, instead of `kind`, `program`, `then` and `reduce`. The last
+    /// stage produces the job's result.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) stages: Vec<StageSpec>,
     /// Set for a caller that may not pin: a foreground job then keeps its results only for a while.
@@ -93,28 +95,28 @@ pub struct Job {
     pub(crate) is_unpinned: bool,
 }
 
-/// The description of a stage. What it leaves out is as in its job.
+/// The description of a stage. Omitted settings are inherited from the job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[schemars(rename = "JobStageSpec")]
 pub(crate) struct StageSpec {
-    /// Its name, by which later stages use its results; by default its kind.
+    /// Name by which later stages refer to this stage's results. Defaults to its kind.
     pub name: Option<String>,
     /// The kind of task.
     pub kind: String,
     /// CID of a program to run, instead of `kind`.
     pub program: Option<String>,
-    /// `input`, an earlier stage or a CID, or a path below one; by default the stage before.
+    /// `input`, an earlier stage or a CID, or a path below one. Defaults to the previous stage.
     pub over: Option<String>,
-    /// Further entries of every task's input by their names, each written as `over`.
+    /// Additional entries for every task's input, by name. Values have the same syntax as `over`.
     pub with: BTreeMap<String, String>,
-    /// Earlier stages that have to complete first, besides those that it reads.
+    /// Earlier stages that must complete first, in addition to those that this stage reads.
     pub after: Vec<String>,
-    /// Parameters of its tasks, besides the job's.
+    /// Task parameters, in addition to the job's.
     pub params: BTreeMap<String, String>,
-    /// Requirements for the machines that run its tasks.
+    /// Requirements for the machines that run the stage's tasks.
     pub needs: Vec<String>,
-    /// Entries for each task.
+    /// Entries per task.
     pub chunk: Option<NonZeroUsize>,
     /// Only the files, at any depth, that match one of these patterns.
     pub glob: Vec<String>,
@@ -124,9 +126,9 @@ pub(crate) struct StageSpec {
     pub reduce: bool,
     /// Whether results are reused.
     pub reuse: Option<bool>,
-    /// How often a failed task is repeated.
+    /// Number of times to retry a failed task.
     pub retries: Option<u32>,
-    /// The pause before that, such as `30s`; a second by default.
+    /// Delay before a retry, such as `30s`. Defaults to one second.
     pub retry_delay: Option<String>,
 }
 
@@ -146,9 +148,41 @@ impl StageSpec {
             &self.kind
         })
     }
+
+    /// Checks the stage's kind, and the syntax of its name.
+    fn check_kind_and_name(&self) -> Result<(), String> {
+        require(
+            self.kind.is_empty() == self.program.is_some(),
+            "expected exactly one of `kind` and `program`",
+        )?;
+        require(
+            self.kind != SENT_KIND,
+            "to run a program, set `program` instead of `kind`",
+        )?;
+
+        let is_kind_byte = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.');
+        require(
+            self.kind.len() <= MAX_KIND_BYTES && self.kind.bytes().all(is_kind_byte),
+            format!(
+                "invalid kind: expected 1 to {MAX_KIND_BYTES} lower-case letters, digits, `-`, \
+ `_` or `.`"
+            ),
+        )?;
+
+        let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_');
+        let is_name = |name: &String| {
+            (1..=MAX_STAGE_NAME_BYTES).contains(&name.len()) && name.bytes().all(is_name_byte)
+        };
+        require(
+            self.name.iter().all(is_name),
+            format!(
+                "invalid name: expected 1 to {MAX_STAGE_NAME_BYTES} letters, digits, `-` or `_`"
+            ),
+        )
+    }
 }
 
-/// Where a stage reads.
+/// The origin of a stage's input.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Source {
     /// A CID or a path.
@@ -165,7 +199,7 @@ pub(super) struct Plan {
     pub program: Option<String>,
     pub over: Source,
     pub with: BTreeMap<String, Source>,
-    /// All stages that it depends on.
+    /// The indices of all stages that this stage depends on.
     pub after: Vec<usize>,
     pub params: BTreeMap<String, String>,
     pub chunk: Option<NonZeroUsize>,
@@ -187,8 +221,12 @@ fn is_program(step: &str) -> bool {
     step.contains('/')
 }
 
-fn require(holds: bool, otherwise: impl Into<String>) -> Result<(), String> {
-    if holds { Ok(()) } else { Err(otherwise.into()) }
+fn require(condition: bool, message: impl Into<String>) -> Result<(), String> {
+    if condition {
+        Ok(())
+    } else {
+        Err(message.into())
+    }
 }
 
 impl Job {
@@ -201,15 +239,17 @@ impl Job {
         }
     }
 
-    /// The texts that name content from outside the job.
+    /// The fields that refer to content outside the job, so that the caller can resolve them in
+    /// place.
     pub(crate) fn inputs(&mut self) -> Vec<&mut String> {
-        let own: Vec<String> = self
+        let stage_names: Vec<String> = self
             .stages
             .iter()
             .map(StageSpec::name)
             .chain([INPUT])
             .map(str::to_owned)
             .collect();
+
         let mut inputs = vec![&mut self.over];
         inputs.extend(self.with.values_mut().chain(&mut self.program));
         inputs.extend(
@@ -218,10 +258,12 @@ impl Job {
                 .chain(&mut self.reduce)
                 .filter(|step| is_program(step)),
         );
+
         for stage in &mut self.stages {
             let sources = stage.with.values_mut().chain(&mut stage.over);
             inputs.extend(
-                sources.filter(|source| !own.iter().any(|name| name == split_root(source).0)),
+                sources
+                    .filter(|source| !stage_names.iter().any(|name| name == split_root(source).0)),
             );
             inputs.extend(&mut stage.program);
         }
@@ -241,12 +283,16 @@ impl Job {
         }
 
         self.stages = self.all_stages().map_err(Error::Invalid)?;
-        (self.kind, self.program, self.then, self.reduce) = Default::default();
-        for (at, stage) in self.stages.iter_mut().enumerate().skip(1) {
+        self.kind.clear();
+        self.program = None;
+        self.then.clear();
+        self.reduce = None;
+
+        for (index, stage) in self.stages.iter_mut().enumerate().skip(1) {
             stage.name = Some(if stage.reduce {
-                format!("reduce-{}", at + 1)
+                format!("reduce-{}", index + 1)
             } else {
-                format!("then-{}", at + 1)
+                format!("then-{}", index + 1)
             });
             if is_program(&stage.kind) {
                 stage.program = Some(std::mem::take(&mut stage.kind));
@@ -261,7 +307,7 @@ impl Job {
         Ok(stages.iter().map(|stage| stage.kind().to_owned()).collect())
     }
 
-    /// Finds the mistakes that need no node.
+    /// Validates the job as far as is possible without a node.
     pub(crate) fn check(&self) -> Result<(), Error> {
         self.draft()?;
         self.plan().map(drop)
@@ -269,48 +315,54 @@ impl Job {
 
     pub(super) fn plan(&self) -> Result<Vec<Plan>, Error> {
         let stages = self.all_stages().map_err(Error::Invalid)?;
-        let named = |at: usize, why| match self.stages.is_empty() {
-            true => Error::Invalid(why),
-            false => Error::Invalid(format!(
-                "stage {} ('{}'): {why}",
-                at + 1,
-                stages[at].name().escape_debug()
-            )),
+        let named = |index: usize, reason| {
+            if self.stages.is_empty() {
+                return Error::Invalid(reason);
+            }
+            let name = stages[index].name().escape_debug();
+            Error::Invalid(format!("stage {} (`{name}`): {reason}", index + 1))
         };
+
         (0..stages.len())
-            .map(|at| self.plan_stage(&stages, at).map_err(|why| named(at, why)))
+            .map(|index| {
+                self.plan_stage(&stages, index)
+                    .map_err(|reason| named(index, reason))
+            })
             .collect()
     }
 
+    /// Returns `stages`, or builds them from the shorthand fields `kind`, `program`, `then` and
+    /// `reduce`.
     fn all_stages(&self) -> Result<Vec<StageSpec>, String> {
         require(
             !self.over.is_empty(),
-            "the job needs an input: name a folder or a list in 'over'",
+            "the job needs an input; set `over` to a folder or a list",
         )?;
         let is_name =
             |name: &String| name.len() <= MAX_NAME_BYTES && !name.contains(char::is_control);
         require(
             self.name.iter().all(is_name),
-            format!("a job's name is a line of at most {MAX_NAME_BYTES} bytes"),
+            format!("invalid job name: expected one line of at most {MAX_NAME_BYTES} bytes"),
         )?;
         require(
             !self.refresh || self.reuse != Some(false),
-            "--refresh replaces reused results, so it excludes --reuse=false",
+            "`--refresh` cannot be used with `--reuse=false`",
         )?;
+
         let mut stages = self.stages.clone();
         if stages.is_empty() {
-            let of = |kind: &String| StageSpec {
+            let stage_of = |kind: &String| StageSpec {
                 kind: kind.clone(),
                 ..StageSpec::default()
             };
             stages.push(StageSpec {
                 program: self.program.clone(),
-                ..of(&self.kind)
+                ..stage_of(&self.kind)
             });
-            stages.extend(self.then.iter().map(of));
+            stages.extend(self.then.iter().map(stage_of));
             stages.extend(self.reduce.iter().map(|kind| StageSpec {
                 reduce: true,
-                ..of(kind)
+                ..stage_of(kind)
             }));
         } else {
             let is_alone = self.kind.is_empty()
@@ -319,9 +371,10 @@ impl Job {
                 && self.reduce.is_none();
             require(
                 is_alone,
-                "a job with 'stages' has no 'kind', 'program', 'then' or 'reduce' of its own",
+                "`stages` cannot be used with a top-level `kind`, `program`, `then` or `reduce`",
             )?;
         }
+
         stages[0].each |= self.each;
         if !self.glob.is_empty() {
             stages[0].glob.clone_from(&self.glob);
@@ -329,64 +382,38 @@ impl Job {
         Ok(stages)
     }
 
-    fn plan_stage(&self, stages: &[StageSpec], at: usize) -> Result<Plan, String> {
-        let (stage, position) = (&stages[at], |name: &str| {
-            stages.iter().position(|stage| stage.name() == name)
-        });
-        require(
-            stage.kind.is_empty() == stage.program.is_some(),
-            "name either a 'kind' or a 'program'",
-        )?;
-        require(stage.kind != SENT_KIND, "name the program in 'program'")?;
-        let is_kind = stage.kind.len() <= MAX_KIND_BYTES
-            && stage
-                .kind
-                .bytes()
-                .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.'));
-        require(
-            is_kind,
-            format!("a kind is 1 to {MAX_KIND_BYTES} lower-case letters, digits, '-', '_' or '.'"),
-        )?;
-        let is_name = |name: &String| {
-            (1..=MAX_STAGE_NAME_BYTES).contains(&name.len())
-                && name
-                    .bytes()
-                    .all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_'))
-        };
-        require(
-            stage.name.iter().all(is_name),
-            format!("a name is 1 to {MAX_STAGE_NAME_BYTES} letters, digits, - or _"),
-        )?;
-        let is_unique = position(stage.name()) == Some(at) && stage.name() != INPUT;
+    fn plan_stage(&self, stages: &[StageSpec], index: usize) -> Result<Plan, String> {
+        let stage = &stages[index];
+        stage.check_kind_and_name()?;
+
+        let position = |name: &str| stages.iter().position(|stage| stage.name() == name);
+        let is_unique = position(stage.name()) == Some(index) && stage.name() != INPUT;
         require(
             is_unique || self.stages.is_empty(),
-            "its name is taken; give it another 'name'",
+            "the name is taken; set a different `name`",
         )?;
         require(
             !stage.reduce || !stage.each && stage.chunk.is_none(),
-            "'reduce' excludes 'each' and 'chunk'",
+            "`reduce` cannot be used with `each` or `chunk`",
         )?;
 
         let earlier = |name: &str| {
-            let found = position(name).filter(|other| *other < at);
-            found.ok_or_else(|| {
-                format!(
-                    "'{}' is not among the stages before it",
-                    name.escape_debug()
-                )
-            })
+            let found = position(name).filter(|other| *other < index);
+            found.ok_or_else(|| format!("`{}` is not an earlier stage", name.escape_debug()))
         };
         let source = |text: &str| match split_root(text) {
-            (INPUT, below) => Ok(Source::Content(format!("{}{below}", self.over))),
-            (name, below) if position(name).is_some() => {
-                earlier(name).map(|other| Source::Stage(other, below.into()))
+            (INPUT, subpath) => Ok(Source::Content(format!("{}{subpath}", self.over))),
+            (name, subpath) if position(name).is_some() => {
+                earlier(name).map(|other| Source::Stage(other, subpath.into()))
             }
             _ => Ok(Source::Content(text.into())),
         };
-        let over = match (&stage.over, at.checked_sub(1)) {
+
+        let over = match (&stage.over, index.checked_sub(1)) {
             (None, Some(before)) => Source::Stage(before, String::new()),
             (over, _) => source(over.as_deref().unwrap_or(INPUT))?,
         };
+
         let mut with: BTreeMap<_, _> = self
             .with
             .iter()
@@ -396,21 +423,19 @@ impl Job {
             with.insert(name.clone(), source(text)?);
         }
         with.keys().try_for_each(|name| {
-            check_entry(name.as_bytes()).map_err(|error| format!("'with': {error}"))
+            check_entry(name.as_bytes()).map_err(|error| format!("invalid `with`: {error}"))
         })?;
+
         let mut after = stage
             .after
             .iter()
             .map(|name| earlier(name))
             .collect::<Result<Vec<_>, _>>()?;
-        after.extend(
-            with.values()
-                .chain([&over])
-                .filter_map(|source| match source {
-                    Source::Stage(other, _) => Some(*other),
-                    Source::Content(_) => None,
-                }),
-        );
+        for source in with.values().chain([&over]) {
+            if let Source::Stage(other, _) = source {
+                after.push(*other);
+            }
+        }
 
         let mut params = self.params.clone();
         params.extend(stage.params.clone());
@@ -422,21 +447,29 @@ impl Job {
                 .collect();
             params.insert(NEEDS.into(), needs.join(" "));
         }
-        Needs::of(&params).map_err(|why| format!("its needs: {why}"))?;
+        Needs::of(&params).map_err(|reason| format!("invalid `needs`: {reason}"))?;
+
         let retries = stage.retries.unwrap_or(self.retries);
         require(
             retries <= MAX_RETRIES,
-            format!("'retries' is at most {MAX_RETRIES}"),
+            format!("invalid `retries`: expected at most {MAX_RETRIES}"),
         )?;
         let retry_delay = stage
             .retry_delay
             .as_deref()
-            .map_or(Some(RETRY_DELAY), read_duration);
+            .map_or(Some(DEFAULT_RETRY_DELAY), read_duration);
+
+        let glob = if stage.glob.is_empty() {
+            None
+        } else {
+            Some(globs(&stage.glob).map_err(|error| error.to_string())?)
+        };
+
         Ok(Plan {
             name: if is_unique {
                 stage.name().into()
             } else {
-                format!("{}-{}", stage.name(), at + 1)
+                format!("{}-{}", stage.name(), index + 1)
             },
             kind: stage.kind().into(),
             program: stage.program.clone(),
@@ -445,29 +478,29 @@ impl Job {
             after,
             params,
             chunk: stage.chunk.or(self.chunk),
-            glob: (!stage.glob.is_empty())
-                .then(|| globs(&stage.glob))
-                .transpose()
-                .map_err(|error| error.to_string())?,
+            glob,
             each: stage.each,
             reduce: stage.reduce,
             reuse: stage.reuse.or(self.reuse).or(self.refresh.then_some(true)),
             retries,
-            retry_delay: retry_delay.ok_or("'retry_delay' is a time such as 30s")?,
+            retry_delay: retry_delay
+                .ok_or("invalid `retry_delay`: expected a duration such as `30s`")?,
         })
     }
 }
 
-/// As in `.gitignore`, a pattern without a slash matches a name at any depth.
+/// Compiles glob patterns. As in `.gitignore`, a pattern without a slash matches a name at any
+/// depth.
 fn globs(patterns: &[String]) -> Result<GlobSet, globset::Error> {
     let mut set = GlobSetBuilder::new();
     for pattern in patterns {
-        let whole = match pattern.contains('/') {
-            true => pattern
+        let whole = if pattern.contains('/') {
+            pattern
                 .trim_start_matches("./")
                 .trim_start_matches('/')
-                .to_owned(),
-            false => format!("**/{pattern}"),
+                .to_owned()
+        } else {
+            format!("**/{pattern}")
         };
         set.add(GlobBuilder::new(&whole).literal_separator(true).build()?);
     }

@@ -37,21 +37,22 @@ use crate::{
     dag::read::DirEntry,
 };
 
-/// Tasks at a time by default, besides as many as end in [`AHEAD`].
-const AT_ONCE: usize = 256;
-const AHEAD: Duration = Duration::from_secs(4);
-/// Inputs that are stored at once.
+/// The default number of tasks in flight, before [`LOOKAHEAD`] is added.
+const DEFAULT_CONCURRENCY: usize = 256;
+/// By default, enough extra tasks are queued to last this long at the current rate.
+const LOOKAHEAD: Duration = Duration::from_secs(4);
+/// The maximum number of task inputs that are stored concurrently.
 const WRITES: usize = 64;
-/// After so many failures without one success the handler is at fault and not an entry, so nothing
-/// more is split.
-const HOPELESS: usize = 32;
-/// Tasks at a time until that is known, so that a few chunks are split down to their entries before
-/// all others.
-const PROBES: usize = 8;
+/// After this many failures without a success, the handler is assumed to be broken, and failed
+/// chunks are no longer split.
+const BROKEN_HANDLER_FAILURES: usize = 32;
+/// The number of tasks in flight while every task has failed. It is low, so that a few chunks are
+/// split down to single entries before the others start.
+const PROBE_CONCURRENCY: usize = 8;
 /// How often a stage asks for its handler's version while no worker answers.
-const ASK_VERSION: Duration = Duration::from_millis(500);
+const VERSION_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How a stage has ended.
+/// The outcome of a stage.
 pub struct Outcome {
     pub cid: Cid,
     pub failed: Vec<FailedTask>,
@@ -63,25 +64,41 @@ struct Part {
     /// The chunk's number.
     chunk: usize,
     range: Range<usize>,
-    /// Its input, if that is stored and was looked up for reuse.
+    /// The part's input folder, if it is already stored and was looked up in the cache.
     input: Option<Cid>,
 }
 
+/// The result of processing a [`Part`] once.
 enum Step {
-    /// The entries that it adds to the results.
+    /// The part succeeded, and adds these entries to the stage's results.
     Done {
         entries: Vec<DirEntry>,
         is_reused: bool,
     },
     Failed(String),
+    /// The part failed, and is retried as two halves.
     Split,
-    /// It has shared a task in vain, and needs one of its own.
+    /// The part's joint task gave no usable result, so the part needs a task of its own.
     Alone,
 }
 
-/// The parts that have ended, by their first entries. They are merged in this order, so that the
-/// same task fails in every run when two results clash.
-type Ends = BTreeMap<usize, (Range<usize>, Option<TaskId>, Result<Vec<DirEntry>, String>)>;
+/// A processed part, with the task that ran it, if any.
+struct PartStep {
+    part: Part,
+    id: Option<TaskId>,
+    step: Step,
+}
+
+/// A part that has succeeded or finally failed.
+struct FinishedPart {
+    range: Range<usize>,
+    id: Option<TaskId>,
+    entries: Result<Vec<DirEntry>, String>,
+}
+
+/// The finished parts, by the position of their first entry. They are merged in this order, so that
+/// the same task fails in every run when two results conflict.
+type FinishedParts = BTreeMap<usize, FinishedPart>;
 
 struct Stage<'a> {
     run: &'a Run<'a>,
@@ -90,16 +107,17 @@ struct Stage<'a> {
     input: &'a Input,
     locality: Locality,
     chunks: Vec<Range<usize>>,
-    /// Entries of every task's input.
+    /// The `with` entries, which are part of every task's input.
     shared: Vec<DirEntry>,
-    /// The names of entries that the name of a result could equal, as in a second stage.
-    taken: HashSet<&'a [u8]>,
+    /// The input names that could collide with a generated result name, as in a second stage.
+    taken_names: HashSet<&'a [u8]>,
     executor: Executor<'a>,
     reuse: Option<Reuse>,
     joining: Option<Joining>,
-    is_hopeless: AtomicBool,
+    is_handler_broken: AtomicBool,
 }
 
+/// Runs stage `number` of a job.
 pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     let jobs = run.jobs;
     let plan = &run.plans[number];
@@ -107,19 +125,23 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     let mut notes = Vec::new();
     let over = run.resolve(&plan.over).await?;
     let is_reused = plan.reuse == Some(true);
+
     for (name, source) in &plan.with {
         let root = run.resolve(source).await?;
         shared.push(jobs.link(name, root).await?.0);
         notes.extend(links::check_shared(jobs, name, root).boxed().await?);
     }
+
     let losses = run.holds.losses();
     let mut input = Input::read(run, over, plan, &mut notes).boxed().await?;
     let locality = Locality::arrange(jobs, &mut input, plan, is_reused)
         .boxed()
         .await;
     let chunks = locality.align(input.chunks(plan, is_reused), plan, is_reused);
-    run.update(number, |now| {
-        (now.over, now.entries, now.tasks) = (Some(over.to_string()), input.len(), chunks.len())
+    run.update(number, |progress| {
+        progress.over = Some(over.to_string());
+        progress.entries = input.len();
+        progress.tasks = chunks.len();
     });
 
     let mut params = plan.params.clone();
@@ -135,6 +157,7 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
             .await?;
     }
     run.share_entries(&mut params, plan).boxed().await;
+
     let version = if is_reused {
         version(run, number, &mut notes).await?
     } else {
@@ -143,18 +166,18 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     let joining = version
         .as_ref()
         .and_then(|(_, slots)| Joining::new(run, plan, &input, *slots));
-    let reuse = version.map(|(version, _)| {
+    let mut reuse = None;
+    if let Some((version, _)) = version {
         handlers::require_version(&mut params, &version);
-        Reuse::start(jobs, run.is_local(), &plan.kind, &params)
-    });
-    let taken = input
+        reuse = Some(Reuse::start(jobs, run.is_local(), &plan.kind, &params));
+    }
+
+    let taken_names = input
         .entries()
         .iter()
         .map(top_name)
         .filter(|name| name.starts_with(b"result-"))
         .collect();
-    let executor = Executor::new(run, number, params);
-    let is_hopeless = AtomicBool::new(false);
     let stage = Stage {
         run,
         number,
@@ -163,21 +186,20 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
         locality,
         chunks,
         shared,
-        taken,
-        executor,
+        taken_names,
+        executor: Executor::new(run, number, params),
         reuse,
         joining,
-        is_hopeless,
+        is_handler_broken: AtomicBool::new(false),
     };
+
     let mut results = Results::default();
-    let ends = stage.run_parts(&mut results).boxed().await?;
+    let finished = stage.run_parts(&mut results).boxed().await?;
 
     let ending = async {
-        let failed = stage.merge(ends, &mut results).boxed().await;
-        Ok::<_, Error>((
-            run.keep_stage(number, results, &mut notes).boxed().await?,
-            failed,
-        ))
+        let failed = stage.merge(finished, &mut results).boxed().await;
+        let cid = run.keep_stage(number, results, &mut notes).boxed().await?;
+        Ok::<_, Error>((cid, failed))
     };
     let (cid, failed) = match run.holds.active_remote() {
         Some(remote) => remote.unless_lost(losses, ending.boxed()).await?,
@@ -195,8 +217,8 @@ pub async fn run(run: &Run<'_>, number: usize) -> Result<Outcome, Error> {
     Ok(Outcome { cid, failed, notes })
 }
 
-/// The version of the stage's handler whose results are reused, and its slots; waits for a worker
-/// that has one.
+/// Picks the handler version whose results are reused, and returns it with its number of slots.
+/// Waits until a worker with the handler responds.
 async fn version(
     run: &Run<'_>,
     number: usize,
@@ -205,75 +227,70 @@ async fn version(
     let kind = &run.plans[number].kind;
     let handlers = loop {
         match run.jobs.handlers(kind, run.author).await? {
-            Some(none) if none.is_empty() => tokio::time::sleep(ASK_VERSION).await,
+            Some(none) if none.is_empty() => tokio::time::sleep(VERSION_POLL_INTERVAL).await,
             handlers => break handlers.unwrap_or_default(),
         }
-        run.update(number, |now| {
-            now.waiting = Some(format!(
-                "no member that runs tasks of kind '{kind}' answers"
-            ))
-        });
+        let waiting = format!("no member that runs tasks of kind `{kind}` is responding");
+        run.update(number, |progress| progress.waiting = Some(waiting));
     };
+
     let version = handlers
         .iter()
         .find_map(|handler| Some((handler.version.clone()?, handler.slots)));
     if version.is_none() {
         notes.push(
-            "nothing is reused: its handler has no version, or members run an earlier release"
+            "nothing is reused: the handler has no version, or members run an earlier release"
                 .into(),
         );
     } else if handlers.len() > 1 {
-        notes.push("the workers have different versions of its handler; only the one with most slots was used".into());
+        notes.push(
+            "the workers have different versions of the handler; only the version with the most \
+         slots was used"
+                .into(),
+        );
     }
     Ok(version)
 }
 
 impl Stage<'_> {
-    async fn run_parts(&self, results: &mut Results) -> Result<Ends, Error> {
+    /// Processes all chunks with bounded concurrency, and reports progress.
+    async fn run_parts(&self, results: &mut Results) -> Result<FinishedParts, Error> {
         // A stack, so that the parts of a failed chunk run next.
-        let mut open = self.parts().await?;
+        let mut pending = self.parts().await?;
         let mut running = FuturesUnordered::new();
-        let mut ends = Ends::new();
-        open.reverse();
-        let began = time::now();
-        let mut ran = 0u32;
+        let mut finished = FinishedParts::new();
+        pending.reverse();
+
+        let start_time = time::now();
+        let mut executed = 0u32;
         let mut failed = 0;
-        // The parts of tasks that have ended, and how many parts have started and are not yet in
-        // `ends`.
+        // Processed parts that the loop has yet to handle. A joint task yields several at once.
         let mut ended = Vec::new();
-        let mut started = 0;
+        // The parts that have started and are not handled yet.
+        let mut in_flight = 0;
         let mut computed_entries = 0;
+
         loop {
-            let seconds = began.elapsed().as_secs_f64().max(0.001);
-            let per_second = f64::from(ran) / seconds;
-            let left = open.len() + started;
-            self.run.update(self.number, |now| {
-                (now.tasks, now.ended, now.failed) = (ends.len() + left, ends.len(), failed);
-                (now.seconds_left, now.waiting) =
-                    ((ran > 0).then(|| (left as f64 / per_second) as u64), None);
+            let seconds = start_time.elapsed().as_secs_f64().max(0.001);
+            let per_second = f64::from(executed) / seconds;
+            let left = pending.len() + in_flight;
+            self.run.update(self.number, |progress| {
+                progress.tasks = finished.len() + left;
+                progress.ended = finished.len();
+                progress.failed = failed;
+                progress.seconds_left = (executed > 0).then(|| (left as f64 / per_second) as u64);
+                progress.waiting = None;
             });
-            let default = AT_ONCE + (per_second * AHEAD.as_secs_f64()) as usize;
-            let at_once = self
-                .run
-                .job
-                .parallel
-                .filter(|most| *most > 0)
-                .unwrap_or(default)
-                .min(MAX_AT_ONCE);
-            let is_probing = ran as usize >= PROBES && failed == ends.len() && failed < HOPELESS;
-            let at_once = if is_probing {
-                at_once.min(PROBES)
-            } else {
-                at_once
-            };
-            let at_once = self
-                .joining()
-                .map_or(at_once, |joining| at_once.min(joining.at_once(ends.len())));
-            while running.len() < at_once
-                && let Some(part) = open.pop()
+
+            let is_probing = executed as usize >= PROBE_CONCURRENCY
+                && failed == finished.len()
+                && failed < BROKEN_HANDLER_FAILURES;
+            let concurrency = self.concurrency(per_second, is_probing, finished.len());
+            while running.len() < concurrency
+                && let Some(part) = pending.pop()
             {
-                let parts = self.join(part, &mut open, computed_entries as f64 / seconds);
-                started += parts.len();
+                let parts = self.join(part, &mut pending, computed_entries as f64 / seconds);
+                in_flight += parts.len();
                 running.push(self.steps(parts));
             }
 
@@ -281,39 +298,30 @@ impl Stage<'_> {
                 let next = alongside(running.next(), Some(self.executor.report_waiting())).await;
                 ended = next.transpose()?.unwrap_or_default();
             }
-            let Some((
-                Part {
-                    chunk,
-                    range,
-                    input,
-                },
-                id,
-                step,
-            )) = ended.pop()
-            else {
-                return Ok(ends);
+
+            let Some(PartStep { part, id, step }) = ended.pop() else {
+                return Ok(finished);
             };
-            started -= 1;
-            ran += u32::from(!matches!(
-                step,
+
+            in_flight -= 1;
+            match step {
                 Step::Done {
-                    is_reused: true,
-                    ..
-                } | Step::Alone
-            ));
+                    is_reused: true, ..
+                }
+                | Step::Alone => {}
+                _ => executed += 1,
+            }
+
+            let range = part.range.clone();
             let entries = match step {
                 Step::Alone => {
-                    open.push(Part {
-                        chunk,
-                        range,
-                        input,
-                    });
+                    pending.push(part);
                     continue;
                 }
                 Step::Split => {
                     let middle = range.start.midpoint(range.end);
-                    open.extend([middle..range.end, range.start..middle].map(|range| Part {
-                        chunk,
+                    pending.extend([middle..range.end, range.start..middle].map(|range| Part {
+                        chunk: part.chunk,
                         range,
                         input: None,
                     }));
@@ -321,29 +329,47 @@ impl Stage<'_> {
                 }
                 Step::Done { entries, is_reused } => {
                     computed_entries += if is_reused { 0 } else { range.len() };
-                    self.run.update(self.number, |now| {
-                        now.reused += if is_reused { range.len() } else { 0 };
-                        now.empty += usize::from(entries.is_empty());
+                    self.run.update(self.number, |progress| {
+                        progress.reused += if is_reused { range.len() } else { 0 };
+                        progress.empty += usize::from(entries.is_empty());
                     });
                     results.reserve(entries).map_err(|error| error.to_string())
                 }
                 Step::Failed(error) => Err(error),
             };
+
             failed += usize::from(entries.is_err());
-            ends.insert(range.start, (range, id, entries));
-            self.is_hopeless.store(
-                failed >= HOPELESS && failed == ends.len(),
+            finished.insert(range.start, FinishedPart { range, id, entries });
+            self.is_handler_broken.store(
+                failed >= BROKEN_HANDLER_FAILURES && failed == finished.len(),
                 Ordering::Relaxed,
             );
         }
     }
 
-    /// The cache, unless the job only writes it.
+    /// The maximum number of tasks in flight, given the rate of tasks and the number of finished
+    /// parts.
+    fn concurrency(&self, per_second: f64, is_probing: bool, finished: usize) -> usize {
+        let mut limit = match self.run.job.parallel {
+            None | Some(0) => DEFAULT_CONCURRENCY + (per_second * LOOKAHEAD.as_secs_f64()) as usize,
+            Some(limit) => limit,
+        };
+
+        if is_probing {
+            limit = limit.min(PROBE_CONCURRENCY);
+        }
+        if let Some(joining) = self.joining() {
+            limit = limit.min(joining.concurrency(finished));
+        }
+        limit.min(MAX_AT_ONCE)
+    }
+
+    /// The cache to read from. A job with `refresh` only writes to it.
     fn earlier_results(&self) -> Option<&Reuse> {
         self.reuse.as_ref().filter(|_| !self.run.job.refresh)
     }
 
-    /// The chunks. For reuse they are all looked up now, which takes few calls.
+    /// Creates one part per chunk. With reuse, looks them all up now, in a few batched calls.
     async fn parts(&self) -> Result<Vec<Part>, Error> {
         let mut inputs = Vec::new();
         if self.earlier_results().is_some() || self.joining.is_some() {
@@ -354,9 +380,11 @@ impl Stage<'_> {
                 .try_collect()
                 .await?;
         }
+
         if let Some(reuse) = self.earlier_results() {
             reuse.look_up(&inputs).await;
         }
+
         let part = |(chunk, range): (usize, _)| Part {
             chunk,
             range,
@@ -365,12 +393,14 @@ impl Stage<'_> {
         Ok(self.chunks.iter().cloned().enumerate().map(part).collect())
     }
 
+    /// Stores the input folder for a range of entries, and returns its task.
     async fn store_input(&self, range: Range<usize>) -> Result<Task, Error> {
         // These writes are local, and the task then holds their root.
         let _adding = self.run.jobs.content.repo().blocks().adding();
         let mut entries = self.input.part(self.run.jobs, range.clone()).await?;
-        // No worker stores the new folder, but one may store its entries. Shared ones are fetched
-        // once at most.
+
+        // No worker has the new folder, but one may have its entries. Shared entries are ignored,
+        // because each worker fetches them at most once.
         let largest = entries
             .iter()
             .max_by_key(|entry| entry.tsize)
@@ -380,6 +410,7 @@ impl Stage<'_> {
             .iter()
             .map(|entry| entry.tsize)
             .fold(0, u64::saturating_add);
+
         entries.extend_from_slice(&self.shared);
         let input = store_paths(self.run.data(), entries).await?;
         let first = self.name(range.start);
@@ -395,11 +426,12 @@ impl Stage<'_> {
         })
     }
 
-    fn name(&self, at: usize) -> String {
-        String::from_utf8_lossy(self.input.name(at)).into_owned()
+    fn name(&self, index: usize) -> String {
+        String::from_utf8_lossy(self.input.name(index)).into_owned()
     }
 
-    /// Finds or computes a part's result. Errors that every task would have end the job.
+    /// Takes a part's result from an earlier run or from the cache, or else computes it. An error
+    /// fails the whole job.
     async fn step(&self, part: &Part) -> Result<(Option<TaskId>, Step), Error> {
         let (input, task) = match part.input {
             Some(input) => (input, None),
@@ -409,9 +441,13 @@ impl Stage<'_> {
                 .await
                 .map(|task| (task.input, Some(task)))?,
         };
+
         let key = chunk_key(self.number, &input);
         if let Some(result) = self.run.holds.surviving_result(&key) {
-            return Ok((None, self.done(part, key, result, true).boxed().await));
+            return Ok((
+                None,
+                self.read_result(part, key, result, true).boxed().await,
+            ));
         }
         match self.run.journal(|journal| {
             (
@@ -420,40 +456,66 @@ impl Stage<'_> {
             )
         }) {
             Some((Some((result, _)), _)) if !self.run.holds.is_lost(&result) => {
-                return Ok((None, self.done(part, key, Some(result), true).boxed().await));
+                return Ok((
+                    None,
+                    self.read_result(part, key, Some(result), true)
+                        .boxed()
+                        .await,
+                ));
             }
             Some((_, true)) => return Ok((None, Step::Split)),
             _ => {}
         }
+
         if let Some(reuse) = self.earlier_results() {
             if part.input.is_none() {
                 reuse.look_up(&[input]).boxed().await;
             }
             if let Some(found) = reuse.fetch(&input, self.run.holds).boxed().await {
-                return Ok((None, self.done(part, key, found.result, true).boxed().await));
+                return Ok((
+                    None,
+                    self.read_result(part, key, found.result, true)
+                        .boxed()
+                        .await,
+                ));
             }
         }
-        let mut task = match task {
+
+        let task = match task {
             Some(task) => task,
             None => self.store_input(part.range.clone()).boxed().await?,
         };
+
+        self.compute(part, key, task).await
+    }
+
+    /// Runs a part's task. After a failure, splits the part or retries the task.
+    async fn compute(
+        &self,
+        part: &Part,
+        key: String,
+        mut task: Task,
+    ) -> Result<(Option<TaskId>, Step), Error> {
         let is_divisible = part.range.len() > 1 && self.plan.chunk.is_none() && !self.plan.reduce;
+
         loop {
             let (id, ended) = self.executor.run(&task).await?;
             let step = match ended {
                 Ended::Completed { result, .. } => {
                     if let Some(reuse) = &self.reuse {
-                        reuse.remember(id, &input, result).await;
+                        reuse.remember(id, &task.input, result).await;
                     }
                     self.check_outputs(part.range.clone(), result).await;
-                    self.done(part, key, result, false).boxed().await
+                    self.read_result(part, key, result, false).boxed().await
                 }
-                Ended::Failed(error) if error.contains(handlers::OTHER_VERSION) => {
+                Ended::HandlerChanged(error) => {
                     return Err(Error::Invalid(format!(
                         "the handler was changed while the job ran: {error}"
                     )));
                 }
-                Ended::Failed(_) if is_divisible && !self.is_hopeless.load(Ordering::Relaxed) => {
+                Ended::Failed(_)
+                    if is_divisible && !self.is_handler_broken.load(Ordering::Relaxed) =>
+                {
                     self.run.journal(|journal| journal.split.insert(key));
                     self.mark(id, JobState::Split);
                     Step::Split
@@ -470,6 +532,7 @@ impl Stage<'_> {
         }
     }
 
+    /// Sets a task's state in the task list of a detached job.
     fn mark(&self, task: Option<TaskId>, state: JobState) {
         if let Some(id) = task {
             self.run
@@ -477,8 +540,14 @@ impl Stage<'_> {
         }
     }
 
-    /// Reads the entries of a result, which the job holds; a file is one entry.
-    async fn done(&self, part: &Part, key: String, result: Option<Cid>, is_reused: bool) -> Step {
+    /// Records a result that the job holds, and lists its entries. A file is one entry.
+    async fn read_result(
+        &self,
+        part: &Part,
+        key: String,
+        result: Option<Cid>,
+        is_reused: bool,
+    ) -> Step {
         self.run.holds.note_chunk(&key, result);
         let jobs = self.run.data();
         let reading = async {
@@ -493,25 +562,28 @@ impl Stage<'_> {
                 }
                 None => return Ok(Vec::new()),
             };
+
             let (link, is_folder) = jobs.link("", result).await?;
             self.run
                 .journal(|journal| journal.results.insert(key, (result, link.tsize)));
             if is_folder {
                 return jobs.content.directory_links(result).await;
             }
+
             let file = vec![DirEntry {
                 name: self.result_name(part),
                 ..link
             }];
-            match file[0].name.contains(&b'/') {
-                true => {
-                    let (folder, hold) = jobs.write_held(store_paths(jobs, file).boxed()).await?;
-                    self.run.holds.insert(folder, hold);
-                    jobs.content.directory_links(folder).await
-                }
-                false => Ok(file),
+            if !file[0].name.contains(&b'/') {
+                return Ok(file);
             }
+
+            // The name is a path, so the file needs its parent folders.
+            let (folder, hold) = jobs.write_held(store_paths(jobs, file).boxed()).await?;
+            self.run.holds.insert(folder, hold);
+            jobs.content.directory_links(folder).await
         };
+
         match reading.await {
             Ok(entries) => Step::Done { entries, is_reused },
             Err(error) => Step::Failed(error.to_string()),
@@ -526,15 +598,17 @@ impl Stage<'_> {
             _ if *range == self.chunks[*chunk] => format!("result-{chunk}"),
             _ => format!("result-{chunk}.{}", range.start - self.chunks[*chunk].start),
         };
-        while self.taken.contains(name.as_bytes()) {
+
+        while self.taken_names.contains(name.as_bytes()) {
             name.push('_');
         }
         name.into()
     }
 
-    async fn merge(&self, ends: Ends, results: &mut Results) -> Vec<FailedTask> {
+    /// Merges the finished parts into `results`, and returns the tasks that failed or conflict.
+    async fn merge(&self, finished: FinishedParts, results: &mut Results) -> Vec<FailedTask> {
         let mut failed = Vec::new();
-        for (range, id, entries) in ends.into_values() {
+        for FinishedPart { range, id, entries } in finished.into_values() {
             let error = match entries {
                 Ok(entries) => match results.add(self.run.data(), entries).await {
                     Ok(()) => continue,
@@ -542,15 +616,18 @@ impl Stage<'_> {
                 },
                 Err(error) => error,
             };
-            let entries = range.map(|at| self.name(at)).collect();
+
+            let entries = range.map(|index| self.name(index)).collect();
             failed.push(FailedTask {
                 id: id.map(|id| id.to_string()),
                 error,
                 entries,
             });
         }
-        self.run.update(self.number, |now| {
-            (now.failed, now.merged) = (failed.len(), results.merged())
+
+        self.run.update(self.number, |progress| {
+            progress.failed = failed.len();
+            progress.merged = results.merged();
         });
         failed
     }
@@ -562,45 +639,53 @@ impl Stage<'_> {
             self.run.journal(|journal| {
                 journal.results.remove(&chunk_key(self.number, &task.input));
                 if let Some(task) = id.map(|id| journal.task(&id.to_string())) {
-                    (task.state, task.error) = (JobState::Failed, Some(error.clone()));
+                    task.state = JobState::Failed;
+                    task.error = Some(error.clone());
                 }
             });
         }
         error
     }
 
+    /// Warnings about results that may surprise the user.
     fn notes(&self) -> Vec<String> {
         let stage = self.run.progress.borrow()[self.number].clone();
         let mut notes = Vec::new();
+
         if stage.merged > 0 {
             notes.push(format!(
-                "{} outputs were merged with an equal one of the same name; each of the {} tasks saw a part of the input, \
-                 and with --reduce one sees all",
+                "{} outputs were merged with an identical output of the same name; each of the {} \
+                 tasks saw only part of the input, so use `--reduce` if one task must see all of it",
                 stage.merged, stage.tasks
             ));
         }
+
         if stage.empty == stage.tasks {
             notes.push(
-                "no task left any output; a program writes into output/, or with --each to standard output".into(),
+                "no task produced any output; a program must write to `output/`, or to standard \
+                 output with `--each`"
+                    .into(),
             );
         } else if stage.empty > 0 {
             notes.push(format!(
-                "{} of {} tasks left no output",
+                "{} of {} tasks produced no output",
                 stage.empty, stage.tasks
             ));
         }
-        if self.is_hopeless.load(Ordering::Relaxed) {
+
+        if self.is_handler_broken.load(Ordering::Relaxed) {
             notes.push(
-                "every task has failed, which points to the handler and not to single entries"
+                "every task failed, so the cause is probably the handler rather than the input"
                     .into(),
             );
         }
+
         if self.run.is_local()
             && self.run.job.parallel != Some(0)
             && self.plan.params.contains_key(NEEDS)
         {
             notes.push(
-                "this node is in no cluster, so it has run the tasks itself, whatever their needs"
+                "this node is not in a cluster, so it ran the tasks itself and ignored their needs"
                     .into(),
             );
         }

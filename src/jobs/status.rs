@@ -1,4 +1,4 @@
-//! Sans-IO: what users see of jobs, their stages and their tasks.
+//! Sans-IO: the status of jobs, stages and tasks, as reported to users.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -31,6 +31,7 @@ impl JobState {
         "split",
         "retried",
     ];
+    /// The names of the states that a whole job can have.
     pub const OF_JOBS: &[&str] = Self::NAMES.split_at(JobState::Split as usize).0;
 
     pub fn name(self) -> &'static str {
@@ -57,12 +58,12 @@ pub struct JobOutput {
     /// Number of entries whose results were reused
     #[serde(default)]
     pub reused: usize,
-    /// What may be unexpected about the results
+    /// Warnings about the results
     #[serde(default)]
     pub notes: Vec<String>,
-    /// The version that it has pushed, as `dataset:NAME@3`
+    /// The pushed version, such as `dataset:NAME@3`
     pub pushed: Option<String>,
-    /// Its stages
+    /// Stages of the job
     #[serde(default)]
     pub(crate) stages: Vec<JobStage>,
 }
@@ -87,24 +88,24 @@ impl JobOutput {
 pub struct FailedTask {
     /// Task ID; null if it was not accepted
     pub id: Option<String>,
-    /// Why it failed
+    /// Why the task failed
     pub error: String,
-    /// Names of its entries
+    /// Names of the task's entries
     pub entries: Vec<String>,
 }
 
-/// How far a stage of a job is.
+/// The progress of a stage of a job.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct JobStage {
     /// Name of the stage
     pub name: String,
-    /// Its kind of task
+    /// Task kind
     pub kind: String,
     /// `pending`, `running`, `completed`, `failed` or `cancelled`
     pub state: JobState,
-    /// CID of its input, once it runs
+    /// CID of the input, once the stage has started
     pub over: Option<String>,
-    /// CID of its results, once it has ended
+    /// CID of the results, once the stage has ended
     pub cid: Option<String>,
     /// Number of entries
     pub entries: usize,
@@ -116,13 +117,13 @@ pub(crate) struct JobStage {
     pub failed: usize,
     /// Entries whose results were reused
     pub reused: usize,
-    /// Outputs that were merged with an equal one of the same name
+    /// Outputs that were merged with an identical output of the same name
     pub merged: usize,
     /// Tasks that completed without an output
     pub empty: usize,
-    /// Estimated seconds until its end
+    /// Estimated seconds until the stage ends
     pub seconds_left: Option<u64>,
-    /// Why one of its tasks waits, if none has ended for some seconds
+    /// Why a task is waiting, if no task has ended for several seconds
     pub waiting: Option<String>,
 }
 
@@ -141,30 +142,30 @@ impl JobStage {
 pub(crate) struct JobStatus {
     /// Job ID
     pub id: String,
-    /// Its name
+    /// Name of the job
     pub name: String,
     /// `pending` while its input is copied, `running`, `completed`, `failed` or `cancelled`
     pub state: JobState,
-    /// Peer ID of the node that submitted it
+    /// Peer ID of the node that submitted the job
     pub author: String,
-    /// CID of its input
+    /// CID of the input
     pub over: String,
-    /// CID of the folder with the results; of a failed job, those so far
+    /// CID of the folder with the results, which are partial if the job failed
     pub cid: Option<String>,
-    /// The version that it has pushed, as `dataset:NAME@3`
+    /// The pushed version, such as `dataset:NAME@3`
     pub pushed: Option<String>,
-    /// Why it failed
+    /// Why the job failed
     pub error: Option<String>,
-    /// When it was submitted, in milliseconds since 1970
+    /// Submission time, in milliseconds since 1970
     pub created_ms: u64,
-    /// When it ended, in milliseconds since 1970
+    /// End time, in milliseconds since 1970
     pub ended_ms: Option<u64>,
-    /// When it is removed with its input and results, in milliseconds since 1970; null until it
-    /// ends, or if it never is
+    /// When the job is removed with its input and results, in milliseconds since 1970; null until
+    /// it ends, or if it never expires
     pub expires_ms: Option<u64>,
-    /// Number of entries of the stages that have begun
+    /// Number of entries in the stages that have started
     pub entries: usize,
-    /// Number of their tasks
+    /// Number of tasks in the stages that have started
     pub tasks: usize,
     /// Tasks that have ended
     pub ended: usize,
@@ -172,13 +173,13 @@ pub(crate) struct JobStatus {
     pub reused: usize,
     /// Estimated seconds until the running stages end
     pub seconds_left: Option<u64>,
-    /// What it waits for, if that takes long
+    /// Why the job is waiting, if the wait is long
     pub waiting: Option<String>,
-    /// What may be unexpected about the results
+    /// Warnings about the results
     pub notes: Vec<String>,
-    /// Its stages
+    /// Stages of the job
     pub stages: Vec<JobStage>,
-    /// The first of the tasks that did not complete
+    /// The first few tasks that did not complete
     pub failed: Vec<FailedTask>,
 }
 
@@ -186,22 +187,29 @@ impl JobStatus {
     /// Sets the stages and their sums.
     pub(super) fn set_stages(&mut self, stages: Vec<JobStage>) {
         let sum = |of: fn(&JobStage) -> usize| stages.iter().map(of).sum::<usize>();
-        (self.entries, self.tasks) = (sum(|stage| stage.entries), sum(|stage| stage.tasks));
-        (self.ended, self.reused) = (sum(|stage| stage.ended), sum(|stage| stage.reused));
+        self.entries = sum(|stage| stage.entries);
+        self.tasks = sum(|stage| stage.tasks);
+        self.ended = sum(|stage| stage.ended);
+        self.reused = sum(|stage| stage.reused);
+
         self.seconds_left = stages.iter().filter_map(|stage| stage.seconds_left).max();
         self.waiting = stages.iter().find_map(|stage| stage.waiting.clone());
         self.stages = stages;
     }
 
-    /// Ends the job with its running stages.
+    /// Moves the job and its running stages to the final `state`.
     pub(super) fn end(&mut self, state: JobState, mut stages: Vec<JobStage>, now_ms: u64) {
         for stage in stages
             .iter_mut()
             .filter(|stage| stage.state == JobState::Running)
         {
-            (stage.state, stage.seconds_left, stage.waiting) = (state, None, None);
+            stage.state = state;
+            stage.seconds_left = None;
+            stage.waiting = None;
         }
-        (self.state, self.ended_ms) = (state, Some(now_ms));
+
+        self.state = state;
+        self.ended_ms = Some(now_ms);
         self.set_stages(stages);
     }
 }
@@ -227,21 +235,22 @@ pub(crate) struct JobList {
 pub(crate) struct JobTask {
     /// Task ID
     pub id: String,
-    /// Name of its stage
+    /// Name of the task's stage
     pub stage: String,
-    /// Its state
+    /// State of the task
     pub state: JobState,
-    /// Peer ID of the member that runs or ran it
+    /// Peer ID of the member that runs or ran the task
     pub worker: Option<String>,
-    /// When that member got it, in milliseconds since 1970; null if the leader has not seen that
+    /// When the worker received the task, in milliseconds since 1970; null if the leader did not
+    /// observe it
     pub started_ms: Option<u64>,
-    /// When it ended, in milliseconds since 1970
+    /// End time, in milliseconds since 1970
     pub ended_ms: Option<u64>,
-    /// Number of its entries
+    /// Number of entries
     pub entries: usize,
-    /// Name of the first
+    /// Name of the first entry
     pub first: String,
-    /// Why it failed
+    /// Why the task failed
     pub error: Option<String>,
 }
 
@@ -254,7 +263,7 @@ pub(crate) struct JobTasks {
     pub next: Option<u64>,
 }
 
-/// The start of a text, of at most `bytes`.
+/// Truncates `text` to at most `bytes`, at a character boundary.
 pub(super) fn shortened(text: &str, bytes: usize) -> String {
     text[..text.floor_char_boundary(bytes)].to_owned()
 }

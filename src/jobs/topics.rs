@@ -1,7 +1,7 @@
-//! Calls about jobs over pubsub, for programs without a daemon; `proto/job.cddl` has the messages.
+//! Job requests over pubsub, for programs without a daemon. `proto/job.cddl` defines the messages.
 //!
-//! Gossipsub's signature names a message's author, and the certificate in it says that this is a
-//! member. Masters pass calls on to each other; the leader answers on the author's own topic.
+//! Gossipsub's signature identifies a message's author, and the enclosed certificate proves
+//! membership. Masters relay calls to each other, and the leader replies on the author's own topic.
 
 use futures::{FutureExt, StreamExt, stream::FuturesUnordered};
 use serde::{Deserialize, Serialize};
@@ -14,10 +14,10 @@ use crate::{
 };
 
 const MAX_MESSAGE_BYTES: usize = 60 * 1024;
-/// Calls that wait or are answered at a time, and those of one author; further ones are dropped.
+/// The maximum number of calls in progress, and also of queued ones. Further calls are dropped.
 const MAX_CALLS: usize = 256;
-const MAX_CALLS_OF_AUTHOR: usize = 16;
-/// How far a call's time may be from this node's. Later, another peer cannot replay it.
+const MAX_CALLS_PER_AUTHOR: usize = 16;
+/// The maximum difference between a call's timestamp and this node's clock. It limits replays.
 const MAX_AGE_MS: u64 = 60_000;
 
 #[derive(Deserialize)]
@@ -52,12 +52,14 @@ pub async fn serve(cluster: Cluster, net: Net) {
     }
 }
 
+/// Subscribes to the jobs topic, and answers its calls concurrently.
 async fn accept(cluster: &Cluster, net: &Net) -> Option<()> {
     let topic = &format!("ipfs-kit/{}/jobs", cluster.membership()?.cluster);
     let subscribed = net.gossip().subscribe(topic, MAX_CALLS).await;
     let mut incoming = subscribed
-        .inspect_err(|error| tracing::warn!(topic, %error, "cannot subscribe to the topic"))
+        .inspect_err(|error| tracing::warn!(topic, %error, "failed to subscribe to the topic"))
         .ok()?;
+
     let mut calls = FuturesUnordered::new();
     let mut authors = Vec::<PeerId>::new();
     loop {
@@ -65,7 +67,7 @@ async fn accept(cluster: &Cluster, net: &Net) -> Option<()> {
             message = incoming.recv(), if calls.len() < MAX_CALLS => {
                 let message = message?;
                 let author = message.author;
-                if authors.iter().filter(|other| **other == author).count() < MAX_CALLS_OF_AUTHOR {
+                if authors.iter().filter(|other| **other == author).count() < MAX_CALLS_PER_AUTHOR {
                     authors.push(author);
                     calls.push(answer(cluster, net, topic, message).map(move |_| author));
                 } else {
@@ -79,6 +81,7 @@ async fn accept(cluster: &Cluster, net: &Net) -> Option<()> {
     }
 }
 
+/// Validates a message for gossipsub, and replies if this node is the leader.
 async fn answer(cluster: &Cluster, net: &Net, topic: &str, message: Incoming) -> Option<()> {
     let author = message.author;
     let call = cbor::from_slice::<Call>(&message.data, MAX_MESSAGE_BYTES);
@@ -92,29 +95,31 @@ async fn answer(cluster: &Cluster, net: &Net, topic: &str, message: Incoming) ->
             call
         }
         _ => {
-            tracing::debug!(%author, "a call about jobs is malformed, or not from a member");
+            tracing::debug!(%author, "rejected a job request: malformed, or not from a member");
             message.reject();
             return None;
         }
     };
     message.accept();
+
     cluster.job_leader()?;
-    let refusal = |why: &str| to_json(&Response::from(Error::refused(Kind::Invalid, why)));
-    let mut response = match call.time_ms.abs_diff(time::unix_ms()) > MAX_AGE_MS {
-        true => refusal("the call's time_ms is over a minute from the leader's clock"),
-        // Whoever may publish through a master's API can call in its name.
-        false if matches!(from_json(&call.request), Ok(Request::RememberJoined(_))) => {
-            refusal("results cannot be cached over pubsub without their tasks")
-        }
-        // Without an answer the author calls again.
-        false => cluster
+    let refusal = |reason: &str| to_json(&Response::from(Error::refused(Kind::Invalid, reason)));
+    let mut response = if call.time_ms.abs_diff(time::unix_ms()) > MAX_AGE_MS {
+        refusal("the call's `time_ms` differs from the leader's clock by more than a minute")
+    } else if matches!(from_json(&call.request), Ok(Request::RememberJoined(_))) {
+        // Any client that may publish through a master's API can call in the master's name.
+        refusal("results cannot be cached over pubsub without their tasks")
+    } else {
+        // After an error no reply is sent, and the author retries.
+        cluster
             .answer_jobs(&call.certificate, call.request)
             .await
-            .ok()?,
+            .ok()?
     };
     if response.len() > MAX_MESSAGE_BYTES {
-        response = refusal("the answer is too large for a message; use a smaller limit");
+        response = refusal("the response is too large for a message; use a smaller `limit`");
     }
+
     let reply = Reply {
         certificate: cluster.membership()?.certificate,
         id: call.id,

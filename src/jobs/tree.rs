@@ -9,23 +9,23 @@ use std::collections::HashMap;
 use super::{Error, results::MAX_DEPTH};
 use crate::{base::Cid, dag::read::DirEntry};
 
-/// The most lines of a list, or entries of a folder and of the subfolders that are opened.
+/// The maximum number of lines in a list, or of entries in a folder and its expanded subfolders.
 pub const MAX_ENTRIES: usize = 1_000_000;
-/// The most bytes of their paths, and of the targets of links that are followed.
+/// The maximum total length of an input's paths and followed link targets.
 pub const MAX_PATH_BYTES: usize = 256 * 1024 * 1024;
-/// The most links in one path, as on Linux.
+/// The maximum number of links in one path, as on Linux.
 const MAX_HOPS: usize = 40;
 
 pub enum Node {
-    /// Its entries, sorted by name.
+    /// A folder with its entries, sorted by name.
     Folder(Vec<DirEntry>),
-    /// Its target.
+    /// A symbolic link with its target.
     Link(Vec<u8>),
 }
 
 pub struct Tree {
     pub root: Cid,
-    /// Every other CID counts as a file.
+    /// The folders and links. Every other CID counts as a file.
     pub nodes: HashMap<Cid, Node>,
     /// The number of entries whose type is unknown.
     pub unread: usize,
@@ -37,7 +37,7 @@ pub struct Paths {
     /// Sorted by path.
     pub files: Vec<DirEntry>,
     pub folders: Vec<DirEntry>,
-    /// The links that lead out of the tree, to nothing, or in a circle.
+    /// The links that are dangling, cyclic or point outside the tree.
     pub broken: Vec<Vec<u8>>,
 }
 
@@ -46,8 +46,8 @@ type Location<'a> = Vec<&'a DirEntry>;
 
 struct Walk<'a> {
     tree: &'a Tree,
-    /// The folders around the current entry.
-    open: Vec<Location<'a>>,
+    /// The ancestors of the current entry, for detecting cycles.
+    ancestors: Vec<Location<'a>>,
     entries: usize,
     path_bytes: usize,
     found: Paths,
@@ -72,7 +72,7 @@ impl Tree {
     pub fn flatten(&self) -> Result<Paths, Error> {
         let mut walk = Walk {
             tree: self,
-            open: Vec::new(),
+            ancestors: Vec::new(),
             entries: 0,
             path_bytes: 0,
             found: Paths::default(),
@@ -83,12 +83,10 @@ impl Tree {
         Ok(walk.found)
     }
 
-    /// `None` if the item is no folder.
+    /// The entries of the folder at `location`, or `None` if it is not a folder.
     fn entries(&self, location: &[&DirEntry]) -> Option<&[DirEntry]> {
-        match self
-            .nodes
-            .get(location.last().map_or(&self.root, |entry| &entry.cid))?
-        {
+        let cid = location.last().map_or(&self.root, |entry| &entry.cid);
+        match self.nodes.get(cid)? {
             Node::Folder(entries) => Some(entries),
             Node::Link(_) => None,
         }
@@ -98,7 +96,7 @@ impl Tree {
 impl<'a> Walk<'a> {
     fn folder(&mut self, prefix: &[u8], location: &Location<'a>) -> Result<(), Error> {
         let tree = self.tree;
-        self.open.push(location.clone());
+        self.ancestors.push(location.clone());
 
         for entry in tree.entries(location).unwrap_or_default() {
             let name = [prefix, &entry.name].concat();
@@ -106,14 +104,14 @@ impl<'a> Walk<'a> {
             self.path_bytes += name.len();
             if self.entries > MAX_ENTRIES
                 || self.path_bytes > MAX_PATH_BYTES
-                || self.open.len() > MAX_DEPTH
+                || self.ancestors.len() > MAX_DEPTH
             {
                 return Err(too_large());
             }
 
             let target = self.enter(location.clone(), entry, &mut 0);
             let target = target
-                .filter(|target| !self.open.contains(target))
+                .filter(|target| !self.ancestors.contains(target))
                 .unwrap_or_default();
             let Some(&&DirEntry { cid, tsize, .. }) = target.last() else {
                 self.found.broken.push(name);
@@ -129,11 +127,11 @@ impl<'a> Walk<'a> {
             }
         }
 
-        self.open.pop();
+        self.ancestors.pop();
         Ok(())
     }
 
-    /// Where an entry of the folder at `location` leads.
+    /// Resolves an entry of the folder at `location`. Returns `None` for a broken link.
     fn enter(
         &mut self,
         mut location: Location<'a>,
@@ -158,10 +156,10 @@ impl<'a> Walk<'a> {
                 b"" | b"." => {}
                 b".." => location.truncate(location.len().checked_sub(1)?),
                 _ => {
-                    let at = entries
+                    let index = entries
                         .binary_search_by(|entry| entry.name[..].cmp(name))
                         .ok()?;
-                    location = self.enter(location, &entries[at], hops)?;
+                    location = self.enter(location, &entries[index], hops)?;
                 }
             }
         }

@@ -27,12 +27,12 @@ impl Job {
             return if self.sources.is_empty() {
                 Ok(None)
             } else {
-                Err(Error::Invalid("'sources' needs 'push'".into()))
+                Err(Error::Invalid("`sources` requires `push`".into()))
             };
         };
         let Some((collection, name)) = split(target) else {
             return Err(Error::Invalid(format!(
-                "cannot push to {target:?}; write dataset:NAME or model:NAME"
+                "invalid push target {target:?}: expected `dataset:NAME` or `model:NAME`"
             )));
         };
 
@@ -49,8 +49,8 @@ impl Job {
 }
 
 impl Jobs {
-    /// Replaces the job's paths, names and references by CIDs, so that it always reads the same;
-    /// returns those. A job that pushes keeps in `sources` which versions they were.
+    /// Replaces the job's paths, names and references by CIDs, so that its inputs cannot change,
+    /// and returns the CIDs. A job that pushes records the resolved versions in `sources`.
     pub(super) async fn resolve_inputs(&self, job: &mut Job) -> Result<Vec<Cid>, Error> {
         let mut cids = Vec::new();
         let mut sources = Vec::new();
@@ -78,13 +78,14 @@ impl Jobs {
         Ok(cids)
     }
 
-    /// The version of `NAME[@VERSION][/PATH]`, and the path. Names have slashes too, so without `@`
-    /// the longest counts.
+    /// Resolves `NAME[@VERSION][/PATH]` to a version and the path. Names can contain slashes too,
+    /// so without `@` the longest existing name wins.
     async fn version<'a>(
         &self,
         collection: Collection,
         text: &'a str,
     ) -> Result<(Version, &'a str), Error> {
+        // The offsets at which the reference could end.
         let mut ends = Vec::new();
         for (end, _) in text.match_indices('/').chain([(text.len(), "")]) {
             let is_name = check_name(&text[..end]).is_ok();
@@ -105,24 +106,26 @@ impl Jobs {
                 Err(RegistryError::NotFound(_)) if !ends.is_empty() => continue,
                 version => version?,
             };
+
             if version.stale {
-                let why = format!(
+                let reason = format!(
                     "{collection}:{reference} cannot be looked up without the cluster's leader"
                 );
                 return Err(Error::refused(
                     Kind::Offline,
-                    format!("{why}; it was last known as {}", version.cid),
+                    format!("{reason}; it was last known as {}", version.cid),
                 ));
             }
             return Ok((version, path));
         }
     }
 
-    /// Fails before the work if this node could not push its result.
+    /// Checks, before any task runs, that this node could push the job's result.
     pub(super) async fn check_push(&self, job: &Job) -> Result<(), Error> {
         let Some((collection, draft)) = job.draft()? else {
             return Ok(());
         };
+
         // The input stands in for the result.
         let root = self.resolve(&job.over).await?;
         Ok(self
@@ -134,16 +137,17 @@ impl Jobs {
             .map_err(RegistryError::from)?)
     }
 
-    /// Pushes the result if the job asks for that. A repetition, as by the next leader, finds the
-    /// same version.
+    /// Pushes the result if the job has `push`. Idempotent: a new leader that repeats the push
+    /// finds the same version.
     pub(super) async fn push(&self, job: &Job, result: Cid) -> Result<Option<Version>, Error> {
         let Some((collection, draft)) = job.draft()? else {
             return Ok(None);
         };
+
         if self.content.node_stat(&result.into()).boxed().await?.links == 0 {
-            let why = "no task left any output, so nothing was pushed; a program writes into output/, or with --each to \
-                       standard output";
-            return Err(Error::Invalid(why.into()));
+            let reason = "no task produced any output, so nothing was pushed; a program must write \
+             to `output/`, or to standard output with `--each`";
+            return Err(Error::Invalid(reason.into()));
         }
 
         let pushed = self
@@ -160,12 +164,12 @@ impl Jobs {
                 error.kind()
             };
             let hint = format!(
-                "'ipfs-kit {collection} push {} {result}' tries it again",
+                "run `ipfs-kit {collection} push {} {result}` to retry",
                 draft.name
             );
             Error::refused(
                 kind,
-                format!("all tasks have completed, but the push has failed: {error}; {hint}"),
+                format!("all tasks completed, but the push failed: {error}; {hint}"),
             )
         })
     }

@@ -1,5 +1,5 @@
-//! The cluster's part of detached jobs: their table, and the way of calls to `crate::jobs`, which
-//! runs them on the leader.
+//! The cluster's part of detached jobs: their replicated table, and the inbox that forwards
+//! members' calls to `crate::jobs`, which runs the jobs on the leader.
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -10,9 +10,10 @@ use super::{
     state::rows::Table,
 };
 
-/// Calls that wait to be answered; further ones are refused.
-const QUEUE: usize = 1_024;
+/// The maximum number of queued calls. Further calls fail as busy.
+const QUEUE_CAPACITY: usize = 1_024;
 
+/// The replicated table of detached jobs, by job ID.
 pub struct JobRows;
 
 impl Table for JobRows {
@@ -20,7 +21,7 @@ impl Table for JobRows {
     type Row = JobRow;
 }
 
-/// What events report of a job, and the rest of it in JSON.
+/// A job's row: the fields that events report, and the full record as JSON.
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
 pub struct JobRow {
     pub state: String,
@@ -28,24 +29,26 @@ pub struct JobRow {
     pub record: String,
 }
 
-/// A call of a verified member.
+/// A call from a verified member. The request and the answer are JSON.
 pub struct JobCall {
     pub from: Certificate,
     pub request: String,
     pub answer: oneshot::Sender<String>,
 }
 
-/// Passes calls up while this master runs the jobs.
+/// Forwards calls to the job engine while this master runs the jobs.
 #[derive(Default)]
 pub struct JobInbox(Mutex<Option<mpsc::Sender<JobCall>>>);
 
 impl JobInbox {
+    /// Starts accepting calls. The returned receiver replaces any earlier one.
     pub fn open(&self) -> mpsc::Receiver<JobCall> {
-        let (calls, receiver) = mpsc::channel(QUEUE);
+        let (calls, receiver) = mpsc::channel(QUEUE_CAPACITY);
         *self.0.lock() = Some(calls);
         receiver
     }
 
+    /// Queues a call and waits for the job engine's response.
     pub async fn answer(
         &self,
         from: &Certificate,
@@ -57,19 +60,18 @@ impl JobInbox {
             request,
             answer,
         };
+
         let calls = self.0.lock().clone();
-        if calls.is_some_and(|calls| {
-            matches!(
-                calls.try_send(call),
-                Err(mpsc::error::TrySendError::Full(_))
-            )
-        }) {
+        if let Some(calls) = calls
+            && let Err(mpsc::error::TrySendError::Full(_)) = calls.try_send(call)
+        {
             return Err(ClusterError::Busy {
-                what: "the leader's queue of calls about jobs",
+                what: "the leader's queue of job requests",
             });
         }
+
         response.await.map_err(|_| ClusterError::NoLeader {
-            reason: "a new leader has yet to take over the jobs".into(),
+            reason: "the new leader has not taken over the jobs yet".into(),
         })
     }
 }

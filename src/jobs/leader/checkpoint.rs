@@ -5,9 +5,12 @@ use std::time::Duration;
 
 use futures::FutureExt;
 
-use super::{Entry, Leader, PAUSE, Record};
+use super::{Entry, Leader, Record};
 use crate::{
-    base::{Cid, PeerId, alongside},
+    base::{
+        Cid, PeerId, alongside,
+        retry::{self, Retry, is_transient},
+    },
     cluster::catalog::Owner,
     content::ContentError,
     dag::{DagPath, read::DirEntry},
@@ -15,20 +18,19 @@ use crate::{
         Error, from_json,
         holds::{Holds, fetch_held, measure},
         journal::Journal,
-        run::is_transient,
         to_json,
     },
 };
 
 const JOURNAL: &str = "journal.json";
 const MAX_JOURNAL_BYTES: u64 = 256 * 1024 * 1024;
-/// The timeout for a block of a checkpoint, and the pause before the next attempt to read it.
+/// The timeout for fetching one block of a checkpoint.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(60);
-const RESTORE_PAUSE: Duration = Duration::from_secs(5);
-/// After so long the job's status says that it waits for copies.
-const SLOW: Duration = Duration::from_secs(3);
+/// How long replication may take before the job's status reports that it is waiting.
+const WAITING_REPORT_DELAY: Duration = Duration::from_secs(3);
 
-/// Two owners take turns, so that one checkpoint stays pinned while the next is copied.
+/// The pin owner of checkpoint `number`. Two owners alternate, so that one checkpoint stays pinned
+/// while the next is copied.
 pub fn owner(job: &str, number: u64) -> Owner {
     Owner::Checkpoint {
         job: job.into(),
@@ -36,34 +38,35 @@ pub fn owner(job: &str, number: u64) -> Owner {
     }
 }
 
-/// The copies of a root.
+/// The complete replicas of a root.
 pub struct Copies {
     pub holders: Vec<PeerId>,
-    /// The target, as far as the cluster has members for it.
+    /// The replication target, capped at the number of assigned members.
     pub wanted: usize,
 }
 
 impl Leader {
-    /// Pins content in the cluster, and waits until every holder that can has a copy.
-    pub(super) async fn keep(
+    /// Pins content in the cluster, and waits until every member that is able to has made its copy.
+    pub(super) async fn replicate(
         &self,
         entry: &Entry,
         owner: &Owner,
         cid: Cid,
     ) -> Result<Copies, Error> {
         let cluster = self.jobs.cluster()?;
+        let mut retry = Retry::new(retry::SERVICE);
         while let Err(error) = cluster.hold_pins(owner, vec![cid], None).boxed().await {
             if !is_transient(&error) {
                 return Err(error.into());
             }
             *entry.waiting.lock() = Some(error.to_string());
-            tokio::time::sleep(PAUSE).await;
+            retry.wait().await;
         }
 
         let report = async {
-            tokio::time::sleep(SLOW).await;
+            tokio::time::sleep(WAITING_REPORT_DELAY).await;
             *entry.waiting.lock() = Some(format!(
-                "members copy {cid}; 'ipfs-kit cluster pin status {cid}' says how far"
+                "members are copying {cid}; see `ipfs-kit cluster pin status {cid}` for progress"
             ));
         };
         let copied = alongside(cluster.wait_for_copies(cid).boxed(), Some(report)).await;
@@ -73,7 +76,7 @@ impl Leader {
         let holders = status
             .replicas
             .iter()
-            .filter(|copy| copy.state == "pinned")
+            .filter(|copy| copy.is_pinned())
             .map(|copy| copy.peer)
             .collect();
         Ok(Copies {
@@ -82,8 +85,9 @@ impl Leader {
         })
     }
 
-    /// As [`Leader::keep`], until the job's author is not the only member that has the input.
-    pub(super) async fn keep_input(
+    /// Like [`Leader::replicate`], but also fetches the input to this node if only the job's author
+    /// would have it.
+    pub(super) async fn replicate_input(
         &self,
         entry: &Entry,
         cid: Cid,
@@ -98,7 +102,8 @@ impl Leader {
         {
             fetch_held(content, cid).await?;
         }
-        if self.keep(entry, &entry.owner(), cid).await?.holders == [author]
+
+        if self.replicate(entry, &entry.owner(), cid).await?.holders == [author]
             && self.has_space_for(cid).await?
         {
             fetch_held(content, cid).await?;
@@ -106,8 +111,8 @@ impl Leader {
         Ok(())
     }
 
-    /// Whether an input may go through this node's store. Members copy a larger one from where it
-    /// is.
+    /// Whether an input may be fetched into this node's store. Members copy a larger one directly
+    /// from its source.
     pub(super) async fn has_space_for(&self, input: Cid) -> Result<bool, Error> {
         let bytes = self.jobs.link("", input).await?.0.tsize;
         Ok(!self.jobs.content.is_in_spread_pin(input).boxed().await
@@ -137,18 +142,18 @@ impl Leader {
         };
         let (cid, _hold) = jobs.write_held(write.boxed()).await?;
 
-        let before = entry.record.borrow().checkpoint;
-        if before.is_some_and(|(_, same)| same == cid) {
+        let previous = entry.record.borrow().checkpoint;
+        if previous.is_some_and(|(_, same)| same == cid) {
             return Ok(());
         }
 
-        let number = before.map_or(0, |(number, _)| number + 1);
+        let number = previous.map_or(0, |(number, _)| number + 1);
         let next = owner(&entry.id, number);
         // An interrupted save may have left a pin.
         self.log.release(self.log.holds(&next)?).await?;
-        self.keep(entry, &next, cid).await?;
+        self.replicate(entry, &next, cid).await?;
 
-        let replace = |record: &mut Record| record.checkpoint.replace((number, cid)) == before;
+        let replace = |record: &mut Record| record.checkpoint.replace((number, cid)) == previous;
         if self.update(entry, &replace).await? {
             self.log
                 .release(self.log.holds(&owner(&entry.id, number + 1))?)
@@ -157,7 +162,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Gives up a job's checkpoint and results, as a user has asked for.
+    /// Releases a job's checkpoint and results, for `job retry --from-scratch`.
     pub(super) async fn discard_results(&self, entry: &Entry) -> Result<(), Error> {
         let inputs = self
             .jobs
@@ -175,11 +180,11 @@ impl Leader {
         self.update(entry, &discard).await.map(drop)
     }
 
-    /// The journal of the last checkpoint, without its results.
+    /// Reads the journal of the last checkpoint, without its results.
     pub(super) async fn read_journal(
         &self,
         entry: &Entry,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Journal, Error> {
         let Some((_, cid)) = entry.record.borrow().checkpoint else {
             return Ok(Journal::default());
@@ -188,14 +193,14 @@ impl Leader {
         from_json(
             self.jobs
                 .content
-                .with_timeout(limit)
+                .with_timeout(timeout)
                 .cat_all(path, MAX_JOURNAL_BYTES)
                 .await?,
         )
     }
 
-    /// The journal with its results, which this node holds if they are few. It waits for as long as
-    /// the checkpoint cannot be read: only a user can tell that its holders will not return.
+    /// Restores the journal with its results, and fetches them if they are small. Retries without
+    /// limit: only a user can tell that the checkpoint's holders will not return.
     pub(super) async fn restore(&self, entry: &Entry, holds: &Holds<'_>) -> Journal {
         let Some((_, cid)) = entry.record.borrow().checkpoint else {
             entry.usage.results.set(0);
@@ -204,11 +209,12 @@ impl Leader {
 
         let id = &entry.id;
         let waiting = format!(
-            "the leader fetches its checkpoint {cid}; if that is lost, 'ipfs-kit job cancel {id}' and \
-             'ipfs-kit job retry {id} --from-scratch' run the job without it"
+            "the leader is fetching checkpoint {cid}; if it is lost, run \
+             `ipfs-kit job cancel {id}` and `ipfs-kit job retry {id} --from-scratch`"
         );
         *entry.waiting.lock() = Some(waiting.clone());
 
+        let mut retry = Retry::new(retry::BACKGROUND);
         loop {
             match self.read_checkpoint(entry, cid, holds).boxed().await {
                 Ok(journal) => {
@@ -216,12 +222,12 @@ impl Leader {
                     return journal;
                 }
                 Err(error) => {
-                    tracing::warn!(job = id, %error, "a job's checkpoint cannot be read yet");
+                    tracing::warn!(job = id, %error, "failed to read a job's checkpoint; retrying");
                     *entry.waiting.lock() =
                         Some(format!("{waiting}. The last attempt failed: {error}"));
                 }
             }
-            tokio::time::sleep(RESTORE_PAUSE).await;
+            retry.wait().await;
         }
     }
 
@@ -233,8 +239,9 @@ impl Leader {
     ) -> Result<Journal, Error> {
         let content = self.jobs.content.with_timeout(RESTORE_TIMEOUT);
         holds.insert(root, content.hold(root).await?);
+
         let declared = match &holds.remote {
-            Some(remote) => remote.takes(&content, root).boxed().await?,
+            Some(remote) => remote.place(&content, root).boxed().await?,
             None => None,
         };
         let is_copied = declared.is_some()
@@ -245,6 +252,8 @@ impl Leader {
                 .boxed()
                 .await?
                 .is_some_and(|status| status.complete() > 0);
+
+        // A DAG can declare any size, so a job with a quota has its blocks counted.
         let bytes = match declared {
             Some(bytes) if is_copied && entry.terms.account.is_none() => bytes,
             Some(_) => measure(&content, root).await?,

@@ -1,37 +1,43 @@
-//! Runs one detached job: has its input copied, runs its stages from the last checkpoint on, and
-//! records its end.
+//! Runs one detached job: replicates its input, runs its stages from the last checkpoint, and
+//! records the outcome.
 
 use std::{sync::Arc, time::Duration};
 
 use futures::{FutureExt, future::try_join_all};
 use parking_lot::Mutex;
 
-use super::{Entry, Leader, PAUSE, Record, Spec, checkpoint::Copies};
+use super::{Entry, Leader, Record, Spec, checkpoint::Copies};
 use crate::{
-    base::{Cid, PeerId, alongside, time},
+    base::{
+        Cid, PeerId, alongside,
+        retry::{self, Retry, is_transient},
+        time,
+    },
     content::PinProgress,
     jobs::{
         Error, FailedTask, Job, JobOutput, JobState,
-        holds::{Holds, measure, within},
+        holds::{Holds, measure, within_quota},
         journal::Journal,
         quota::Quota,
         remote::{COPY_INTERVAL, Remote},
-        run::{Detached, Run, is_transient},
+        run::{Detached, Run},
         status::shortened,
     },
 };
 
-/// The shortest time between checkpoints. It grows with the job's age, because other members may
-/// hold each, and copy all results. The records of tasks cover the time between.
-const CHECKPOINTS: Duration = Duration::from_secs(15);
+/// The shortest time between checkpoints. The interval grows with the job's age, because each
+/// checkpoint may be placed on other members, which then copy all results. Task records cover the
+/// work since the last checkpoint.
+const MIN_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(15);
 const MAX_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1_800);
-/// The pause before a push is tried again; each attempt writes to the log.
-const PUSH_PAUSE: Duration = Duration::from_secs(5);
-/// The failed tasks in a job's status, the names of each, and the bytes of a name or an error.
+/// The maximum number of failed tasks in a job's status.
 const MAX_FAILED: usize = 20;
+/// The maximum number of entry names listed for a failed task.
 const MAX_NAMES: usize = 10;
+/// The maximum length of a name or an error in a job's status.
 const MAX_TEXT_BYTES: usize = 500;
 
+/// One round of a job. A round begins with the submission or with a retry.
 struct Coordinator<'a> {
     leader: &'a Leader,
     entry: &'a Entry,
@@ -41,16 +47,17 @@ struct Coordinator<'a> {
     holds: &'a Holds<'a>,
 }
 
+/// Runs the round that began at `round_ms`, until the job ends or is removed.
 pub async fn run(leader: Arc<Leader>, entry: Arc<Entry>, round_ms: u64) {
     let coordinating = entry.coordinating.lock().await;
-    let ended = entry
+    let outcome = entry
         .unless(
             |record| record.is_removed,
             coordinate(&leader, &entry, round_ms).boxed(),
         )
         .await;
-    if let Some(Err(error)) = ended {
-        tracing::warn!(job = entry.id, %error, "the state of a job cannot be recorded yet");
+    if let Some(Err(error)) = outcome {
+        tracing::warn!(job = entry.id, %error, "failed to record a job's state; retrying");
         leader.tasks.stop();
     }
 
@@ -63,7 +70,7 @@ async fn coordinate(leader: &Leader, entry: &Entry, round_ms: u64) -> Result<(),
     let record = entry.record.borrow().clone();
     let is_retry = round_ms != record.status.created_ms;
     if is_retry && record.status.state == JobState::Pending {
-        // The leader that cancelled the round before may have died before its tasks ended.
+        // The leader that cancelled the previous round may have died before its tasks ended.
         leader.cancel_tasks(entry).boxed().await?;
     }
     if record.from_scratch {
@@ -96,11 +103,12 @@ async fn coordinate(leader: &Leader, entry: &Entry, round_ms: u64) -> Result<(),
         quota: quota.as_ref(),
         holds: &holds,
     };
-    let ended = entry.unless(is_cancelled, coordinator.work().boxed()).await;
-    coordinator.end(ended).boxed().await
+    let outcome = entry.unless(is_cancelled, coordinator.work().boxed()).await;
+    coordinator.end(outcome).boxed().await
 }
 
 impl Coordinator<'_> {
+    /// Replicates the inputs, runs the stages, then pushes and replicates the result.
     async fn work(&self) -> Result<JobOutput, Error> {
         let Coordinator {
             leader: Leader { jobs, log, .. },
@@ -116,6 +124,7 @@ impl Coordinator<'_> {
             reuse,
             ..
         } = self.leader.spec(&entry.id)?;
+
         let inputs = jobs.resolve_inputs(&mut job).await?;
         jobs.prepare_for_spread(&inputs).await;
         let _inputs = jobs.content.hold_all(&inputs).await?;
@@ -123,14 +132,14 @@ impl Coordinator<'_> {
         // The submitter may go offline once the job leaves `Pending`, so its inputs are copied
         // first.
         if entry.record.borrow().status.state == JobState::Pending {
-            self.keep_inputs(&inputs, author).boxed().await?;
+            self.replicate_inputs(&inputs, author).boxed().await?;
         }
 
         let mut plans = job.plan()?;
-        plans
-            .iter_mut()
-            .zip(reuse)
-            .for_each(|(plan, reuse)| plan.reuse = reuse);
+        for (plan, reuse) in plans.iter_mut().zip(reuse) {
+            plan.reuse = reuse;
+        }
+
         let detached = Some(Detached {
             id: &entry.id,
             round_ms: *round_ms,
@@ -147,10 +156,12 @@ impl Coordinator<'_> {
             holds,
             detached,
         };
+
         let running = async {
-            let ended = run.stages().boxed().await;
-            // So that no checkpoint is dropped in the middle of its write.
-            (ended, self.leader.writing.lock().await)
+            let outcome = run.stages().boxed().await;
+            // Take the write lock, so that the checkpoint loop is not dropped in the middle of a
+            // write.
+            (outcome, self.leader.writing.lock().await)
         };
         let mut output = alongside(running, Some(self.save_regularly().boxed()))
             .await
@@ -158,14 +169,18 @@ impl Coordinator<'_> {
 
         if output.failed.is_empty() {
             self.push(&job, &mut output).boxed().await?;
-            self.keep_result(&mut output).boxed().await?;
+            self.replicate_result(&mut output).boxed().await?;
         }
         Ok(output)
     }
 
+    /// Pushes the result as a new version if the job asks for one, and retries transient errors.
     async fn push(&self, job: &Job, output: &mut JobOutput) -> Result<(), Error> {
         let jobs = &self.leader.jobs;
         let result = jobs.resolve(&output.cid).await?;
+
+        // Each attempt writes to the log, so attempts are far apart.
+        let mut retry = Retry::new(retry::BACKGROUND);
         loop {
             match jobs.push(job, result).await {
                 Err(error) if is_transient(&error) => {
@@ -173,11 +188,12 @@ impl Coordinator<'_> {
                 }
                 pushed => return pushed.map(|version| output.set_pushed(version)),
             }
-            tokio::time::sleep(PUSH_PAUSE).await;
+            retry.wait().await;
         }
     }
 
-    async fn keep_inputs(&self, inputs: &[Cid], author: PeerId) -> Result<(), Error> {
+    /// Replicates the inputs, and moves the job from `Pending` to `Running`.
+    async fn replicate_inputs(&self, inputs: &[Cid], author: PeerId) -> Result<(), Error> {
         let Coordinator { leader, entry, .. } = self;
         let content = &leader.jobs.content;
         if author != content.repo().keypair().public().to_peer_id() {
@@ -190,7 +206,7 @@ impl Coordinator<'_> {
         try_join_all(
             inputs
                 .iter()
-                .map(|input| leader.keep_input(entry, *input, author).boxed()),
+                .map(|input| leader.replicate_input(entry, *input, author).boxed()),
         )
         .await?;
 
@@ -203,7 +219,7 @@ impl Coordinator<'_> {
         leader.update(entry, &begin).await.map(drop)
     }
 
-    /// Measures the inputs before any member is told to copy them.
+    /// Charges the inputs to the quota, before any member is told to copy them.
     async fn charge_inputs(&self, quota: &Quota, inputs: &[Cid]) -> Result<(), Error> {
         let Coordinator {
             leader: Leader { jobs, .. },
@@ -232,40 +248,44 @@ impl Coordinator<'_> {
                 borrowed.push(position);
             } else {
                 let progress = PinProgress::default();
-                let reading = match self.leader.has_space_for(*input).await? {
-                    true => jobs.content.fetch_counted(input, &progress).boxed(),
-                    false => jobs.content.read_counted(*input, &progress).boxed(),
+                let reading = if self.leader.has_space_for(*input).await? {
+                    jobs.content.fetch_counted(input, &progress).boxed()
+                } else {
+                    jobs.content.read_counted(*input, &progress).boxed()
                 };
-                charge.absorb(within(quota, &progress, reading).await?);
+                charge.absorb(within_quota(quota, &progress, reading).await?);
             }
         }
 
         entry.usage.inputs.absorb(charge);
-        let note = |record: &mut Record| {
+        let record_borrowed = |record: &mut Record| {
             record.borrowed.clone_from(&borrowed);
             true
         };
-        self.leader.update(entry, &note).await.map(drop)
+        self.leader.update(entry, &record_borrowed).await.map(drop)
     }
 
-    async fn keep_result(&self, output: &mut JobOutput) -> Result<(), Error> {
+    async fn replicate_result(&self, output: &mut JobOutput) -> Result<(), Error> {
         let Coordinator { leader, entry, .. } = self;
         let result = leader.jobs.resolve(&output.cid).await?;
         let _result = leader.jobs.content.hold(result).await?;
 
+        let mut retry = Retry::new(retry::SERVICE);
         let Copies { holders, wanted } = loop {
-            match leader.keep(entry, &entry.owner(), result).await {
+            match leader.replicate(entry, &entry.owner(), result).await {
                 Ok(copies) => break copies,
                 Err(error) => *entry.waiting.lock() = Some(error.to_string()),
             }
-            tokio::time::sleep(PAUSE).await;
+            retry.wait().await;
         };
+
         if holders.len() < wanted {
             output.notes.push(format!(
                 "the result had {} of {wanted} copies when the job ended",
                 holders.len()
             ));
         }
+
         if self.quota.is_some() {
             entry
                 .usage
@@ -279,28 +299,31 @@ impl Coordinator<'_> {
     }
 
     async fn save_regularly(&self) {
-        let began = time::now();
+        let started = time::now();
         loop {
-            tokio::time::sleep((began.elapsed() / 2).clamp(CHECKPOINTS, MAX_CHECKPOINT_INTERVAL))
-                .await;
+            tokio::time::sleep(
+                (started.elapsed() / 2).clamp(MIN_CHECKPOINT_INTERVAL, MAX_CHECKPOINT_INTERVAL),
+            )
+            .await;
             // The copies of large results would take the space that the stage's result needs soon.
-            if self.holds.active_remote().is_none() || began.elapsed() >= COPY_INTERVAL {
+            if self.holds.active_remote().is_none() || started.elapsed() >= COPY_INTERVAL {
                 self.save().await;
             }
         }
     }
 
-    /// Returns whether the checkpoint is saved.
+    /// Saves a checkpoint, and returns whether that succeeded.
     async fn save(&self) -> bool {
         let journal = self.journal.lock().clone();
         let saved = self.leader.save(self.entry, journal).boxed().await;
-        saved
-            .inspect_err(|error| tracing::warn!(job = self.entry.id, %error, "a job's checkpoint cannot be saved"))
-            .is_ok()
+        if let Err(error) = &saved {
+            tracing::warn!(job = self.entry.id, %error, "failed to save a job's checkpoint");
+        }
+        saved.is_ok()
     }
 
     /// Records the outcome; a cancelled job has none.
-    async fn end(&self, ended: Option<Result<JobOutput, Error>>) -> Result<(), Error> {
+    async fn end(&self, outcome: Option<Result<JobOutput, Error>>) -> Result<(), Error> {
         let Coordinator {
             leader: Leader { log, .. },
             entry,
@@ -312,14 +335,17 @@ impl Coordinator<'_> {
         let has_input = entry.record.borrow().has_input;
         let is_unsaved = has_input && !self.save().await;
 
-        let Some(ended) = ended else { return Ok(()) };
+        let Some(outcome) = outcome else {
+            return Ok(());
+        };
         let expires_ms = self.leader.expiry_from_now(entry)?;
         let end = |record: &mut Record| {
             let is_current = record.is_in_round(self.round_ms);
             let stages = entry.progress.borrow().clone();
             let status = &mut record.status;
             status.cid = stages.iter().rev().find_map(|stage| stage.cid.clone());
-            status.error = match &ended {
+
+            status.error = match &outcome {
                 Ok(JobOutput {
                     failed,
                     tasks,
@@ -328,37 +354,35 @@ impl Coordinator<'_> {
                     ..
                 }) => {
                     status.pushed.clone_from(pushed);
-                    (status.notes, status.failed) = (
-                        notes.clone(),
-                        failed.iter().take(MAX_FAILED).map(brief).collect(),
-                    );
+                    status.notes.clone_from(notes);
+                    status.failed = failed.iter().take(MAX_FAILED).map(truncated).collect();
                     (!failed.is_empty())
                         .then(|| format!("{} of {tasks} tasks did not complete", failed.len()))
                 }
                 Err(error) => Some(shortened(&error.to_string(), MAX_TEXT_BYTES)),
             };
+
             if is_unsaved && status.error.is_some() {
                 status
                     .notes
-                    .push("its latest results could not be copied, and are not kept".into());
+                    .push("the latest results could not be copied, and are not kept".into());
             }
+
+            let state = if status.error.is_some() {
+                JobState::Failed
+            } else {
+                JobState::Completed
+            };
             status.expires_ms = expires_ms;
-            status.end(
-                if status.error.is_some() {
-                    JobState::Failed
-                } else {
-                    JobState::Completed
-                },
-                stages,
-                log.now_ms(),
-            );
+            status.end(state, stages, log.now_ms());
             is_current
         };
         self.leader.update(entry, &end).await.map(drop)
     }
 }
 
-fn brief(task: &FailedTask) -> FailedTask {
+/// Shortens a failed task's texts to fit into the job's row.
+fn truncated(task: &FailedTask) -> FailedTask {
     let entries = task
         .entries
         .iter()

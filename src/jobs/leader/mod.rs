@@ -36,52 +36,53 @@ use crate::{
     },
 };
 
-/// Calls that are answered at a time; most of them wait for a job's end.
+/// The maximum number of concurrent calls. Most of them are long polls for a job's end.
 const MAX_CALLS: usize = 4_096;
-/// The pause after an error of the log.
-const PAUSE: Duration = Duration::from_secs(1);
+/// The minimum time between giving up the jobs and loading them again.
+const RELOAD_COOLDOWN: Duration = Duration::from_secs(1);
 
 /// A job in the leader's memory.
 struct Entry {
     id: String,
     terms: Terms,
-    /// Each write of the record stores it.
+    /// The job's quota usage, which is stored with each write of the record.
     usage: Usage<Charge>,
-    /// As in the log.
+    /// The record as last committed to the log.
     record: watch::Sender<Record>,
     progress: watch::Sender<Vec<JobStage>>,
-    /// What it waits for outside its stages.
+    /// The reason why the job is waiting, outside its stages.
     waiting: Mutex<Option<String>>,
-    /// While a coordinator has it; otherwise the checkpoint does.
+    /// The live journal while a coordinator runs. Otherwise it is read from the checkpoint.
     journal: Mutex<std::sync::Weak<Mutex<Journal>>>,
-    /// Held by its coordinator: that of a retry waits for the one before.
+    /// Held by the job's coordinator, so that a retry waits for the previous round.
     coordinating: tokio::sync::Mutex<()>,
     /// Held while an ended job is cleaned up, retried or removed. Taken before the other locks.
     changing: tokio::sync::Mutex<()>,
-    /// Whether this leader has compared its tasks and holds with the record since it ended.
+    /// Whether this leader has reconciled the job's tasks and holds since the job ended.
     is_reconciled: AtomicBool,
 }
 
 impl Entry {
-    /// The owner of the cluster pins of its inputs and its result.
+    /// The owner of the cluster pins for the job's inputs and result.
     fn owner(&self) -> Owner {
         Owner::Job(self.id.clone())
     }
 
-    /// Awaits `work`, or drops it as soon as `stops` is true of the record.
+    /// Awaits `work`, or drops it as soon as the record satisfies `should_stop`.
     async fn unless<T>(
         &self,
-        stops: impl Fn(&Record) -> bool,
+        should_stop: impl Fn(&Record) -> bool,
         work: BoxFuture<'_, T>,
     ) -> Option<T> {
         let mut record = self.record.subscribe();
         tokio::select! {
             biased;
-            () = record.wait_for(stops).map(drop) => None,
+            () = record.wait_for(should_stop).map(drop) => None,
             done = work => Some(done),
         }
     }
 
+    /// The recorded status, with live progress while the job runs.
     fn status(&self) -> JobStatus {
         let mut status = self.record.borrow().status.clone();
         if !status.state.has_ended() {
@@ -92,7 +93,7 @@ impl Entry {
     }
 }
 
-/// The jobs during one leadership.
+/// The job engine's state while this node leads.
 struct Leader {
     jobs: Jobs,
     log: JobLeader,
@@ -118,18 +119,23 @@ pub async fn serve(jobs: Jobs, cluster: Cluster) {
             totals: Mutex::default(),
             job_ended: Notify::new(),
         });
+
         tokio::select! {
             () = leader.log.ended() => {}
             () = leader.tasks.stopped() => {}
-            Err(error) = leader.lead().boxed() => tracing::error!(%error, "the cluster's jobs cannot be read"),
+            Err(error) = leader.lead().boxed() => {
+                tracing::error!(%error, "failed to read the cluster's jobs");
+            }
         }
+
         leader.tasks.stop();
         drop(leader);
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(RELOAD_COOLDOWN).await;
     }
 }
 
 impl Leader {
+    /// Loads the jobs, resumes the unfinished ones, and serves calls.
     async fn lead(self: &Arc<Self>) -> Result<(), Error> {
         let mut rows = self.log.rows::<Archive>()?;
         rows.extend(self.log.rows::<JobRows>()?);
@@ -138,12 +144,15 @@ impl Leader {
         for (id, row) in rows {
             match from_json(row.record).and_then(|record| Ok((record, self.spec(&id)?.terms))) {
                 Ok((record, terms)) => entries.push(self.add(record, terms)),
-                Err(error) => tracing::error!(job = id, %error, "a job cannot be read"),
+                Err(error) => tracing::error!(job = id, %error, "failed to read a job"),
             }
             tokio::task::coop::consume_budget().await;
         }
-        // Only now do the quotas count all jobs.
-        entries.into_iter().for_each(|entry| self.start(&entry));
+
+        // Start only after all jobs are loaded, so that the quotas count them all.
+        for entry in entries {
+            self.start(&entry);
+        }
 
         let calls = ReceiverStream::new(self.log.accept());
         let answering = calls.for_each_concurrent(MAX_CALLS, |call| self.answer(call));
@@ -173,19 +182,20 @@ impl Leader {
         }))
     }
 
-    /// When a job that ends now expires.
+    /// The expiry time of a job that ends now.
     fn expiry_from_now(&self, entry: &Entry) -> Result<Option<u64>, Error> {
         let retention_ms = self.log.retention_ms()?.filter(|_| entry.terms.expires);
         Ok(retention_ms.map(|retention_ms| self.log.now_ms() + retention_ms))
     }
 
-    /// Takes in a job that the log has.
+    /// Creates the in-memory entry of a job that is committed to the log.
     fn add(&self, record: Record, terms: Terms) -> Arc<Entry> {
         let total = terms
             .account
             .as_ref()
             .map(|account| self.total(account))
             .unwrap_or_default();
+
         let entry = Arc::new(Entry {
             id: record.status.id.clone(),
             terms,
@@ -198,6 +208,7 @@ impl Leader {
             changing: Default::default(),
             is_reconciled: AtomicBool::new(false),
         });
+
         self.entries.lock().insert(entry.id.clone(), entry.clone());
         entry
     }
@@ -213,18 +224,18 @@ impl Leader {
         }
     }
 
-    /// After an error the write may still be applied, so the jobs are read anew, as by another
-    /// leader.
+    /// Commits rows to the log. A failed or interrupted write may still be applied, so it stops
+    /// this `Leader`, and [`serve`] reloads the jobs.
     async fn write(&self, writes: Vec<Write>) -> Result<(), Error> {
-        let unsure = self.tasks.stop_on_drop();
+        let stop_guard = self.tasks.stop_on_drop();
         let written = self.log.write(writes).await;
-        written
-            .inspect_err(|error| tracing::warn!(%error, "a job cannot be written to the log"))?;
-        unsure.disarm();
+        written.inspect_err(|error| tracing::warn!(%error, "failed to write a job to the log"))?;
+        stop_guard.disarm();
         Ok(())
     }
 
-    /// Changes a job if `change` returns true; returns that.
+    /// Applies `change` to a copy of the record, and commits the copy if `change` returns true.
+    /// Returns whether it was committed.
     async fn update(
         &self,
         entry: &Entry,
@@ -237,11 +248,13 @@ impl Leader {
         }
         record.usage = entry.usage.bytes();
 
-        // A row has a limited size.
-        while to_json(&record).len() > requests::MAX_ROW_BYTES
-            && (record.status.failed.pop().is_some() || record.status.notes.pop().is_some())
-        {
+        // Drop failed tasks, then notes, until the record fits into a row.
+        while to_json(&record).len() > requests::MAX_ROW_BYTES {
+            if record.status.failed.pop().is_none() && record.status.notes.pop().is_none() {
+                break;
+            }
         }
+
         self.write(record.writes()).await?;
         entry.record.send_replace(record);
         Ok(true)

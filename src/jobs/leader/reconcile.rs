@@ -1,7 +1,7 @@
-//! The leader's duty that makes the tasks and holds of ended jobs agree with their records.
+//! Reconciles the tasks and holds of ended jobs with their records.
 //!
-//! A cancel, a removal and a job's end are each one write of the record. Everything else follows
-//! from it here, and can be repeated, so any later leader finishes it.
+//! A cancellation, a removal and a job's end are each one write of the record. The cleanup here
+//! follows from the record and is idempotent, so any later leader can finish it.
 
 use std::{
     sync::{Arc, atomic::Ordering::SeqCst},
@@ -22,31 +22,31 @@ use crate::{
     jobs::{Error, executor},
 };
 
-/// How often the records in memory are searched for work.
-const INTERVAL: Duration = Duration::from_secs(1);
-/// How often all jobs are compared again: a call of a former leader may have added a hold late.
-const FULL_INTERVAL: Duration = Duration::from_secs(600);
+/// How often the records in memory are scanned for pending cleanup.
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
+/// How often all jobs are reconciled again: a delayed call from a former leader may have added a
+/// hold.
+const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(600);
 /// How long an ended job stays in the table from which its last event is read.
 const ARCHIVE_AFTER_MS: u64 = 15_000;
 
 impl Leader {
-    /// Never returns.
+    /// Cleans up ended jobs, periodically and whenever a job ends. Never returns.
     pub(super) async fn reconcile_regularly(&self) {
         let mut last_full = time::now();
 
         loop {
-            if last_full.elapsed() > FULL_INTERVAL {
+            if last_full.elapsed() > FULL_SCAN_INTERVAL {
                 last_full = time::now();
-                self.entries
-                    .lock()
-                    .values()
-                    .for_each(|entry| entry.is_reconciled.store(false, SeqCst));
+                for entry in self.entries.lock().values() {
+                    entry.is_reconciled.store(false, SeqCst);
+                }
             }
             if let Err(error) = self.reconcile_due().boxed().await {
-                tracing::warn!(%error, "ended jobs cannot be cleaned up yet");
+                tracing::warn!(%error, "failed to clean up ended jobs; retrying");
             }
 
-            let _ = tokio::time::timeout(INTERVAL, self.job_ended.notified()).await;
+            let _ = tokio::time::timeout(SCAN_INTERVAL, self.job_ended.notified()).await;
         }
     }
 
@@ -65,14 +65,15 @@ impl Leader {
 
             let tasks = tasks.remove(&entry.id).unwrap_or_default();
             if let Err(error) = self.reconcile(&entry, tasks).boxed().await {
-                tracing::warn!(job = entry.id, %error, "an ended job cannot be cleaned up yet");
+                tracing::warn!(job = entry.id, %error, "failed to clean up an ended job; retrying");
             }
             tokio::task::yield_now().await;
         }
         Ok(())
     }
 
-    /// The ended jobs that need work, each with its round, which a retry would change.
+    /// The ended jobs that need cleanup, each with its `round_ms`, by which the caller detects a
+    /// retry.
     fn due(&self) -> Result<Vec<(Arc<Entry>, u64)>, Error> {
         let now_ms = self.log.now_ms();
         let has_archive = self.log.has_archive()?;
@@ -83,7 +84,7 @@ impl Leader {
                 || has_archive && is_ready_for_archive(&record, now_ms);
             // The coordinator of a cancelled job still saves a checkpoint.
             let is_idle = record.status.state.has_ended() && entry.coordinating.try_lock().is_ok();
-            (record.is_gone(now_ms) || is_idle && has_work)
+            (record.is_removed_or_expired(now_ms) || is_idle && has_work)
                 .then(|| (entry.clone(), record.round_ms))
         };
         Ok(self.entries.lock().values().filter_map(due).collect())
@@ -93,7 +94,7 @@ impl Leader {
     async fn reconcile(&self, entry: &Arc<Entry>, tasks: Vec<TaskId>) -> Result<(), Error> {
         let record = entry.record.borrow().clone();
         let now_ms = self.log.now_ms();
-        if record.is_gone(now_ms) {
+        if record.is_removed_or_expired(now_ms) {
             return self.delete(entry).await;
         }
 
@@ -105,6 +106,7 @@ impl Leader {
             .extract_if(.., |hold| !is_needed(&record, &borrowed, hold))
             .collect();
         self.log.release(unneeded).await?;
+
         if record.status.expires_ms.is_some() {
             self.log.set_expiry(holds, record.status.expires_ms).await?;
         }
@@ -135,14 +137,14 @@ impl Leader {
             return Ok(());
         }
 
-        // In the archive, a leader of an earlier release does not see the job either.
+        // Archiving also hides the job from a leader of an earlier release.
         let mark = |record: &mut Record| {
             record.is_archived = true;
             !std::mem::replace(&mut record.is_removed, true)
         };
         self.update(entry, &mark).await?;
 
-        // The mark stops its coordinator.
+        // The mark stops the job's coordinator.
         let _coordinating = entry.coordinating.lock().await;
         if !entry.is_reconciled.load(SeqCst) {
             self.cancel_tasks(entry).await?;
@@ -176,6 +178,7 @@ impl Leader {
         Ok(holds)
     }
 
+    /// The CIDs of the inputs in [`Record::borrowed`].
     fn borrowed_inputs(&self, record: &Record) -> Result<Vec<Cid>, Error> {
         if record.borrowed.is_empty() {
             return Ok(Vec::new());

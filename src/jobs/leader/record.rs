@@ -1,5 +1,5 @@
-//! Sans-IO: what the log stores of a job. Rows of earlier releases lack the fields that have
-//! defaults.
+//! Sans-IO: the rows that the Raft log stores for a job. Fields with a default are missing from the
+//! rows of earlier releases.
 
 use serde::{Deserialize, Serialize};
 
@@ -21,23 +21,24 @@ use crate::{
 pub struct Spec {
     pub job: Job,
     pub author: PeerId,
-    /// For each stage; its chunks depend on it.
+    /// Whether each stage reuses results. Fixed at submission, because the chunks depend on it.
     pub reuse: Vec<Option<bool>>,
     #[serde(default)]
     pub terms: Terms,
 }
 
-/// For whom the cluster keeps a job. The default is what earlier releases promised: no expiry and
-/// no quota.
+/// The retention and quota terms of a job. The default is the behaviour of earlier releases: no
+/// expiry and no quota.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Terms {
     /// Whether `jobs.retention` applies.
     pub expires: bool,
-    /// The name of the submitting token, if that may not pin.
+    /// The name of the submitting token, if the token may not pin.
     pub token: Option<String>,
     pub account: Option<Account>,
 }
 
+/// The table of job specs, by job ID.
 pub struct Specs;
 
 impl Table for Specs {
@@ -59,19 +60,19 @@ impl Table for Archive {
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Record {
     pub status: JobStatus,
-    /// When it was submitted or last retried.
+    /// When the job was submitted or last retried. Identifies the current round.
     pub round_ms: u64,
-    /// Whether members have copied its input.
+    /// Whether members have copied the job's input.
     pub has_input: bool,
     /// The number of the last checkpoint, which decides its slot, and its root.
     pub checkpoint: Option<(u64, Cid)>,
-    /// A user has given up the checkpoint, and the next coordinator discards it.
+    /// Set by `job retry --from-scratch`: the next coordinator discards the checkpoint.
     #[serde(default)]
     pub from_scratch: bool,
     #[serde(default)]
     pub usage: Usage<u64>,
-    /// The positions of the inputs that others had pinned. They count for no quota, and are
-    /// released at the job's end.
+    /// The positions of the inputs that another owner had already pinned. They count towards no
+    /// quota, and are released when the job ends.
     #[serde(default)]
     pub borrowed: Vec<usize>,
     #[serde(default)]
@@ -82,6 +83,7 @@ pub struct Record {
 }
 
 impl Record {
+    /// The writes that put the record into its table and delete it from the other one.
     pub fn writes(&self) -> Vec<Write> {
         let JobStatus { id, state, cid, .. } = &self.status;
         let row = JobRow {
@@ -96,12 +98,12 @@ impl Record {
         ]
     }
 
+    /// Whether the round that began at `round_ms` is still in progress.
     pub fn is_in_round(&self, round_ms: u64) -> bool {
         self.round_ms == round_ms && !self.status.state.has_ended()
     }
 
-    /// Whether the job was removed or has expired.
-    pub fn is_gone(&self, now_ms: u64) -> bool {
+    pub fn is_removed_or_expired(&self, now_ms: u64) -> bool {
         self.is_removed
             || self
                 .status

@@ -1,4 +1,4 @@
-//! Answers the calls of members about jobs.
+//! Handles the job requests that members send to the leader.
 
 use std::{
     cmp::Reverse,
@@ -26,17 +26,19 @@ use crate::{
     },
 };
 
-/// The most JSON in a row, in bytes, and the most stages, whose states have to fit into one.
+/// The maximum size of the JSON in a row.
 pub const MAX_ROW_BYTES: usize = 15 * 1024;
+/// The maximum number of stages. Their states have to fit into one row.
 const MAX_STAGES: usize = 16;
-/// The most jobs that have not ended, in the cluster and of one author.
-const MAX_UNFINISHED: (usize, usize) = (256, 64);
-/// The most jobs that are kept, in the cluster and for a submitter with a quota.
+/// The maximum number of unfinished jobs in the cluster.
+const MAX_UNFINISHED: usize = 256;
+const MAX_UNFINISHED_PER_AUTHOR: usize = 64;
+/// The maximum number of jobs that the cluster keeps, ended ones included.
 const MAX_JOBS: usize = 20_000;
-const MAX_JOBS_OF_ACCOUNT: usize = 2_000;
+const MAX_JOBS_PER_ACCOUNT: usize = 2_000;
 /// The part of a row that is reserved for a job's [`Terms`], in bytes.
 const MAX_TERMS_BYTES: usize = 768;
-/// The largest pages.
+// The maximum page sizes.
 const PAGE_JOBS: usize = 100;
 const PAGE_TASKS: usize = 1_000;
 const PAGE_LOGS: usize = 4;
@@ -51,7 +53,7 @@ impl Leader {
         }: JobCall,
     ) {
         let response = self.respond(&from, request).boxed().await;
-        // The caller then repeats its call, at the next leader.
+        // A stopped leader does not respond, so the caller retries at the next one.
         if !self.tasks.is_stopped() {
             let _ = answer.send(to_json(&response.map_or_else(Response::from, Response::Ok)));
         }
@@ -64,6 +66,7 @@ impl Leader {
     ) -> Result<Value, Error> {
         let request: Request = from_json(request)?;
         let wait = Duration::from_millis(request.wait_ms().into());
+
         Ok(match request {
             Request::Submit {
                 key, job, token, ..
@@ -88,10 +91,15 @@ impl Leader {
                 limit,
             } => {
                 let limit = limit.unwrap_or(PAGE_TASKS).clamp(1, PAGE_TASKS);
-                json!(lock(&*self.journal(&id, wait).await?).page(state, after.unwrap_or(0), limit))
+                json!(
+                    self.journal(&id, wait)
+                        .await?
+                        .lock()
+                        .page(state, after.unwrap_or(0), limit)
+                )
             }
             Request::Logs { id, state, after } => {
-                let page = lock(&*self.journal(&id, wait).await?).page(
+                let page = self.journal(&id, wait).await?.lock().page(
                     state,
                     after.unwrap_or(0),
                     PAGE_LOGS,
@@ -139,34 +147,80 @@ impl Leader {
     fn entry(&self, id: &str) -> Result<Arc<Entry>, Error> {
         let entry = self.entries.lock().get(id).cloned();
         entry
-            .filter(|entry| !entry.record.borrow().is_gone(self.log.now_ms()))
+            .filter(|entry| {
+                !entry
+                    .record
+                    .borrow()
+                    .is_removed_or_expired(self.log.now_ms())
+            })
             .ok_or_else(|| unknown(id))
     }
 
-    async fn journal(&self, id: &str, limit: Duration) -> Result<Arc<Mutex<Journal>>, Error> {
+    /// A job's live journal, or else the one in its checkpoint.
+    async fn journal(&self, id: &str, timeout: Duration) -> Result<Arc<Mutex<Journal>>, Error> {
         let entry = self.entry(id)?;
         let live = entry.journal.lock().upgrade();
         match live {
             Some(journal) => Ok(journal),
             None => Ok(Arc::new(Mutex::new(
-                self.read_journal(&entry, limit).boxed().await?,
+                self.read_journal(&entry, timeout).boxed().await?,
             ))),
         }
     }
 
-    /// A job that the caller may change.
+    /// Looks up a job, and checks that the caller may change it.
     fn own_entry(&self, from: &Certificate, id: &str) -> Result<Arc<Entry>, Error> {
         let entry = self.entry(id)?;
         let author = entry.record.borrow().status.author.clone();
         if from.role == Role::Leecher && author != from.peer.to_string() {
-            let why = format!(
-                "a leecher can change only its own jobs, and {author} has submitted this one"
+            let message = format!(
+                "a leecher can change only its own jobs; this job was submitted by {author}"
             );
-            return Err(Error::refused(Kind::Denied, why));
+            return Err(Error::refused(Kind::Denied, message));
         }
         Ok(entry)
     }
 
+    /// Checks that the caller may submit `job`, and that the cluster can store and run it.
+    async fn check_submission(
+        &self,
+        from: &Certificate,
+        token: Option<String>,
+        job: &Job,
+    ) -> Result<(), Error> {
+        self.log.check_level().await?;
+
+        if job.push.is_some() && account(from, token).is_some() {
+            let message = "a job that pushes must be submitted on a master or a worker, and needs \
+     the scope `write`";
+            return Err(Error::refused(Kind::Denied, message));
+        }
+        if job.push.is_some() || job.refresh {
+            // A leader of an earlier release could not read the job.
+            self.log
+                .require_level(HOLDS_LEVEL, "a detached job can push or refresh")
+                .await?;
+        }
+
+        if job.parallel == Some(0) {
+            return Err(Error::Invalid(
+                "`--parallel 0` cannot be used with a detached job, which runs in the cluster"
+                    .into(),
+            ));
+        }
+        if to_json(job).len() > MAX_ROW_BYTES || job.plan()?.len() > MAX_STAGES {
+            return Err(too_large());
+        }
+
+        for kind in job.kinds()? {
+            check_author(from.role, &kind)
+                .map_err(|message| Error::refused(Kind::Denied, message))?;
+        }
+        Ok(())
+    }
+
+    /// Records and starts a job, or returns the job that the caller has already submitted under
+    /// `key`.
     async fn submit(
         self: &Arc<Self>,
         from: &Certificate,
@@ -178,50 +232,25 @@ impl Leader {
         let id = data_encoding::BASE32_NOPAD
             .encode(&digest(&(author, key))[..10])
             .to_ascii_lowercase();
-        let known = self.entries.lock().get(&id).cloned();
-        if let Some(known) = known {
-            let _changing = known.changing.lock().await;
-            if !known.record.borrow().is_gone(self.log.now_ms()) {
-                return Ok(known.clone());
+
+        let existing = self.entries.lock().get(&id).cloned();
+        if let Some(existing) = existing {
+            let _changing = existing.changing.lock().await;
+            if !existing
+                .record
+                .borrow()
+                .is_removed_or_expired(self.log.now_ms())
+            {
+                return Ok(existing.clone());
             }
-            self.delete(&known).boxed().await?;
+            self.delete(&existing).boxed().await?;
         }
 
-        self.log.check_level().await?;
-        if job.push.is_some() && account(from, token.clone()).is_some() {
-            let why = "a job that pushes must be submitted on a master or a worker, and needs the scope 'write'";
-            return Err(Error::refused(Kind::Denied, why));
-        }
-        if job.push.is_some() || job.refresh {
-            // A leader of an earlier release could not read the job.
-            self.log
-                .require_level(HOLDS_LEVEL, "a detached job can push or refresh")
-                .await?;
-        }
-        if job.parallel == Some(0) {
-            return Err(Error::Invalid(
-                "a detached job runs in the cluster; leave out --parallel 0".into(),
-            ));
-        }
-        let too_large = || {
-            let limits = format!(
-                "{MAX_STAGES} stages and {} KiB of JSON",
-                MAX_ROW_BYTES / 1024
-            );
-            Error::Invalid(format!(
-                "a detached job has at most {limits}; pass large parameters as a file in --with"
-            ))
-        };
-        if to_json(&job).len() > MAX_ROW_BYTES || job.plan()?.len() > MAX_STAGES {
-            return Err(too_large());
-        }
-        for kind in job.kinds()? {
-            check_author(from.role, &kind).map_err(|why| Error::refused(Kind::Denied, why))?;
-        }
-
+        self.check_submission(from, token.clone(), &job).await?;
         let plans = self.jobs.plan(&job, author).await?;
         self.jobs.resolve_inputs(&mut job).await?;
         self.jobs.check_push(&job).await?;
+
         let status = JobStatus {
             id: id.clone(),
             name: job.name.clone().unwrap_or_else(|| plans[0].name.clone()),
@@ -231,6 +260,7 @@ impl Leader {
             stages: plans.iter().map(JobStage::pending).collect(),
             ..JobStatus::default()
         };
+
         let terms = Terms {
             expires: true,
             account: account(from, token.clone()),
@@ -246,15 +276,17 @@ impl Leader {
         if spec.len() > MAX_ROW_BYTES + MAX_TERMS_BYTES {
             return Err(too_large());
         }
+
         let record = Record {
             round_ms: status.created_ms,
             status,
             ..Record::default()
         };
 
+        // A concurrent call with the same key may have recorded the job meanwhile.
         let _writing = self.writing.lock().await;
-        if let Some(known) = self.entries.lock().get(&id) {
-            return Ok(known.clone());
+        if let Some(existing) = self.entries.lock().get(&id) {
+            return Ok(existing.clone());
         }
         self.check_capacity(&record.status.author)?;
         self.check_kept_jobs(&terms)?;
@@ -268,8 +300,8 @@ impl Leader {
         Ok(entry)
     }
 
-    /// Refuses a further job at the limits: dropping an older one would release its result before
-    /// its time.
+    /// Refuses a new job if too many are kept. Evicting an older one would release its result
+    /// early.
     fn check_kept_jobs(&self, terms: &Terms) -> Result<(), Error> {
         if let Some(quota) = self.quota(terms)? {
             quota.check()?;
@@ -281,39 +313,43 @@ impl Leader {
             .filter(|entry| entry.terms.account == terms.account)
             .count();
         let limit = match &terms.account {
-            Some(account) if own >= MAX_JOBS_OF_ACCOUNT => {
-                format!("{MAX_JOBS_OF_ACCOUNT} jobs of {account}")
+            Some(account) if own >= MAX_JOBS_PER_ACCOUNT => {
+                format!("{MAX_JOBS_PER_ACCOUNT} jobs of {account}")
             }
             _ if entries.len() >= MAX_JOBS => format!("{MAX_JOBS} jobs"),
             _ => return Ok(()),
         };
 
-        let hint = "remove some with 'ipfs-kit job rm', and consider a shorter jobs.retention";
+        let hint = "remove some with `ipfs-kit job rm`, or shorten `jobs.retention`";
         Err(Error::refused(
             Kind::Busy,
             format!("the cluster keeps at most {limit}; {hint}"),
         ))
     }
 
+    /// Refuses to start a job if the cluster or `author` has too many unfinished ones.
     fn check_capacity(&self, author: &str) -> Result<(), Error> {
-        let (most, most_own) = MAX_UNFINISHED;
         let mut all = 0;
         let mut own = 0;
         for entry in self.entries.lock().values() {
             let status = &entry.record.borrow().status;
             if !status.state.has_ended() {
-                (all, own) = (all + 1, own + usize::from(status.author == author));
+                all += 1;
+                own += usize::from(status.author == author);
             }
         }
-        if all >= most || own >= most_own {
-            let why = format!(
-                "a cluster runs {most} jobs at a time, and {most_own} of one node; wait for one, or cancel it"
+
+        if all >= MAX_UNFINISHED || own >= MAX_UNFINISHED_PER_AUTHOR {
+            let message = format!(
+                "too many unfinished jobs: the limit is {MAX_UNFINISHED} per cluster and \
+                 {MAX_UNFINISHED_PER_AUTHOR} per node; wait for a job to end, or cancel one"
             );
-            return Err(Error::refused(Kind::Busy, why));
+            return Err(Error::refused(Kind::Busy, message));
         }
         Ok(())
     }
 
+    /// Lists a page of jobs, newest first.
     fn list(
         &self,
         state: Option<JobState>,
@@ -323,19 +359,20 @@ impl Leader {
         let order = |entry: &Arc<Entry>| {
             Reverse((entry.record.borrow().status.created_ms, entry.id.clone()))
         };
-        let after = after
-            .map(|id| self.entry(&id))
-            .transpose()?
-            .as_ref()
-            .map(order);
+        let after = match after {
+            Some(id) => Some(order(&self.entry(&id)?)),
+            None => None,
+        };
+
         let mut entries: Vec<_> = self.entries.lock().values().cloned().collect();
         let now_ms = self.log.now_ms();
-        entries.retain(|entry| !entry.record.borrow().is_gone(now_ms));
+        entries.retain(|entry| !entry.record.borrow().is_removed_or_expired(now_ms));
         entries.retain(|entry| {
             Some(order(entry)) > after
                 && state.is_none_or(|state| entry.record.borrow().status.state == state)
         });
         entries.sort_by_cached_key(order);
+
         let mut jobs: Vec<_> = entries
             .iter()
             .take(limit)
@@ -351,21 +388,21 @@ impl Leader {
         })
     }
 
-    /// Records the end; this leader or a later one then cancels the tasks. A repetition changes
-    /// nothing.
+    /// Marks a job as cancelled. This leader or a later one then cancels its tasks. Idempotent.
     async fn cancel(&self, entry: &Entry) -> Result<JobStatus, Error> {
         let expires_ms = self.expiry_from_now(entry)?;
         let cancel = |record: &mut Record| {
-            let runs = !record.status.state.has_ended();
+            let was_unfinished = !record.status.state.has_ended();
             record.status.end(
                 JobState::Cancelled,
                 entry.progress.borrow().clone(),
                 self.log.now_ms(),
             );
             record.status.expires_ms = expires_ms;
-            runs
+            was_unfinished
         };
         self.update(entry, &cancel).await?;
+
         match entry.status() {
             JobStatus {
                 id,
@@ -373,12 +410,13 @@ impl Leader {
                 ..
             } => Err(Error::refused(
                 Kind::Conflict,
-                format!("job {id} has {} already", state.name()),
+                format!("job {id} has already {}", state.name()),
             )),
             status => Ok(status),
         }
     }
 
+    /// Starts a new round of a failed or cancelled job.
     async fn retry(
         self: &Arc<Self>,
         entry: &Arc<Entry>,
@@ -388,7 +426,12 @@ impl Leader {
         let JobStatus {
             id, state, author, ..
         } = entry.status();
-        if entry.record.borrow().is_gone(self.log.now_ms()) {
+
+        if entry
+            .record
+            .borrow()
+            .is_removed_or_expired(self.log.now_ms())
+        {
             return Err(unknown(&id));
         }
         if state == JobState::Completed {
@@ -406,8 +449,8 @@ impl Leader {
         }
         self.check_capacity(&author)?;
 
-        // First, so that no hold of a running job expires. If the retry is not recorded, the expiry
-        // is set again.
+        // Clear the expiry first, so that no hold of a running job expires. If the retry is not
+        // recorded, reconciliation sets the expiry again.
         entry.is_reconciled.store(false, Ordering::SeqCst);
         self.log.set_expiry(self.holds_of(entry)?, None).await?;
 
@@ -420,13 +463,11 @@ impl Leader {
             } = record;
             status.expires_ms = None;
             let before = std::mem::take(&mut status.state);
-            (
-                status.cid,
-                status.error,
-                status.ended_ms,
-                status.failed,
-                status.notes,
-            ) = Default::default();
+            status.cid = None;
+            status.error = None;
+            status.ended_ms = None;
+            status.failed.clear();
+            status.notes.clear();
             *round_ms = self.log.now_ms().max(*round_ms + 1);
             matches!(before, JobState::Failed | JobState::Cancelled)
         };
@@ -444,7 +485,7 @@ impl Leader {
     ) -> Result<(), Error> {
         let entry = self.entries.lock().get(id).cloned();
         let Some(entry) = entry else {
-            // Earlier releases deleted the records beyond 1,000, and kept their results for good.
+            // Earlier releases kept only 1,000 records, and left the results of older jobs pinned.
             let _writing = self.writing.lock().await;
             let owner = Owner::Job(id.into());
             let is_orphan =
@@ -454,6 +495,7 @@ impl Leader {
             } else {
                 Vec::new()
             };
+
             if holds.is_empty() || from.role != Role::Master || token.is_some() {
                 return Err(unknown(id));
             }
@@ -479,7 +521,7 @@ fn account(from: &Certificate, token: Option<String>) -> Option<Account> {
     }
 }
 
-/// Only its submitter and the masters may discard a job's results.
+/// Checks that the caller may discard a job's results: only its submitter and the masters may.
 fn check_may_discard(
     from: &Certificate,
     token: Option<String>,
@@ -488,7 +530,7 @@ fn check_may_discard(
     let author = entry.record.borrow().status.author.clone();
     let id = &entry.id;
 
-    let why = match &token {
+    let message = match &token {
         None if from.role == Role::Master || author == from.peer.to_string() => return Ok(()),
         None => format!(
             "job {id} was submitted by {author}; only that node or a master can discard its results"
@@ -499,31 +541,40 @@ fn check_may_discard(
         {
             return Ok(());
         }
-        Some(name) => format!(
-            "the token '{name}' did not submit job {id}, so it needs the scope 'write' for this"
-        ),
+        Some(name) => {
+            format!("the token `{name}` did not submit job {id}, so it needs the scope `write`")
+        }
     };
-    Err(Error::refused(Kind::Denied, why))
+    Err(Error::refused(Kind::Denied, message))
+}
+
+fn too_large() -> Error {
+    Error::Invalid(format!(
+        "job is too large: a detached job can have at most {MAX_STAGES} stages and {} KiB of \
+ JSON; pass large parameters as a file with `--with`",
+        MAX_ROW_BYTES / 1024
+    ))
 }
 
 fn unknown(id: &str) -> Error {
-    let why = format!(
-        "there is no job '{}'; 'ipfs-kit job list' shows the jobs",
+    let message = format!(
+        "there is no job `{}`; run `ipfs-kit job list` to see the jobs",
         id.escape_debug()
     );
-    Error::refused(Kind::NotFound, why)
+    Error::refused(Kind::NotFound, message)
 }
 
 fn not_ended(id: &str, state: JobState) -> Error {
     Error::refused(
         Kind::Conflict,
         format!(
-            "job {id} is {}; run 'ipfs-kit job cancel {id}' first",
+            "job {id} is {}; run `ipfs-kit job cancel {id}` first",
             state.name()
         ),
     )
 }
 
+/// Returns the job's status once its state satisfies `is_wanted`, or after `wait`.
 async fn status_when(entry: &Entry, wait: Duration, is_wanted: fn(JobState) -> bool) -> JobStatus {
     let mut record = entry.record.subscribe();
     let _ = tokio::time::timeout(

@@ -1,9 +1,9 @@
 //! Joint tasks: one task for several neighbouring chunks of a quick program.
 //!
-//! With `--each`, reuse needs small chunks, for which a task costs more than the program does. The
-//! result of a joint task is divided by the names of its files, and each chunk is cached as if it
-//! had run alone. If the task fails, or leaves a file that is named after no entry, its chunks do
-//! run alone, and so do all that have not started.
+//! With `--each`, reuse needs small chunks, for which a task's overhead exceeds the program's run
+//! time. The result of a joint task is divided by file name, and each chunk is cached as if it had
+//! run alone. If the task fails, or writes a file that matches no entry, its chunks run separately,
+//! and so do all chunks that have not started.
 
 use std::{
     collections::HashMap,
@@ -14,37 +14,38 @@ use std::{
 
 use futures::{FutureExt, future::try_join_all};
 
-use super::{Part, Stage, Step};
+use super::{Part, PartStep, Stage, Step};
 use crate::{
     base::Cid,
-    cluster::{TaskId, state::HOLDS_LEVEL},
+    cluster::state::HOLDS_LEVEL,
     dag::read::DirEntry,
     jobs::{
         Error, chunks, executor::Ended, input::Input, results::store_paths, run::Run, spec::Plan,
     },
 };
 
-/// With fewer entries, reuse makes about as many tasks as a stage has without it.
-const MIN_STAGE_ENTRIES: usize = chunks::TASKS * chunks::SMALL.0;
-/// The most entries of a joint task, and how long it should take at most: an interruption loses its
-/// work.
+/// The stage size above which chunks are joined. In a smaller stage, reuse adds hardly any tasks.
+const MIN_STAGE_ENTRIES: usize = chunks::TASKS * chunks::SMALL_ENTRIES;
+/// The maximum number of entries in a joint task.
 const MAX_ENTRIES: usize = 256;
+/// The longest intended run time of a joint task, whose work is lost if it is interrupted.
 const MAX_DURATION: Duration = Duration::from_secs(5);
 
-/// What has become of each part of one task.
-type Steps = Vec<(Part, Option<TaskId>, Step)>;
+/// The step of each part in one task.
+type Steps = Vec<PartStep>;
 
 /// The state of a stage that may have joint tasks.
 pub struct Joining {
-    /// How many of its tasks the workers run at once.
+    /// The number of the stage's tasks that the workers can run concurrently.
     slots: usize,
-    /// Whether a task has left just one output for each entry, and whether one has not.
+    /// Whether any task has produced exactly one output per entry.
     has_passed: AtomicBool,
+    /// Whether any task has produced something else, which ends the joining.
     has_failed: AtomicBool,
 }
 
 impl Joining {
-    /// `None` if each chunk needs a task of its own.
+    /// Returns `None` if each chunk needs a task of its own.
     pub fn new(run: &Run<'_>, plan: &Plan, input: &Input, slots: u32) -> Option<Self> {
         let has_small_chunks =
             plan.each && plan.chunk.is_none() && input.entries().len() > MIN_STAGE_ENTRIES;
@@ -58,14 +59,14 @@ impl Joining {
         })
     }
 
-    /// The most tasks at a time after so many chunks have ended. It starts low, so that chunks are
-    /// left to join.
-    pub fn at_once(&self, ended: usize) -> usize {
+    /// The maximum number of tasks in flight once `ended` chunks have ended. It starts low, so that
+    /// chunks are left to join.
+    pub fn concurrency(&self, ended: usize) -> usize {
         2 * self.slots + ended
     }
 
-    /// The most entries of the next task. The last tasks are smaller, so that all slots end
-    /// together.
+    /// The maximum number of entries in the next task. The last tasks are smaller, so that all
+    /// slots finish together.
     fn max_entries(&self, entries_per_second: f64, left: usize) -> usize {
         if !self.has_passed.load(Ordering::Relaxed) {
             return 0;
@@ -75,8 +76,8 @@ impl Joining {
     }
 }
 
-/// No task's record proves the result of a joined chunk, so only those may cache it who control the
-/// cache anyway.
+/// Whether this job may cache joined chunks. No task record proves their results, so only a caller
+/// that controls the cache anyway may.
 fn may_write_cache(run: &Run<'_>) -> bool {
     if run.job.is_unpinned {
         return false;
@@ -88,23 +89,24 @@ fn may_write_cache(run: &Run<'_>) -> bool {
         return false;
     };
 
-    // A leader of an earlier release would refuse them.
+    // A leader of an earlier release would reject `RememberJoined`.
     raft.status().is_leader || raft.state().level().is_ok_and(|level| level >= HOLDS_LEVEL)
 }
 
 impl Stage<'_> {
-    /// `Some` while chunks may be joined.
+    /// The joining state, while chunks may still be joined.
     pub(super) fn joining(&self) -> Option<&Joining> {
         self.joining
             .as_ref()
             .filter(|joining| !joining.has_failed.load(Ordering::Relaxed))
     }
 
-    /// The parts of the next task: `first`, and those from the stack `open` that join it.
+    /// Collects the parts of the next task: `first`, and the adjacent uncached parts from the stack
+    /// `pending`.
     pub(super) fn join(
         &self,
         first: Part,
-        open: &mut Vec<Part>,
+        pending: &mut Vec<Part>,
         entries_per_second: f64,
     ) -> Vec<Part> {
         let (Some(joining), Some(reuse)) = (self.joining(), &self.reuse) else {
@@ -121,12 +123,12 @@ impl Stage<'_> {
             let sizes = self.input.entries()[start..end]
                 .iter()
                 .map(|entry| entry.tsize);
-            sizes.len() <= max_entries && sizes.fold(0, u64::saturating_add) <= chunks::SMALL.1
+            sizes.len() <= max_entries && sizes.fold(0, u64::saturating_add) <= chunks::SMALL_BYTES
         };
 
         let mut parts = vec![first];
         while let Some(next) =
-            open.pop_if(|next| next.range.start == end && is_new(next) && fits(next.range.end))
+            pending.pop_if(|next| next.range.start == end && is_new(next) && fits(next.range.end))
         {
             end = next.range.end;
             parts.push(next);
@@ -138,8 +140,10 @@ impl Stage<'_> {
     pub(super) async fn steps(&self, mut parts: Vec<Part>) -> Result<Steps, Error> {
         let [first, .., last] = &parts[..] else {
             let (id, step) = self.step(&parts[0]).await?;
-            return Ok(vec![(parts.remove(0), id, step)]);
+            let part = parts.remove(0);
+            return Ok(vec![PartStep { part, id, step }]);
         };
+
         let range = first.range.start..last.range.end;
         self.run_joint(parts, range).boxed().await
     }
@@ -149,18 +153,27 @@ impl Stage<'_> {
         let (id, ended) = self.executor.run(&task).boxed().await?;
         let result = match ended {
             Ended::Completed { result, .. } => result,
-            Ended::Failed(_) => None,
+            Ended::Failed(_) | Ended::HandlerChanged(_) => None,
             Ended::Stopped(error) => {
                 return Ok(parts
                     .into_iter()
-                    .map(|part| (part, id, Step::Failed(error.clone())))
+                    .map(|part| PartStep {
+                        part,
+                        id,
+                        step: Step::Failed(error.clone()),
+                    })
                     .collect());
             }
         };
+
         let Some(outputs) = self.check_outputs(range, result).await else {
             return Ok(parts
                 .into_iter()
-                .map(|part| (part, id, Step::Alone))
+                .map(|part| PartStep {
+                    part,
+                    id,
+                    step: Step::Alone,
+                })
                 .collect());
         };
 
@@ -172,7 +185,7 @@ impl Stage<'_> {
                 async move {
                     self.store_result(&part, own)
                         .await
-                        .map(|step| (part, id, step))
+                        .map(|step| PartStep { part, id, step })
                 }
                 .boxed(),
             );
@@ -200,8 +213,7 @@ impl Stage<'_> {
         })
     }
 
-    /// The output for each of a task's entries, if its result has just these. That decides whether
-    /// more chunks are joined.
+    /// Like [`Stage::outputs`], and records whether further chunks may be joined.
     pub(super) async fn check_outputs(
         &self,
         range: Range<usize>,
@@ -222,19 +234,14 @@ impl Stage<'_> {
         outputs
     }
 
+    /// The output for each of `entries`, in order. Returns `None` unless `result` has exactly these
+    /// paths.
     async fn outputs(&self, entries: &[DirEntry], result: Option<Cid>) -> Option<Vec<DirEntry>> {
         let mut found = HashMap::new();
         let mut folders = vec![(Vec::new(), result?)];
         while let Some((prefix, folder)) = folders.pop() {
-            for link in self
-                .run
-                .data()
-                .content
-                .directory_links(folder)
-                .boxed()
-                .await
-                .ok()?
-            {
+            let content = &self.run.data().content;
+            for link in content.directory_links(folder).boxed().await.ok()? {
                 let mut name = [&prefix[..], &link.name[..]].concat();
                 if entries.iter().any(|entry| entry.name == name) {
                     found.insert(name.clone(), DirEntry { name, ..link });
@@ -248,6 +255,7 @@ impl Stage<'_> {
                 folders.push((name, link.cid));
             }
         }
+
         entries
             .iter()
             .map(|entry| found.remove(&entry.name))
