@@ -1,4 +1,4 @@
-//! The kinds of tasks that every worker runs: they keep, check, measure and archive the input.
+//! The built-in task kinds that fetch, pin, verify, hash, measure or archive their input.
 
 use std::io;
 
@@ -18,12 +18,13 @@ use crate::{
 /// The operation of a built-in kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InputTask {
-    /// Fetches the input, which is the result: the worker keeps it as long as a result.
+    /// Fetches the input and returns it as the result, so the worker keeps it as long as any
+    /// result.
     Fetch,
     /// Pins the input on the worker until it is unpinned there. The parameter `name` names the pin.
     Pin,
-    /// Hashes every block that the worker stores of the input; the result lists missing and damaged
-    /// ones.
+    /// Rehashes the input's blocks that the worker stores. The result lists missing and damaged
+    /// blocks.
     Verify,
     /// Hashes every file of the input; the result is a list that `sha256sum --check` reads.
     Hash,
@@ -47,6 +48,7 @@ impl InputTask {
     async fn work(self, context: TaskContext) -> Result<TaskResult, WorkError> {
         let content = &context.content;
         let input = context.input()?;
+
         match self {
             InputTask::Fetch => {
                 content.fetch(&input).await?;
@@ -66,10 +68,11 @@ impl InputTask {
                 Ok(TaskResult::default())
             }
             InputTask::Verify => {
-                // Only the job's node has the folder around the entries.
+                // Fetch the folder that wraps the entries, which only the job's node has.
                 if context.in_job {
                     content.directory_links(input).await?;
                 }
+
                 let checked = content.check_dags(vec![input]).try_next().await?;
                 let bad = checked.into_iter().flat_map(|checked| checked.bad);
                 let bad: Vec<_> = bad
@@ -108,7 +111,7 @@ impl InputTask {
     }
 }
 
-/// Fetches an input before its output is begun, unless it would take much of the free space.
+/// Fetches the whole input up front, unless it exceeds an eighth of the free space.
 async fn fetch_if_small(content: &Content, input: Cid) -> Result<(), ContentError> {
     let bytes = Box::pin(content.node_stat(&input.into()))
         .await?
@@ -121,12 +124,13 @@ async fn fetch_if_small(content: &Content, input: Cid) -> Result<(), ContentErro
 
 impl TaskHandler for InputTask {
     fn version(&self) -> Option<String> {
-        // The others read or change what the worker stores.
+        // The other kinds depend on or change the worker's store, so their results cannot be
+        // reused.
         matches!(
             self,
             InputTask::Hash | InputTask::DagStat | InputTask::CarExport
         )
-        .then(|| super::handler::BUILT_IN.into())
+        .then(|| super::handler::BUILT_IN_VERSION.into())
     }
 
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
@@ -143,12 +147,12 @@ fn hashes(
     events: impl Stream<Item = Result<TreeEvent, ContentError>> + Send + Unpin + 'static,
 ) -> impl Stream<Item = io::Result<Bytes>> + Send {
     let state = (events, None::<(Vec<u8>, Context)>);
-    futures::stream::try_unfold(state, |(mut events, mut open)| async move {
+    futures::stream::try_unfold(state, |(mut events, mut current)| async move {
         loop {
             let event = events.try_next().await.map_err(io::Error::other)?;
             let next = match event {
                 Some(TreeEvent::Data(bytes)) => {
-                    if let Some((_, hash)) = &mut open {
+                    if let Some((_, hash)) = &mut current {
                         hash.update(&bytes);
                     }
                     continue;
@@ -157,24 +161,30 @@ fn hashes(
                     Some((path.join(&b'/'), Context::new(&SHA256)))
                 }
                 Some(_) => None,
-                None if open.is_none() => return Ok(None),
+                None if current.is_none() => return Ok(None),
                 None => None,
             };
-            // The file before ends where something else begins.
-            if let Some((path, hash)) = std::mem::replace(&mut open, next) {
-                return Ok(Some((line(&path, hash.finish().as_ref()), (events, open))));
+
+            // A file ends where the next item begins.
+            if let Some((path, hash)) = std::mem::replace(&mut current, next) {
+                return Ok(Some((
+                    line(&path, hash.finish().as_ref()),
+                    (events, current),
+                )));
             }
         }
     })
 }
 
+/// Formats one line, with the escaping of `sha256sum`.
 fn line(path: &[u8], hash: &[u8]) -> Bytes {
-    // To `sha256sum` a dash is the standard input, here the input that is itself a file.
+    // `sha256sum` reads `-` as standard input. Here it stands for an input that is a single file.
     let path: &[u8] = match path {
         b"" => b"-",
         b"-" => b"./-",
         path => path,
     };
+
     let mut out = Vec::with_capacity(path.len() + 70);
     if path
         .iter()
@@ -184,6 +194,7 @@ fn line(path: &[u8], hash: &[u8]) -> Bytes {
     }
     out.extend_from_slice(data_encoding::HEXLOWER.encode(hash).as_bytes());
     out.extend_from_slice(b"  ");
+
     for byte in path {
         match byte {
             b'\\' => out.extend_from_slice(b"\\\\"),

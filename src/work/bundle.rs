@@ -16,15 +16,15 @@ pub(crate) struct Bundle {
     /// The program's folder.
     pub files: Cid,
     pub environments: BTreeMap<String, Cid>,
-    /// What its tasks need of a worker.
+    /// The features that a worker needs to run the bundle.
     pub needs: Vec<String>,
 }
 
 impl Bundle {
     pub async fn read(content: &Content, root: Cid) -> Result<Self, WorkError> {
-        let invalid = |why: String| {
+        let invalid = |reason: String| {
             WorkError::failed(format!(
-                "the folder {root} is not a bundle, as 'ipfs-kit job pack' makes them: {why}"
+                "the folder {root} is not a bundle: {reason}; create one with `ipfs-kit job pack`"
             ))
         };
 
@@ -35,7 +35,7 @@ impl Bundle {
             .collect();
         let (Some(manifest), Some(files)) = (entries.remove(MANIFEST), entries.remove(FILES))
         else {
-            return Err(invalid(format!("it lacks {MANIFEST} or {FILES}/")));
+            return Err(invalid(format!("{MANIFEST} or {FILES}/ is missing")));
         };
 
         let mut json = Vec::new();

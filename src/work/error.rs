@@ -11,7 +11,7 @@ use crate::{
 #[non_exhaustive]
 pub enum WorkError {
     /// No handler is registered for the kind.
-    #[error("this worker has no handler for tasks of kind '{kind}'; it has {known}")]
+    #[error("this worker has no handler for tasks of kind `{kind}`; available kinds: {known}")]
     UnknownKind {
         /// The kind.
         kind: String,
@@ -19,7 +19,7 @@ pub enum WorkError {
         known: String,
     },
     /// The task has no input, and its kind needs one.
-    #[error("tasks of kind '{kind}' need the CID of an input")]
+    #[error("tasks of kind `{kind}` need the CID of an input")]
     NoInput {
         /// The kind.
         kind: String,
@@ -41,14 +41,14 @@ pub enum WorkError {
     /// The program crashed, probably on this input. A cluster tries it once more.
     #[error("{message}")]
     Crashed {
-        /// How it ended.
+        /// How the program ended.
         message: String,
     },
-    /// This task did not run here, which says nothing about other tasks of its kind. Another
-    /// attempt may succeed.
+    /// This worker could not run this particular task. The failure does not count against the kind,
+    /// and another attempt may succeed.
     #[error("{message}")]
     Unsuited {
-        /// Why.
+        /// The reason.
         message: String,
     },
     /// The worker's operator has not allowed programs of the task's author.

@@ -57,12 +57,13 @@ pub struct TaskContext {
     pub(super) owner: Option<String>,
     pub(super) printed: Printer,
     pub(super) cache: Arc<Cache>,
-    /// The runner's protection of new blocks, which lasts until the result is held.
+    /// The runner's guard that protects new blocks from garbage collection until the result is
+    /// held.
     pub(super) adding: Weak<Mutex<Option<AddGuard>>>,
 }
 
 impl TaskContext {
-    /// Leaves it to the runner to sync and hold the result, which it does after it has freed the
+    /// Defers syncing and holding the result to the runner, which does both after freeing the
     /// attempt's slot.
     pub(super) fn without_syncs(self) -> Self {
         TaskContext {
@@ -72,14 +73,16 @@ impl TaskContext {
         }
     }
 
-    /// Awaits work that needs no blocks, and before which none were added. Otherwise no block that
-    /// this node stores meanwhile could be collected until the attempt ends.
+    /// Releases the guard on new blocks while `work` runs; otherwise no block that this node stores
+    /// meanwhile could be collected until the attempt ends. `work` must need no blocks, and the
+    /// attempt must not have added any yet.
     pub(super) async fn without_blocks<T>(&self, work: impl Future<Output = T>) -> T {
         let set = |guard| {
             if let Some(adding) = self.adding.upgrade() {
                 *adding.lock() = guard;
             }
         };
+
         set(None);
         let done = work.await;
         set(Some(self.content.repo().blocks().adding()));
@@ -93,7 +96,8 @@ impl TaskContext {
         })
     }
 
-    /// Adds a line to what `task logs` shows of this attempt. Nothing is printed on a full disk.
+    /// Appends a line to the attempt's log, which `task logs` shows. On a full disk the line is
+    /// dropped.
     pub async fn print(&self, line: impl Into<String>) {
         let printer = self.printed.clone();
         let mut line = line.into();
@@ -101,11 +105,12 @@ impl TaskContext {
         let task = self.task;
         let fence = self.fence;
         line.push('\n');
+
         let writing = crate::base::spawn_blocking(move || {
             printer.print(&repo, &task, &fence, line.as_bytes())
         });
         if let Ok(Err(error)) = writing.await {
-            tracing::debug!(task = %self.task, %error, "a handler's output cannot be written");
+            tracing::debug!(task = %self.task, %error, "failed to write a task's log");
         }
     }
 
@@ -115,7 +120,7 @@ impl TaskContext {
             .await
     }
 
-    /// As [`TaskContext::output`], for a file that need not fit into memory.
+    /// Like [`TaskContext::output`], for a file that need not fit into memory.
     pub async fn output_stream(
         &self,
         pieces: impl Stream<Item = io::Result<Bytes>> + Send,
@@ -125,6 +130,7 @@ impl TaskContext {
             hold: self.owner.clone(),
             ..AddOptions::default()
         };
+
         // Offline, because the runner announces the result.
         let added = self
             .content
@@ -132,13 +138,14 @@ impl TaskContext {
             .add_stream(pieces, options)
             .await
             .map_err(|error| match error {
-                // Built-in kinds make their output while they read the input, whose errors decide
-                // about another attempt.
+                // Built-in kinds read their input inside the stream. Unwrap the read error, whose
+                // kind decides whether the task is retried.
                 ContentError::Input(source) => {
                     source.downcast().unwrap_or_else(ContentError::Input)
                 }
                 error => error,
             })?;
+
         Ok(TaskResult {
             cid: Some(added.cid),
             bytes: added.size,
@@ -152,21 +159,22 @@ pub trait TaskHandler: Send + Sync + 'static {
     /// Runs one attempt. Dropping the future cancels it.
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>>;
 
-    /// Whether an attempt reads all of its input. Then a small input is fetched while the attempt
-    /// waits for a slot.
+    /// Whether an attempt reads all of its input. If so, a small input is prefetched while the
+    /// attempt waits for a slot.
     fn reads_whole_input(&self) -> bool {
         false
     }
 
-    /// A text that changes whenever the handler's results may. Without one, jobs do not reuse its
-    /// results.
+    /// A string that changes whenever the handler's results may change. Without one, jobs do not
+    /// reuse its results.
     fn version(&self) -> Option<String> {
         None
     }
 }
 
-/// The version of the built-in handlers.
-pub(super) const BUILT_IN: &str = env!("CARGO_PKG_VERSION");
+/// The version of the built-in handlers. Raise it only when one of their results changes: cached
+/// results are keyed by it, and a running job fails once no worker has its version.
+pub(super) const BUILT_IN_VERSION: &str = "0.1.0";
 
 /// The kind `noop`: does nothing and has no result.
 #[derive(Debug, Clone, Copy, Default)]
@@ -174,7 +182,7 @@ pub struct Noop;
 
 impl TaskHandler for Noop {
     fn version(&self) -> Option<String> {
-        Some(BUILT_IN.into())
+        Some(BUILT_IN_VERSION.into())
     }
 
     fn run(&self, _: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
@@ -186,9 +194,9 @@ impl TaskHandler for Noop {
 #[derive(Clone, Default)]
 pub struct Registry {
     handlers: BTreeMap<String, Arc<dyn TaskHandler>>,
-    /// They replace the other handlers of their kinds.
+    /// The handlers from the settings, which take precedence over `handlers`.
     programs: Option<Arc<Programs>>,
-    /// Whether sent programs run whatever `tasks.program_authors` says.
+    /// Whether sent programs run regardless of `tasks.program_authors`.
     pub(super) is_for_owner: bool,
 }
 
@@ -222,7 +230,7 @@ impl Registry {
         self
     }
 
-    /// Adds the handlers of the settings.
+    /// Adds the handlers from the settings.
     pub(crate) fn set_programs(&mut self, programs: Arc<Programs>) {
         self.programs = Some(programs);
     }
@@ -235,6 +243,7 @@ impl Registry {
         self.programs.as_ref()
     }
 
+    /// The handler from the settings for `kind`, if any.
     pub(super) fn program(&self, kind: &str) -> Option<ProcessHandler> {
         let programs = self.programs()?;
         programs
@@ -247,6 +256,7 @@ impl Registry {
         if let Some(program) = self.program(kind) {
             return Ok(Arc::new(program));
         }
+
         self.handlers.get(kind).cloned().ok_or_else(|| {
             let known = self.kinds().join(", ");
             WorkError::UnknownKind {
@@ -269,8 +279,8 @@ impl Registry {
     }
 }
 
-// The runner catches panics of handlers and reports them, so that a registry can be used after one.
-// Without this, what holds a registry would be no unwind-safe type either.
+// The runner catches and reports the panics of handlers, so a registry stays usable after one.
+// Without these impls, no type that contains a registry would be unwind-safe.
 impl std::panic::UnwindSafe for Registry {}
 impl std::panic::RefUnwindSafe for Registry {}
 

@@ -1,4 +1,4 @@
-//! The handlers of the daemon's settings, which are read again when their file changes.
+//! The task handlers configured in the daemon's settings, which are reloaded when the file changes.
 
 use std::{collections::BTreeMap, path::PathBuf, sync::Arc};
 
@@ -18,8 +18,9 @@ use crate::{
     config::{Config, ConfigError, HandlerTable, Settings, settings::Search},
 };
 
-/// What an operator should know about a handler.
+/// A diagnostic about a handler, for the operator.
 pub(crate) struct HandlerNote {
+    /// The finding, as a sentence.
     pub found: String,
     /// The remedy, if something is wrong.
     pub advice: Option<String>,
@@ -33,23 +34,23 @@ struct Loaded {
     withheld: Option<ProcessHandler>,
     /// The value of `tasks.program_authors`.
     authors: Vec<String>,
-    /// Why the file's last change is not in force.
+    /// Why the last reload failed.
     error: Option<String>,
 }
 
-/// The handlers of the settings.
+/// The handlers configured in the settings.
 pub(crate) struct Programs {
     search: Search,
     repo: PathBuf,
-    /// Those of the files that may have the settings; locked during a reload.
+    /// The stamps of the candidate settings files. Locked during a reload.
     stamps: Mutex<Vec<Option<Stamp>>>,
     loaded: Mutex<Loaded>,
     pub(super) cache: Arc<Cache>,
 }
 
 impl Programs {
-    /// The handlers of `settings`, which `search` has found. It blocks while it hashes their
-    /// programs.
+    /// Loads the handlers of `settings`, and reloads them later through `search`. Blocks while it
+    /// hashes their programs.
     pub fn new(
         settings: &Settings,
         search: Search,
@@ -63,6 +64,7 @@ impl Programs {
             home: None,
             ..search
         };
+
         let programs = Programs {
             search,
             repo,
@@ -70,7 +72,7 @@ impl Programs {
             loaded: Mutex::default(),
             cache: Arc::default(),
         };
-        programs.adopt(settings)?;
+        programs.apply(settings)?;
         Ok(Arc::new(programs))
     }
 
@@ -78,27 +80,31 @@ impl Programs {
         self.loaded.lock()
     }
 
-    fn adopt(&self, settings: &Settings) -> Result<(), ConfigError> {
-        let shared = settings.task_programs(&Config::new(&self.repo))?;
+    /// Replaces the handlers by those of `settings`. An unchanged handler keeps its state.
+    fn apply(&self, settings: &Settings) -> Result<(), ConfigError> {
+        let defaults = settings.task_programs(&Config::new(&self.repo))?;
         let mut tables = settings.handler_tables()?;
         let authors = settings.program_authors();
         let command = vec![super::process::SENT_PROGRAM.into()];
         tables.insert(SENT_KIND.into(), settings.sent_program_table(command));
+
         let file = settings.file.clone().filter(|file| file.is_file());
         let private: Vec<PathBuf> = file.into_iter().chain([self.repo.clone()]).collect();
+
         let mut handlers = BTreeMap::new();
         for (kind, table) in tables {
             let limits = ProcessLimits {
-                time: table.time.unwrap_or(shared.time),
-                memory: table.memory.unwrap_or(shared.memory),
-                processes: table.processes.unwrap_or(shared.processes),
-                disk: table.disk.unwrap_or(shared.disk),
+                time: table.time.unwrap_or(defaults.time),
+                memory: table.memory.unwrap_or(defaults.memory),
+                processes: table.processes.unwrap_or(defaults.processes),
+                disk: table.disk.unwrap_or(defaults.disk),
             };
             let new = ProcessHandler::from_table(table, limits, private.clone());
             let handler = self
                 .get(&kind)
                 .filter(|old| old.has_settings_of(&new))
                 .unwrap_or(new);
+
             // `notes` reports the error.
             let _ = handler.refresh_version();
             if kind == SENT_KIND && !authors.is_empty() {
@@ -106,6 +112,7 @@ impl Programs {
             }
             handlers.insert(kind, handler);
         }
+
         self.cache.set_limit(settings.task_cache());
         let withheld = if authors.is_empty() {
             handlers.remove(SENT_KIND)
@@ -123,17 +130,14 @@ impl Programs {
 
     fn current_stamps(&self) -> Vec<Option<Stamp>> {
         let stamp = |path: &PathBuf| {
-            path.metadata()
-                .ok()
-                .filter(|found| found.is_file())
-                .as_ref()
-                .map(Stamp::of)
+            let metadata = path.metadata().ok()?;
+            metadata.is_file().then(|| Stamp::of(&metadata))
         };
         self.search.candidates().iter().map(stamp).collect()
     }
 
-    /// Reads the settings again if their file has changed; returns whether new ones are in force.
-    /// It blocks.
+    /// Reloads the settings if their file has changed, and returns whether new ones were applied.
+    /// Blocking.
     fn reload_now(&self) -> bool {
         let mut stamps = self.stamps.lock();
         let current = self.current_stamps();
@@ -142,16 +146,18 @@ impl Programs {
             return false;
         }
         *stamps = current;
+
         let settings = Settings::load(&self.search, &|name| std::env::var(name).ok());
-        let Err(error) = settings.and_then(|settings| self.adopt(&settings)) else {
+        let Err(error) = settings.and_then(|settings| self.apply(&settings)) else {
             return true;
         };
-        tracing::warn!("the task handlers stay as they were: {error}");
+
+        tracing::warn!("failed to reload the task handlers; keeping the previous ones: {error}");
         self.loaded().error = Some(error.to_string());
         false
     }
 
-    /// As [`Programs::reload_now`], on another thread.
+    /// Runs [`Programs::reload_now`] on the blocking pool.
     pub(super) async fn reload(self: &Arc<Self>) -> bool {
         let programs = self.clone();
         spawn_blocking(move || programs.reload_now())
@@ -180,26 +186,26 @@ impl Programs {
         self.loaded().handlers.keys().cloned().collect()
     }
 
-    /// The entries among the kinds of the member `own` that announce authors, slots and what
-    /// bundles need.
-    pub(super) fn features(&self, own: PeerId) -> Vec<String> {
+    /// The entries that this member announces beside its kinds: allowed authors, slots, and support
+    /// for `--each` and bundles.
+    pub(super) fn features(&self, peer_id: PeerId) -> Vec<String> {
         let loaded = self.loaded();
         let authors = loaded
             .authors
             .iter()
             .filter_map(|author| match author.as_str() {
                 "any" => Some(ANY_AUTHOR.into()),
-                "self" => Some(handlers::author_feature(own)),
+                "self" => Some(handlers::author_feature(peer_id)),
                 peer => id_text::decode(peer).ok().map(handlers::author_feature),
             });
-        let slots = loaded
-            .handlers
-            .iter()
-            .filter_map(|(kind, one)| Some(handlers::slots_entry(kind, one.table().slots?)));
+        let slots = loaded.handlers.iter().filter_map(|(kind, handler)| {
+            Some(handlers::slots_entry(kind, handler.table().slots?))
+        });
         let python = loaded
             .handlers
             .get(SENT_KIND)
             .and_then(ProcessHandler::python);
+
         let features = authors
             .chain([EACH.into(), RUNS_BUNDLES.into()])
             .chain(python.into_iter().flat_map(|python| python.features()));
@@ -209,65 +215,89 @@ impl Programs {
             .collect()
     }
 
-    /// Examines the handlers, of which `parallel` run at once in `memory` bytes. It blocks.
+    /// Checks each handler, and whether `parallel` concurrent attempts fit into `memory` bytes.
+    /// Blocking.
     pub(super) fn notes(&self, parallel: u32, memory: u64) -> Vec<HandlerNote> {
-        let note = |found: String, advice: Option<&str>| HandlerNote {
-            found,
-            advice: advice.map(Into::into),
-        };
         let mut notes = Vec::new();
         let handlers = self.loaded().handlers.clone();
         if let Some(error) = &self.loaded().error {
             notes.push(note(
-                format!("The changed handlers are not in force: {error}."),
+                format!("Failed to reload the handlers: {error}."),
                 Some("Correct the file."),
             ));
         }
+
         let mut limits = Vec::new();
         for (kind, handler) in &handlers {
             limits.extend(std::iter::repeat_n(
                 handler.memory(),
                 handler.table().slots.unwrap_or(parallel) as usize,
             ));
-            let setting = if kind == SENT_KIND {
-                "program_authors"
-            } else {
-                "handlers"
-            };
-            let see = format!("See the setting tasks.{setting}.");
-            notes.push(if let Err(why) = handler.check() {
-                note(format!("All tasks of kind '{kind}' fail on this node: {why}."), Some(&see))
-            } else if let Err(why) = handler.refresh_version() {
-                note(format!("The handler '{kind}' has no version, so its results are not reused: {why}."), Some(&see))
-            } else if handler.table().sandbox {
-                sandbox_note(kind, handler.table())
-            } else if kind == SENT_KIND {
-                let found = "Sent programs run without a sandbox, as tasks.program_sandbox is false: \
-                             their authors can read this node's keys and call its API.";
-                note(found.into(), None)
-            } else {
-                let rights =
-                    "it can read this node's keys and call its API. Handlers in table form have one by default";
-                note(format!("The handler '{kind}' runs without a sandbox: {rights}."), None)
-            });
+            notes.push(handler_note(kind, handler));
         }
+
         limits.sort_unstable();
-        let most: u64 = limits.iter().rev().take(parallel as usize).sum();
-        if memory > 0 && most > memory {
+        let worst_case: u64 = limits.iter().rev().take(parallel as usize).sum();
+        if memory > 0 && worst_case > memory {
             let found = format!(
-                "Tasks may use {} MiB of memory together, but this node has {}.",
-                most >> 20,
+                "Tasks may use {} MiB of memory together, but this node has {} MiB.",
+                worst_case >> 20,
                 memory >> 20
             );
-            notes.push(note(found, Some("Lower tasks.memory or tasks.parallel.")));
+            notes.push(note(
+                found,
+                Some("Lower `tasks.memory` or `tasks.parallel`."),
+            ));
         }
         notes
     }
 }
 
-/// Says what a handler lacks in its sandbox. It blocks.
+fn note(found: String, advice: Option<&str>) -> HandlerNote {
+    HandlerNote {
+        found,
+        advice: advice.map(Into::into),
+    }
+}
+
+/// Reports a handler's most serious problem, or else how it is confined. Blocking.
+fn handler_note(kind: &str, handler: &ProcessHandler) -> HandlerNote {
+    let advice = if kind == SENT_KIND {
+        "See the setting `tasks.program_authors`."
+    } else {
+        "See the setting `tasks.handlers`."
+    };
+
+    if let Err(error) = handler.check() {
+        let found = format!("All tasks of kind `{kind}` fail on this node: {error}.");
+        return note(found, Some(advice));
+    }
+    if let Err(error) = handler.refresh_version() {
+        let found =
+            format!("The handler `{kind}` has no version, so its results are not reused: {error}.");
+        return note(found, Some(advice));
+    }
+    if handler.table().sandbox {
+        return sandbox_note(kind, handler.table());
+    }
+
+    let found = if kind == SENT_KIND {
+        String::from(
+            "Sent programs run without a sandbox, because `tasks.program_sandbox` is false: their \
+ authors can read this node's keys and call its API.",
+        )
+    } else {
+        format!(
+            "The handler `{kind}` runs without a sandbox: it can read this node's keys and call \
+ its API. Handlers in table form are sandboxed by default."
+        )
+    };
+    note(found, None)
+}
+
+/// Reports any restrictions of a sandboxed handler. Blocking.
 fn sandbox_note(kind: &str, table: &HandlerTable) -> HandlerNote {
-    let runs = format!("The handler '{kind}' runs in the sandbox");
+    let runs = format!("The handler `{kind}` runs in the sandbox");
     if let Some(missing) = table
         .read
         .iter()
@@ -275,26 +305,25 @@ fn sandbox_note(kind: &str, table: &HandlerTable) -> HandlerNote {
         .find(|path| !path.exists())
     {
         let found = format!(
-            "{runs}, but the daemon does not find its granted path {}.",
+            "{runs}, but the daemon cannot find the granted path {}.",
             missing.display()
         );
-        return HandlerNote {
+        return note(
             found,
-            advice: Some("Correct the path, or show it to the service or container.".into()),
-        };
+            Some("Correct the path, or mount it into the service or container."),
+        );
     }
 
-    if let Err(why) = platform::check_broker() {
+    if let Err(reason) = platform::check_broker() {
         let found = format!(
-            "{runs}, but has no /dev/shm or Unix sockets and, before Linux 6.12, sends no signals: {why}."
+            "{runs}, but has no /dev/shm or Unix sockets and, before Linux 6.12, cannot send \
+             signals: {reason}."
         );
-        return HandlerNote {
+        return note(
             found,
-            advice: Some("Run the daemon where nothing else intercepts its system calls.".into()),
-        };
+            Some("Run the daemon where nothing else intercepts its system calls."),
+        );
     }
-    HandlerNote {
-        found: format!("{runs}."),
-        advice: None,
-    }
+
+    note(format!("{runs}."), None)
 }

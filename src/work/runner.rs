@@ -60,14 +60,14 @@ pub struct TaskRunner {
     copies: Arc<Throttle>,
     copier: Arc<Copier>,
     /// Slots of tasks that run without a cluster.
-    here: Arc<Semaphore>,
-    /// For the inputs of attempts that wait for a slot.
+    local_slots: Arc<Semaphore>,
+    /// The budget for prefetching the inputs of attempts that wait for a slot.
     prefetches: PrefetchBudget,
 }
 
 /// The cluster in the spec of a task that runs without one.
 const NO_CLUSTER: ClusterId = ClusterId([0; 32]);
-/// The fence of such a task. No assignment has this index.
+/// The fence of a task that runs without a cluster. No assignment has this index.
 const NO_FENCE: Fence = Fence { epoch: 0, index: 0 };
 
 fn boot_ms() -> u64 {
@@ -91,8 +91,9 @@ impl TaskRunner {
         let registry = Arc::new(registry);
         let copies = Arc::new(Throttle::unlimited());
         let capacity = capacity.max(1);
-        let here = Arc::new(Semaphore::new(capacity as usize));
+        let local_slots = Arc::new(Semaphore::new(capacity as usize));
         let copier = Arc::new(Copier::new(&content.with_throttle(copies.clone())));
+
         TaskRunner {
             content,
             registry,
@@ -101,7 +102,7 @@ impl TaskRunner {
             labels: Arc::default(),
             copies,
             copier,
-            here,
+            local_slots,
             prefetches: PrefetchBudget::default(),
         }
     }
@@ -126,8 +127,6 @@ impl TaskRunner {
         input: Option<Cid>,
         params: BTreeMap<String, String>,
     ) -> Result<TaskResult, WorkError> {
-        let author = self.peer();
-        let cluster = NO_CLUSTER;
         let needs = Needs::of(&params).unwrap_or_default();
         let program = self.registry.program(&kind);
         let cores = needs
@@ -135,30 +134,30 @@ impl TaskRunner {
             .find(|(name, _)| *name == "cores")
             .map_or(1, |(_, cores)| cores);
         let slots = cores.clamp(1, self.capacity.into()) as u32;
-        let nonce = [0; 16];
-        let not_after_ms = u64::MAX;
-        let priority = 0;
+
         let spec = TaskSpec {
-            cluster,
-            author,
-            nonce,
+            cluster: NO_CLUSTER,
+            author: self.peer(),
+            nonce: [0; 16],
             kind,
             input,
             params,
-            not_after_ms,
-            priority,
+            not_after_ms: u64::MAX,
+            priority: 0,
         };
-        let prefetch = (self.here.available_permits() == 0).then(|| self.prefetch(&spec));
+        let prefetch = (self.local_slots.available_permits() == 0).then(|| self.prefetch(&spec));
         let assignment = Assignment {
             task,
             fence: NO_FENCE,
             spec,
             cancel: CancellationToken::new(),
         };
+
         let attempt = async {
-            let _of_kind = OptionFuture::from(program.as_ref().map(|program| program.slot())).await;
+            let _handler_slot =
+                OptionFuture::from(program.as_ref().map(|program| program.slot())).await;
             let slot = self
-                .here
+                .local_slots
                 .clone()
                 .acquire_many_owned(slots)
                 .await
@@ -173,8 +172,8 @@ impl TaskRunner {
         alongside(attempt, prefetch).await
     }
 
-    /// The log of an ended task of [`TaskRunner::run_here`] from `offset` on; `None` if there is
-    /// none of this attempt.
+    /// Reads the log of an ended [`TaskRunner::run_here`] task from `offset`. Returns `None` if
+    /// there is no log for this attempt.
     pub(crate) async fn output_here(
         &self,
         task: TaskId,
@@ -196,13 +195,13 @@ impl TaskRunner {
         })
     }
 
-    /// Ends the hold on a result of [`TaskRunner::run_here`].
+    /// Releases the hold on a result of [`TaskRunner::run_here`].
     pub(crate) async fn release_here(&self, task: &TaskId) {
         self.release(&Owner::new(OwnerKind::LocalResult, task))
             .await;
     }
 
-    /// Ends the holds on all such results of earlier runs of the daemon.
+    /// Releases the results of [`TaskRunner::run_here`] that earlier processes left held.
     pub(crate) async fn release_old(&self) {
         let keys = self.kept(OwnerKind::LocalResult.prefix().into()).await;
         let owners = keys.iter().map(|key| Owner::from_key(key)).collect();
@@ -220,21 +219,22 @@ impl TaskRunner {
         Box::pin(async move {
             let owner = attempt_owner(&assignment.task, &assignment.fence);
             let kind = assignment.spec.kind.clone();
-            let ended = runner.attempt(assignment, &owner, slot).await;
-            runner.note_end(&kind, &ended, is_retry);
-            match ended {
+            let result = runner.attempt(assignment, &owner, slot).await;
+            runner.record_outcome(&kind, &result, is_retry);
+
+            match result {
                 Ok(TaskResult { cid, bytes }) => Outcome::Success { result: cid, bytes },
                 Err(error) => {
                     runner.release(&owner).await;
-                    // Once, in case this worker is the cause.
-                    let again = !is_retry
+                    // Retry these errors once, in case this worker is the cause.
+                    let retry_once = !is_retry
                         && matches!(
                             error,
                             WorkError::Crashed { .. } | WorkError::NotAllowed { .. }
                         );
                     Outcome::Failure {
                         message: error.to_string(),
-                        retryable: again || error.retryable(),
+                        retryable: retry_once || error.retryable(),
                     }
                 }
             }
@@ -257,23 +257,26 @@ impl TaskRunner {
         let invocation = Invocation::take(&mut spec.params);
         self.admit(&spec.kind, spec.author, &invocation).await?;
         let handler = self.registry.get(&spec.kind)?;
-        spec.input
-            .iter()
-            .chain(&invocation.program)
-            .for_each(|cid| self.hint_author(cid, &spec));
+
+        for cid in spec.input.iter().chain(&invocation.program) {
+            self.hint_author(cid, &spec);
+        }
         let in_job = spec.params.remove(IN_JOB).is_some();
         // The result must not depend on the scheduling.
         spec.params
             .retain(|name, _| ![NEAR, BULK, BYTES].contains(&name.as_str()));
-        // These protect from garbage collection: the blocks that it adds or fetches, and its input.
+
+        // Protect the attempt's input, and the blocks that it adds or fetches, from garbage
+        // collection.
         let adding = Arc::new(Mutex::new(Some(self.content.repo().blocks().adding())));
         let content = self.content_for(&spec);
-        let read: Vec<Cid> = spec.input.into_iter().chain(invocation.program).collect();
-        let _read = content.hold_all(&read).await?;
+        let inputs: Vec<Cid> = spec.input.into_iter().chain(invocation.program).collect();
+        let _input_holds = content.hold_all(&inputs).await?;
+
         // The handler's threads must also stop when this future is dropped, as at the end of a
         // membership.
         let cancel = cancel.child_token();
-        let dropped = cancel.clone().drop_guard();
+        let cancel_on_drop = cancel.clone().drop_guard();
         let context = TaskContext {
             content: content.clone(),
             task,
@@ -293,6 +296,7 @@ impl TaskRunner {
                 .unwrap_or_default(),
             adding: Arc::downgrade(&adding),
         };
+
         let run = async move { handler.run(context).await };
         let done = tokio::select! {
             biased;
@@ -300,34 +304,21 @@ impl TaskRunner {
             done = AssertUnwindSafe(run).catch_unwind() => done,
         };
         if done.is_ok() {
-            dropped.disarm();
+            cancel_on_drop.disarm();
         }
-        // The next attempts run meanwhile, and share the syncs.
+
+        // Free the slot before the sync, so that the next attempts can run and share it.
         drop(slot);
         let result =
             done.map_err(|_| WorkError::failed("the handler panicked; see the worker's log"))??;
         // The program may have been edited while it ran.
         self.check_version(&spec.kind, &invocation).await?;
+
         if let Some(cid) = &result.cid {
-            let repo = self.content.repo();
             let _until_stored = content.hold(*cid).await?;
-            // `TaskContext::output` may have done this.
-            if !repo
-                .pins()
-                .is_held(owner, cid)
-                .map_err(ContentError::from)?
-            {
-                if repo.blocks().disk_cache().is_some() || repo.blocks().transit().was_used() {
-                    // The result may link to blocks that the handler has only read.
-                    Box::pin(content.fetch(cid)).await?;
-                }
-                repo.blocks().sync().await.map_err(ContentError::from)?;
-                repo.pins()
-                    .hold_for(owner, cid)
-                    .await
-                    .map_err(ContentError::from)?;
-            }
-            // Now, so that the record is there when the author gets the outcome.
+            self.persist_result(&content, owner, cid).await?;
+
+            // Announce now, so that the provider record exists when the author gets the outcome.
             if !in_job {
                 self.content.announce(cid).await;
             }
@@ -335,7 +326,31 @@ impl TaskRunner {
         Ok(result)
     }
 
-    /// What a task fetches is reclaimed, unless it runs for this node's own user.
+    /// Makes a result durable and holds it for `owner`, unless [`TaskContext::output`] has done
+    /// so.
+    async fn persist_result(
+        &self,
+        content: &Content,
+        owner: &Owner,
+        cid: &Cid,
+    ) -> Result<(), ContentError> {
+        let repo = self.content.repo();
+        if repo.pins().is_held(owner, cid)? {
+            return Ok(());
+        }
+
+        if repo.blocks().disk_cache().is_some() || repo.blocks().transit().was_used() {
+            // The result may link to blocks that the handler has only read.
+            Box::pin(content.fetch(cid)).await?;
+        }
+
+        repo.blocks().sync().await?;
+        repo.pins().hold_for(owner, cid).await?;
+        Ok(())
+    }
+
+    /// The content handle for a task. The blocks that it fetches are reclaimed, unless the task
+    /// runs for this node's own user.
     fn content_for(&self, spec: &TaskSpec) -> Content {
         self.content.for_purpose(if spec.cluster == NO_CLUSTER {
             Purpose::User
@@ -344,8 +359,8 @@ impl TaskRunner {
         })
     }
 
-    /// The author may have content without announcing it, as a part of a folder. That of a detached
-    /// job may be gone.
+    /// Suggests the task's author as a source of `cid`, which it may have as an unannounced part of
+    /// a folder. Skipped for a detached job, whose author may be offline.
     fn hint_author(&self, cid: &Cid, spec: &TaskSpec) {
         if spec.params.get(IN_JOB).is_none_or(String::is_empty) {
             self.content.hint(cid, spec.author);
@@ -357,7 +372,7 @@ impl TaskRunner {
     }
 
     /// Suspends a kind whose attempts keep failing for reasons of this worker.
-    fn note_end(&self, kind: &str, ended: &Result<TaskResult, WorkError>, is_retry: bool) {
+    fn record_outcome(&self, kind: &str, ended: &Result<TaskResult, WorkError>, is_retry: bool) {
         let failed = match ended {
             Ok(_)
             | Err(WorkError::Failed {
@@ -373,6 +388,7 @@ impl TaskRunner {
             // The cause is the task or its input, or the attempt was stopped.
             Err(_) => return,
         };
+
         if let Some(pause_ms) = self.suspensions().ended(kind, failed, boot_ms()) {
             let error = ended
                 .as_ref()
@@ -383,7 +399,7 @@ impl TaskRunner {
                 kind,
                 pause_ms,
                 error,
-                "this kind of task is suspended here: its last attempts have all failed"
+                "suspended this task kind on this worker after repeated failures"
             );
         }
     }
@@ -404,7 +420,7 @@ impl TaskRunner {
         repo.blocks().end_generation();
 
         if let Err(error) = released {
-            tracing::warn!(%owner, %error, "a hold of the cluster could not be released");
+            tracing::warn!(%owner, %error, "failed to release a hold");
         }
     }
 }
@@ -414,7 +430,7 @@ impl DataPlane for TaskRunner {
         let content = self.content.clone();
         Box::pin(async move {
             content.held_lately(&cid).await.unwrap_or_else(|error| {
-                tracing::warn!(%cid, %error, "cannot check whether a task's input is stored");
+                tracing::warn!(%cid, %error, "failed to check whether a task's input is stored");
                 false
             })
         })
@@ -450,9 +466,10 @@ impl DataPlane for TaskRunner {
             let links = match Codec::from(cid.codec()) {
                 Codec::Raw => Vec::new(),
                 Codec::DagPb => PbNode::decode_shared(&root).ok()?.links,
-                // Their links have no sizes.
+                // The links of other codecs have no sizes.
                 _ => return None,
             };
+
             Some(
                 links
                     .iter()
@@ -481,7 +498,7 @@ impl DataPlane for TaskRunner {
                         .await;
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "the holds of earlier attempts cannot be read")
+                    tracing::warn!(%error, "failed to read the holds of earlier attempts")
                 }
             }
         })
@@ -501,20 +518,22 @@ impl DataPlane for TaskRunner {
     }
 
     fn prefetch(&self, spec: &TaskSpec) -> BoxFuture<'static, ()> {
-        let is_read = |_: &Cid| {
+        let reads_whole_input = || {
             self.registry
                 .get(&spec.kind)
                 .is_ok_and(|handler| handler.reads_whole_input())
         };
-        let Some(input) = spec.input.filter(is_read) else {
-            return Box::pin(async {});
+        let input = match spec.input {
+            Some(input) if reads_whole_input() => input,
+            _ => return Box::pin(async {}),
         };
+
         self.hint_author(&input, spec);
         let content = self.content_for(spec);
         let budget = self.prefetches.clone();
         Box::pin(async move {
             if let Err(error) = content.prefetch(input, &budget).await {
-                tracing::debug!(%input, %error, "a task's input is not prefetched; its attempt fetches it");
+                tracing::debug!(%input, %error, "failed to prefetch a task's input");
             }
         })
     }
@@ -527,6 +546,7 @@ impl DataPlane for TaskRunner {
             let Some(cid) = result else {
                 return runner.release(&attempt).await;
             };
+
             if let Err(error) = runner
                 .content
                 .repo()
@@ -534,7 +554,7 @@ impl DataPlane for TaskRunner {
                 .hold_instead(&cluster, &cid, Some(attempt))
                 .await
             {
-                tracing::warn!(%task, %error, "the hold on an accepted output could not be moved to the cluster");
+                tracing::warn!(%task, %error, "failed to transfer an output's hold to the cluster");
             }
         })
     }
@@ -622,7 +642,7 @@ impl DataPlane for TaskRunner {
         let content = self.content.clone();
         Box::pin(async move {
             if let Err(error) = content.build_manifest(node, part).await {
-                tracing::debug!(%node, %error, "the manifest of a part cannot be built");
+                tracing::debug!(%node, %error, "failed to build the manifest of a part");
             }
         })
     }
@@ -669,7 +689,7 @@ impl DataPlane for TaskRunner {
         Box::pin(async move {
             for kind in [OwnerKind::ClusterCopy, OwnerKind::TaskResult] {
                 if let Err(error) = pins.pin_holds(kind).await {
-                    tracing::warn!(%error, "what this node has kept for the cluster cannot become its own pins");
+                    tracing::warn!(%error, "failed to convert cluster holds into local pins");
                 }
             }
         })
@@ -691,7 +711,7 @@ impl DataPlane for TaskRunner {
         Box::pin(async move {
             let mut found = Vec::new();
             for (owner, cid) in copies(&content, prefix).await {
-                // After an error, copying it again reports the reason.
+                // An error counts as incomplete; the new copy then reports the cause.
                 if !content.has_all_blocks(&cid).await.unwrap_or(false) {
                     found.push((owner, cid));
                 }

@@ -1,13 +1,17 @@
-//! Sans-IO: which kinds of tasks a worker has suspended, because its attempts at them keep failing.
+//! Sans-IO: tracks the task kinds that a worker has suspended after repeated failures.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
-/// Failures in a row after which a kind is suspended.
-const FAILURES: u32 = 5;
-/// The first pause, in milliseconds; it doubles with every further failure.
-const PAUSE_MS: u64 = 60_000;
-/// The longest pause, in milliseconds.
-const MAX_PAUSE_MS: u64 = 3_600_000;
+use crate::base::backoff::Backoff;
+
+/// The number of consecutive failures after which a kind is suspended.
+const FAILURE_THRESHOLD: u32 = 5;
+/// The length of a suspension. It is long because each probe of a broken handler uses up one of a
+/// task's attempts.
+const SUSPENSION: Backoff = Backoff {
+    base: Duration::from_secs(60),
+    max: Duration::from_secs(3_600),
+};
 
 #[derive(Debug, Default)]
 struct Record {
@@ -22,20 +26,22 @@ pub struct Suspensions {
 }
 
 impl Suspensions {
-    /// Notes how an attempt ended; returns the pause in milliseconds if that suspends the kind.
+    /// Records how an attempt ended. If that suspends the kind, returns for how many milliseconds.
     pub fn ended(&mut self, kind: &str, failed: bool, now_ms: u64) -> Option<u64> {
         if !failed {
             self.kinds.remove(kind);
             return None;
         }
+
         let record = self.kinds.entry(kind.to_owned()).or_default();
-        // Attempts that began before the pause tell nothing new.
+        // Attempts that began before the suspension add no information.
         if now_ms < record.until_ms {
             return None;
         }
+
         record.failures += 1;
-        let more = record.failures.checked_sub(FAILURES)?;
-        let pause = (PAUSE_MS << more.min(16)).min(MAX_PAUSE_MS);
+        let excess = record.failures.checked_sub(FAILURE_THRESHOLD)?;
+        let pause = SUSPENSION.wait(excess + 1, 0.0).as_millis() as u64;
         record.until_ms = now_ms.saturating_add(pause);
         Some(pause)
     }
@@ -44,7 +50,7 @@ impl Suspensions {
     pub fn was_suspended(&self, kind: &str) -> bool {
         self.kinds
             .get(kind)
-            .is_some_and(|record| record.failures >= FAILURES)
+            .is_some_and(|record| record.failures >= FAILURE_THRESHOLD)
     }
 
     /// Whether a kind is suspended.
@@ -66,6 +72,7 @@ mod tests {
             assert_eq!(kinds.ended("a", true, 0), None);
         }
         assert_eq!(kinds.ended("a", false, 0), None);
+
         let pauses: Vec<_> = (0..5).map(|_| kinds.ended("a", true, 0)).collect();
         assert_eq!(pauses, [None, None, None, None, Some(60_000)]);
         assert!(
@@ -73,6 +80,7 @@ mod tests {
                 && !kinds.is_suspended("a", 60_000)
                 && !kinds.is_suspended("b", 0)
         );
+
         // One more attempt is allowed then.
         assert_eq!(kinds.ended("a", true, 10), None);
         let mut now = 60_000;
@@ -80,6 +88,7 @@ mod tests {
             assert_eq!(kinds.ended("a", true, now), Some(minutes * 60_000));
             now += minutes * 60_000;
         }
+
         assert!(kinds.was_suspended("a"));
         assert_eq!(kinds.ended("a", false, now), None);
         assert!(!kinds.was_suspended("a"));

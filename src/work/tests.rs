@@ -73,6 +73,7 @@ fn fixture() -> Fixture {
     let dir = tempfile::tempdir().unwrap();
     let repo = Repo::open(&dir.path().join("repo"), StoreOptions::default()).unwrap();
     let content = Content::new(repo, None, None);
+
     let mut registry = Registry::builtin();
     registry.register("waits", Waits).register("panics", Panics);
     Fixture {
@@ -96,6 +97,7 @@ fn assignment(kind: &str, input: Option<Cid>, index: u64) -> Assignment {
         not_after_ms: 1,
         priority: 0,
     };
+
     let fence = Fence { epoch: 1, index };
     Assignment {
         task: spec.id(),
@@ -126,6 +128,7 @@ async fn word_count_output_is_retained_until_released() {
     fs::write(root.join("sub/c"), "").unwrap();
     fs::write(root.join("sub/big"), "word ".repeat(200_000)).unwrap();
     std::os::unix::fs::symlink("a", root.join("link")).unwrap();
+
     let options = AddOptions {
         pin: false,
         ..AddOptions::default()
@@ -147,6 +150,7 @@ async fn word_count_output_is_retained_until_released() {
     else {
         panic!("it failed")
     };
+
     let json = fixture.content.cat_all(cid, 1000).await.unwrap();
     assert_eq!(json.len() as u64, bytes);
     assert_eq!(
@@ -170,6 +174,7 @@ async fn word_count_output_is_retained_until_released() {
         .refused(task, Fence { epoch: 1, index: 4 })
         .await;
     assert_eq!(owners(&fixture.content).len(), 1);
+
     for _ in 0..2 {
         fixture.work.confirmed(task, fence, Some(cid)).await;
         assert_eq!(
@@ -198,6 +203,7 @@ async fn holds_of_killed_attempts_are_released_on_restart() {
         .await
         .unwrap();
     let waiting = (runs[0].task, runs[0].fence);
+
     for mut run in runs {
         run.spec.input = Some(input.cid);
         assert!(matches!(
@@ -206,6 +212,7 @@ async fn holds_of_killed_attempts_are_released_on_restart() {
         ));
     }
     assert_eq!(owners(&fixture.content).len(), 2);
+
     fixture.work.resume(vec![waiting]).await;
     assert_eq!(
         owners(&fixture.content),
@@ -221,6 +228,7 @@ async fn refused_and_stopped_attempts_hold_nothing() {
         .add_bytes("a b c", AddOptions::default())
         .await
         .unwrap();
+
     let run = assignment("word-count", Some(input.cid), 5);
     let task = run.task;
     let fence = run.fence;
@@ -228,6 +236,7 @@ async fn refused_and_stopped_attempts_hold_nothing() {
         fixture.work.start(run).await,
         Outcome::Success { .. }
     ));
+
     fixture.work.refused(task, fence).await;
     assert!(owners(&fixture.content).is_empty());
 
@@ -242,6 +251,7 @@ async fn refused_and_stopped_attempts_hold_nothing() {
         }
         cancel.cancel();
     };
+
     let (outcome, ()) = tokio::join!(running, stop);
     assert!(
         matches!(
@@ -271,6 +281,7 @@ async fn the_input_of_a_running_attempt_is_not_collected() {
         .cid;
     // It was added long ago.
     drop(content.repo().blocks().collect().unwrap());
+
     let run = assignment("waits", Some(input), 5);
     let cancel = run.cancel.clone();
     let collect = async {
@@ -281,6 +292,7 @@ async fn the_input_of_a_running_attempt_is_not_collected() {
         cancel.cancel();
         removed
     };
+
     assert_eq!(tokio::join!(fixture.work.start(run), collect).1, []);
     content.collect().try_collect::<Vec<_>>().await.unwrap();
     assert!(!fixture.work.holds(input).await);
@@ -301,6 +313,7 @@ async fn failures_have_a_message_and_a_retryable_flag() {
         .block_put(vec![0xa0], cbor, false)
         .await
         .unwrap();
+
     for (kind, input, words, again) in [
         ("hash", Some(no_file), "codec", false),
         ("word-count", None, "need the CID", false),
@@ -316,6 +329,7 @@ async fn failures_have_a_message_and_a_retryable_flag() {
             other => panic!("{kind}: {other:?}"),
         }
     }
+
     assert_eq!(
         fixture.work.start(assignment("noop", None, 1)).await,
         Outcome::Success {
@@ -323,6 +337,7 @@ async fn failures_have_a_message_and_a_retryable_flag() {
             bytes: 0
         }
     );
+
     assert_eq!(
         fixture.work.kinds(),
         [
@@ -349,6 +364,7 @@ async fn built_in_kinds_keep_check_measure_and_archive_their_input() {
     fs::write(root.join("odd\n\\name"), "").unwrap();
     let bytes: Vec<u8> = (0..150_000u32).flat_map(u32::to_be_bytes).collect();
     fs::write(root.join("sub/b"), bytes).unwrap();
+
     let options = AddOptions {
         pin: false,
         ..AddOptions::default()
@@ -358,6 +374,7 @@ async fn built_in_kinds_keep_check_measure_and_archive_their_input() {
         .add_path(&root, true, options.clone())
         .await
         .unwrap();
+
     let run = async |kind: &str, input| match fixture
         .work
         .start(assignment(kind, Some(input), 1))
@@ -377,6 +394,7 @@ async fn built_in_kinds_keep_check_measure_and_archive_their_input() {
         )
         .unwrap()
     };
+
     assert_eq!(run("fetch", input.cid).await, Some(input.cid));
     assert_eq!(run("pin", input.cid).await, None);
     assert!(fixture.content.pinned(&input.cid).unwrap().is_some());
@@ -384,6 +402,7 @@ async fn built_in_kinds_keep_check_measure_and_archive_their_input() {
         read(run("verify", input.cid).await).await,
         "{\"bad\":[],\"ok\":true}\n"
     );
+
     let stat: serde_json::Value =
         serde_json::from_str(&read(run("dag-stat", input.cid).await).await).unwrap();
     assert!(
@@ -405,6 +424,7 @@ async fn built_in_kinds_keep_check_measure_and_archive_their_input() {
         "{list}{}",
         String::from_utf8_lossy(&checked.stderr)
     );
+
     let file = fixture.content.add_bytes("one", options).await.unwrap();
     let hash = "7692c3ad3540bb803c020b3aee66cd8887123234ea0c6e7143c0add73ff431ed";
     assert_eq!(
@@ -421,6 +441,7 @@ async fn built_in_kinds_keep_check_measure_and_archive_their_input() {
         .await
         .unwrap();
     assert_eq!(import.finish().await.unwrap().0, [input.cid]);
+
     let Outcome::Success { result, .. } = other
         .work
         .start(assignment("verify", Some(input.cid), 1))
@@ -453,11 +474,13 @@ async fn a_kind_that_keeps_failing_on_this_worker_is_suspended() {
         .register("unlucky", Unlucky)
         .register("panics", Panics);
     let work = TaskRunner::new(fixture.content.clone(), registry, 1);
+
     for _ in 0..4 {
         work.start(assignment("unlucky", None, 1)).await;
         work.start(assignment("panics", None, 1)).await;
     }
     assert_eq!(work.kinds(), ["panics", "unlucky"]);
+
     work.start(assignment("unlucky", None, 1)).await;
     work.start(assignment("panics", None, 1)).await;
     assert_eq!(work.kinds(), ["panics", "!unlucky"]);

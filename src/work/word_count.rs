@@ -15,13 +15,13 @@ use crate::{cluster::BoxFuture, content::TreeEvent};
 /// The sums over all files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WordCounts {
-    /// Files.
+    /// The number of files.
     pub files: u64,
-    /// Their bytes.
+    /// The number of bytes.
     pub bytes: u64,
-    /// Newlines in them.
+    /// The number of newlines.
     pub lines: u64,
-    /// Words in them.
+    /// The number of words.
     pub words: u64,
 }
 
@@ -47,16 +47,18 @@ impl WordCounter {
     /// Counts the next bytes of the file.
     pub fn data(&mut self, bytes: &[u8]) {
         self.counts.bytes += bytes.len() as u64;
+
         let mut lines = 0u64;
         let mut words = 0u64;
-        let mut before = self.in_word;
+        let mut was_in_word = self.in_word;
         for byte in bytes {
-            let now = !matches!(byte, b' ' | b'\t' | b'\n' | 0x0b | 0x0c | b'\r');
+            let in_word = !matches!(byte, b' ' | b'\t' | b'\n' | 0x0b | 0x0c | b'\r');
             lines += u64::from(*byte == b'\n');
-            words += u64::from(now & !before);
-            before = now;
+            words += u64::from(in_word & !was_in_word);
+            was_in_word = in_word;
         }
-        self.in_word = before;
+
+        self.in_word = was_in_word;
         self.counts.lines += lines;
         self.counts.words += words;
     }
@@ -73,7 +75,7 @@ pub struct WordCount;
 
 impl TaskHandler for WordCount {
     fn version(&self) -> Option<String> {
-        Some(super::handler::BUILT_IN.into())
+        Some(super::handler::BUILT_IN_VERSION.into())
     }
 
     fn run(&self, context: TaskContext) -> BoxFuture<'static, Result<TaskResult, WorkError>> {
@@ -90,8 +92,9 @@ impl TaskHandler for WordCount {
                     | TreeEvent::Symlink { .. } => {}
                 }
             }
+
             let json = serde_json::to_string(&counter.counts())
-                .map_err(|e| WorkError::failed(e.to_string()))?;
+                .map_err(|error| WorkError::failed(error.to_string()))?;
             context.output(json + "\n").await
         })
     }

@@ -1,10 +1,13 @@
-//! Sans-IO: names the sandbox and the remedy when a program fails with the words of a denial.
+//! Sans-IO: recognizes a sandbox denial in a failed program's output, and suggests a remedy.
 //!
 //! The kernel reports denials only to root's audit log, so the program's last output is the only
 //! evidence.
 
-/// How C libraries, Python, Go and Node word the errors of the sandbox, in lower case.
-const PATHS: [&str; 3] = ["permission denied", "eacces", "outside the sandbox"];
+/// The phrase by which the launcher's own error reports a denied interpreter.
+pub const OUTSIDE_SANDBOX: &str = "outside the sandbox";
+
+// How C libraries, Python, Go and Node report the sandbox's denials, in lower case.
+const PATHS: [&str; 3] = ["permission denied", "eacces", OUTSIDE_SANDBOX];
 const CALLS: [&str; 6] = [
     "operation not permitted",
     "eperm",
@@ -15,37 +18,59 @@ const CALLS: [&str; 6] = [
 ];
 const MOVES: [&str; 1] = ["cross-device link"];
 
-/// How an operator runs a sent program, or else a handler, without the sandbox.
-pub fn opt_out(is_sent: bool) -> &'static str {
-    if is_sent {
-        "set tasks.program_sandbox to false on the worker"
-    } else {
-        "give the handler 'sandbox: false'"
+/// The kind of operation that the sandbox denied.
+enum Denial {
+    Path,
+    SystemCall,
+    Move,
+}
+
+impl Denial {
+    /// Finds the last denial in a program's output.
+    fn parse(output: &str) -> Option<Self> {
+        output.to_lowercase().lines().rev().find_map(|line| {
+            let has_any = |phrases: &[&str]| phrases.iter().any(|phrase| line.contains(phrase));
+            if has_any(&PATHS) {
+                Some(Denial::Path)
+            } else if has_any(&CALLS) {
+                Some(Denial::SystemCall)
+            } else if has_any(&MOVES) {
+                Some(Denial::Move)
+            } else {
+                None
+            }
+        })
     }
 }
 
-/// The advice for the last denial in what a sandboxed program has printed.
+/// The instruction for disabling the sandbox, for a sent program or for a configured handler.
+pub fn opt_out(is_sent: bool) -> &'static str {
+    if is_sent {
+        "set `tasks.program_sandbox` to false on the worker"
+    } else {
+        "give the handler `sandbox: false`"
+    }
+}
+
+/// The advice for the last denial in a sandboxed program's output.
 pub fn advice(printed: &str, is_sent: bool) -> Option<String> {
-    let printed = printed.to_lowercase();
-    let has = |text: &str, words: &[&str]| words.iter().any(|word| text.contains(word));
-    let grants = match is_sent {
-        true => "tasks.program_read or tasks.program_write on the worker",
-        false => "the handler's 'read' or 'write'",
+    let grants = if is_sent {
+        "`tasks.program_read` or `tasks.program_write` on the worker"
+    } else {
+        "the handler's `read` or `write`"
     };
 
-    printed.lines().rev().find_map(|line| {
-        if has(line, &PATHS) {
-            Some(format!("the sandbox denies paths outside the task's folder; grant them by {grants}"))
-        } else if has(line, &CALLS) {
-            let remedy = opt_out(is_sent);
-            Some(format!("the sandbox denies the network and some system calls; send data with the task, or {remedy}"))
-        } else if has(line, &MOVES) {
-            Some(
-                "the sandbox denies some links and renames between folders, all before Linux 5.19; copy the file"
-                    .into(),
-            )
-        } else {
-            None
+    Some(match Denial::parse(printed)? {
+        Denial::Path => {
+            format!("the sandbox denies paths outside the task's folder; grant them with {grants}")
         }
+        Denial::SystemCall => format!(
+            "the sandbox denies the network and some system calls; send data with the task, or {}",
+            opt_out(is_sent)
+        ),
+        Denial::Move => String::from(
+            "the sandbox denies some links and renames between folders (all of them before Linux \
+     5.19); copy the file instead",
+        ),
     })
 }

@@ -19,32 +19,34 @@ fn parse(stat: &str) -> Option<Process> {
     let mut fields = stat.rsplit_once(") ")?.1.split(' ');
     let state = fields.next()?;
     let parent = fields.next()?.parse().ok()?;
+
     // The state is that of the main thread, which other threads may outlive. Field 20 counts them.
     let threads = fields
         .nth(15)
         .and_then(|threads| threads.parse::<u64>().ok())
         .unwrap_or(1);
+
     Some(Process {
         parent,
         dead: matches!(state, "Z" | "X") && threads <= 1,
     })
 }
 
-/// Which processes are meant, each with its descendants.
+/// Selects the processes at the top of the process trees to operate on.
 #[derive(Clone, Copy)]
 pub enum Roots<'a> {
     /// The children of this process.
     Children,
-    /// The children of any process.
+    /// The children of the given process.
     ChildrenOf(Pid),
     /// The processes that were started with one of these `NAME=VALUE` in their environment.
     Environment(&'a [Vec<u8>]),
 }
 
 impl Roots<'_> {
-    fn include(self, pid: i32, process: &Process, own: i32) -> bool {
+    fn include(self, pid: i32, process: &Process, own_pid: i32) -> bool {
         match self {
-            Roots::Children => process.parent == own,
+            Roots::Children => process.parent == own_pid,
             Roots::ChildrenOf(parent) => process.parent == parent.as_raw_nonzero().get(),
             Roots::Environment(wanted) => {
                 fs::read(format!("/proc/{pid}/environ")).is_ok_and(|all| {
@@ -56,12 +58,13 @@ impl Roots<'_> {
     }
 }
 
-/// The living roots and their descendants; with `stop` the roots are stopped as soon as they are
+/// Lists the live roots and their descendants. With `stop`, each root gets SIGSTOP as soon as it is
 /// found.
 fn living(roots: Roots<'_>, stop: bool) -> io::Result<Vec<Pid>> {
-    let own = getpid().as_raw_nonzero().get();
+    let own_pid = getpid().as_raw_nonzero().get();
     let mut all = HashMap::new();
-    let mut tops = HashSet::new();
+    let mut root_pids = HashSet::new();
+
     for entry in fs::read_dir("/proc")? {
         let Some(pid) = entry?
             .file_name()
@@ -70,30 +73,33 @@ fn living(roots: Roots<'_>, stop: bool) -> io::Result<Vec<Pid>> {
         else {
             continue;
         };
-        // It may have ended meanwhile. The kernel cuts its name at 15 bytes, also inside a
-        // character.
+
+        // The process may have exited meanwhile. Its name may be invalid UTF-8, because the kernel
+        // truncates it at 15 bytes.
         let stat = fs::read(format!("/proc/{pid}/stat")).unwrap_or_default();
         if let Some(process) = parse(&String::from_utf8_lossy(&stat)) {
-            if roots.include(pid, &process, own) {
-                if let (true, Some(root)) = (stop, Pid::from_raw(pid)) {
+            if roots.include(pid, &process, own_pid) {
+                if stop && let Some(root) = Pid::from_raw(pid) {
                     send(root, Signal::STOP);
                 }
-                tops.insert(pid);
+                root_pids.insert(pid);
             }
             all.insert(pid, process);
         }
     }
+
     let descends = |mut pid: i32| {
-        // Bounded: the list is no snapshot, and could hold a loop.
+        // Bounded, because the listing is not atomic and could contain a cycle.
         for _ in 0..all.len() {
             match all.get(&pid) {
-                Some(_) if tops.contains(&pid) => return true,
+                Some(_) if root_pids.contains(&pid) => return true,
                 Some(process) => pid = process.parent,
                 None => return false,
             }
         }
         false
     };
+
     let found = all
         .iter()
         .filter(|(pid, process)| !process.dead && descends(**pid));
@@ -120,14 +126,16 @@ pub fn siblings(name: &str) -> io::Result<Vec<Pid>> {
     Ok(of(parent)?.into_iter().filter(is_sibling).collect())
 }
 
-/// Sends SIGKILL to the roots and their descendants; returns how many they were. They are stopped
-/// first, so that none starts others meanwhile.
+/// Sends SIGKILL to the roots and their descendants, and returns their number. Stops them first, so
+/// that none can fork meanwhile.
 pub fn kill(roots: Roots<'_>) -> io::Result<usize> {
     let mut stopped = 0;
     loop {
-        // In a chain of processes that each start the next and end, one is only caught at once.
+        // Stop roots during the scan: a chain of processes that each fork and exit would escape a
+        // later signal.
         let mut living = living(roots, true)?;
         living.retain(|pid| !is_foreign(*pid));
+
         // A process that was started before its parent was stopped is in the next list.
         if living.len() == stopped {
             living.iter().for_each(|pid| send(*pid, Signal::KILL));
@@ -146,7 +154,7 @@ pub fn signal(signal: Signal) -> io::Result<()> {
     Ok(())
 }
 
-/// A descendant that this process may not signal, as a command under `sudo`.
+/// Finds a descendant that this process may not signal, such as a command under `sudo`.
 pub fn foreign() -> io::Result<Option<Pid>> {
     Ok(living(Roots::Children, false)?
         .into_iter()
@@ -158,7 +166,7 @@ fn is_foreign(pid: Pid) -> bool {
 }
 
 pub fn send(to: Pid, signal: Signal) {
-    // It may have ended meanwhile.
+    // The process may have exited meanwhile.
     let _ = kill_process(to, signal);
 }
 
@@ -173,6 +181,7 @@ mod tests {
             let process = parse(&format!("12 ({name}) {rest}")).unwrap();
             assert_eq!((process.parent, process.dead), (7, false), "{name}");
         }
+
         assert!(
             parse("12 (sh) Z 7 1").unwrap().dead
                 && parse("12 (sh) S").is_none()
@@ -198,6 +207,7 @@ mod tests {
             io::Read,
             process::{Command, Stdio},
         };
+
         let mark = getpid().as_raw_nonzero().to_string();
         let mut command = Command::new("/bin/sh");
         command
@@ -209,6 +219,7 @@ mod tests {
             .spawn()
             .unwrap();
         child.stdout.take().unwrap().read_exact(&mut [0]).unwrap();
+
         let killed = kill(Roots::Environment(&[format!("CUT_NAME={mark}").into()])).unwrap();
         assert_eq!((killed, child.wait().unwrap().code()), (1, None));
     }

@@ -17,11 +17,11 @@ use crate::{
 };
 
 /// How often disk space is measured.
-const MEASURE_DISK: Duration = Duration::from_secs(1);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How much of the task's ID is in the folder's name. The path of a Unix socket in `tmp` has 107
 /// bytes at most.
 const ID_CHARS: usize = 17;
-/// The least disk space that a file or folder counts as, in bytes: empty ones use up inodes.
+/// The minimum size charged for a file or folder, because even empty ones use up inodes.
 const ENTRY_BYTES: u64 = 4096;
 
 /// The content of a program's output folder.
@@ -31,24 +31,24 @@ pub enum Output {
     Files(u64),
     /// A pipe, socket or device, by its path in the attempt's folder.
     Special(PathBuf),
-    /// A symbolic link that leads to a file of the attempt only while its folder exists, by its
-    /// path there.
+    /// A symbolic link that would dangle once the attempt's folder is removed, by its path in that
+    /// folder.
     Dangling(PathBuf),
-    /// The folder is gone, or something else has its name.
+    /// The output folder was removed or replaced.
     Replaced,
-    /// The rights or the length of a path that the program chose keep the worker from reading it.
+    /// The worker cannot read an output because of its permissions or the length of its path.
     Unreadable(std::io::Error),
 }
 
-/// The folder of an attempt. Removed when dropped, unless a supervisor has it: that one removes it
-/// then.
+/// The folder of an attempt. Dropping it removes the folder, unless it is lent to a supervisor,
+/// which then does so.
 pub struct Folder {
     path: PathBuf,
     lent: AtomicBool,
 }
 
 impl Folder {
-    /// Creates it, with the parameters and an empty output folder.
+    /// Creates the folder with `params.json` and empty `output` and `tmp` folders.
     pub async fn create(context: &TaskContext) -> Result<Self, WorkError> {
         let scratch = context
             .content
@@ -61,11 +61,12 @@ impl Folder {
             context.fence
         ));
         let folder = Folder {
-            path: std::path::absolute(&path).map_err(|e| io(&path, e))?,
+            path: std::path::absolute(&path).map_err(|error| io(&path, error))?,
             lent: AtomicBool::new(false),
         };
-        let params =
-            serde_json::to_vec(&context.params).map_err(|e| WorkError::failed(e.to_string()))?;
+
+        let params = serde_json::to_vec(&context.params)
+            .map_err(|error| WorkError::failed(error.to_string()))?;
         folder
             .blocking(move |path| {
                 for part in ["output", "tmp"] {
@@ -92,11 +93,11 @@ impl Folder {
     /// Makes the input's files read-only.
     pub async fn protect_input(&self) -> Result<(), WorkError> {
         self.blocking(|path| {
-            entries(&path.join("input"), &mut |file, found| {
-                if !found.is_file() {
+            entries(&path.join("input"), &mut |file, metadata| {
+                if !metadata.is_file() {
                     return Ok(());
                 }
-                let executable = found.permissions().mode() & 0o111;
+                let executable = metadata.permissions().mode() & 0o111;
                 fs::set_permissions(file, fs::Permissions::from_mode(0o444 | executable))
             })
         })
@@ -112,35 +113,37 @@ impl Folder {
     /// Returns when the files take more than `limit` bytes on the disk.
     pub async fn outgrows(&self, limit: u64) -> Result<(), WorkError> {
         while !self.takes_more_than(limit).await? {
-            tokio::time::sleep(MEASURE_DISK).await;
+            tokio::time::sleep(DISK_CHECK_INTERVAL).await;
         }
         Ok(())
     }
 
+    /// Checks whether the output folder can become a result.
     pub async fn inspect_output(&self) -> Result<Output, WorkError> {
         self.blocking(|path| {
             let output = path.join("output");
-            if !fs::symlink_metadata(&output).is_ok_and(|found| found.is_dir()) {
+            if !fs::symlink_metadata(&output).is_ok_and(|metadata| metadata.is_dir()) {
                 return Ok(Output::Replaced);
             }
+
             let mut count = 0u64;
             let mut bytes = 0u64;
             let mut special = None;
-            let walked = entries(&output, &mut |entry, found| {
+            let walked = entries(&output, &mut |entry, metadata| {
                 count += 1;
-                if found.is_file() {
-                    if found.permissions().mode() & 0o400 == 0 {
+                if metadata.is_file() {
+                    if metadata.permissions().mode() & 0o400 == 0 {
                         fs::File::open(entry)?;
                     }
-                    bytes = bytes.saturating_add(found.len());
-                } else if found.is_symlink() {
+                    bytes = bytes.saturating_add(metadata.len());
+                } else if metadata.is_symlink() {
                     if will_dangle(entry, path)? {
                         special = entry
                             .strip_prefix(path)
                             .ok()
                             .map(|link| Output::Dangling(link.into()));
                     }
-                } else if !found.is_dir() {
+                } else if !metadata.is_dir() {
                     special = entry
                         .strip_prefix(path)
                         .ok()
@@ -148,6 +151,7 @@ impl Folder {
                 }
                 Ok(())
             });
+
             match walked {
                 Ok(()) if count == 1 => Ok(Output::Empty),
                 Ok(()) => Ok(special.unwrap_or(Output::Files(bytes))),
@@ -165,7 +169,7 @@ impl Folder {
         .await
     }
 
-    /// Notes whether a supervisor has the folder.
+    /// Sets whether a supervisor is responsible for removing the folder.
     pub fn lend(&self, lent: bool) {
         self.lent.store(lent, Ordering::Relaxed);
     }
@@ -175,7 +179,9 @@ impl Folder {
         work: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, WorkError> {
         let path = self.path.clone();
-        match crate::base::spawn_blocking(move || work(&path).map_err(|e| io(&path, e))).await {
+        match crate::base::spawn_blocking(move || work(&path).map_err(|error| io(&path, error)))
+            .await
+        {
             Ok(done) => done,
             Err(_) => Err(WorkError::Stopped),
         }
@@ -194,9 +200,11 @@ impl Drop for Folder {
 /// Whether `link` leads into the attempt's `folder` or the cache beside it, unless it is a relative
 /// link within the output.
 fn will_dangle(link: &Path, folder: &Path) -> std::io::Result<bool> {
-    let (Ok(target), folder) = (link.canonicalize(), folder.canonicalize()?) else {
+    let folder = folder.canonicalize()?;
+    let Ok(target) = link.canonicalize() else {
         return Ok(false);
     };
+
     let stays = target.starts_with(folder.join("output")) && link.read_link()?.is_relative();
     Ok(!stays && target != folder && target.starts_with(folder.parent().unwrap_or(&folder)))
 }
@@ -206,33 +214,37 @@ pub fn remove(path: &Path) {
     if let Err(error) = crate::store::remove_tree(path)
         && error.kind() != ErrorKind::NotFound
     {
-        tracing::warn!(path = %path.display(), %error, "the folder of a task's attempt cannot be removed");
+        tracing::warn!(path = %path.display(), %error, "failed to remove a task's folder");
     }
 }
 
-/// The disk space of what is in `folder`, in bytes. What vanishes meanwhile or cannot be read is
-/// left out.
+/// The disk space used below `folder`, in bytes. Entries that vanish meanwhile or cannot be read
+/// are skipped.
 pub fn disk_space(folder: &Path) -> u64 {
     let mut bytes = 0;
-    let mut open = vec![folder.to_owned()];
+    let mut pending = vec![folder.to_owned()];
     let mut linked = HashSet::new();
-    while let Some(folder) = open.pop() {
+
+    while let Some(folder) = pending.pop() {
         for entry in fs::read_dir(folder)
             .into_iter()
             .flatten()
             .map_while(Result::ok)
         {
-            let Ok(found) = entry.metadata() else {
+            let Ok(metadata) = entry.metadata() else {
                 continue;
             };
-            let is_counted = found.is_file() && found.nlink() > 1 && !linked.insert(found.ino());
+
+            // The data of a file with several hard links counts once.
+            let is_counted =
+                metadata.is_file() && metadata.nlink() > 1 && !linked.insert(metadata.ino());
             bytes += if is_counted {
                 ENTRY_BYTES
             } else {
-                ENTRY_BYTES.max(found.blocks() * 512)
+                ENTRY_BYTES.max(metadata.blocks() * 512)
             };
-            if found.is_dir() {
-                open.push(entry.path());
+            if metadata.is_dir() {
+                pending.push(entry.path());
             }
         }
     }
@@ -244,13 +256,13 @@ pub fn entries(
     path: &Path,
     visit: &mut dyn FnMut(&Path, &fs::Metadata) -> std::io::Result<()>,
 ) -> std::io::Result<()> {
-    let mut open = vec![path.to_owned()];
-    while let Some(path) = open.pop() {
-        let found = fs::symlink_metadata(&path)?;
-        visit(&path, &found)?;
-        if found.is_dir() {
+    let mut pending = vec![path.to_owned()];
+    while let Some(path) = pending.pop() {
+        let metadata = fs::symlink_metadata(&path)?;
+        visit(&path, &metadata)?;
+        if metadata.is_dir() {
             for entry in fs::read_dir(&path)? {
-                open.push(entry?.path());
+                pending.push(entry?.path());
             }
         }
     }
@@ -275,12 +287,14 @@ mod tests {
                 fs::rename(&deep, outer.join("d".repeat(250))).unwrap();
                 fs::rename(&outer, &deep).unwrap();
             }
+
             fs::write(
                 part.join("large"),
                 crate::base::random::bytes::<65_536>().repeat(16),
             )
             .unwrap();
         }
+
         assert!(disk_space(folder.path()) > 4 << 20);
     }
 }

@@ -1,9 +1,9 @@
 //! The launcher: a child of the supervisor that enters the sandbox, and runs the program once or
 //! for each file.
 //!
-//! It is a process of its own, because a program can signal all that shares its sandbox. It opens
-//! the files of each run from within, because an earlier run may have left links there. Its answer
-//! on standard output is a [`Report`] in JSON.
+//! It is a separate process because a program can signal every process in its sandbox. It opens the
+//! files of each run from inside the sandbox, because an earlier run may have replaced them with
+//! links. It writes a [`Report`] in JSON to standard output.
 
 use std::{
     collections::BTreeMap,
@@ -19,6 +19,7 @@ use rustix::io::Errno;
 use serde::{Deserialize, Serialize};
 
 use super::{
+    denial::OUTSIDE_SANDBOX,
     folder,
     supervisor::{End, Job},
 };
@@ -26,11 +27,12 @@ use crate::base::platform;
 
 /// The first argument of a launcher; the second is its [`Job`] in JSON.
 pub const ARGUMENT: &str = "launch-task";
-/// The variable with the handler's environment in JSON. Other users could read it in an argument.
+/// The variable that carries the handler's environment as JSON. An argument would be visible to
+/// other users.
 pub const ENVIRONMENT: &str = "IPFS_KIT_HANDLER_ENV";
 /// Why a script with a carriage return in its first line does not start.
-pub const CRLF: &str = "it has Windows line ends; save it with LF";
-/// Stands for the file in an argument.
+pub const CRLF: &str = "the script has Windows line endings; save it with LF";
+/// The argument that is replaced by the input file's path.
 const PLACEHOLDER: &str = "{}";
 
 /// Environment variables by name.
@@ -40,7 +42,7 @@ pub type Environment = BTreeMap<String, String>;
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Report {
     pub end: End,
-    /// The file on which it failed.
+    /// The input file on which the program failed.
     pub file: Option<String>,
 }
 
@@ -60,16 +62,19 @@ fn launch(job: &Job) -> Result<Report, Box<dyn std::error::Error>> {
     if let Some(sandbox) = &job.sandbox {
         sandbox.enter()?;
     }
+
     let env: Environment = serde_json::from_str(&std::env::var(ENVIRONMENT)?)?;
     let Some(shared) = &job.each else {
         return Ok(run(job, command(job, None).envs(&env).stdout(io::stderr())).into());
     };
+
     for file in files(shared)? {
-        let name = file
-            .strip_prefix("input")
-            .ok()
-            .filter(|name| *name != Path::new(""))
-            .unwrap_or(&file);
+        let name = match file.strip_prefix("input") {
+            Ok(name) if name != Path::new("") => name,
+            // The input is a single file.
+            _ => file.as_path(),
+        };
+
         let end = run_on(job, &env, &file, &Path::new("output").join(name));
         let end = end.unwrap_or_else(|error| End::NoFile(error.to_string()));
         if end != End::Exited(0) {
@@ -79,6 +84,7 @@ fn launch(job: &Job) -> Result<Report, Box<dyn std::error::Error>> {
             });
         }
     }
+
     Ok(End::Exited(0).into())
 }
 
@@ -86,22 +92,27 @@ fn launch(job: &Job) -> Result<Report, Box<dyn std::error::Error>> {
 fn files(shared: &[String]) -> io::Result<Vec<PathBuf>> {
     let input = Path::new("input");
     let mut files = Vec::new();
-    folder::entries(input, &mut |path, found| {
-        if !found.is_dir() && !shared.iter().any(|name| path.starts_with(input.join(name))) {
+    folder::entries(input, &mut |path, metadata| {
+        if !metadata.is_dir() && !shared.iter().any(|name| path.starts_with(input.join(name))) {
             files.push(path.to_owned());
         }
         Ok(())
     })?;
+
     files.sort();
     Ok(files)
 }
 
+/// Runs the program with `file` as its stdin and `result` as its stdout.
 fn run_on(job: &Job, env: &Environment, file: &Path, result: &Path) -> io::Result<End> {
     // A job replaces links by their targets. Here one could lead to any file of the worker.
     if file.is_symlink() {
-        return Err(io::Error::other("it is a symbolic link"));
+        return Err(io::Error::other("the input is a symbolic link"));
     }
-    result.parent().map_or(Ok(()), fs::create_dir_all)?;
+
+    if let Some(parent) = result.parent() {
+        fs::create_dir_all(parent)?;
+    }
     Ok(run(
         job,
         command(job, Some(file))
@@ -123,20 +134,22 @@ fn run(job: &Job, command: &mut Command) -> End {
 /// The command of the program, for the whole input or for one file.
 pub fn command(job: &Job, file: Option<&Path>) -> Command {
     let mut arguments: Vec<OsString> = job.command[1..].iter().map(Into::into).collect();
-    // Only a whole argument: within one, a shell could take the file's name for code.
-    match (
-        file,
-        arguments
+    if let Some(file) = file {
+        // Only a whole argument is replaced: inside one, a shell could run the file's name as code.
+        match arguments
             .iter()
-            .position(|argument| argument == PLACEHOLDER),
-    ) {
-        (Some(file), Some(at)) => arguments[at] = file.into(),
-        (file, _) => arguments.extend(file.map(Into::into)),
+            .position(|argument| argument == PLACEHOLDER)
+        {
+            Some(index) => arguments[index] = file.into(),
+            None => arguments.push(file.into()),
+        }
     }
-    // The allocator has disabled them when this process started, and programs inherit that.
+
+    // The allocator disabled huge pages when this process started, and programs inherit that.
+
     platform::allow_huge_pages();
     let mut command = Command::new(&job.command[0]);
-    // A process group of its own: scripts end their children by `kill 0`.
+    // Use a new process group, because scripts end their children with `kill 0`.
     command
         .args(arguments)
         .env_remove(ENVIRONMENT)
@@ -153,20 +166,22 @@ pub fn interpreter(job: &Job) -> Option<String> {
     start.strip_prefix("#!")?.split('\n').next().map(Into::into)
 }
 
-/// The kernel reports a script's missing interpreter as if the script were missing.
+/// Explains why the program did not start. The kernel reports a script's missing interpreter as if
+/// the script were missing.
 pub fn not_started(job: &Job, error: &io::Error) -> End {
     End::NotStarted(match (Errno::from_io_error(error), interpreter(job)) {
         (Some(Errno::NOENT), Some(line)) if line.ends_with('\r') => CRLF.into(),
         (Some(Errno::NOENT), Some(line)) => format!("its interpreter {:?} is missing", line.trim()),
         (Some(Errno::ACCESS), Some(line)) if job.sandbox.is_some() => {
             format!(
-                "it is not executable, or its interpreter {:?} is outside the sandbox",
+                "the file is not executable, or its interpreter {:?} is {OUTSIDE_SANDBOX}",
                 line.trim()
             )
         }
         (Some(Errno::NOEXEC), None) => {
             format!(
-                "{error}; a script needs a first line such as #!/bin/sh, in UTF-8 without a byte order mark"
+                "{error}; a script needs a first line such as #!/bin/sh, in UTF-8 without a byte \
+                 order mark"
             )
         }
         _ => error.to_string(),

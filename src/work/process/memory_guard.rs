@@ -1,9 +1,9 @@
 //! Keeps all attempts together below the memory limit of the daemon's cgroup. At that limit
 //! Kubernetes kills the daemon too.
 //!
-//! Each supervisor watches the cgroup's free memory, the more often the less there is. When only a
-//! reserve is left, it pauses its attempt. The largest attempt is killed, and the others continue
-//! once its memory is free.
+//! Each supervisor polls the cgroup's free memory, more often as it runs low. When only a reserve
+//! is left, the supervisor pauses its attempt. The largest attempt is killed, and the others
+//! continue once its memory is free.
 
 use std::{
     fs::File,
@@ -27,37 +27,38 @@ const MIN_RESERVE: u64 = 96 << 20;
 const MAX_RESERVE: u64 = 1 << 30;
 /// An attempt with fewer bytes is left alone, so that scripts still run when something else fills
 /// the cgroup.
-const SMALL_ATTEMPT: u64 = 8 << 20;
-/// How fast programs are assumed to take memory, and the bounds of the pause between two checks.
+const SMALL_ATTEMPT_BYTES: u64 = 8 << 20;
+/// The assumed maximum rate at which programs allocate memory.
 const BYTES_PER_MS: u64 = 16 << 20;
-const MIN_PAUSE_MS: u64 = 5;
-const MAX_PAUSE_MS: u64 = 200;
+/// The bounds of the interval between two checks.
+const MIN_CHECK_INTERVAL_MS: u64 = 5;
+const MAX_CHECK_INTERVAL_MS: u64 = 200;
 
-/// The guard of this supervisor's attempt. It has a thread, because measuring disk space can take
-/// long.
+/// Guards this supervisor's attempt. It runs on its own thread, because the main thread can be busy
+/// measuring disk space.
 pub struct MemoryGuard {
     stop: SyncSender<()>,
     thread: JoinHandle<io::Result<Option<End>>>,
 }
 
 impl MemoryGuard {
-    /// `None` if no cgroup limits the memory.
+    /// Starts the guard. Returns `None` if no cgroup limits the memory.
     pub fn start() -> io::Result<Option<Self>> {
         if cgroup_memory().is_none() {
             return Ok(None);
         }
 
-        // The supervisors of one daemon lock the folder that has their attempts.
+        // The supervisors of one daemon coordinate through a lock on their attempts' parent folder.
         let lock = File::open("..")?;
         let (stop, stopped) = sync_channel(0);
         let thread = thread::Builder::new().spawn(move || {
-            // An attempt must stay neither paused nor unguarded.
+            // After an error, kill the attempt rather than leave it paused or unguarded.
             watch(lock, &stopped).inspect_err(|_| drop(descendants::kill(Roots::Children)))
         })?;
         Ok(Some(MemoryGuard { stop, thread }))
     }
 
-    /// Returns the attempt's end if the guard has killed it.
+    /// Stops the guard. Returns how the attempt ended if the guard killed it.
     pub fn stop(self) -> io::Result<Option<End>> {
         drop(self.stop);
         self.thread
@@ -85,11 +86,12 @@ fn watch(lock: File, stopped: &Receiver<()>) -> io::Result<Option<End>> {
         if left == 0 {
             let processes = descendants::of(getpid())?;
             let used = usage::memory(getpid(), &processes, u64::MAX);
-            if is_paused || used >= SMALL_ATTEMPT {
-                processes
-                    .iter()
-                    .for_each(|pid| descendants::send(*pid, Signal::STOP));
+            if is_paused || used >= SMALL_ATTEMPT_BYTES {
+                for pid in &processes {
+                    descendants::send(*pid, Signal::STOP);
+                }
                 is_paused = true;
+
                 if let Some(end) = kill_if_largest(&lock)? {
                     // The lock lasts until this process exits, when the attempt's memory is free.
                     std::mem::forget(lock);
@@ -101,16 +103,20 @@ fn watch(lock: File, stopped: &Receiver<()>) -> io::Result<Option<End>> {
             is_paused = false;
         }
 
-        let pause = Duration::from_millis((left / BYTES_PER_MS).clamp(MIN_PAUSE_MS, MAX_PAUSE_MS));
-        if stopped.recv_timeout(pause) != Err(RecvTimeoutError::Timeout) {
+        let interval = Duration::from_millis(
+            (left / BYTES_PER_MS).clamp(MIN_CHECK_INTERVAL_MS, MAX_CHECK_INTERVAL_MS),
+        );
+        if stopped.recv_timeout(interval) != Err(RecvTimeoutError::Timeout) {
             return Ok(None);
         }
     }
 }
 
-/// Keeps the lock if it kills.
+/// Kills this attempt if it is the largest and memory is still short. In that case `lock` stays
+/// locked.
 fn kill_if_largest(lock: &File) -> io::Result<Option<End>> {
     lock.lock()?;
+
     let size = |supervisor: Pid| {
         descendants::of(supervisor).map(|processes| usage::memory(supervisor, &processes, 0))
     };
@@ -120,11 +126,11 @@ fn kill_if_largest(lock: &File) -> io::Result<Option<End>> {
         .map(size)
         .collect::<io::Result<_>>()?;
 
-    // An attempt that is too small to be paused never gives way.
+    // Ignore attempts that are too small to be paused, because they are never killed.
     let is_largest = used > 0
         && others
             .into_iter()
-            .all(|other| other <= used || other < SMALL_ATTEMPT);
+            .all(|other| other <= used || other < SMALL_ATTEMPT_BYTES);
     if is_largest && headroom() == 0 {
         descendants::kill(Roots::Children)?;
         return Ok(Some(End::CgroupMemory {
@@ -132,5 +138,6 @@ fn kill_if_largest(lock: &File) -> io::Result<Option<End>> {
             limit: cgroup_memory().map_or(0, |memory| memory.total),
         }));
     }
+
     lock.unlock().map(|()| None)
 }

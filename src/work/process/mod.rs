@@ -1,9 +1,9 @@
-//! Runs tasks by programs of the worker's operator: one supervised process for each attempt.
+//! Runs tasks as external programs, with one supervised process for each attempt.
 //!
-//! An attempt has a folder of its own among the repo's temporary files, in which the program
-//! starts: `input` (read-only), `params.json` (the parameters), `output` (becomes the result) and
-//! `tmp`. The program runs below a [supervisor], which answers when nothing of the attempt runs any
-//! more, and below a [launcher] if it has a [sandbox].
+//! The program starts in a folder of its own among the repo's temporary files, which contains
+//! `input` (read-only), `params.json` (the parameters), `output` (becomes the result) and `tmp`. It
+//! runs under a [supervisor], which reports once all of the attempt's processes have ended, and
+//! under a [launcher] if it has a [sandbox].
 
 mod cache;
 mod denial;
@@ -55,26 +55,25 @@ use crate::{
 };
 
 /// The time from SIGTERM to SIGKILL, unless the handler has its own.
-const GRACE: Duration = Duration::from_secs(5);
-/// Where a program that was sent with its task is in the attempt's folder.
+const DEFAULT_GRACE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The path, in the attempt's folder, of a program that was sent with its task.
 pub(super) const SENT_PROGRAM: &str = "./program";
 /// The environment variables that name the folder `tmp` of an attempt.
 const TMP_VARIABLES: [&str; 2] = ["HOME", "TMPDIR"];
-/// How often, and with which pause, the processes of a killed supervisor are killed until none is
-/// left.
+/// The maximum number of sweeps that kill the processes of a dead supervisor.
 const KILL_ROUNDS: u32 = 500;
-const KILL_PAUSE: Duration = Duration::from_millis(10);
+const KILL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Limits for one attempt, with all processes that the program starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessLimits {
-    /// How long it may run.
+    /// Maximum run time.
     pub time: Duration,
-    /// Most resident memory, in bytes.
+    /// Maximum resident memory, in bytes.
     pub memory: u64,
-    /// Most processes and threads.
+    /// Maximum number of processes and threads.
     pub processes: u64,
-    /// Most disk space of the files it writes, in bytes.
+    /// Maximum disk space for the files that the program writes, in bytes.
     pub disk: u64,
 }
 
@@ -84,11 +83,11 @@ pub struct ProcessLimits {
 pub struct ProcessHandler {
     table: Arc<HandlerTable>,
     limits: ProcessLimits,
-    /// The paths that its sandbox must not show.
+    /// The paths that the sandbox must not expose.
     private: Vec<PathBuf>,
     version: Arc<Version>,
     python: Arc<python::Finder>,
-    /// For tasks without a cluster; in one the leader counts them.
+    /// Limits concurrent attempts outside a cluster. In a cluster the leader enforces the limit.
     slots: Arc<Semaphore>,
     supervisors: Arc<Pool>,
 }
@@ -151,12 +150,12 @@ impl ProcessHandler {
         self.supervisors.trim();
     }
 
-    /// Reads the program's files for [`TaskHandler::version`]. It blocks.
+    /// Reads the program's files for [`TaskHandler::version`]. Blocking.
     pub(super) fn refresh_version(&self) -> std::io::Result<()> {
         self.version.refresh(&self.table)
     }
 
-    /// Looks for the Python that runs bundles. It blocks.
+    /// Looks for the Python that runs bundles. Blocking.
     pub(super) fn refresh_python(&self) {
         self.python.refresh(
             self.search_path().as_ref(),
@@ -168,14 +167,14 @@ impl ProcessHandler {
         self.python.last().map(|interpreter| interpreter.python)
     }
 
-    /// The `PATH` of its program.
+    /// The program's `PATH`.
     fn search_path(&self) -> String {
         let own = self.table.env.get("PATH").cloned();
         own.or_else(|| std::env::var("PATH").ok())
             .unwrap_or_else(|| "/usr/bin:/bin".into())
     }
 
-    /// Says why no attempt could start. It blocks.
+    /// Checks that an attempt could start. Blocking.
     pub(super) fn check(&self) -> Result<(), String> {
         let program = &self.table.command[0];
         if program != SENT_PROGRAM && version::executable(&self.table).is_none() {
@@ -184,16 +183,19 @@ impl ProcessHandler {
         self.sandbox().map(drop)
     }
 
-    /// Its sandbox, if it has one, or why that or its limits cannot be enforced. It blocks.
+    /// Builds the handler's sandbox, if it has one. Fails if the sandbox or the limits cannot be
+    /// enforced. Blocking.
     fn sandbox(&self) -> Result<Option<Sandbox>, String> {
         platform::check_supervision()?;
         if !self.table.sandbox {
             return Ok(None);
         }
+
         let read = [version::parts(&self.table), self.table.read.clone()].concat();
         let remedy = denial::opt_out(self.table.command[0] == SENT_PROGRAM);
-        let sandbox = Sandbox::new(read, self.table.write.clone())
-            .map_err(|why| format!("{why}; to run with the daemon's rights instead, {remedy}"))?;
+        let sandbox = Sandbox::new(read, self.table.write.clone()).map_err(|reason| {
+            format!("{reason}; to run with the daemon's rights instead, {remedy}")
+        })?;
         sandbox.check(&self.private).map(|()| Some(sandbox))
     }
 
@@ -201,6 +203,7 @@ impl ProcessHandler {
         if context.invocation.each.is_some() {
             context.input()?;
         }
+
         let folder = Folder::create(&context).await?;
         let launch = prepare::prepare(&self, &folder, &context).boxed().await?;
         let verdict = context
@@ -218,13 +221,6 @@ impl ProcessHandler {
         context: &TaskContext,
         launch: &Launch,
     ) -> Result<Verdict, WorkError> {
-        let ProcessLimits {
-            time,
-            memory,
-            processes,
-            disk,
-        } = self.limits;
-        let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let repo = context.content.repo().dir().to_owned();
         let task = context.task;
         let fence = context.fence;
@@ -233,32 +229,34 @@ impl ProcessHandler {
             (printed::prepare(&repo, &task, &fence), handler.sandbox())
         });
         let (printed, sandbox) = prepared.await.map_err(|_| WorkError::Stopped)?;
-        let printed = printed.map_err(|e| io(folder.path(), e))?;
-        let command = launch.command.clone();
-        let each = launch.each.clone();
-        let refused = |why| WorkError::Failed {
-            message: format!("{} is not run: {why}", command[0]),
+        let printed = printed.map_err(|error| io(folder.path(), error))?;
+
+        let refused = |reason| WorkError::Failed {
+            message: format!("cannot run {}: {reason}", launch.command[0]),
             retryable: true,
         };
         let sandbox = sandbox.map_err(refused)?;
-        let grace_ms = self.table.grace.unwrap_or(GRACE).as_millis() as u64;
-        let sandbox = sandbox.map(|sandbox| launch.widen(sandbox));
+
         let job = Job {
-            command,
-            sandbox,
-            each,
-            time_ms,
-            grace_ms,
-            memory,
-            processes,
-            disk,
+            command: launch.command.clone(),
+            sandbox: sandbox.map(|sandbox| launch.widen(sandbox)),
+            each: launch.each.clone(),
+            time_ms: u64::try_from(self.limits.time.as_millis()).unwrap_or(u64::MAX),
+            grace_ms: self
+                .table
+                .grace
+                .unwrap_or(DEFAULT_GRACE_TIMEOUT)
+                .as_millis() as u64,
+            memory: self.limits.memory,
+            processes: self.limits.processes,
+            disk: self.limits.disk,
             printed,
         };
-        let here = folder.path();
+        let path = folder.path();
         let order = Order {
             job,
-            folder: here.into(),
-            task_env: task_env(here, context),
+            folder: path.into(),
+            task_env: task_env(path, context),
             handler_env: launch.env.clone(),
         };
 
@@ -266,13 +264,13 @@ impl ProcessHandler {
             .supervisors
             .assign(&order)
             .await
-            .map_err(|e| internal("cannot be started", e))?;
+            .map_err(|error| supervisor_error("failed to start", error))?;
         folder.lend(true);
         let verdict = supervisor.verdict().await;
         folder.lend(false);
 
         match verdict {
-            Some(verdict) if verdict.leaves_nothing() => {
+            Some(verdict) if verdict.allows_reuse() => {
                 self.supervisors.keep(supervisor);
                 Ok(verdict)
             }
@@ -280,11 +278,11 @@ impl ProcessHandler {
                 let status = supervisor
                     .stop()
                     .await
-                    .map_err(|e| internal("does not end", e))?;
+                    .map_err(|error| supervisor_error("failed to exit", error))?;
                 if !status.success() {
-                    kill_orphans(here).await?;
+                    kill_orphans(path).await?;
                 }
-                verdict.ok_or_else(|| internal("was ended from outside, or failed", status))
+                verdict.ok_or_else(|| supervisor_error("was killed or failed", status))
             }
         }
     }
@@ -311,8 +309,8 @@ pub fn run_supervisor() -> Option<ExitCode> {
 }
 
 /// The variables that every program gets, besides `PATH`.
-fn task_env(here: &Path, context: &TaskContext) -> launcher::Environment {
-    let tmp = TMP_VARIABLES.map(|name| (name, here.join("tmp").display().to_string()));
+fn task_env(path: &Path, context: &TaskContext) -> launcher::Environment {
+    let tmp = TMP_VARIABLES.map(|name| (name, path.join("tmp").display().to_string()));
     let others = [
         ("LANG", "C.UTF-8".into()),
         ("IPFS_KIT_KIND", context.kind.clone()),
@@ -325,30 +323,30 @@ fn task_env(here: &Path, context: &TaskContext) -> launcher::Environment {
         .collect()
 }
 
-/// Kills the processes of an attempt whose supervisor has died. Only their environment still tells
-/// them from others.
-async fn kill_orphans(here: &Path) -> Result<(), WorkError> {
-    let marks = TMP_VARIABLES.map(|name| {
+/// Kills the processes of an attempt whose supervisor has died. Only their environment still
+/// identifies them.
+async fn kill_orphans(path: &Path) -> Result<(), WorkError> {
+    let markers = TMP_VARIABLES.map(|name| {
         [
             name.as_bytes(),
             b"=",
-            here.join("tmp").as_os_str().as_bytes(),
+            path.join("tmp").as_os_str().as_bytes(),
         ]
         .concat()
     });
+
     for _ in 0..KILL_ROUNDS {
-        let marks = marks.clone();
+        let markers = markers.clone();
         let killing =
-            crate::base::spawn_blocking(move || descendants::kill(Roots::Environment(&marks)));
-        if killing
+            crate::base::spawn_blocking(move || descendants::kill(Roots::Environment(&markers)));
+        let killed = killing
             .await
             .map_err(|_| WorkError::Stopped)?
-            .map_err(|e| io(Path::new("/proc"), e))?
-            == 0
-        {
+            .map_err(|error| io(Path::new("/proc"), error))?;
+        if killed == 0 {
             break;
         }
-        tokio::time::sleep(KILL_PAUSE).await;
+        tokio::time::sleep(KILL_INTERVAL).await;
     }
     Ok(())
 }
@@ -375,7 +373,7 @@ async fn add_output(folder: &Folder, context: &TaskContext) -> Result<TaskResult
     })
 }
 
-fn internal(what: &str, error: impl std::fmt::Display) -> WorkError {
+fn supervisor_error(what: &str, error: impl std::fmt::Display) -> WorkError {
     WorkError::Failed {
         message: format!("the supervisor of the task's program {what}: {error}"),
         retryable: true,

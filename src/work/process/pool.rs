@@ -1,5 +1,5 @@
-//! The daemon's side of supervisors. One whose attempt has ended waits for the next attempt of its
-//! handler, because starting this binary takes longer than a small program does.
+//! The daemon's pool of supervisors. An idle supervisor is reused for its handler's next attempt,
+//! because starting this binary takes longer than running a small program.
 
 use std::{
     io,
@@ -18,11 +18,11 @@ use crate::base::time;
 
 /// How long a supervisor is kept without an attempt.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest answer of a supervisor, in bytes.
+/// The maximum size of a supervisor's verdict.
 const MAX_VERDICT_BYTES: u64 = 64 * 1024;
 
-/// A supervisor's process. When this is dropped, it ends its attempt, removes that one's folder,
-/// and exits.
+/// A handle to a supervisor process. When it is dropped, the supervisor ends its attempt, removes
+/// the attempt's folder, and exits.
 #[derive(Debug)]
 pub struct Supervisor {
     process: Child,
@@ -32,7 +32,7 @@ pub struct Supervisor {
 
 impl Supervisor {
     fn start() -> io::Result<Self> {
-        // Not the binary's path, where an upgrade may have put another one or none.
+        // An upgrade may have replaced or removed the binary at its original path.
         let mut command = Command::new("/proc/self/exe");
         command.arg0(supervisor::NAME).arg(supervisor::ARGUMENT);
         command
@@ -55,7 +55,7 @@ impl Supervisor {
         })
     }
 
-    /// Waits for the end of its attempt; `None` if it has failed or was ended from outside.
+    /// Waits for the attempt to end. Returns `None` if the supervisor failed or was killed.
     pub async fn verdict(&mut self) -> Option<Verdict> {
         let mut line = String::new();
         (&mut self.verdicts)
@@ -76,7 +76,7 @@ impl Supervisor {
 /// The idle supervisors of one handler.
 #[derive(Debug, Default)]
 pub struct Pool {
-    /// Each with the time since boot at which it expires.
+    /// Each supervisor with its expiry, as a time since boot.
     idle: Mutex<Vec<(Supervisor, Duration)>>,
 }
 
@@ -93,7 +93,7 @@ impl Pool {
     pub async fn assign(&self, order: &Order) -> io::Result<Supervisor> {
         let line = serde_json::to_string(order)? + "\n";
         while let Some(mut supervisor) = self.take() {
-            // It may have been killed while it waited.
+            // The supervisor may have been killed while it was idle.
             if supervisor.orders.write_all(line.as_bytes()).await.is_ok() {
                 return Ok(supervisor);
             }
@@ -104,6 +104,7 @@ impl Pool {
         Ok(supervisor)
     }
 
+    /// Returns a supervisor to the pool.
     pub fn keep(&self, supervisor: Supervisor) {
         self.idle()
             .push((supervisor, time::since_boot() + IDLE_TIMEOUT));

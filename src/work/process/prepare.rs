@@ -32,24 +32,24 @@ use crate::{
     work::{Bundle, TaskContext, WorkError},
 };
 
-/// The largest size of a sent program that is one file, in bytes.
+/// The maximum size of a sent single-file program.
 const MAX_SENT_BYTES: u64 = 256 << 20;
-/// In the attempt's folder: the virtual environment of a bundle, and the links to a handler's
-/// modules.
+/// The virtual environment of a bundle, in the attempt's folder.
 const VENV: &str = ".venv";
+/// The links to a handler's Python modules, in the attempt's folder.
 const MODULES: &str = ".modules";
 /// How often a tree is measured while its bytecode is written.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the supervisor starts. It is not a handler's table, whose arguments would permit the files
-/// that they name.
+/// The command that the supervisor starts. Unlike in a handler's table, the arguments grant no
+/// access to the files that they name.
 #[derive(Default)]
 pub(super) struct Launch {
     /// The program's name in errors.
     pub name: String,
     pub command: Vec<String>,
     pub env: BTreeMap<String, String>,
-    /// The entries to skip, if it runs once for each file.
+    /// If the program runs once per file, the input entries to skip.
     pub each: Option<Vec<String>>,
     /// Folders of the cache that the sandbox permits.
     read: Vec<PathBuf>,
@@ -58,7 +58,7 @@ pub(super) struct Launch {
 }
 
 impl Launch {
-    /// Adds its folders of the cache to the handler's sandbox.
+    /// Grants the handler's sandbox access to this launch's cache folders.
     pub fn widen(&self, mut sandbox: Sandbox) -> Sandbox {
         sandbox.read.extend_from_slice(&self.read);
         sandbox.write.extend_from_slice(&self.write);
@@ -80,6 +80,7 @@ struct Preparation<'a> {
     launch: Launch,
 }
 
+/// Writes the program and the input into `folder`, and returns the command to start.
 pub(super) async fn prepare(
     handler: &ProcessHandler,
     folder: &Folder,
@@ -107,10 +108,11 @@ pub(super) async fn prepare(
         Some(file) => preparation.write_program(file).await?,
         None => {
             return Err(WorkError::failed(format!(
-                "the parameter {PROGRAM} has no CID of a program"
+                "invalid parameter `{PROGRAM}`: expected the CID of a program"
             )));
         }
     }
+
     if let Some(input) = context.input {
         preparation.write_input(input).boxed().await?;
     }
@@ -120,16 +122,15 @@ pub(super) async fn prepare(
 impl Preparation<'_> {
     async fn write_input(&mut self, input: Cid) -> Result<(), WorkError> {
         let shared = self.shared_entries(input).await?;
-        let events = match shared.is_empty() {
-            true => self.context.content.walk(input).boxed(),
-            false => self
-                .context
-                .content
-                .walk_except(input, shared.iter().map(|e| e.name.clone()).collect())
-                .boxed(),
+        let content = &self.context.content;
+        let events = if shared.is_empty() {
+            content.walk(input).boxed()
+        } else {
+            let names = shared.iter().map(|entry| entry.name.clone()).collect();
+            content.walk_except(input, names).boxed()
         };
 
-        // A small DAG can stand for any number of files.
+        // A small DAG can expand to any number of files.
         let limit = self.handler.limits.disk;
         let out = self.folder.input();
         let outgrown = tokio::select! {
@@ -142,7 +143,7 @@ impl Preparation<'_> {
         if outgrown {
             let limit = limit >> 20;
             return Err(WorkError::failed(format!(
-                "the input takes more than {limit} MiB, the limit tasks.disk"
+                "the input takes more than {limit} MiB; raise `tasks.disk` or the handler's `disk`"
             )));
         }
         self.folder.protect_input().await?;
@@ -158,8 +159,8 @@ impl Preparation<'_> {
         Ok(())
     }
 
-    /// The entries of the input that come from the cache. A program without a sandbox could change
-    /// them there.
+    /// The input entries that come from the cache. There are none without a sandbox, because the
+    /// program could modify the cached files.
     async fn shared_entries(&self, input: Cid) -> Result<Vec<DirEntry>, WorkError> {
         let names = &self.context.invocation.shared;
         if names.is_empty() || !self.handler.table.sandbox {
@@ -188,7 +189,7 @@ impl Preparation<'_> {
             bytes += piece.len() as u64;
             if bytes > MAX_SENT_BYTES {
                 return Err(WorkError::failed(format!(
-                    "the program has more than {} MiB",
+                    "the program is larger than {} MiB",
                     MAX_SENT_BYTES >> 20
                 )));
             }
@@ -196,6 +197,7 @@ impl Preparation<'_> {
                 .await
                 .map_err(|error| io(&path, error))?;
         }
+
         file.flush().await.map_err(|error| io(&path, error))
     }
 
@@ -241,7 +243,7 @@ impl Preparation<'_> {
         .await
     }
 
-    /// Returns the `python3` that imports them.
+    /// Unpacks the bundle's libraries into a virtual environment, and returns the `python3` to run.
     async fn unpack_libraries(
         &mut self,
         root: Cid,
@@ -258,6 +260,7 @@ impl Preparation<'_> {
             );
             return Err(WorkError::Unsuited { message });
         };
+
         let libraries = self
             .lease_code(root, *environment, Some(interpreter))
             .await?;
@@ -289,7 +292,7 @@ impl Preparation<'_> {
         Ok(lease.tree().path())
     }
 
-    /// The tree of `cid`, which is below `root`. It stays until the attempt ends.
+    /// Leases the tree of `cid`, which is part of the DAG `root`, until the attempt ends.
     async fn lease(
         &mut self,
         root: Cid,
@@ -299,10 +302,13 @@ impl Preparation<'_> {
     ) -> Result<Lease, WorkError> {
         let cache = &*self.context.cache;
         let limit = cache.limit().max(self.handler.limits.disk);
+
         let unpack = async {
             let tree = Tree::unpack(cache, &self.context.content, root, cid, limit).await?;
             // Python reads no bytecode for a lone script.
-            if let Some(interpreter) = python.filter(|_| tree.python_files() > 1) {
+            if let Some(interpreter) = python
+                && tree.python_files() > 1
+            {
                 self.compile(cache, &tree, interpreter).await?;
             }
             tree.seal(usage).await?;
@@ -347,8 +353,13 @@ impl Preparation<'_> {
                 break verdict?;
             }
         };
+
         if verdict.end != End::Exited(0) {
-            tracing::warn!(end = ?verdict.end, printed = ?verdict.tail, "a job's modules lack bytecode, and import slowly");
+            tracing::warn!(
+                end = ?verdict.end,
+                printed = ?verdict.tail,
+                "failed to compile a job's Python modules; imports will be slower"
+            );
         }
         Ok(())
     }
@@ -383,7 +394,7 @@ impl Preparation<'_> {
     }
 }
 
-/// Works on `path` on another thread.
+/// Runs `work` on the blocking pool, and adds `path` to its error.
 pub(super) async fn blocking<T: Send + 'static>(
     path: &Path,
     work: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,

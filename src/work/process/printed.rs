@@ -1,8 +1,8 @@
 //! The logs of tasks, kept in the repo's folder `printed`, in files of half a MiB.
 //!
-//! A file is called `TASK.FENCE.OFFSET`; the offset is that of its first byte in what the attempt
-//! printed. Of each attempt the last two files are kept, and the files of the last attempts. The
-//! supervisor writes, the daemon reads.
+//! A file is named `TASK.FENCE.OFFSET`, where the offset is the position of its first byte in the
+//! attempt's output. Each attempt keeps its last two files, and the oldest files in the folder are
+//! pruned. The supervisor writes the logs, and the daemon reads them.
 
 use std::{
     fs::{self, File},
@@ -23,25 +23,27 @@ use crate::{
 const FOLDER: &str = "printed";
 /// Size at which a new file is started.
 const FILE_BYTES: u64 = 512 * 1024;
-/// Most bytes read at once.
+/// The maximum size of one read.
 const PART_BYTES: u64 = 64 * 1024;
-/// Most files that are kept; some more may be there until the next attempt begins.
+/// The number of files that pruning keeps.
 const MAX_FILES: usize = 1_000;
+/// An attempt prunes the folder once it has this many files more than [`MAX_FILES`].
 const SPARE_FILES: usize = 100;
-/// How often a reader looks whether the program, another process, has printed more.
-const LOOK: Duration = Duration::from_millis(100);
+/// How often a reader polls for new output, which another process writes.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The beginning of the names of an attempt's files.
+/// The name prefix of an attempt's files.
 fn prefix(task: &TaskId, fence: &Fence) -> String {
     format!("{task}.{fence}.")
 }
 
-/// Removes the oldest logs to free space for another attempt; returns where its files begin.
+/// Prunes the oldest logs, and returns the path prefix for a new attempt's files.
 pub fn prepare(repo: &Path, task: &TaskId, fence: &Fence) -> io::Result<PathBuf> {
     let folder = repo.join(FOLDER);
     fs::create_dir_all(&folder)?;
     let files = fs::read_dir(&folder)?.collect::<io::Result<Vec<_>>>()?;
     let prefix = prefix(task, fence);
+
     // The attempt may have run before a restart.
     for file in files.iter().filter(|file| {
         file.file_name()
@@ -50,6 +52,7 @@ pub fn prepare(repo: &Path, task: &TaskId, fence: &Fence) -> io::Result<PathBuf>
     }) {
         remove(&file.path())?;
     }
+
     if files.len() > MAX_FILES + SPARE_FILES {
         let age = |file: fs::DirEntry| Some((file.metadata().ok()?.modified().ok()?, file.path()));
         let mut files: Vec<_> = files.into_iter().filter_map(age).collect();
@@ -58,10 +61,11 @@ pub fn prepare(repo: &Path, task: &TaskId, fence: &Fence) -> io::Result<PathBuf>
             remove(file)?;
         }
     }
+
     std::path::absolute(folder.join(prefix))
 }
 
-/// Removes a file, unless the [`prepare`] of another attempt has.
+/// Removes a file. The [`prepare`] of another attempt may already have removed it.
 fn remove(file: &Path) -> io::Result<()> {
     match fs::remove_file(file) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -69,14 +73,14 @@ fn remove(file: &Path) -> io::Result<()> {
     }
 }
 
-/// Writes what a handler in this process prints, from its first line on. Clones share the files.
+/// The log of an in-process handler, created with its first line. Clones share the log.
 #[derive(Clone, Default)]
 pub struct Printer {
     writer: Arc<Mutex<Option<Writer>>>,
 }
 
 impl Printer {
-    /// Appends to what an attempt has printed.
+    /// Appends to an attempt's log.
     pub fn print(&self, repo: &Path, task: &TaskId, fence: &Fence, bytes: &[u8]) -> io::Result<()> {
         let mut writer = self.writer.lock();
         let writer = match &mut *writer {
@@ -87,12 +91,15 @@ impl Printer {
     }
 }
 
-/// Writes what an attempt prints.
+/// Writes an attempt's log, and rotates its files.
 pub struct Writer {
-    /// Path and beginning of the names.
+    /// The path prefix of the files.
     prefix: PathBuf,
+    /// The current file, with the offset of its first byte.
     file: Option<(u64, File)>,
-    before: Option<u64>,
+    /// The offset of the previous file.
+    previous: Option<u64>,
+    /// The total number of bytes written.
     printed: u64,
 }
 
@@ -102,7 +109,7 @@ impl Writer {
         Writer {
             prefix,
             file: None,
-            before: None,
+            previous: None,
             printed: 0,
         }
     }
@@ -120,12 +127,13 @@ impl Writer {
             .as_ref()
             .is_none_or(|(offset, _)| self.printed - offset >= FILE_BYTES);
         if full {
-            if let Some(before) = self.before.take() {
-                remove(&self.path(before))?;
+            if let Some(previous) = self.previous.take() {
+                remove(&self.path(previous))?;
             }
-            self.before = self.file.take().map(|(offset, _)| offset);
+            self.previous = self.file.take().map(|(offset, _)| offset);
             self.file = Some((self.printed, File::create(self.path(self.printed))?));
         }
+
         if let Some((_, file)) = &mut self.file {
             file.write_all(bytes)?;
         }
@@ -142,7 +150,7 @@ pub async fn printed(
     offset: u64,
     wait: Duration,
 ) -> TaskOutput {
-    let began = time::now();
+    let started = time::now();
     loop {
         let repo = repo.clone();
         let reading = crate::base::spawn_blocking(move || {
@@ -151,38 +159,37 @@ pub async fn printed(
         let output = match reading.await {
             Ok(Ok(output)) => output,
             Ok(Err(error)) => {
-                // A file may be removed just when it is to be read.
-                tracing::debug!(%task, %error, "what a task has printed cannot be read");
-                TaskOutput {
-                    offset,
-                    ..TaskOutput::default()
-                }
+                // The file may have been pruned just before the read.
+                tracing::debug!(%task, %error, "failed to read a task's log");
+                empty_output(offset)
             }
-            Err(_) => {
-                return TaskOutput {
-                    offset,
-                    ..TaskOutput::default()
-                };
-            }
+            Err(_) => return empty_output(offset),
         };
-        if !output.data.is_empty() || began.elapsed() >= wait {
+
+        if !output.data.is_empty() || started.elapsed() >= wait {
             return output;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
+fn empty_output(offset: u64) -> TaskOutput {
+    TaskOutput {
+        offset,
+        ..TaskOutput::default()
+    }
+}
+
+/// Reads up to [`PART_BYTES`] of the log whose files begin with `prefix`.
 fn read(folder: &Path, prefix: &str, offset: u64) -> io::Result<TaskOutput> {
     let mut files = Vec::new();
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            return Ok(TaskOutput {
-                offset,
-                ..TaskOutput::default()
-            });
+            return Ok(empty_output(offset));
         }
         entries => entries?,
     };
+
     for entry in entries {
         let entry = entry?;
         let name = entry.file_name();
@@ -194,21 +201,21 @@ fn read(folder: &Path, prefix: &str, offset: u64) -> io::Result<TaskOutput> {
         }
     }
     files.sort();
+
     let Some((last, path)) = files.last() else {
-        return Ok(TaskOutput {
-            offset,
-            ..TaskOutput::default()
-        });
+        return Ok(empty_output(offset));
     };
     let printed = last + fs::metadata(path)?.len();
     // The bytes before the first file are gone.
     let offset = offset.max(files[0].0).min(printed);
+
     let mut data = Vec::new();
     if let Some((first, path)) = files.iter().rev().find(|(first, _)| *first <= offset) {
         let mut file = File::open(path)?;
         file.seek(SeekFrom::Start(offset - first))?;
         file.take(PART_BYTES).read_to_end(&mut data)?;
     }
+
     Ok(TaskOutput {
         offset,
         data,
@@ -229,6 +236,7 @@ mod tests {
         let part = async |fence, offset| {
             printed(repo.path().to_owned(), task, fence, offset, Duration::ZERO).await
         };
+
         assert_eq!(
             part(fence, 3).await,
             TaskOutput {
@@ -236,18 +244,21 @@ mod tests {
                 ..TaskOutput::default()
             }
         );
+
         let mut writer = Writer::new(prepare(repo.path(), &task, &fence).unwrap());
         let line = |n: u64| format!("{n:099}\n").into_bytes();
         let lines = 30_000;
         for n in 0..lines {
             writer.write(&line(n)).unwrap();
         }
+
         // Another attempt, whose fence begins with the same digits.
         let other = Fence { index: 50, ..fence };
         Writer::new(prepare(repo.path(), &task, &other).unwrap())
             .write(b"other")
             .unwrap();
         assert_eq!(part(other, 2).await.data, b"her");
+
         // A worker that has restarted may run an attempt again.
         let mut long = Writer::new(prepare(repo.path(), &task, &other).unwrap());
         (0..lines).for_each(|n| long.write(&line(n)).unwrap());
@@ -275,6 +286,7 @@ mod tests {
             at = offset + data.len() as u64;
             all.extend(data);
         }
+
         assert!(
             all.len() as u64 > FILE_BYTES && all.len() as u64 <= 2 * FILE_BYTES + 200,
             "{}",
@@ -290,6 +302,7 @@ mod tests {
                 .write(b"x")
                 .unwrap();
         }
+
         let files = fs::read_dir(repo.path().join(FOLDER)).unwrap().count();
         assert!(files <= MAX_FILES + SPARE_FILES + 1, "{files}");
         assert_eq!(
@@ -313,6 +326,7 @@ mod tests {
             || prepare(repo.path(), &TaskId([7; 32]), &Fence { epoch: 1, index: 5 }).unwrap();
         let mut writer = Writer::new(start());
         let part = vec![0; FILE_BYTES as usize];
+
         (0..2).for_each(|_| writer.write(&part).unwrap());
         fs::remove_file(writer.path(0)).unwrap();
         writer.write(&part).unwrap();

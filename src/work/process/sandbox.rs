@@ -15,7 +15,7 @@ use crate::base::platform;
 /// settings or a repo.
 const PREFIXES: [&str; 3] = ["/", "/usr", "/usr/local"];
 const FOLDERS: [&str; 5] = ["bin", "sbin", "lib", "lib64", "libexec"];
-/// What else system libraries read.
+/// Other paths that system libraries read.
 const SYSTEM: &[&str] = &[
     "/usr/share",
     "/usr/include",
@@ -35,8 +35,8 @@ const SYSTEM: &[&str] = &[
     "/proc/meminfo",
     "/sys/devices/system/cpu",
 ];
-/// What Python's libraries read besides. It slows other files down, so only programs with libraries
-/// get it.
+/// A further path that Python libraries read. Granting it slows down access to other files, so only
+/// programs with libraries get it.
 pub const FOR_LIBRARIES: &str = "/proc/self/cgroup";
 const DEVICES: [&str; 2] = ["/dev/null", "/dev/zero"];
 
@@ -51,7 +51,7 @@ pub struct Sandbox {
 }
 
 impl Sandbox {
-    /// Fails if the kernel cannot enforce it. It blocks.
+    /// Fails if the kernel cannot enforce the sandbox. Blocking.
     pub fn new(read: Vec<PathBuf>, write: Vec<PathBuf>) -> Result<Self, String> {
         let landlock = platform::check_sandbox(&read)?;
         Ok(Sandbox {
@@ -61,6 +61,7 @@ impl Sandbox {
         })
     }
 
+    /// All paths that are granted read-only.
     pub fn readable(&self) -> impl Iterator<Item = PathBuf> {
         let programs = PREFIXES
             .into_iter()
@@ -70,34 +71,35 @@ impl Sandbox {
             .chain(self.read.clone())
     }
 
-    /// Fails if it would show one of the paths `private`. It blocks.
+    /// Fails if the sandbox would expose one of the `private` paths. Blocking.
     pub fn check(&self, private: &[PathBuf]) -> Result<(), String> {
         let private: Vec<PathBuf> = private
             .iter()
             .filter_map(|path| path.canonicalize().ok())
             .collect();
-        for open in self
+
+        for granted in self
             .readable()
             .chain(self.write.clone())
             .filter_map(|path| path.canonicalize().ok())
         {
-            if let Some(inside) = private.iter().find(|path| path.starts_with(&open)) {
-                let open = open.display();
+            if let Some(inside) = private.iter().find(|path| path.starts_with(&granted)) {
+                let granted = granted.display();
                 let inside = inside.display();
                 return Err(format!(
-                    "the sandbox would show {open}, and with it the daemon's {inside}"
+                    "the sandbox would expose {granted}, which contains the daemon's {inside}"
                 ));
             }
         }
         Ok(())
     }
 
-    /// Starts the process that will [enter](Sandbox::enter) it.
+    /// Starts the process that will [enter](Sandbox::enter) the sandbox.
     pub fn spawn(&self, launcher: Command) -> io::Result<(Child, platform::Broker)> {
         platform::spawn_brokered(launcher, self.landlock, &self.read, &self.write)
     }
 
-    /// Confines this process and those that it starts, for good.
+    /// Irreversibly confines this process and its future children.
     pub fn enter(&self) -> Result<(), Box<dyn Error>> {
         let writable = DEVICES
             .iter()

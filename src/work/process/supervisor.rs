@@ -1,10 +1,10 @@
 //! The supervisor of a task's program: a child process of the daemon, and the ancestor of
 //! everything the program starts.
 //!
-//! It adopts orphans, so that no process leaves the attempt by losing its parent. It ends them all
-//! when the program has ended, when a limit is exceeded, and when its standard input ends: then the
-//! attempt was cancelled or the daemon died. It runs one attempt at a time: it reads an [`Order`]
-//! and answers with a [`Verdict`], each a line of JSON.
+//! It adopts orphans, so that no process escapes the attempt by losing its parent. It kills all
+//! processes when the program exits, when a limit is exceeded, and when its own standard input
+//! closes, which means that the attempt was cancelled or the daemon died. It runs one attempt at a
+//! time: it reads an [`Order`] and answers with a [`Verdict`], each a line of JSON.
 
 use std::{
     collections::VecDeque,
@@ -39,14 +39,15 @@ use super::{
 };
 use crate::base::platform::{self, Broker};
 
-/// The argument of a supervisor.
+/// The argument that makes this binary run as a supervisor.
 pub const ARGUMENT: &str = "supervise-task";
-/// The name of its process. Under the daemon's, `pkill -9 ipfs-kit` would kill both and leave the
-/// program running.
+/// The supervisor's process name. Under the daemon's name, `pkill -9 ipfs-kit` would kill both and
+/// leave the program running.
 pub const NAME: &str = "task-supervisor";
-/// How often memory and processes are measured, and every how many times the disk space.
-const MEASURE: Duration = Duration::from_millis(200);
-const DISK_EVERY: u32 = 5;
+/// How often memory and processes are measured.
+const MEASURE_INTERVAL: Duration = Duration::from_millis(200);
+/// Disk space is measured once in this many rounds.
+const ROUNDS_PER_DISK_CHECK: u32 = 5;
 /// How much of the end of the program's output is kept.
 const TAIL_BYTES: usize = 4096;
 /// The exit status of `env` when it does not find an interpreter.
@@ -54,14 +55,14 @@ const NOT_FOUND: i32 = 127;
 /// How readily the kernel kills this process when memory runs out, up to 1000.
 const OOM_SCORE: &str = "/proc/self/oom_score_adj";
 
-/// One attempt.
+/// The daemon's request to run one attempt.
 #[derive(Serialize, Deserialize)]
 pub struct Order {
     pub job: Job,
     pub folder: PathBuf,
     pub task_env: Environment,
-    /// These apply to the program alone. `LD_PRELOAD` would run code in the launcher before it
-    /// enters the sandbox.
+    /// Variables for the program only. In the launcher, `LD_PRELOAD` would run code before the
+    /// sandbox is entered.
     pub handler_env: Environment,
 }
 
@@ -70,7 +71,7 @@ pub struct Order {
 pub struct Job {
     pub command: Vec<String>,
     pub sandbox: Option<Sandbox>,
-    /// The entries to skip, if the program runs once for each file.
+    /// If the program runs once per file, the input entries to skip.
     pub each: Option<Vec<String>>,
     pub time_ms: u64,
     /// The time from SIGTERM to SIGKILL.
@@ -78,7 +79,7 @@ pub struct Job {
     pub memory: u64,
     pub processes: u64,
     pub disk: u64,
-    /// Path and beginning of the names of the files for what the program prints.
+    /// The path prefix of the attempt's log files.
     pub printed: PathBuf,
 }
 
@@ -93,44 +94,48 @@ impl Job {
 pub enum End {
     Exited(i32),
     Signal(i32),
+    /// The time limit was exceeded.
     Time,
+    /// The memory limit was exceeded.
     Memory,
-    /// It was the largest attempt when the daemon's cgroup neared its limit; both are in bytes.
+    /// The attempt was the largest when the daemon's cgroup neared its limit. Sizes are in bytes.
     CgroupMemory {
         used: u64,
         limit: u64,
     },
+    /// The limit on processes and threads was exceeded.
     Processes,
+    /// The disk limit was exceeded.
     Disk,
     NotStarted(String),
     /// The files of a run cannot be opened.
     NoFile(String),
 }
 
-/// The supervisor's answer.
+/// The supervisor's report on an attempt.
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
     pub end: End,
-    /// The end of what the program printed.
+    /// The last bytes of the program's output.
     pub tail: String,
-    /// The file on which it failed.
+    /// The input file on which the program failed.
     pub file: Option<String>,
     /// A process of another user, which could not be killed.
     pub survivor: Option<i32>,
 }
 
 impl Verdict {
-    /// Whether the supervisor can take another attempt. After other ends it may have a child, or
-    /// the memory guard's lock.
-    pub fn leaves_nothing(&self) -> bool {
+    /// Whether the supervisor can run another attempt. After any other outcome it may still have a
+    /// child or hold the memory guard's lock.
+    pub fn allows_reuse(&self) -> bool {
         matches!(self.end, End::Exited(_)) && self.survivor.is_none()
     }
 }
 
-/// What a supervisor waits for.
+/// The event sources of a supervisor.
 struct Events {
-    /// Its standard input.
-    lifeline: BufReader<pipe::Receiver>,
+    /// Delivers orders, and closes when the attempt is cancelled or the daemon dies.
+    stdin: BufReader<pipe::Receiver>,
     terminate: Signal,
     interrupt: Signal,
     child_ended: Signal,
@@ -145,13 +150,16 @@ pub fn run_if_asked() -> Option<ExitCode> {
     let job = arguments
         .next()
         .and_then(|text| serde_json::from_slice::<Job>(text.as_encoded_bytes()).ok());
-    if let Some(job) = job.as_ref().filter(|_| role == launcher::ARGUMENT) {
+
+    if role == launcher::ARGUMENT
+        && let Some(job) = &job
+    {
         return Some(launcher::main(job));
     }
     if std::env::args_os().next()? != NAME {
         let _ = writeln!(
             std::io::stderr(),
-            "error: '{ARGUMENT}' is not a command; the daemon runs tasks by it"
+            "error: `{ARGUMENT}` is not a command; the daemon uses it internally to run tasks"
         );
         return Some(ExitCode::from(2));
     }
@@ -164,20 +172,21 @@ pub fn run_if_asked() -> Option<ExitCode> {
             .block_on(serve())
             .inspect_err(|_| drop(runtime.block_on(kill_all())))
     });
+
     if let Err(error) = served {
         let _ = writeln!(
             std::io::stderr(),
-            "error: the task's program could not be supervised: {error}"
+            "error: failed to supervise the task's program: {error}"
         );
         return Some(ExitCode::FAILURE);
     }
     Some(ExitCode::SUCCESS)
 }
 
-/// Runs attempts until one is cancelled, or the daemon has no more.
+/// Runs attempts until one is cancelled or the daemon closes standard input.
 async fn serve() -> std::io::Result<()> {
     platform::adopt_orphans()?;
-    // Programs can run without it.
+    // Best effort: programs run without the name too.
     let _ = std::fs::write("/proc/self/comm", NAME);
     // A crash must not fill the disk.
     setrlimit(
@@ -187,8 +196,9 @@ async fn serve() -> std::io::Result<()> {
             maximum: Some(0),
         },
     )?;
+
     let mut events = Events {
-        lifeline: BufReader::new(pipe::Receiver::from_owned_fd(
+        stdin: BufReader::new(pipe::Receiver::from_owned_fd(
             std::io::stdin().as_fd().try_clone_to_owned()?,
         )?),
         terminate: signal(SignalKind::terminate())?,
@@ -204,7 +214,7 @@ async fn serve() -> std::io::Result<()> {
         };
         std::env::set_current_dir("/")?;
 
-        // Fails when the daemon has gone, which changes nothing.
+        // The write fails only if the daemon has exited.
         let _ = writeln!(std::io::stdout(), "{}", serde_json::to_string(&verdict)?);
     }
     Ok(())
@@ -213,33 +223,35 @@ async fn serve() -> std::io::Result<()> {
 async fn next_order(events: &mut Events) -> std::io::Result<Option<Order>> {
     let mut line = Vec::new();
     tokio::select! {
-        read = events.lifeline.read_until(b'\n', &mut line) => read?,
+        read = events.stdin.read_until(b'\n', &mut line) => read?,
         _ = events.terminate.recv() => return Ok(None),
         _ = events.interrupt.recv() => return Ok(None),
     };
+
     Ok(line
         .strip_suffix(b"\n")
         .map(serde_json::from_slice)
         .transpose()?)
 }
 
-/// Runs the program; `None` when the attempt was cancelled. Afterwards none of its processes is
-/// left, nor its broker.
+/// Runs the program, and returns `None` if the attempt was cancelled. Afterwards its processes and
+/// its broker have ended.
 async fn supervise(order: &Order, events: &mut Events) -> std::io::Result<Option<Verdict>> {
     let Events {
-        lifeline,
+        stdin,
         terminate,
         interrupt,
         child_ended,
     } = events;
     let job = &order.job;
 
-    // The input does not count.
+    // The input does not count towards the disk limit.
     let here = std::env::current_dir()?;
-    let most = folder::disk_space(&here).saturating_add(job.disk);
+    let max_bytes = folder::disk_space(&here).saturating_add(job.disk);
     let is_full = |processes: &[Pid]| {
         // In this order, a file that is unlinked meanwhile does not count twice.
-        usage::unlinked_space(processes, &here).saturating_add(folder::disk_space(&here)) > most
+        usage::unlinked_space(processes, &here).saturating_add(folder::disk_space(&here))
+            > max_bytes
     };
 
     // Read now, because a program can replace its file.
@@ -259,16 +271,18 @@ async fn supervise(order: &Order, events: &mut Events) -> std::io::Result<Option
         }
     };
     let reader = save_output(printed, Writer::new(job.printed.clone()));
+
     let mut byte = [0];
     let end = tokio::select! {
         end = reap_until(Pid::from_child(&child), child_ended) => Some(end?),
         exceeded = exceeded(job, is_full) => Some(exceeded?),
         () = sleep(Duration::from_millis(job.time_ms)) => Some(End::Time),
-        _ = lifeline.read(&mut byte) => None,
+        _ = stdin.read(&mut byte) => None,
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,
     };
-    // A program beyond its memory, processes or disk gets no time to take more.
+
+    // A program over its memory, process or disk limit gets no grace period.
     if matches!(end, None | Some(End::Time)) {
         descendants::signal(rustix::process::Signal::TERM)?;
         tokio::select! {
@@ -277,20 +291,24 @@ async fn supervise(order: &Order, events: &mut Events) -> std::io::Result<Option
             () = sleep(Duration::from_millis(job.grace_ms)) => {}
         }
     }
+
     let survivor = kill_all().await?.map(|pid| pid.as_raw_nonzero().get());
     let killed = guard.map(MemoryGuard::stop).transpose()?.flatten();
     let end = end.map(|end| killed.unwrap_or(end));
+
     let tail = match survivor {
         None => reader.join().unwrap_or_default(),
-        // It keeps the pipe open.
+        // The survivor keeps the pipe open, so the reader would never finish.
         Some(pid) => {
             let _ = writeln!(
                 std::io::stderr(),
-                "warning: process {pid} of a task is another user's and keeps running"
+                "warning: failed to kill process {pid} of a task: it belongs to another user"
             );
             String::new()
         }
     };
+
+    // A launcher reports the program's outcome on its standard output.
     let Report { end, file } = match (end, child.stdout.take()) {
         (Some(End::Exited(0)), Some(report)) => {
             serde_json::from_str(&std::io::read_to_string(report)?)?
@@ -303,6 +321,7 @@ async fn supervise(order: &Order, events: &mut Events) -> std::io::Result<Option
         End::Exited(NOT_FOUND) if has_crlf => End::NotStarted(launcher::CRLF.into()),
         end => end,
     };
+
     Ok(Some(Verdict {
         end,
         tail,
@@ -319,6 +338,7 @@ fn start(order: &Order, output: PipeWriter) -> std::io::Result<(Child, Option<Br
         handler_env,
         ..
     } = order;
+
     let mut command;
     if job.has_launcher() {
         command = Command::new("/proc/self/exe");
@@ -336,10 +356,11 @@ fn start(order: &Order, output: PipeWriter) -> std::io::Result<(Child, Option<Br
             .envs(handler_env)
             .stdout(output.try_clone()?);
     }
+
     // The child inherits the score, so that the kernel kills it before the daemon or the
     // supervisor.
-    let own =
-        std::fs::read(OOM_SCORE).and_then(|own| std::fs::write(OOM_SCORE, "1000").map(|()| own));
+    let own_score = std::fs::read(OOM_SCORE)
+        .and_then(|own_score| std::fs::write(OOM_SCORE, "1000").map(|()| own_score));
     command.stderr(output);
     let started = match &job.sandbox {
         Some(sandbox) => sandbox
@@ -347,7 +368,7 @@ fn start(order: &Order, output: PipeWriter) -> std::io::Result<(Child, Option<Br
             .map(|(child, broker)| (child, Some(broker))),
         None => command.process_group(0).spawn().map(|child| (child, None)),
     };
-    let _ = own.and_then(|own| std::fs::write(OOM_SCORE, own));
+    let _ = own_score.and_then(|own_score| std::fs::write(OOM_SCORE, own_score));
     started
 }
 
@@ -381,7 +402,8 @@ async fn reap_until(program: Pid, child_ended: &mut Signal) -> std::io::Result<E
 /// Returns when a limit is exceeded.
 async fn exceeded(job: &Job, is_full: impl Fn(&[Pid]) -> bool) -> std::io::Result<End> {
     for round in 1u32.. {
-        sleep(MEASURE).await;
+        sleep(MEASURE_INTERVAL).await;
+
         let processes = descendants::of(getpid())?;
         if usage::threads(&processes) > job.processes.saturating_add(job.has_launcher().into()) {
             return Ok(End::Processes);
@@ -389,15 +411,15 @@ async fn exceeded(job: &Job, is_full: impl Fn(&[Pid]) -> bool) -> std::io::Resul
         if usage::memory(getpid(), &processes, job.memory) > job.memory {
             return Ok(End::Memory);
         }
-        if round.is_multiple_of(DISK_EVERY) && is_full(&processes) {
+        if round.is_multiple_of(ROUNDS_PER_DISK_CHECK) && is_full(&processes) {
             return Ok(End::Disk);
         }
     }
     std::future::pending().await
 }
 
-/// Kills until this process has no child. Orphans become its children, so that it has no other
-/// descendants then either. Gives up when only processes of other users are left, and returns one.
+/// Kills descendants until this process has no child. It adopts orphans, so it then has no
+/// descendants at all. If only processes of other users are left, gives up and returns one.
 async fn kill_all() -> std::io::Result<Option<Pid>> {
     loop {
         match wait(WaitOptions::NOHANG) {
@@ -416,18 +438,20 @@ async fn kill_all() -> std::io::Result<Option<Pid>> {
     }
 }
 
-/// Saves what the program prints; returns the end of it.
+/// Copies the program's output to its log on a new thread, which returns the output's tail.
 fn save_output(mut printed: PipeReader, mut writer: Writer) -> JoinHandle<String> {
     std::thread::spawn(move || {
         let mut tail = VecDeque::with_capacity(2 * TAIL_BYTES);
         let mut buffer = [0; TAIL_BYTES];
         let mut saved = true;
+
         while let Ok(read @ 1..) = printed.read(&mut buffer) {
             // The program continues when the disk is full.
             saved = saved && writer.write(&buffer[..read]).is_ok();
             tail.extend(&buffer[..read]);
             tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
         }
+
         String::from_utf8_lossy(tail.make_contiguous()).into_owned()
     })
 }

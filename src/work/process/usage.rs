@@ -9,15 +9,15 @@ use std::{
 
 use rustix::process::Pid;
 
-/// How `/proc` begins the paths of files that are kept in memory.
+/// The path prefixes in `/proc` of files that are kept in memory.
 const IN_MEMORY: [&str; 2] = ["/memfd:", "/dev/shm/"];
-/// How it ends those of files without a name.
+/// The path suffix in `/proc` of unlinked files.
 const UNLINKED: &str = " (deleted)";
 
 /// The device and the inode of a file.
 type FileId = (u64, u64);
 
-/// The threads of these processes; each has one at least.
+/// The total number of threads in `processes`.
 pub fn threads(processes: &[Pid]) -> u64 {
     processes
         .iter()
@@ -25,8 +25,8 @@ pub fn threads(processes: &[Pid]) -> u64 {
         .sum()
 }
 
-/// The bytes of memory of a supervisor's descendants, without mapped files on disks. Up to `limit`
-/// it may be overestimated.
+/// The memory of a supervisor's descendants in bytes, without mapped disk files. A result up to
+/// `limit` is a cheap estimate that may be too high.
 pub fn memory(supervisor: Pid, processes: &[Pid], limit: u64) -> u64 {
     // The supervisor holds the files of the sandbox's /dev/shm.
     let holders = [processes, &[supervisor]].concat();
@@ -51,7 +51,7 @@ pub fn memory(supervisor: Pid, processes: &[Pid], limit: u64) -> u64 {
             .sum::<u64>()
 }
 
-/// A process's share of the memory that it has mapped, apart from the files `counted`.
+/// A process's proportional set size, without the files in `counted`.
 fn share(pid: Pid, counted: &HashMap<FileId, u64>) -> Option<u64> {
     let rollup = read(pid, "smaps_rollup");
     let private = bytes(&rollup, &["Pss_Anon:"])?;
@@ -68,11 +68,13 @@ fn share(pid: Pid, counted: &HashMap<FileId, u64>) -> Option<u64> {
             shared += bytes(line, &["Pss:"]).unwrap_or(0);
         }
     }
+
     // The other shared mappings may be of files on disks.
     Some(private + shared.min(bytes(&rollup, &["Pss_Shmem:"])?))
 }
 
-/// The disk space of the files that were in `folder`, and that these processes keep open or mapped.
+/// The disk space of files that were unlinked from `folder`, but that `processes` keep open or
+/// mapped.
 pub fn unlinked_space(processes: &[Pid], folder: &Path) -> u64 {
     let folder = PathBuf::from(folder.to_string_lossy().as_ref());
     let was_inside = |path: &str| path.ends_with(UNLINKED) && Path::new(path).starts_with(&folder);
@@ -87,12 +89,13 @@ pub fn unlinked_space(processes: &[Pid], folder: &Path) -> u64 {
             .filter_map(Mapping::parse)
             .filter(|mapping| was_inside(mapping.path))
         {
-            let size = by_inode.entry(mapping.file.1).or_insert(0);
+            let (_, inode) = mapping.file;
+            let size = by_inode.entry(inode).or_insert(0);
             *size = mapping.end_in_file.max(*size);
         }
     }
 
-    // Btrfs and overlayfs report other devices here.
+    // Match by inode only: on Btrfs and overlayfs, `stat` and `maps` report different devices.
     by_inode.extend(
         open_unlinked(processes, was_inside)
             .into_iter()
@@ -101,7 +104,7 @@ pub fn unlinked_space(processes: &[Pid], folder: &Path) -> u64 {
     by_inode.into_values().fold(0, u64::saturating_add)
 }
 
-/// The bytes of each open file without a name whose former path is `wanted`.
+/// The size of each open, unlinked file whose former path satisfies `wanted`.
 fn open_unlinked(processes: &[Pid], wanted: impl Fn(&str) -> bool) -> HashMap<FileId, u64> {
     let measure = |descriptor: fs::DirEntry| {
         fs::read_link(descriptor.path())
@@ -112,6 +115,7 @@ fn open_unlinked(processes: &[Pid], wanted: impl Fn(&str) -> bool) -> HashMap<Fi
             .filter(|file| file.is_file() && file.nlink() == 0)?;
         Some(((file.dev(), file.ino()), file.blocks() * 512))
     };
+
     let tables = processes
         .iter()
         .filter_map(|pid| fs::read_dir(format!("/proc/{}/fd", pid.as_raw_nonzero())).ok());
@@ -140,6 +144,7 @@ impl<'a> Mapping<'a> {
         let (major, minor) = fields.next()?.split_once(':')?;
         let device = rustix::fs::makedev(hex(major)? as u32, hex(minor)? as u32);
         let file = (device as _, fields.next()?.parse().ok()?);
+
         Some(Mapping {
             is_shared,
             end_in_file,
@@ -149,7 +154,7 @@ impl<'a> Mapping<'a> {
     }
 }
 
-/// Empty if the process has ended.
+/// Reads `/proc/PID/FILE`. The result is empty if the process has exited.
 fn read(pid: Pid, file: &str) -> String {
     String::from_utf8_lossy(
         &fs::read(format!("/proc/{}/{file}", pid.as_raw_nonzero())).unwrap_or_default(),
@@ -157,6 +162,7 @@ fn read(pid: Pid, file: &str) -> String {
     .into_owned()
 }
 
+/// The number in the first line that starts with `name`.
 fn number(text: &str, name: &str) -> Option<u64> {
     text.lines()
         .find_map(|line| line.strip_prefix(name))?
@@ -166,7 +172,7 @@ fn number(text: &str, name: &str) -> Option<u64> {
         .ok()
 }
 
-/// The bytes in the lines `NAME: N kB` of these names.
+/// Sums the `NAME: N kB` lines with these names, in bytes.
 fn bytes(text: &str, names: &[&str]) -> Option<u64> {
     names
         .iter()

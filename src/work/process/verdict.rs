@@ -15,7 +15,7 @@ use crate::{
 /// The exit status by which a program says that another worker may succeed: `EX_TEMPFAIL` of
 /// sysexits.h.
 const TRY_ELSEWHERE: i32 = 75;
-/// The signals by which a program's own fault ends it, and some that come from outside.
+/// The signals that a program's own fault raises.
 const CRASHES: [(i32, &str); 8] = [
     (libc::SIGSEGV, "SIGSEGV"),
     (libc::SIGABRT, "SIGABRT"),
@@ -26,17 +26,21 @@ const CRASHES: [(i32, &str); 8] = [
     (libc::SIGSYS, "SIGSYS"),
     (libc::SIGTRAP, "SIGTRAP"),
 ];
+/// Common signals that are sent from outside.
 const KILLS: [(i32, &str); 4] = [
     (libc::SIGKILL, "SIGKILL"),
     (libc::SIGTERM, "SIGTERM"),
     (libc::SIGINT, "SIGINT"),
     (libc::SIGHUP, "SIGHUP"),
 ];
-/// Most bytes of a program's text before advice, which the limit of a task's error would cut off
-/// otherwise.
+/// A program's message is truncated to this length when advice follows, so that the size limit of a
+/// task's error does not cut off the advice.
 const MAX_ADVISED_BYTES: usize = 500;
+/// Shells report a command that was killed by a signal as this exit status plus the signal.
+const SHELL_SIGNAL_BASE: i32 = 128;
 
 impl ProcessHandler {
+    /// Turns a verdict into the attempt's result. `name` is the program's name in errors.
     pub(super) async fn conclude(
         &self,
         verdict: Verdict,
@@ -51,7 +55,7 @@ impl ProcessHandler {
             survivor,
         } = verdict;
         let is_sent = context.kind == SENT_KIND;
-        let advised = |text: String, printed: &str| match denial::advice(printed, is_sent) {
+        let with_advice = |text: String, printed: &str| match denial::advice(printed, is_sent) {
             Some(advice) if self.table.sandbox => {
                 format!(
                     "{} ({advice})",
@@ -62,76 +66,32 @@ impl ProcessHandler {
         };
 
         // Progress bars end their lines with a carriage return.
-        let last = printable(
+        let last_line = printable(
             tail.trim_end()
                 .rsplit(['\n', '\r'])
                 .next()
                 .unwrap_or_default()
                 .trim(),
         );
-        let said = match survivor {
-            Some(pid) => format!("; its process {pid} is another user's and keeps running"),
-            None if last.is_empty() => String::new(),
-            None => advised(format!(": {last}"), &tail),
+        let detail = match survivor {
+            Some(pid) => format!("; its process {pid} belongs to another user and keeps running"),
+            None if last_line.is_empty() => String::new(),
+            None => with_advice(format!(": {last_line}"), &tail),
         };
         let on_file = file
             .map(|file| format!(" on {}", printable(&file)))
             .unwrap_or_default();
         let program = format!("{name}{on_file}");
         let failed = |retryable, message| Err(WorkError::Failed { message, retryable });
-        let too_large = || {
-            failed(
-                false,
-                format!(
-                    "{program} wrote more than {} of files",
-                    size(self.limits.disk)
-                ),
-            )
-        };
 
         match end {
             End::Exited(0) if survivor.is_some() => {
-                failed(false, format!("{program} has ended{said}"))
+                failed(false, format!("{program} exited{detail}"))
             }
-            End::Exited(0) => match folder.inspect_output().await? {
-                Output::Empty => Ok(TaskResult::default()),
-                // Holes take no disk space, but adding them takes time.
-                Output::Files(bytes) if bytes > self.limits.disk => too_large(),
-                Output::Files(_) => add_output(folder, context).await,
-                Output::Special(path) => {
-                    let path = printable(&path.to_string_lossy());
-                    failed(
-                        false,
-                        format!(
-                            "{program} left {path}, which is neither a file, a folder nor a link"
-                        ),
-                    )
-                }
-                Output::Dangling(path) => {
-                    let path = printable(&path.to_string_lossy());
-                    let how = "copy or move the file instead";
-                    failed(
-                        false,
-                        format!(
-                            "{program} left {path}, a link to a file that is deleted with the attempt; {how}"
-                        ),
-                    )
-                }
-                Output::Unreadable(why) => failed(
-                    false,
-                    format!("{program} left output that cannot be read: {why}"),
-                ),
-                Output::Replaced => failed(
-                    false,
-                    format!(
-                        "{program} removed or replaced the folder 'output'; it has to write into it"
-                    ),
-                ),
-            },
+            End::Exited(0) => self.collect_output(&program, folder, context).await,
             End::Exited(code) => {
-                // Shells report the signal of their last command so.
-                let signal = signal_name(code - 128);
-                let message = format!("{program} ended with exit status {code}{signal}{said}");
+                let signal = signal_name(code - SHELL_SIGNAL_BASE);
+                let message = format!("{program} ended with exit status {code}{signal}{detail}");
                 match code {
                     // One author's program must not suspend those of the others.
                     TRY_ELSEWHERE if is_sent => Err(WorkError::Unsuited { message }),
@@ -140,7 +100,7 @@ impl ProcessHandler {
             }
             End::Signal(signal) => {
                 let message = format!(
-                    "{program} was ended by signal {signal}{}{said}",
+                    "{program} was killed by signal {signal}{}{detail}",
                     signal_name(signal)
                 );
                 let crashed = CRASHES.iter().any(|(crash, _)| *crash == signal);
@@ -158,13 +118,16 @@ impl ProcessHandler {
             }),
             End::CgroupMemory { used, limit } => Err(WorkError::Unsuited {
                 message: format!(
-                    "{program} was killed at {} of memory, because the worker neared its cgroup's limit of {}; \
-                     raise that limit, or lower tasks.parallel",
+                    "{program} was killed at {} of memory, because the worker neared its cgroup's \
+                     limit of {}; raise that limit, or lower `tasks.parallel`",
                     size(used),
                     size(limit)
                 ),
             }),
-            End::NoFile(why) => failed(false, format!("{program} has no input or output: {why}")),
+            End::NoFile(reason) => failed(
+                false,
+                format!("{program} failed to open its input or output: {reason}"),
+            ),
             End::Processes => failed(
                 false,
                 format!(
@@ -172,18 +135,18 @@ impl ProcessHandler {
                     self.limits.processes
                 ),
             ),
-            End::Disk => too_large(),
+            End::Disk => failed(false, self.disk_limit_message(&program)),
             End::Time => failed(
                 false,
                 format!(
-                    "{program} ran for more than {} s{said}",
+                    "{program} timed out after {} s{detail}",
                     self.limits.time.as_secs_f32()
                 ),
             ),
-            End::NotStarted(why) => {
+            End::NotStarted(reason) => {
                 let message = format!(
-                    "{program} cannot be started: {}",
-                    advised(printable(&why), &why)
+                    "{program} failed to start: {}",
+                    with_advice(printable(&reason), &reason)
                 );
                 if is_sent {
                     Err(WorkError::Crashed { message })
@@ -192,6 +155,42 @@ impl ProcessHandler {
                 }
             }
         }
+    }
+
+    /// Adds the output of a successful program as the result, if the output is valid.
+    async fn collect_output(
+        &self,
+        program: &str,
+        folder: &Folder,
+        context: &TaskContext,
+    ) -> Result<TaskResult, WorkError> {
+        let message = match folder.inspect_output().await? {
+            Output::Empty => return Ok(TaskResult::default()),
+            // Holes take no disk space, but adding them takes time.
+            Output::Files(bytes) if bytes > self.limits.disk => self.disk_limit_message(program),
+            Output::Files(_) => return add_output(folder, context).await,
+            Output::Special(path) => format!(
+                "{program} left {}, which is neither a file, a folder nor a link",
+                printable(&path.to_string_lossy())
+            ),
+            Output::Dangling(path) => format!(
+                "{program} left {}, a link to a file that is deleted with the attempt; copy or \
+ move the file instead",
+                printable(&path.to_string_lossy())
+            ),
+            Output::Unreadable(error) => {
+                format!("{program} left output that cannot be read: {error}")
+            }
+            Output::Replaced => {
+                format!("{program} removed or replaced the folder `output`; write into it instead")
+            }
+        };
+        Err(WorkError::failed(message))
+    }
+
+    fn disk_limit_message(&self, program: &str) -> String {
+        let limit = size(self.limits.disk);
+        format!("{program} wrote more than {limit} of files")
     }
 }
 
@@ -206,7 +205,8 @@ fn signal_name(signal: i32) -> String {
         .unwrap_or_default()
 }
 
-/// Text of a program for an error, which terminals on other machines show.
+/// Replaces the control characters in a program's text, because errors are shown in terminals on
+/// other machines.
 fn printable(text: &str) -> String {
     text.replace('\t', " ")
         .replace(char::is_control, "\u{fffd}")

@@ -14,16 +14,26 @@ use sha2::{Digest, Sha256};
 
 use crate::{base::cbor, cluster::model::handlers::digest, config::HandlerTable};
 
-/// Most files and folders of a program.
+/// The maximum number of files and folders in a program.
 const MAX_FILES: usize = 10_000;
 
-/// Changes whenever a file's content does.
+/// File metadata that changes whenever the file's content does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Stamp(u64, u64, i64, i64);
+pub struct Stamp {
+    inode: u64,
+    len: u64,
+    ctime: i64,
+    ctime_nsec: i64,
+}
 
 impl Stamp {
     pub fn of(file: &Metadata) -> Self {
-        Stamp(file.ino(), file.len(), file.ctime(), file.ctime_nsec())
+        Stamp {
+            inode: file.ino(),
+            len: file.len(),
+            ctime: file.ctime(),
+            ctime_nsec: file.ctime_nsec(),
+        }
     }
 }
 
@@ -36,6 +46,7 @@ pub fn executable(table: &HandlerTable) -> Option<PathBuf> {
         .or_else(|| std::env::var_os("PATH"))
         .unwrap_or_default();
     let program = table.command.first()?;
+
     std::env::split_paths(&search)
         .map(|folder| folder.join(program))
         .find(|file| {
@@ -58,6 +69,7 @@ pub fn parts(table: &HandlerTable) -> Vec<PathBuf> {
         .skip(1)
         .map(PathBuf::from)
         .filter(is_part);
+
     executable(table)
         .into_iter()
         .chain(named)
@@ -65,6 +77,7 @@ pub fn parts(table: &HandlerTable) -> Vec<PathBuf> {
         .collect()
 }
 
+/// The content hash of each file, valid while the file has the same stamp.
 type Hashes = BTreeMap<PathBuf, (Stamp, [u8; 32])>;
 
 /// The version of one handler.
@@ -81,7 +94,7 @@ impl Version {
         self.last.lock().clone()
     }
 
-    /// Hashes the files that have changed. After an error there is no version. It blocks.
+    /// Hashes the files that have changed. After an error there is no version. Blocking.
     pub fn refresh(&self, table: &HandlerTable) -> io::Result<()> {
         let mut hashes = self.hashes.lock();
         let contents = hash_all(parts(table), &mut hashes);
@@ -98,33 +111,37 @@ impl Version {
     }
 }
 
-/// One hash of the names and contents below `open`.
-fn hash_all(mut open: Vec<PathBuf>, hashes: &mut Hashes) -> io::Result<[u8; 32]> {
+/// Hashes the names and contents of all files below `pending`. `hashes` caches the hashes of
+/// unchanged files.
+fn hash_all(mut pending: Vec<PathBuf>, hashes: &mut Hashes) -> io::Result<[u8; 32]> {
     let known = std::mem::take(hashes);
     let mut count = 0;
-    while let Some(path) = open.pop() {
-        let named = |error: io::Error| io::Error::other(format!("{}: {error}", path.display()));
+
+    while let Some(path) = pending.pop() {
+        let with_path = |error: io::Error| io::Error::other(format!("{}: {error}", path.display()));
         count += 1;
         if count > MAX_FILES {
             return Err(io::Error::other(format!(
-                "it has more than {MAX_FILES} files"
+                "the program has more than {MAX_FILES} files"
             )));
         }
-        let found = fs::metadata(&path).map_err(named)?;
-        if found.is_file() {
-            let stamp = Stamp::of(&found);
+
+        let metadata = fs::metadata(&path).map_err(with_path)?;
+        if metadata.is_file() {
+            let stamp = Stamp::of(&metadata);
             let hash = match known.get(&path) {
                 Some((before, hash)) if *before == stamp => *hash,
-                _ => hash_file(&path).map_err(named)?,
+                _ => hash_file(&path).map_err(with_path)?,
             };
             hashes.insert(path, (stamp, hash));
-        } else if found.is_dir() && !path.ends_with("__pycache__") && !path.ends_with(".git") {
-            // Those two differ between machines with the same program.
-            for entry in fs::read_dir(&path).map_err(named)? {
-                open.push(entry?.path());
+        } else if metadata.is_dir() && !path.ends_with("__pycache__") && !path.ends_with(".git") {
+            // `__pycache__` and `.git` differ between machines with the same program.
+            for entry in fs::read_dir(&path).map_err(with_path)? {
+                pending.push(entry?.path());
             }
         }
     }
+
     let mut all = Sha256::new();
     for (path, (_, hash)) in hashes {
         all.update([path.as_os_str().as_encoded_bytes(), b"\0", &hash[..]].concat());

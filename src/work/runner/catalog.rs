@@ -1,4 +1,4 @@
-//! The runner's handlers: those of its registry and those of the settings, with their versions.
+//! Describes the runner's handlers, both registered and configured, and checks their versions.
 
 use std::{sync::Arc, time::Duration};
 
@@ -13,16 +13,16 @@ use crate::{
 };
 
 /// How often the settings file is checked for changes.
-const CHECK: Duration = Duration::from_secs(1);
+const SETTINGS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl TaskRunner {
     pub(super) fn peer(&self) -> PeerId {
         self.content.repo().keypair().public().to_peer_id()
     }
 
-    /// A runner with the same slots for the user who owns the repo, and so could run a program
-    /// without this node too. It needs no entry in `tasks.program_authors`. The cluster's tasks
-    /// never reach it.
+    /// Returns a runner with the same slots for the repo's owner, who could run a program without
+    /// this node anyway and so needs no entry in `tasks.program_authors`. Cluster tasks never use
+    /// this runner.
     pub(crate) fn for_owner(&self) -> Self {
         let mut runner = self.clone();
         Arc::make_mut(&mut runner.registry).is_for_owner = true;
@@ -33,28 +33,29 @@ impl TaskRunner {
         if let Some(programs) = self.registry.programs()
             && programs.reload().await
         {
-            // The operator may have repaired them.
+            // The operator may have fixed the suspended handlers.
             *self.suspensions() = Default::default();
         }
     }
 
-    /// Adopts changes of the handlers in the settings, and trims their cache and supervisors, until
-    /// it is dropped.
+    /// Applies changes to the configured handlers, and trims their cache and idle supervisors,
+    /// until the future is dropped.
     pub(crate) async fn follow_settings(self) {
         while let Some(programs) = self.registry.programs() {
-            tokio::time::sleep(CHECK).await;
+            tokio::time::sleep(SETTINGS_POLL_INTERVAL).await;
             self.reload().await;
             programs.cache.trim(self.content.repo().dir()).await;
             programs.end_idle_supervisors();
         }
     }
 
-    /// The version as it was last read. It covers the kind, which a program can see.
+    /// The handler's cached version. It includes the kind, which a program can see.
     fn version(&self, kind: &str) -> Option<String> {
         let own = self.registry.get(kind).ok()?.version()?;
         Some(handlers::digest(format!("{kind} {own}").as_bytes()))
     }
 
+    /// The handler's version, after rehashing any changed files.
     async fn current_version(&self, kind: &str) -> Option<String> {
         if let Some(program) = self.registry.program(kind) {
             spawn_blocking(move || program.refresh_version())
@@ -65,7 +66,7 @@ impl TaskRunner {
         self.version(kind)
     }
 
-    /// Describes the handler of a kind, after a look at the settings and at its files.
+    /// Describes the handler of a kind, after reloading the settings and checking its files.
     pub(crate) async fn describe(&self, kind: &str) -> Result<HandlerInfo, WorkError> {
         self.reload().await;
         if kind == SENT_KIND && self.registry.program(kind).is_none() {
@@ -74,13 +75,17 @@ impl TaskRunner {
             });
         }
         self.registry.get(kind)?;
+
         let version = self.current_version(kind).await;
         let program = self.registry.program(kind);
-        if let Some(sent) = program.clone().filter(|_| kind == SENT_KIND) {
+        if kind == SENT_KIND
+            && let Some(sent) = program.clone()
+        {
             spawn_blocking(move || sent.refresh_python())
                 .await
                 .map_err(|_| WorkError::Stopped)?;
         }
+
         let table = program.as_ref().map(|program| program.table());
         Ok(HandlerInfo {
             version,
@@ -99,31 +104,32 @@ impl TaskRunner {
         })
     }
 
-    /// The entries beside this member's kinds that describe its handlers.
+    /// The entries that this member announces beside its kinds to describe its handlers.
     pub(super) fn handler_features(&self) -> Vec<String> {
         let versions = self
             .registry
             .kinds()
             .into_iter()
             .filter_map(|kind| self.version(&kind));
-        let of_programs = self
+        let program_features = self
             .registry
             .programs()
             .into_iter()
             .flat_map(|programs| programs.features(self.peer()));
+
         versions
             .map(|version| format!("{FEATURE}{}", handlers::version_feature(&version)))
-            .chain(of_programs)
+            .chain(program_features)
             .collect()
     }
 
-    /// Fails unless this worker may and can do what a task asks. The leader's choice is not
+    /// Checks that this worker is allowed and able to run a task. The leader's assignment is not
     /// trusted.
     pub(super) async fn admit(
         &self,
         kind: &str,
         author: PeerId,
-        asked: &Invocation,
+        invocation: &Invocation,
     ) -> Result<(), WorkError> {
         if kind == SENT_KIND
             && !self.registry.is_for_owner
@@ -131,21 +137,23 @@ impl TaskRunner {
         {
             return Err(WorkError::NotAllowed { author });
         }
-        if asked.each.is_some() && self.registry.program(kind).is_none() {
+
+        if invocation.each.is_some() && self.registry.program(kind).is_none() {
             self.registry.get(kind)?;
             return Err(WorkError::failed(format!(
-                "'{kind}' is no program, so it cannot run once for each file"
+                "the task kind `{kind}` is not a program, so it cannot run once per file"
             )));
         }
-        self.check_version(kind, asked).await
+
+        self.check_version(kind, invocation).await
     }
 
     pub(super) async fn check_version(
         &self,
         kind: &str,
-        asked: &Invocation,
+        invocation: &Invocation,
     ) -> Result<(), WorkError> {
-        if asked.version.is_some() && self.current_version(kind).await != asked.version {
+        if invocation.version.is_some() && self.current_version(kind).await != invocation.version {
             return Err(WorkError::Unsuited {
                 message: OTHER_VERSION.into(),
             });
@@ -153,12 +161,13 @@ impl TaskRunner {
         Ok(())
     }
 
-    /// What an operator should know about the handlers of the settings.
+    /// Diagnostics about the configured handlers.
     pub(crate) async fn handler_notes(&self) -> Vec<HandlerNote> {
         self.reload().await;
         let Some(programs) = self.registry.programs().map(Arc::clone) else {
             return Vec::new();
         };
+
         let parallel = self.capacity;
         let repo = self.content.repo().dir().to_owned();
         let examine = move || programs.notes(parallel, crate::cluster::tasks::memory_total(&repo));

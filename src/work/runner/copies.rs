@@ -31,7 +31,8 @@ impl TaskRunner {
         pins.unlist_copy(root).map_err(ContentError::from)?;
         self.content.announce_later(&root).await;
 
-        // The audit after a loss leaves out the copies that are being made.
+        // The audit after a block is lost skips copies in progress, so fetch again if damage was
+        // found meanwhile.
         while damage.borrow_and_update().has_changed() {
             let _hold = Box::pin(
                 self.copier
@@ -49,7 +50,7 @@ pub(super) async fn copies(content: &Content, prefix: String) -> Vec<(String, Ci
     match crate::base::spawn_blocking(move || pins.holds(&prefix)).await {
         Ok(Ok(holds)) => holds,
         Ok(Err(error)) => {
-            tracing::warn!(%error, "the copies of the cluster's pins cannot be read");
+            tracing::warn!(%error, "failed to list this node's copies of cluster pins");
             Vec::new()
         }
         // The node is stopping.

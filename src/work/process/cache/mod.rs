@@ -1,4 +1,4 @@
-//! The unpacked programs, environments and shared inputs that a worker's attempts have in common.
+//! A cache of unpacked programs, environments and `--with` inputs, shared by a worker's attempts.
 //!
 //! Invariants: a [`Tree`] is unpacked once, however many attempts ask; no attempt sees it before it
 //! is complete; it stays while it has a [`Lease`]. The index is in memory and the files are among
@@ -27,15 +27,15 @@ use crate::{
     work::WorkError,
 };
 
-/// Unused trees go while less than this is free beyond the disk's reserve, so that they keep no
-/// block from being stored.
+/// Unused trees are evicted while less than this is free above the disk's reserve, so that the
+/// cache never prevents a block from being stored.
 const SPARE_BYTES: u64 = 256 << 20;
 
-/// What a tree is unpacked for.
+/// The purpose of an unpacked tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Usage {
     Input,
-    /// Its files are executable, and have bytecode for this version of Python.
+    /// Executable files, with bytecode for this version of Python.
     Code(Option<[u32; 3]>),
 }
 
@@ -43,7 +43,7 @@ pub(super) enum Usage {
 struct Slot {
     /// Each further reference is a lease, or an attempt that waits for one.
     tree: Arc<OnceCell<Tree>>,
-    /// The number of its latest lease.
+    /// The sequence number of the tree's latest lease, for LRU eviction.
     last_lease: u64,
 }
 
@@ -65,7 +65,7 @@ pub(in crate::work) struct Cache {
     evicting: tokio::sync::Mutex<()>,
 }
 
-/// Keeps a tree from eviction.
+/// Protects a tree from eviction.
 #[derive(Clone)]
 pub(super) struct Lease(Arc<OnceCell<Tree>>);
 
@@ -88,8 +88,8 @@ impl Cache {
         self.slots.lock()
     }
 
-    /// The tree of `cid`. If the caller that unpacks it fails or is cancelled, the next one takes
-    /// over.
+    /// Leases the tree of `cid`, and runs `unpack` if it is not cached. If the unpacking caller
+    /// fails or is cancelled, the next one takes over.
     pub(super) async fn lease(
         &self,
         cid: Cid,
@@ -118,13 +118,14 @@ impl Cache {
     pub async fn trim(&self, repo: &Path) {
         let is_empty = self.slots().is_empty();
         if !is_empty && let Ok(disk) = File::open(repo) {
-            // Trees in use stay also on a full disk.
-            let _ = self.make_room(&disk, 0).await;
+            // Trees in use stay even on a full disk.
+            let _ = self.make_space(&disk, 0).await;
         }
     }
 
-    /// As [`Cache::trim`], before `bytes` are written. Fails if they would use the disk's reserve.
-    async fn make_room(&self, disk: &File, bytes: u64) -> io::Result<()> {
+    /// Like [`Cache::trim`], but makes space for `bytes` more. Fails if they would use the disk's
+    /// reserve.
+    async fn make_space(&self, disk: &File, bytes: u64) -> io::Result<()> {
         let _evicting = self.evicting.lock().await;
         while self.bytes.load(Ordering::Relaxed) > self.limit()
             || check_free_space(disk, bytes.saturating_add(SPARE_BYTES), SpaceUse::Blocks).is_err()

@@ -24,18 +24,18 @@ use crate::{
     },
 };
 
-/// Files and folders count in multiples of this.
+/// The sizes of files and folders are rounded up to multiples of this.
 const BLOCK_BYTES: u64 = 4096;
-/// What a tree counts besides its files. It bounds the size of the index.
-const TREE_BYTES: u64 = 256 * 1024;
+/// The fixed overhead charged for each tree, which bounds the size of the index.
+const TREE_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// How often a removal is tried: a cancelled writer may still add a few files.
-const REMOVALS: usize = 8;
+const REMOVAL_ATTEMPTS: usize = 8;
 
-/// Its files are removed when it is dropped.
+/// An unpacked file or folder. Dropping it removes its files.
 pub struct Tree {
     folder: PathBuf,
     bytes: AtomicU64,
-    /// The most that `bytes` may become.
+    /// The upper limit of `bytes`.
     limit: u64,
     /// The cache's sum of `bytes`.
     total: Arc<AtomicU64>,
@@ -43,7 +43,7 @@ pub struct Tree {
 }
 
 impl Tree {
-    /// Writes `cid`, which is below `root`.
+    /// Unpacks `cid`, which is part of the DAG `root`.
     pub(in crate::work::process) async fn unpack(
         cache: &Cache,
         content: &Content,
@@ -60,9 +60,10 @@ impl Tree {
             total: cache.bytes.clone(),
             python_files: AtomicU64::new(0),
         };
+
         let disk = fs::create_dir_all(&tree.folder).and_then(|()| File::open(&tree.folder));
         let disk = disk.map_err(|error| io(&tree.folder, error))?;
-        tree.count(TREE_BYTES);
+        tree.count(TREE_OVERHEAD_BYTES);
 
         let events = content
             .walk_below(root, cid)
@@ -73,7 +74,7 @@ impl Tree {
         Ok(tree)
     }
 
-    /// Makes room for an item before it is written. A small DAG can stand for any number of files.
+    /// Makes space for an item before it is written. A small DAG can expand to any number of files.
     async fn admit(
         &self,
         cache: &Cache,
@@ -97,11 +98,13 @@ impl Tree {
 
         let bytes = size.min(self.limit).max(1).next_multiple_of(BLOCK_BYTES);
         self.count(bytes);
-        let room = match self.bytes() <= self.limit {
-            true => cache.make_room(disk, bytes).await,
-            false => Err(std::io::ErrorKind::FileTooLarge.into()),
+        let space = if self.bytes() <= self.limit {
+            cache.make_space(disk, bytes).await
+        } else {
+            Err(std::io::ErrorKind::FileTooLarge.into())
         };
-        room.map(|()| event)
+        space
+            .map(|()| event)
             .map_err(|error| ContentError::io(&self.folder, error))
     }
 
@@ -110,17 +113,17 @@ impl Tree {
         self.total.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    /// Counts the files that were added since it was unpacked.
+    /// Accounts for the files that were added since the tree was unpacked.
     pub(in crate::work::process) async fn measure(&self, cache: &Cache) -> Result<(), WorkError> {
         let (disk, bytes) = blocking(&self.folder, |path| {
             Ok((File::open(path)?, folder::disk_space(path)))
         })
         .await?;
-        self.count((TREE_BYTES + bytes).saturating_sub(self.bytes()));
+        self.count((TREE_OVERHEAD_BYTES + bytes).saturating_sub(self.bytes()));
 
         Tree::check_size(self.bytes(), self.limit)?;
         cache
-            .make_room(&disk, 0)
+            .make_space(&disk, 0)
             .await
             .map_err(|error| io(&self.folder, error))
     }
@@ -131,20 +134,20 @@ impl Tree {
             return Ok(());
         }
         Err(WorkError::failed(format!(
-            "the program, its libraries and the --with inputs take more than {}; raise tasks.cache on the workers",
+            "the program, its libraries and the `--with` inputs take more than {}; raise \
+             `tasks.cache` on the workers",
             format_size(limit)
         )))
     }
 
-    /// Takes away the right to write its files. In the sandbox that holds also for root, and cannot
-    /// be undone.
+    /// Makes the tree's files read-only. In the sandbox this binds root too, and cannot be undone.
     pub(in crate::work::process) async fn seal(&self, usage: Usage) -> Result<(), WorkError> {
         let seal = move |path: &Path| {
-            folder::entries(path, &mut |entry, found| {
+            folder::entries(path, &mut |entry, metadata| {
                 let mode = match usage {
-                    _ if found.is_symlink() => return Ok(()),
-                    _ if found.is_dir() => 0o755,
-                    Usage::Input => 0o444 | (found.permissions().mode() & 0o111),
+                    _ if metadata.is_symlink() => return Ok(()),
+                    _ if metadata.is_dir() => 0o755,
+                    Usage::Input => 0o444 | (metadata.permissions().mode() & 0o111),
                     Usage::Code(_) => 0o555,
                 };
                 fs::set_permissions(entry, Permissions::from_mode(mode))
@@ -153,20 +156,21 @@ impl Tree {
         blocking(&self.path(), seal).await
     }
 
-    /// Repeats it at `target` by hard links: `find`, `os.walk` and `cp -r` would not follow a
-    /// symbolic one. It blocks.
+    /// Mirrors the tree at `target` with hard links, because `find`, `os.walk` and `cp -r` would
+    /// not follow a symbolic link. Blocking.
     pub fn link_to(&self, target: &Path) -> std::io::Result<()> {
         let source = self.path();
         let depth = source.components().count();
-        folder::entries(&source, &mut |entry, found| {
+
+        folder::entries(&source, &mut |entry, metadata| {
             let link: PathBuf = target
                 .components()
                 .chain(entry.components().skip(depth))
                 .collect();
-            if found.is_dir() {
+            if metadata.is_dir() {
                 return fs::create_dir(link);
             }
-            if found.is_symlink() {
+            if metadata.is_symlink() {
                 return symlink(entry.read_link()?, link);
             }
 
@@ -177,7 +181,7 @@ impl Tree {
         })
     }
 
-    /// The folder around [`Tree::path`]. The sandbox permits this one, because the content may be a
+    /// The parent of [`Tree::path`]. The sandbox grants the parent, because the content may be a
     /// symbolic link.
     pub fn folder(&self) -> &Path {
         &self.folder
@@ -195,7 +199,7 @@ impl Tree {
         self.python_files.load(Ordering::Relaxed)
     }
 
-    /// Removes its files now. It blocks.
+    /// Removes the tree's files now. Blocking.
     pub(super) fn remove(mut self) {
         folder::remove(&std::mem::take(&mut self.folder));
     }
@@ -207,7 +211,7 @@ impl Drop for Tree {
 
         let folder = std::mem::take(&mut self.folder);
         if folder.exists() {
-            std::thread::spawn(move || (0..REMOVALS).any(|_| remove_tree(&folder).is_ok()));
+            std::thread::spawn(move || (0..REMOVAL_ATTEMPTS).any(|_| remove_tree(&folder).is_ok()));
         }
     }
 }

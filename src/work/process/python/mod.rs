@@ -1,4 +1,5 @@
-//! The Python that runs a worker's bundles: finds it, and gives it the libraries of an attempt.
+//! Finds the Python interpreter that runs a worker's bundles, and creates each attempt's virtual
+//! environment.
 
 use std::{
     ffi::OsStr,
@@ -19,13 +20,14 @@ const SYSTEM_FOLDERS: [&str; 2] = ["/usr/local/bin", "/usr/bin"];
 #[derive(Clone, Debug)]
 pub(super) struct Interpreter {
     pub python: Python,
-    /// As it was found, perhaps in a virtual environment of the operator.
+    /// The path as found, which may be in a virtual environment of the operator.
     pub path: PathBuf,
-    /// The binary behind that.
+    /// The binary that `path` resolves to.
     binary: PathBuf,
 }
 
 impl Interpreter {
+    /// Runs the interpreter at `path` to learn its version and platform.
     fn describe(path: &Path) -> Option<Self> {
         let answer = Command::new(path)
             .args(["-I", "-S", "-c", include_str!("describe.py")])
@@ -57,7 +59,7 @@ impl Interpreter {
     }
 
     /// Makes `venv` a virtual environment with `libraries`. Unlike `PYTHONPATH`, that hides the
-    /// worker's own packages and applies `.pth` files. It blocks.
+    /// worker's own packages and applies `.pth` files. Blocking.
     pub fn create_venv(&self, venv: &Path, libraries: &Path) -> io::Result<()> {
         let [major, minor, _] = self.python.version;
         let versioned = format!("python{major}.{minor}");
@@ -80,10 +82,10 @@ impl Interpreter {
     }
 }
 
-/// The first `python3` that works in the sandbox.
+/// Finds and caches the first `python3` that works in the sandbox.
 #[derive(Debug, Default)]
 pub(super) struct Finder {
-    /// The files of the last search; locked during one.
+    /// The candidates of the last search. Locked during a search.
     candidates: Mutex<Vec<(PathBuf, Stamp)>>,
     found: Mutex<Option<Interpreter>>,
 }
@@ -94,8 +96,8 @@ impl Finder {
         self.found.lock().clone()
     }
 
-    /// Looks into the folders of `search`, and starts a Python only if they have changed. It
-    /// blocks.
+    /// Searches the folders of `search`. Runs the candidates only if they have changed or none has
+    /// worked yet. Blocking.
     pub fn refresh(&self, search: &OsStr, sandbox: Option<&Sandbox>) {
         let readable: Vec<PathBuf> = match sandbox {
             Some(sandbox) => sandbox
@@ -106,7 +108,7 @@ impl Finder {
         };
         let is_readable = |path: &PathBuf| {
             path.canonicalize()
-                .is_ok_and(|path| readable.iter().any(|open| path.starts_with(open)))
+                .is_ok_and(|path| readable.iter().any(|granted| path.starts_with(granted)))
         };
 
         let folders = std::env::split_paths(search).chain(SYSTEM_FOLDERS.map(PathBuf::from));
@@ -115,7 +117,11 @@ impl Finder {
             .map(|folder| folder.join("python3"))
             .filter(is_readable);
         let current: Vec<_> = files
-            .filter_map(|file| file.metadata().ok().map(|is| (file, Stamp::of(&is))))
+            .filter_map(|file| {
+                file.metadata()
+                    .ok()
+                    .map(|metadata| (file, Stamp::of(&metadata)))
+            })
             .collect();
 
         let mut candidates = self.candidates.lock();
