@@ -8,22 +8,22 @@ use crate::base::{HasKind, Kind};
 /// Why a request about a plugin failed.
 #[derive(Debug, thiserror::Error)]
 pub enum PluginError {
-    #[error("there is no plugin {0:?}; 'ipfs-kit plugin list' shows those of the settings file")]
+    #[error("there is no plugin {0:?}; run `ipfs-kit plugin list` to see the configured plugins")]
     Unknown(String),
-    #[error("the plugin {name} has no method {method:?}; it has {offered:?}")]
+    #[error("the plugin {name} has no method {method:?}; available methods: {offered:?}")]
     NoMethod {
         name: String,
         method: String,
         offered: Vec<String>,
     },
-    #[error("the plugin {0} is disabled; start it with 'ipfs-kit plugin enable {0}'")]
+    #[error("the plugin {0} is disabled; start it with `ipfs-kit plugin enable {0}`")]
     Disabled(String),
-    #[error("the plugin {name} has failed, and will be started again: {reason}")]
+    #[error("the plugin {name} has failed and will be restarted: {reason}")]
     Down { name: String, reason: String },
-    #[error("too many calls wait for the plugin {0}; try again later")]
+    #[error("too many calls are queued for the plugin {0}; try again later")]
     Busy(String),
-    #[error("the plugin {0} did not answer in time; see its 'timeout' in the settings")]
-    Late(String),
+    #[error("the plugin {0} did not answer in time; check its `timeout` setting")]
+    Timeout(String),
     #[error("{name}.{method} failed: {reason}")]
     Method {
         name: String,
@@ -33,13 +33,15 @@ pub enum PluginError {
 }
 
 impl PluginError {
+    /// The error for a plugin that is not running.
     pub(super) fn down(status: &PluginStatus) -> PluginError {
-        match status.enabled {
-            true => PluginError::Down {
-                name: status.name.clone(),
-                reason: status.error.clone().unwrap_or_default(),
-            },
-            false => PluginError::Disabled(status.name.clone()),
+        if !status.enabled {
+            return PluginError::Disabled(status.name.clone());
+        }
+
+        PluginError::Down {
+            name: status.name.clone(),
+            reason: status.error.clone().unwrap_or_default(),
         }
     }
 }
@@ -51,21 +53,21 @@ impl HasKind for PluginError {
             PluginError::Disabled(_) => Kind::Conflict,
             PluginError::Down { .. } => Kind::Offline,
             PluginError::Busy(_) => Kind::Busy,
-            PluginError::Late(_) => Kind::Timeout,
+            PluginError::Timeout(_) => Kind::Timeout,
             PluginError::Method { .. } => Kind::Invalid,
         }
     }
 }
 
-/// Why a process is given up.
+/// A failure after which a plugin's process is killed and restarted.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Fault {
-    #[error("it cannot start: {0}")]
+    #[error("failed to start: {0}")]
     Start(String),
-    #[error("it did not answer within {0:?}")]
-    Late(Duration),
-    #[error("it broke the protocol: {0}")]
+    #[error("timed out after {0:?}")]
+    Timeout(Duration),
+    #[error("protocol error: {0}")]
     Protocol(String),
-    #[error("it ended ({0})")]
-    Ended(String),
+    #[error("process exited ({0})")]
+    Exited(String),
 }

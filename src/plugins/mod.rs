@@ -2,9 +2,9 @@
 //! with a token of their own.
 //!
 //! Each has a `supervisor`, which starts its `process` and sends it one request at a time.
-//! Invariants: nothing in the node waits for a plugin except the callers of its methods, and those
-//! for a limited time; a process that is late or breaks the protocol is killed and started again; a
-//! token ends with its process. Start with [`Plugins::start`].
+//! Invariants: nothing in the node waits for a plugin except the callers of its methods, which have
+//! a timeout; a process that times out or violates the protocol is killed and restarted; a token is
+//! revoked when its process ends. Start with [`Plugins::start`].
 
 mod error;
 mod process;
@@ -21,19 +21,19 @@ pub use self::error::PluginError;
 use self::supervisor::Supervisor;
 use crate::{base::Tasks, config::PluginSpec, events::Events};
 
-/// Calls that wait for one plugin.
-const QUEUE: usize = 64;
+/// The maximum number of queued calls per plugin.
+const QUEUE_CAPACITY: usize = 64;
 
-/// What the daemon gives its plugins.
+/// The services that the daemon provides to its plugins.
 pub struct Host {
     pub api_url: String,
-    /// Their working folder.
+    /// The working folder of the plugins.
     pub folder: PathBuf,
     pub events: Events,
     pub issue: Issuer,
 }
 
-/// Makes the token of a plugin's process.
+/// Issues the API token for a plugin's process.
 pub type Issuer = Box<dyn Fn(&PluginSpec) -> Result<Credential, String> + Send + Sync>;
 
 /// An API token that is valid until it is dropped.
@@ -55,19 +55,19 @@ pub enum State {
 /// A plugin of the daemon.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub struct PluginStatus {
-    /// Its name
+    /// Name of the plugin
     pub name: String,
-    /// Whether it is meant to run
+    /// Whether the plugin is enabled
     pub enabled: bool,
     /// `disabled`, `starting`, `running`, or `failed` until its next start
     pub state: State,
-    /// The methods that it offered at its last start
+    /// Methods that the plugin offered at its last start
     pub methods: Vec<String>,
-    /// The scopes of its token
+    /// Scopes of the plugin's token
     pub scopes: Vec<String>,
-    /// How often it has crashed, hung or failed to start
+    /// Number of crashes, timeouts and failed starts
     pub failures: u64,
-    /// The reason of the last failure
+    /// Reason for the last failure
     pub error: Option<String>,
 }
 
@@ -77,12 +77,12 @@ pub struct PluginStatus {
 pub struct PluginCall {
     /// The plugin's name
     pub name: String,
-    /// One of its methods
+    /// Name of the method
     pub method: String,
-    /// Arguments by position
+    /// Positional arguments
     #[serde(default)]
     pub args: Vec<Value>,
-    /// Arguments by name
+    /// Keyword arguments
     #[serde(default)]
     pub kwargs: Map<String, Value>,
 }
@@ -119,18 +119,21 @@ impl Plugins {
                 failures: 0,
                 error: None,
             });
-            let (calls, queue) = mpsc::channel(QUEUE);
+
+            let (calls, queue) = mpsc::channel(QUEUE_CAPACITY);
             let plugin = Arc::new(Plugin {
                 spec: spec.clone(),
                 status,
                 calls,
             });
+
             tasks.spawn_graceful(
                 "plugin",
                 Supervisor::new(plugin.clone(), host.clone(), queue, tasks.clone()).run(),
             );
             plugin
         };
+
         Plugins(specs.iter().map(start).collect())
     }
 
@@ -149,6 +152,7 @@ impl Plugins {
     ) -> Result<PluginStatus, PluginError> {
         let plugin = self.find(name)?;
         plugin.status.send_modify(|status| status.enabled = enabled);
+
         let status = plugin.settled().await;
         if status.state == State::Failed {
             Err(PluginError::down(&status))
@@ -157,9 +161,11 @@ impl Plugins {
         }
     }
 
+    /// Calls a plugin's method, and waits for the result.
     pub async fn call(&self, call: PluginCall) -> Result<Value, PluginError> {
         let plugin = self.find(&call.name)?;
         let name = || plugin.spec.name.clone();
+
         let status = plugin.settled().await;
         if status.state != State::Running {
             return Err(PluginError::down(&status));
@@ -171,16 +177,18 @@ impl Plugins {
                 offered: status.methods,
             });
         }
+
         let (reply, replied) = oneshot::channel();
         plugin
             .calls
             .try_send((call, reply))
             .map_err(|_| PluginError::Busy(name()))?;
-        // As long for the queue as for the call itself.
+
+        // Allow one timeout for the wait in the queue, and one for the call itself.
         match tokio::time::timeout(2 * plugin.spec.timeout(), replied).await {
             Ok(Ok(result)) => result,
             Ok(Err(_)) => Err(PluginError::down(&plugin.status.borrow())),
-            Err(_) => Err(PluginError::Late(name())),
+            Err(_) => Err(PluginError::Timeout(name())),
         }
     }
 
@@ -193,10 +201,10 @@ impl Plugins {
 }
 
 impl Plugin {
-    /// Its status when it is neither starting nor stopping, which both have time limits.
+    /// Waits until the plugin is neither starting nor stopping. Both have timeouts.
     async fn settled(&self) -> PluginStatus {
-        let is_settled = |now: &PluginStatus| {
-            now.state != State::Starting && now.enabled != (now.state == State::Disabled)
+        let is_settled = |status: &PluginStatus| {
+            status.state != State::Starting && status.enabled != (status.state == State::Disabled)
         };
         self.status
             .subscribe()

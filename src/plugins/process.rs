@@ -1,5 +1,5 @@
-//! One process of a plugin: a line of JSON to its input is answered by a line on its output; its
-//! errors go to the log.
+//! One process of a plugin. Each request is a line of JSON on its stdin, and is answered by a line
+//! on its stdout. Its stderr goes to the daemon's log.
 
 use std::{process::Stdio, time::Duration};
 
@@ -21,13 +21,13 @@ use super::{Credential, Host, error::Fault};
 use crate::{base::Tasks, config::PluginSpec};
 
 const MAX_REPLY_BYTES: usize = 4 << 20;
-/// Longer lines of the log are split, and longer errors cut.
+/// Longer log lines are split, and longer errors are truncated.
 const MAX_TEXT_BYTES: usize = 4_096;
 /// The pause after each line of the log, which slows down a plugin that floods it.
-const LOG_PAUSE: Duration = Duration::from_millis(1);
-/// How long a process may take to end by itself.
-const END_TIMEOUT: Duration = Duration::from_secs(1);
-/// Variables with the daemon's own settings and secrets.
+const LOG_LINE_DELAY: Duration = Duration::from_millis(1);
+/// How long a process may take to exit before it is killed.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
+/// The prefixes of environment variables with the daemon's own settings and secrets.
 const PRIVATE_PREFIXES: [&str; 2] = ["IPFS_KIT_", "AWS_"];
 
 #[derive(Deserialize)]
@@ -38,9 +38,9 @@ enum Reply {
 }
 
 /// Kills a process and its descendants when it is dropped.
-struct Group(Option<Pid>);
+struct ProcessGroup(Option<Pid>);
 
-impl Drop for Group {
+impl Drop for ProcessGroup {
     fn drop(&mut self) {
         if let Some(leader) = self.0 {
             let _ = kill_process_group(leader, Signal::KILL);
@@ -49,7 +49,7 @@ impl Drop for Group {
 }
 
 pub(super) struct Process {
-    _group: Group,
+    _group: ProcessGroup,
     child: Child,
     input: ChildStdin,
     output: FramedRead<ChildStdout, LinesCodec>,
@@ -60,9 +60,10 @@ pub(super) struct Process {
 
 impl Process {
     pub fn spawn(spec: &PluginSpec, host: &Host, tasks: &Tasks) -> Result<Process, Fault> {
-        let words = spec.command();
+        let argv = spec.command();
         let credential = (host.issue)(spec).map_err(Fault::Start)?;
-        let mut command = Command::new(&words[0]);
+
+        let mut command = Command::new(&argv[0]);
         for (name, _) in std::env::vars_os() {
             if PRIVATE_PREFIXES
                 .iter()
@@ -71,11 +72,12 @@ impl Process {
                 command.env_remove(name);
             }
         }
+
         command
             .env("IPFS_KIT_API_URL", &host.api_url)
             .env("IPFS_KIT_API_TOKEN", &credential.secret);
         command
-            .args(&words[1..])
+            .args(&argv[1..])
             .current_dir(&host.folder)
             .process_group(0)
             .kill_on_drop(true);
@@ -83,22 +85,22 @@ impl Process {
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
+
         let mut child = command
             .spawn()
-            .map_err(|error| Fault::Start(format!("{}: {error}", words[0])))?;
-        let pipes = child
-            .stdin
-            .take()
-            .zip(child.stdout.take())
-            .zip(child.stderr.take());
-        let ((input, output), errors) = pipes.expect("all three are piped");
+            .map_err(|error| Fault::Start(format!("{}: {error}", argv[0])))?;
+        let input = child.stdin.take().expect("stdin is piped");
+        let output = child.stdout.take().expect("stdout is piped");
+        let stderr = child.stderr.take().expect("stderr is piped");
+
         let (last, last_logged) = watch::channel(String::new());
         let log = tasks.spawn_graceful(
             "plugin log",
-            log(spec.name.clone(), errors, credential.secret.clone(), last),
+            log(spec.name.clone(), stderr, credential.secret.clone(), last),
         );
+
         Ok(Process {
-            _group: Group(child.id().and_then(|id| Pid::from_raw(id.cast_signed()))),
+            _group: ProcessGroup(child.id().and_then(|id| Pid::from_raw(id.cast_signed()))),
             child,
             input,
             output: FramedRead::new(output, LinesCodec::new_with_max_length(MAX_REPLY_BYTES)),
@@ -113,96 +115,103 @@ impl Process {
         &mut self,
         kind: &str,
         json: &str,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Result<Value, String>, Fault> {
         let exchange = async {
-            // Reading tells why a write has failed.
+            // If the write fails, the read reports why.
             let _ = self
                 .input
                 .write_all(format!("{{\"{kind}\":{json}}}\n").as_bytes())
                 .await;
             self.line().await
         };
-        let line = tokio::time::timeout(limit, exchange)
+        let line = tokio::time::timeout(timeout, exchange)
             .await
-            .map_err(|_| Fault::Late(limit))??;
+            .map_err(|_| Fault::Timeout(timeout))??;
+
         match serde_json::from_str(&line) {
             Ok(Reply::Result(value)) => Ok(Ok(value)),
-            Ok(Reply::Error(text)) => Ok(Err(harmless(&text, &self.credential.secret))),
+            Ok(Reply::Error(text)) => Ok(Err(sanitize(&text, &self.credential.secret))),
             Err(_) => Err(Fault::Protocol(
-                r#"a reply is {"result": VALUE} or {"error": TEXT}, on one line"#.into(),
+                r#"expected {"result": VALUE} or {"error": TEXT} on one line"#.into(),
             )),
         }
     }
 
-    /// Resolves when an idle process ends or writes. Cancelling it loses nothing.
+    /// Resolves when an idle process exits or writes to stdout. Cancel-safe.
     pub async fn fault(&mut self) -> Fault {
-        let unasked = || {
+        let unsolicited = || {
             Fault::Protocol(
-                "it wrote a line without a request; messages belong on standard error".into(),
+                "the plugin wrote a line without a request; log to standard error instead".into(),
             )
         };
-        self.line().await.err().unwrap_or_else(unasked)
+        self.line().await.err().unwrap_or_else(unsolicited)
     }
 
+    /// Reads the next line from the process's stdout.
     async fn line(&mut self) -> Result<String, Fault> {
         tokio::select! {
             biased;
             line = self.output.next() => if let Some(line) = line {
-                return line.map_err(|_| Fault::Protocol(format!("a reply is up to {MAX_REPLY_BYTES} bytes of UTF-8")));
+                return line.map_err(|_| {
+                    Fault::Protocol(format!("expected at most {MAX_REPLY_BYTES} bytes of UTF-8"))
+                });
             },
-            // Its children may keep the pipe open.
+            // The process's children may keep the pipe open.
             _ = self.child.wait() => {}
         }
+
+        // The last line on stderr often explains the exit.
         let ending = async {
             while self.last_logged.changed().await.is_ok() {}
             self.child.wait().await
         };
-        let _ = tokio::time::timeout(END_TIMEOUT, ending).await;
-        let status = self
-            .child
-            .try_wait()
-            .ok()
-            .flatten()
-            .map_or("output closed".into(), |status| status.to_string());
+        let _ = tokio::time::timeout(EXIT_TIMEOUT, ending).await;
+
+        let status = match self.child.try_wait() {
+            Ok(Some(status)) => status.to_string(),
+            _ => "output closed".into(),
+        };
         let last = self.last_logged.borrow();
-        Err(Fault::Ended(if last.is_empty() {
+        Err(Fault::Exited(if last.is_empty() {
             status
         } else {
             format!("{status}; {}", *last)
         }))
     }
 
-    /// Closes its input, which asks it to end, and kills it if it does not.
+    /// Asks the process to exit by closing its stdin, and kills it after [`EXIT_TIMEOUT`].
     pub async fn stop(mut self) {
         drop(self.input);
         let _ = tokio::time::timeout(
-            END_TIMEOUT,
+            EXIT_TIMEOUT,
             futures::future::join(self.child.wait(), self.log),
         )
         .await;
     }
 }
 
-async fn log(plugin: String, errors: ChildStderr, secret: String, last: watch::Sender<String>) {
-    let mut errors = BufReader::new(errors);
+/// Forwards a plugin's stderr to the log, and keeps the latest line in `last`.
+async fn log(plugin: String, stderr: ChildStderr, secret: String, last: watch::Sender<String>) {
+    let mut stderr = BufReader::new(stderr);
     let mut line = Vec::new();
-    while (&mut errors)
+
+    while (&mut stderr)
         .take(MAX_TEXT_BYTES as u64)
         .read_until(b'\n', &mut line)
         .await
         .is_ok_and(|read| read > 0)
     {
-        let text = harmless(String::from_utf8_lossy(&line).trim_end(), &secret);
+        let text = sanitize(String::from_utf8_lossy(&line).trim_end(), &secret);
         tracing::info!(%plugin, "{text}");
         last.send_replace(text);
         line.clear();
-        tokio::time::sleep(LOG_PAUSE).await;
+        tokio::time::sleep(LOG_LINE_DELAY).await;
     }
 }
 
 /// A plugin's text as one line, without its token and without control characters.
-fn harmless(text: &str, secret: &str) -> String {
+fn sanitize(text: &str, secret: &str) -> String {
     let text = text.replace(secret, "(token)");
     text.chars()
         .take(MAX_TEXT_BYTES)
