@@ -11,7 +11,7 @@ use super::output::{Context, Failure};
 pub enum Command {
     /// Submit tasks and read their results
     Task(task::TaskArgs),
-    /// Run a kind of task over many inputs
+    /// Run a program or task kind over many inputs
     Job(job::JobArgs),
 }
 

@@ -12,92 +12,90 @@ use super::{
     report::{self, Reporter},
 };
 use crate::{
-    base::Kind,
     cli::{
         Context, Failure, Need, json_help,
         output::{self, printable::printable},
         reach,
         tasks::task::Line,
     },
-    http::{Client, ClientError},
+    http::Client,
     jobs::{JobList, JobLog, JobState, JobStatus},
-    node::JobProgress,
 };
 
-const STATUS: &str = "/api/v1/jobs/status";
-/// The pause before the daemon is asked again while it reaches no leader.
-const RETRY: Duration = Duration::from_secs(1);
+const STATUS_ROUTE: &str = "/api/v1/jobs/status";
 
 #[derive(Subcommand, Debug)]
 pub enum ControlCommand {
-    /// List the detached jobs, the newest first
+    /// List detached jobs, newest first
     #[command(visible_alias = "ls", after_help = json_help::<ListOutput>("Examples:
   ipfs-kit job list
   ipfs-kit job list --state failed"))]
     List {
-        /// Only those in this state
+        /// Only list jobs in this state
         #[arg(long, value_parser = PossibleValuesParser::new(JobState::OF_JOBS))]
         state: Option<String>,
     },
-    /// Show how far a job is
+    /// Show the state and progress of a job
     #[command(after_help = json_help::<JobStatus>("Examples:
   ipfs-kit job status JOB"))]
     Status {
-        /// Job ID, as 'job run --detach' printed it
+        /// Job ID, as printed by `job run --detach`
         id: String,
     },
-    /// Wait for a job's end
+    /// Wait for a job to end
     #[command(after_help = json_help::<JobStatus>(
-        "The exit code is 1 unless the job has completed. Ctrl-C and --timeout end the wait, not the job.
+        "The exit code is 1 unless the job completes.
+Ctrl-C and `--timeout` stop the wait, not the job.
 
 Examples:
   ipfs-kit job wait JOB -o results"))]
     Wait {
-        /// Job ID, as 'job run --detach' printed it
+        /// Job ID, as printed by `job run --detach`
         id: String,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Print what a job's programs have printed, each line after its stage and its task's first
+    /// Print the logs of a job's tasks, each line prefixed with the stage and the task's first
     /// entry
     #[command(after_help = "Examples:
   ipfs-kit job logs JOB --follow
   ipfs-kit job logs JOB --failed")]
     Logs {
-        /// Job ID, as 'job run --detach' printed it
+        /// Job ID, as printed by `job run --detach`
         id: String,
         /// Keep printing until the job ends
         #[arg(short, long)]
         follow: bool,
-        /// Only failed tasks
+        /// Only print the logs of failed tasks
         #[arg(long)]
         failed: bool,
     },
-    /// End a job and its tasks; its results so far are kept for 'job retry'
+    /// Cancel a job and its tasks; the results so far are kept for `job retry`
     #[command(after_help = json_help::<Changed>("Examples:
   ipfs-kit job cancel JOB"))]
     Cancel {
-        /// Job ID, as 'job run --detach' printed it
+        /// Job ID, as printed by `job run --detach`
         id: String,
     },
-    /// Run what is missing of a failed or cancelled job
+    /// Run the remaining tasks of a failed or cancelled job
     #[command(after_help = json_help::<Changed>("Examples:
   ipfs-kit job retry JOB"))]
     Retry {
-        /// Job ID, as 'job run --detach' printed it
+        /// Job ID, as printed by `job run --detach`
         id: String,
-        /// Discard its results so far, and run everything again; for a job whose checkpoint is lost
+        /// Discard the results so far and run everything again; use it if the job's checkpoint is
+        /// lost
         #[arg(long)]
         from_scratch: bool,
     },
     /// Remove ended jobs, and release their inputs and results
     #[command(after_help = json_help::<RmOutput>(
-        "To keep a result, pin it first with 'ipfs-kit cluster pin add CID'.
+        "To keep a result, pin it first with `ipfs-kit cluster pin add CID`.
 
 Examples:
   ipfs-kit job rm JOB"))]
     Rm {
-        /// Job IDs, as 'job list' prints them
+        /// Job IDs, as printed by `job list`
         #[arg(required = true, value_name = "ID")]
         ids: Vec<String>,
     },
@@ -119,21 +117,24 @@ struct ListOutput {
 struct Changed {
     /// Job ID
     id: String,
-    /// Its state now
+    /// New state of the job
     state: JobState,
 }
 
 pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
+
     match command {
         ControlCommand::List { state } => list(client, context, &state.unwrap_or_default()).await,
-        ControlCommand::Status { id } => {
-            show(context, &mut client.get_json(STATUS, &[("id", &id)]).await?)
-        }
+        ControlCommand::Status { id } => show(
+            context,
+            &mut client.get_json(STATUS_ROUTE, &[("id", &id)]).await?,
+        ),
         ControlCommand::Wait { id, output } => {
             output.check(&[], &[])?;
             let mut job = wait(client, context, &id).await?;
+
             if let Some(cid) = &job.cid {
                 job.notes.extend(
                     output
@@ -142,11 +143,12 @@ pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failu
                 );
             }
             show(context, &mut job)?;
-            let why = printable(job.error.as_deref().unwrap_or("the job was cancelled"));
+
+            let reason = printable(job.error.as_deref().unwrap_or("the job was cancelled"));
             match job.state {
                 JobState::Completed => Ok(()),
                 _ => Err(Failure::new(format!(
-                    "{why}; 'ipfs-kit job retry {id}' runs what is missing"
+                    "{reason}; run `ipfs-kit job retry {id}` to resume it"
                 ))),
             }
         }
@@ -157,11 +159,8 @@ pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failu
             }) = logs.next().await?
             {
                 for line in text.lines() {
-                    output::write(
-                        (printable(&format!("{stage} {first}: {}", line.replace('\t', " ")))
-                            + "\n")
-                            .as_bytes(),
-                    )?;
+                    let line = format!("{stage} {first}: {}", line.replace('\t', " "));
+                    output::write((printable(&line) + "\n").as_bytes())?;
                 }
                 output::flush()?;
             }
@@ -172,14 +171,16 @@ pub async fn run(command: ControlCommand, context: &Context) -> Result<(), Failu
         }
         ControlCommand::Retry { id, from_scratch } => {
             let mut query = vec![("id", id.as_str())];
-            query.extend(from_scratch.then_some(("from_scratch", "true")));
+            if from_scratch {
+                query.push(("from_scratch", "true"));
+            }
             change(client, context, "/api/v1/jobs/retry", &query).await
         }
         ControlCommand::Rm { ids } => remove(client, context, ids).await,
     }
 }
 
-/// Stops at the first job that cannot be removed, and shows those before it.
+/// Removes jobs in order. Stops at the first failure, and still reports the jobs removed before it.
 async fn remove(client: &Client, context: &Context, ids: Vec<String>) -> Result<(), Failure> {
     let mut output = RmOutput {
         removed: Vec::new(),
@@ -208,7 +209,9 @@ async fn remove(client: &Client, context: &Context, ids: Vec<String>) -> Result<
 }
 
 fn show(context: &Context, job: &mut JobStatus) -> Result<(), Failure> {
-    job.cid.iter_mut().try_for_each(|cid| context.rebase(cid))?;
+    if let Some(cid) = &mut job.cid {
+        context.rebase(cid)?;
+    }
     context.show(&*job, || report::status(job))
 }
 
@@ -232,6 +235,7 @@ async fn list(client: &Client, context: &Context, state: &str) -> Result<(), Fai
         output.jobs.extend(page.jobs);
         next = page.next;
     }
+
     context.show(&output, || {
         output
             .jobs
@@ -243,53 +247,15 @@ async fn list(client: &Client, context: &Context, state: &str) -> Result<(), Fai
 }
 
 async fn wait(client: &Client, context: &Context, id: &str) -> Result<JobStatus, Failure> {
-    let line = Line::new(context, "waiting for the job's end".into());
+    let line = Line::new(context, "waiting for the job to end".into());
     let mut reporter = Reporter::default();
-    let waiting = async {
-        let client = client.clone().with_timeout(None);
-        loop {
-            match client
-                .get_json::<JobStatus>(STATUS, &[("id", id), ("wait_ms", "1000")])
-                .await
-            {
-                Ok(job) if job.state.has_ended() => return Ok(job),
-                Ok(JobStatus {
-                    stages, waiting, ..
-                }) => {
-                    reporter.show(
-                        context,
-                        &line,
-                        JobProgress {
-                            waiting,
-                            ..JobProgress::of(&stages).unwrap_or_default()
-                        },
-                    );
-                }
-                // The job outlives its leader, and so does the wait.
-                Err(
-                    error @ ClientError::Refused {
-                        kind: Kind::Offline | Kind::Timeout | Kind::Busy,
-                        ..
-                    },
-                ) => {
-                    reporter.show(
-                        context,
-                        &line,
-                        JobProgress {
-                            waiting: Some(error.to_string()),
-                            ..JobProgress::default()
-                        },
-                    );
-                    tokio::time::sleep(RETRY).await;
-                }
-                Err(error) => return Err(error.into()),
-            }
-        }
-    };
+    let waiting = client.wait_for_job(id, |progress| reporter.show(context, &line, progress));
+
     let limit = context.timeout_or(None).unwrap_or(Duration::MAX);
     tokio::select! {
         ended = tokio::time::timeout(limit, waiting) => {
-            ended.map_err(|_| Failure::new(format!("job {id} has not ended within {limit:?}; it continues")))?
+            let timed_out = format!("timed out after {limit:?} waiting for job {id}; it continues");
+            Ok(ended.map_err(|_| Failure::new(timed_out))??)
         }
         never = line.draw() => never,
     }

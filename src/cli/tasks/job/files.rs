@@ -11,7 +11,7 @@ use crate::{
         Failure,
         output::printable::printable,
         tasks::task::need,
-        upload::{Survey, walk_options},
+        upload::{self, walk_options},
     },
     content::local::Scan,
     http::{
@@ -24,6 +24,7 @@ use crate::{
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
+/// Whether an input is a local path rather than a CID, an IPFS path or a reference.
 fn is_local(input: &str) -> bool {
     !input.is_empty()
         && !input.starts_with("/ipfs/")
@@ -34,30 +35,30 @@ fn is_local(input: &str) -> bool {
 
 /// Reads a job file in YAML or JSON. Its paths are relative to its folder.
 pub fn read(path: &Path) -> Result<Job, Failure> {
-    let failure = |why: String| Failure::new(format!("{}: {why}", path.display()));
+    let failure = |reason: String| Failure::new(format!("{}: {reason}", path.display()));
+
     let mut bytes = Vec::new();
     let read = std::fs::File::open(path)
         .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes));
     if read.map_err(|error| failure(error.to_string()))? as u64 > MAX_FILE_BYTES {
-        return Err(failure("a job file has at most 1 MiB".into()));
+        return Err(failure("the job file is larger than 1 MiB".into()));
     }
+
     let (text, _, malformed) = encoding_rs::UTF_8.decode(&bytes);
     if malformed || text.contains('\0') {
-        return Err(failure("it is no text in UTF-8".into()));
+        return Err(failure("the job file is not UTF-8 text".into()));
     }
+
     let mut job: Job = serde_saphyr::from_str(&text).map_err(|error| {
-        failure(printable(
-            error
-                .to_string()
-                .lines()
-                .next()
-                .unwrap_or_default()
-                .trim_start_matches("error: "),
-        ))
+        let message = error.to_string();
+        let first_line = message.lines().next().unwrap_or_default();
+        failure(printable(first_line.trim_start_matches("error: ")))
     })?;
+
     for text in job.stages.iter_mut().flat_map(|stage| &mut stage.needs) {
         *text = need(text).map_err(failure)?;
     }
+
     let folder = Path::new(".").join(path.parent().unwrap_or(path));
     for input in job.inputs().into_iter().filter(|input| is_local(input)) {
         *input = folder
@@ -67,23 +68,24 @@ pub fn read(path: &Path) -> Result<Job, Failure> {
             .display()
             .to_string();
     }
+
     Ok(job)
 }
 
-/// What a job reads on this machine.
+/// The local files that a job reads.
 #[derive(Default)]
 pub struct LocalInputs {
     /// The canonical paths of all inputs, and of the targets of their links.
     pub all: Vec<PathBuf>,
-    /// Those that the job runs over.
+    /// The paths in `all` that belong to `--over`.
     pub over: Vec<PathBuf>,
-    /// What is left out.
+    /// Notes about skipped files.
     pub notes: Vec<String>,
     /// The files of each input.
     pub scans: HashMap<String, Scan>,
 }
 
-/// Looks at the inputs that are local files or folders, before anything is added.
+/// Scans the inputs that are local files or folders, before anything is added.
 pub async fn survey(job: &mut Job, with_hidden: bool) -> Result<LocalInputs, Failure> {
     let programs = job
         .stages
@@ -97,45 +99,45 @@ pub async fn survey(job: &mut Job, with_hidden: bool) -> Result<LocalInputs, Fai
         .collect();
 
     let over = job.over.clone();
-    let mut found = LocalInputs::default();
+    let mut local = LocalInputs::default();
     for input in job.inputs().into_iter().filter(|input| is_local(input)) {
         std::fs::metadata(input.as_str()).map_err(|error| {
             Failure::new(format!(
-                "'{}' is neither a CID nor a file or folder: {error}",
+                "`{}` is neither a CID nor a file or folder: {error}",
                 printable(input)
             ))
         })?;
 
-        // The packing of a program's folder says itself what it leaves out.
-        if let Some(at) = folders.iter().position(|folder| folder == input) {
-            found
+        // A program's folder is not scanned: packing it reports its skipped files.
+        if let Some(index) = folders.iter().position(|folder| folder == input) {
+            local
                 .all
-                .extend(std::fs::canonicalize(folders.swap_remove(at)));
+                .extend(std::fs::canonicalize(folders.swap_remove(index)));
             continue;
         }
 
-        let survey = Survey::of(Path::new(input), with_hidden).await?;
-        found.notes.extend(
-            survey
-                .warning()
-                .map(|warning| format!("{}: {warning}", printable(input))),
-        );
-        if *input == over {
-            found.over.clone_from(&survey.roots);
+        let survey = upload::survey(Path::new(input), with_hidden).await?;
+        if let Some(warning) = survey.warning() {
+            local.notes.push(format!("{}: {warning}", printable(input)));
         }
-        found.all.extend(survey.roots);
-        found.scans.insert(input.clone(), survey.scan);
+        if *input == over {
+            local.over.clone_from(&survey.roots);
+        }
+        local.all.extend(survey.roots);
+        local.scans.insert(input.clone(), survey.scan);
     }
-    Ok(found)
+
+    Ok(local)
 }
 
-/// Adds those inputs, and names them by their CIDs. They get no pin, which would outlast the job.
+/// Adds the local inputs, and replaces their paths in `job` by CIDs. They are not pinned, because a
+/// pin would outlast the job.
 pub async fn add(
     client: &Client,
     job: &mut Job,
     mut scans: HashMap<String, Scan>,
     with_hidden: bool,
-    how: &Incremental,
+    incremental: &Incremental,
 ) -> Result<(), Failure> {
     let options = AddOptions {
         walk: walk_options(with_hidden),
@@ -149,7 +151,13 @@ pub async fn add(
         if !added.contains_key(input.as_str()) {
             let paths = [PathBuf::from(input.as_str())];
             let uploaded = client
-                .add_incremental(&paths, &options, how, scans.remove(input.as_str()), |_| {})
+                .add_incremental(
+                    &paths,
+                    &options,
+                    incremental,
+                    scans.remove(input.as_str()),
+                    |_| {},
+                )
                 .await?;
             added.insert(input.clone(), uploaded.added.cid);
         }

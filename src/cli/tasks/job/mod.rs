@@ -11,7 +11,7 @@ use clap::{Args, Subcommand};
 
 use crate::cli::{Context, Failure};
 
-/// Runs a kind of task over many inputs
+/// Runs a program or task kind over many inputs
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit job run word-count --over CID")]
@@ -22,9 +22,9 @@ pub struct JobArgs {
 
 #[derive(Subcommand, Debug)]
 enum JobCommand {
-    /// Run a kind of task over the entries of a folder, and put the results into one folder
+    /// Run a program or task kind over the entries of a folder, and merge the results
     Run(Box<run::RunArgs>),
-    /// Store a program with its arguments and libraries, and print the CID for --program
+    /// Bundle a program with its arguments and libraries, and print the CID for `--program`
     Pack(program::PackArgs),
     #[command(flatten)]
     Control(control::ControlCommand),

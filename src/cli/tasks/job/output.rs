@@ -1,5 +1,5 @@
-//! The folder of `-o`. Results never replace the job's inputs, and other files there are named, or
-//! deleted on request.
+//! Writes a job's results into the folder of `-o`. Results never replace the job's inputs. Other
+//! files in the folder are reported, or deleted on request.
 
 use std::{
     fs, io,
@@ -24,64 +24,65 @@ pub struct OutputArgs {
     /// Write the results into this folder
     #[arg(short, long, value_name = "DIR")]
     output: Option<PathBuf>,
-    /// If the job completes, delete what else is in that folder, except hidden files and repos
+    /// If the job completes, delete all other files in the output folder, except hidden files and
+    /// repos
     #[arg(long, requires = "output")]
     delete: bool,
 }
 
-/// How results enter a folder that is not empty. The lists have paths below both folders.
+/// The plan for moving results into a folder that may have files. The listed paths are relative to
+/// both `from` and `into`.
 #[derive(Default)]
 struct Merge {
     from: PathBuf,
     into: PathBuf,
     results: Vec<PathBuf>,
-    /// What the folder has, and the results have not.
+    /// Existing paths that are not among the results.
     others: Vec<PathBuf>,
-    /// What has the name of a result and another type.
-    obstacles: Vec<PathBuf>,
+    /// Existing paths that have the name of a result but a different file type.
+    conflicts: Vec<PathBuf>,
 }
 
 impl OutputArgs {
-    /// Fails before the work if its results cannot go there. `inputs` are canonical paths; the job
-    /// runs over `over`.
+    /// Checks, before the job runs, that its results can go into the output folder. `inputs` are
+    /// the canonical paths of all inputs, and `over` those of `--over`.
     pub fn check(&self, over: &[PathBuf], inputs: &[PathBuf]) -> Result<(), Failure> {
         let Some(folder) = &self.output else {
             return Ok(());
         };
         if folder.exists() && !folder.is_dir() {
             return Err(Failure::new(format!(
-                "{} is no folder; -o names one for the results",
+                "invalid `-o`: {} is not a folder",
                 folder.display()
             )));
         }
 
         let real = real_path(folder).map_err(|error| failure(folder, error))?;
-        if let Some(repo) = real
-            .ancestors()
-            .find(|folder| self.delete && is_repo(folder))
+        if self.delete
+            && let Some(repo) = real.ancestors().find(|folder| is_repo(folder))
         {
             return Err(failure(
                 folder,
-                format!("--delete would delete files of the repo {}", repo.display()),
+                format!(
+                    "`--delete` would delete files of the repo {}",
+                    repo.display()
+                ),
             ));
         }
         if let Some(input) = over.iter().find(|input| real.starts_with(input)) {
-            let why = format!(
-                "the results would mix with the input {}; choose another folder for -o",
+            let reason = format!(
+                "the results would mix with the input {}; choose another folder for `-o`",
                 input.display()
             );
-            return Err(failure(folder, why));
+            return Err(failure(folder, reason));
         }
-        match inputs
-            .iter()
-            .find(|input| self.delete && input.starts_with(&real))
+        if self.delete
+            && let Some(input) = inputs.iter().find(|input| input.starts_with(&real))
         {
-            Some(input) => Err(failure(
-                folder,
-                format!("--delete would delete the input {}", input.display()),
-            )),
-            None => Ok(()),
+            let reason = format!("`--delete` would delete the input {}", input.display());
+            return Err(failure(folder, reason));
         }
+        Ok(())
     }
 
     /// Writes the results; returns a note if the folder has other files too.
@@ -95,6 +96,7 @@ impl OutputArgs {
         let Some(folder) = &self.output else {
             return Ok(None);
         };
+
         let written = write(
             client,
             cid,
@@ -103,10 +105,10 @@ impl OutputArgs {
             self.delete && is_complete,
         )
         .await;
-        let others = written.map_err(|why| {
+        let others = written.map_err(|reason| {
             failure(
                 folder,
-                format!("{why}; 'ipfs-kit get {cid}' has the results"),
+                format!("{reason}; run `ipfs-kit get {cid}` to get the results"),
             )
         })?;
         if others.is_empty() {
@@ -114,15 +116,15 @@ impl OutputArgs {
         }
 
         let hint = match (self.delete, is_complete) {
-            (false, _) => "--delete removes them",
-            (true, false) => "--delete keeps them until the job completes",
-            (true, true) => "--delete keeps hidden files and repos",
+            (false, _) => "pass `--delete` to remove them",
+            (true, false) => "`--delete` keeps them until the job completes",
+            (true, true) => "`--delete` keeps hidden files and repos",
         };
         let named = name_some(&Vec::from_iter(
             others.iter().map(|path| path.as_os_str().as_bytes()),
         ));
         Ok(Some(format!(
-            "{} also has files that are no results of this run: {named}; {hint}",
+            "{} also has files that are not results of this run: {named}; {hint}",
             folder.display()
         )))
     }
@@ -144,7 +146,7 @@ fn real_path(path: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Returns what remains in the folder besides the results.
+/// Downloads `cid` and merges it into `folder`. Returns the other paths that remain there.
 async fn write(
     client: &Client,
     cid: &str,
@@ -176,6 +178,7 @@ async fn write(
         merge
             .others
             .retain(|other| Some(other.as_os_str()) != staging.path().file_name());
+
         merge.check(inputs, deletes)?;
         merge.apply(deletes)
     });
@@ -183,28 +186,28 @@ async fn write(
 }
 
 impl Merge {
-    /// Fills the lists for a subfolder that both have.
-    fn compare(&mut self, below: &Path) -> io::Result<()> {
-        for entry in fs::read_dir(self.into.join(below))? {
-            let path = below.join(entry?.file_name());
+    /// Classifies the entries of a subfolder that exists on both sides.
+    fn compare(&mut self, relative: &Path) -> io::Result<()> {
+        for entry in fs::read_dir(self.into.join(relative))? {
+            let path = relative.join(entry?.file_name());
             if self.from.join(&path).symlink_metadata().is_err() {
                 self.others.push(path);
             }
         }
 
-        for entry in fs::read_dir(self.from.join(below))? {
+        for entry in fs::read_dir(self.from.join(relative))? {
             let entry = entry?;
-            let path = below.join(entry.file_name());
+            let path = relative.join(entry.file_name());
             let new = entry.file_type()?;
             let old = self
                 .into
                 .join(&path)
                 .symlink_metadata()
                 .ok()
-                .map(|found| found.file_type());
+                .map(|metadata| metadata.file_type());
 
             if old.is_some_and(|old| old != new) {
-                self.obstacles.push(path.clone());
+                self.conflicts.push(path.clone());
             }
             if is_repo(&self.into.join(&path)) {
                 return Err(io::Error::other(format!(
@@ -212,6 +215,7 @@ impl Merge {
                     path.display()
                 )));
             }
+
             if new.is_dir() && old == Some(new) {
                 self.compare(&path)?;
             } else {
@@ -221,14 +225,16 @@ impl Merge {
         Ok(())
     }
 
+    /// Fails if the merge would empty the folder, change an input or run into a conflict.
     fn check(&self, mut inputs: Vec<PathBuf>, deletes: bool) -> io::Result<()> {
         if deletes && self.results.is_empty() && !self.others.is_empty() {
             return Err(io::Error::other(
-                "the job has no results, so --delete would empty the folder",
+                "the job has no results, so `--delete` would empty the folder",
             ));
         }
 
-        // An entry of --with may be a folder around the output, such as the working folder.
+        // Ignore inputs outside the folder: a `--with` entry, such as the working folder, may
+        // contain it.
         inputs.retain(|input| input.starts_with(&self.into));
         inputs.sort();
         let is_input = |path: &Path| {
@@ -247,20 +253,20 @@ impl Merge {
             )));
         }
 
-        match self.obstacles.first().filter(|_| !deletes) {
-            Some(path) => Err(io::Error::other(format!(
-                "{} is in the way of a result of another type; remove it, or pass --delete",
+        match self.conflicts.first() {
+            Some(path) if !deletes => Err(io::Error::other(format!(
+                "{} conflicts with a result of a different type; remove it, or pass `--delete`",
                 path.display()
             ))),
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 
-    /// Returns the other files that remain.
+    /// Moves the results into place. Returns the other paths that remain.
     fn apply(mut self, deletes: bool) -> io::Result<Vec<PathBuf>> {
         if deletes {
             let mut kept = Vec::new();
-            for path in self.others.iter().chain(&self.obstacles) {
+            for path in self.others.iter().chain(&self.conflicts) {
                 self.delete(path, &mut kept)?;
             }
             self.others = kept;
@@ -275,12 +281,12 @@ impl Merge {
         Ok(self.others)
     }
 
-    /// Deletes an entry, except the repos and what is hidden in it, such as `.git`. Follows no
-    /// links.
-    fn delete(&self, below: &Path, kept: &mut Vec<PathBuf>) -> io::Result<()> {
-        let path = self.into.join(below);
-        if below.file_name().is_some_and(is_hidden) || is_repo(&path) {
-            kept.push(below.to_owned());
+    /// Deletes an entry recursively, except for repos and hidden files such as `.git`. Does not
+    /// follow links.
+    fn delete(&self, relative: &Path, kept: &mut Vec<PathBuf>) -> io::Result<()> {
+        let path = self.into.join(relative);
+        if relative.file_name().is_some_and(is_hidden) || is_repo(&path) {
+            kept.push(relative.to_owned());
             return Ok(());
         }
         if !path.symlink_metadata()?.is_dir() {
@@ -289,8 +295,9 @@ impl Merge {
 
         let before = kept.len();
         for entry in fs::read_dir(&path)? {
-            self.delete(&below.join(entry?.file_name()), kept)?;
+            self.delete(&relative.join(entry?.file_name()), kept)?;
         }
+
         if kept.len() == before {
             fs::remove_dir(path)
         } else {

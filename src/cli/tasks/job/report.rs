@@ -9,10 +9,10 @@ use crate::{
     node::JobProgress,
 };
 
-/// The most failed tasks in a text.
+/// The maximum number of failed tasks listed in text output.
 const MAX_FAILED: usize = 20;
 
-/// Shows progress, with a remark for each new stage and each new reason to wait.
+/// Shows progress, with a note for each new stage and each new reason for waiting.
 #[derive(Default)]
 pub struct Reporter {
     stage: usize,
@@ -29,31 +29,34 @@ impl Reporter {
             seconds_left,
             waiting,
         } = progress;
+
         if stage > self.stage.max(1) {
             line.note(context, &format!("stage {stage} runs over {over}"));
             self.stage = stage;
         }
-        if let Some(why) = waiting.filter(|why| self.waiting.as_ref() != Some(why)) {
+        if let Some(reason) = waiting.filter(|reason| self.waiting.as_ref() != Some(reason)) {
             line.note(
                 context,
-                &format!("a task of the job waits: {}", printable(&why)),
+                &format!("a task of the job is waiting: {}", printable(&reason)),
             );
-            self.waiting = Some(why);
+            self.waiting = Some(reason);
         }
+
         line.set(format!(
             "{ended} of {tasks} tasks have ended{}",
-            left(seconds_left)
+            time_left(seconds_left)
         ));
     }
 }
 
-fn left(seconds: Option<u64>) -> String {
+fn time_left(seconds: Option<u64>) -> String {
     seconds
         .map(|seconds| format!(", about {seconds} s left"))
         .unwrap_or_default()
 }
 
-fn counted(count: usize, what: &str) -> String {
+/// Formats `, 3 failed` and the like, or nothing for a count of zero.
+fn count_suffix(count: usize, what: &str) -> String {
     if count == 0 {
         String::new()
     } else {
@@ -65,6 +68,7 @@ fn first_entry(task: &FailedTask) -> String {
     printable(task.entries.first().map_or("", String::as_str))
 }
 
+/// The summary of a foreground job. Its last line is the result's CID.
 pub fn outcome(output: &JobOutput) -> String {
     let JobOutput {
         cid,
@@ -74,6 +78,7 @@ pub fn outcome(output: &JobOutput) -> String {
         reused,
         ..
     } = output;
+
     let mut text = String::new();
     for task in failed.iter().take(MAX_FAILED) {
         let id = task.id.as_deref().unwrap_or("a task");
@@ -88,12 +93,13 @@ pub fn outcome(output: &JobOutput) -> String {
     if failed.len() > MAX_FAILED {
         let _ = writeln!(
             text,
-            "and {} more, which --format json lists",
+            "and {} more; pass `--format json` to list them",
             failed.len() - MAX_FAILED
         );
     }
+
     let done = tasks - failed.len();
-    let reused = counted(*reused, "of them reused");
+    let reused = count_suffix(*reused, "of them reused");
     let pushed = output
         .pushed
         .as_ref()
@@ -118,23 +124,25 @@ fn stage(stage: &JobStage) -> String {
     if *tasks == 0 {
         return format!("{name}: {}", state.name());
     }
-    let failed = counted(*failed, "failed");
-    let reused = counted(*reused, "of them reused");
-    let left = left(stage.seconds_left);
+
+    let failed = count_suffix(*failed, "failed");
+    let reused = count_suffix(*reused, "of them reused");
+    let time_left = time_left(stage.seconds_left);
     format!(
-        "{name}: {}, {ended} of {tasks} tasks ended{failed}, over {entries} entries{reused}{left}",
+        "{name}: {}, {ended} of {tasks} tasks ended{failed}, over {entries} \
+         entries{reused}{time_left}",
         state.name()
     )
 }
 
-fn kept(job: &JobStatus) -> String {
+fn retention(job: &JobStatus) -> String {
     let Some(until) = job.expires_ms.map(time::utc) else {
-        return format!("until 'ipfs-kit job rm {}'", job.id);
+        return format!("until `ipfs-kit job rm {}`", job.id);
     };
 
     match &job.cid {
         Some(cid) => {
-            format!("until {until}; 'ipfs-kit cluster pin add {cid}' keeps the result for longer")
+            format!("until {until}; run `ipfs-kit cluster pin add {cid}` to keep the result longer")
         }
         None => format!("until {until}"),
     }
@@ -158,7 +166,10 @@ pub fn status(job: &JobStatus) -> String {
             .map(|task| ("failed", format!("{}: {}", first_entry(task), task.error))),
     );
     lines.extend(job.notes.iter().map(|note| ("note", note.clone())));
-    lines.extend(job.state.has_ended().then(|| ("kept", kept(job))));
+    if job.state.has_ended() {
+        lines.push(("kept", retention(job)));
+    }
+
     let optional = [
         ("waiting", &job.waiting),
         ("error", &job.error),
@@ -170,6 +181,7 @@ pub fn status(job: &JobStatus) -> String {
             .into_iter()
             .filter_map(|(name, text)| Some((name, text.clone()?))),
     );
+
     lines
         .iter()
         .map(|(name, text)| format!("{name:<10} {}", printable(text)))
@@ -177,6 +189,7 @@ pub fn status(job: &JobStatus) -> String {
         .join("\n")
 }
 
+/// A job's line in `job list`.
 pub fn row(job: &JobStatus) -> String {
     let state = job.state.name();
     let tasks = format!("{}/{}", job.ended, job.tasks);

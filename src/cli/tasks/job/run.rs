@@ -29,12 +29,15 @@ use crate::{
 
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<RunOutput>(
-    "Each task gets a folder with some of the entries as its input. If --over is a text file instead, each task gets some of its lines,
-in a file called 'list'. The files of all results are merged into one folder, which is pinned; a result that is a file gets
-the name of its task's only entry (see --chunk), or else result-N. Two different files of the same name are an error.
-The exit code is 1 if a task has failed; the results of the others are there all the same.
-Without a cluster the job runs on this machine, and needs no daemon. Symbolic links are followed.
-With --timeout the job is cancelled when no task has ended for that long.
+    "Each task gets a folder with some of the entries as its input. If `--over` is a text file,
+each task gets some of its lines in a file named `list`. Symbolic links are followed.
+
+The results are merged into one folder, which is pinned. A result that is a file is named after
+its task's only entry (see `--chunk`), or else result-N. Two different files with the same name
+are an error. If a task fails, the exit code is 1, and the results of the other tasks are kept.
+
+Without a cluster, the job runs on this machine and needs no daemon.
+With `--timeout`, the job is cancelled if no task ends for that long.
 
 Examples:
   ipfs-kit job run word-count --over ./photos -o counts
@@ -48,79 +51,86 @@ pub struct RunArgs {
     /// The kind of task
     #[arg(required_unless_present_any = ["program", "file"], conflicts_with_all = ["program", "file"])]
     kind: Option<String>,
-    /// Send this program with the job; workers run it in a sandbox if their setting
-    /// tasks.program_authors allows it
+    /// Send this program with the job; workers run it in a sandbox if their `tasks.program_authors`
+    /// setting allows it
     #[arg(long, value_name = "FILE|DIR", conflicts_with = "file")]
     program: Option<String>,
     #[command(flatten)]
     program_options: ProgramArgs,
-    /// Read the job from a file in YAML or JSON; options override its settings for the whole job
+    /// Read the job from a YAML or JSON file; flags override its job-level settings
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     /// A folder or a list: a local path, a CID, `dataset:NAME[@VERSION]` or `model:NAME[@VERSION]`,
     /// or a path below one
     #[arg(long, value_name = "PATH|CID", required_unless_present = "file")]
     over: Option<String>,
-    /// Include local files whose names begin with a dot; those of Zarr always are
+    /// Include local files whose names begin with a dot; Zarr metadata is always included
     #[arg(short = 'H', long)]
     hidden: bool,
-    /// Read all local files, also those that seem unchanged since the last run
+    /// Read all local files, even those that appear unchanged since the last run
     #[arg(long)]
     rehash: bool,
     #[command(flatten)]
     output: OutputArgs,
-    /// If every task completes, make the results the next version of dataset:NAME or model:NAME
+    /// If every task completes, push the results as a new version of `dataset:NAME` or `model:NAME`
     #[arg(long, value_name = "KIND:NAME")]
     push: Option<String>,
-    /// Hand the job to the cluster, and print its ID once it no longer needs this node
+    /// Run the job in the background on the cluster, and print its ID once it no longer needs this
+    /// node
     #[arg(long, conflicts_with_all = ["output", "delete"])]
     detach: bool,
-    /// Its name in 'job list' and 'pin ls', and the message of the version that it pushes
+    /// Name of the job in `job list` and `pin ls`; also the message of a pushed version
     #[arg(long)]
     name: Option<String>,
-    /// Take earlier results of the same handler, parameters and input [default: if the handler is
-    /// deterministic]
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    /// Reuse earlier results with the same handler, parameters and input [default: if the handler
+    /// is deterministic]
+    #[arg(
+        long,
+        value_name = "BOOL",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "true"
+    )]
     reuse: Option<bool>,
-    /// Run every task again, and replace the results that --reuse takes
+    /// Run every task again, and replace the results cached for `--reuse`
     #[arg(long)]
     refresh: bool,
-    /// Only the files, at any depth, that match a pattern such as '*.jpg' or '2026/**'; may be
+    /// Only process files, at any depth, that match a pattern such as '*.jpg' or '2026/**'; may be
     /// repeated
     #[arg(long, value_name = "PATTERN")]
     glob: Vec<String>,
     /// Run the first stage's program once for each file, with its standard output as the result
     #[arg(long)]
     each: bool,
-    /// Something that every task needs, as a further entry of its input; may be repeated
+    /// Add a file or folder to the input of every task; may be repeated
     #[arg(long, value_name = "NAME=PATH|CID", value_parser = pair)]
     with: Vec<(String, String)>,
-    /// Entries for each task, with subfolders kept whole [default: as many as make about 100 tasks,
-    /// fewer if they are large]
+    /// Number of entries per task; subfolders are not split [default: enough for about 100 tasks,
+    /// fewer if entries are large]
     #[arg(long, value_name = "N")]
     chunk: Option<NonZeroUsize>,
-    /// Most tasks at a time; 0 runs them on this node alone, without a cluster [default: 256, more
-    /// while tasks are short]
+    /// Maximum number of concurrent tasks; 0 runs them on this node, without the cluster [default:
+    /// 256, more while tasks are short]
     #[arg(long, value_name = "N")]
     parallel: Option<usize>,
-    /// Run this kind, or a program such as ./next.sh, over the results then, again in many tasks;
-    /// may be repeated
+    /// Add a stage that runs a task kind, or a program such as ./next.sh, in parallel over the
+    /// previous results; may be repeated
     #[arg(long, value_name = "KIND|PATH")]
     then: Vec<String>,
-    /// Run this kind, or a program such as ./sum.sh, last, in one task that gets all results
+    /// Add a final stage that runs a task kind, or a program such as ./sum.sh, once over all
+    /// results
     #[arg(long, value_name = "KIND|PATH")]
     reduce: Option<String>,
-    /// How often a failed task is repeated [default: 0]
+    /// Number of times to retry a failed task [default: 0]
     #[arg(long, value_name = "N")]
     retries: Option<u32>,
     /// A parameter of every task; may be repeated
     #[arg(long = "param", value_name = "KEY=VALUE", value_parser = pair)]
     params: Vec<(String, String)>,
-    /// A requirement for the machines that run its tasks: a label, cores=N or memory=SIZE; may be
-    /// repeated
+    /// Requirement for the workers: a label, cores=N or memory=SIZE; may be repeated
     #[arg(long, value_name = "NEED", value_parser = need)]
     needs: Vec<String>,
-    /// Priority of its tasks, as in `task submit` [default: 0]
+    /// Priority of the job's tasks, as in `task submit` [default: 0]
     #[arg(long, value_name = "0..255")]
     priority: Option<u8>,
 }
@@ -136,19 +146,19 @@ struct RunOutput {
 }
 
 impl RunArgs {
+    /// Builds and validates the job. Flags take precedence over the job file.
     fn job(self) -> Result<Job, Failure> {
         let mut names = std::collections::BTreeSet::new();
         if let Some((name, _)) = self.with.iter().find(|(name, _)| !names.insert(name)) {
             return Err(Failure::new(format!(
-                "--with names '{name}' twice; give each entry a name of its own"
+                "`--with` names `{name}` twice; give each entry a different name"
             )));
         }
-        let file = self
-            .file
-            .as_deref()
-            .map(files::read)
-            .transpose()?
-            .unwrap_or_default();
+
+        let file = match &self.file {
+            Some(path) => files::read(path)?,
+            None => Job::default(),
+        };
         let mut job = Job {
             kind: self.kind.unwrap_or(file.kind),
             over: self.over.unwrap_or(file.over),
@@ -179,6 +189,7 @@ impl RunArgs {
             stages: file.stages,
             is_unpinned: false,
         };
+
         match (job.expand_programs().and_then(|()| job.check()), self.file) {
             (Err(error), Some(file)) => Err(Failure::new(format!("{}: {error}", file.display()))),
             (checked, _) => Ok(checked.map(|()| job)?),
@@ -186,13 +197,13 @@ impl RunArgs {
     }
 }
 
-/// The jobs of a member are meant for its cluster, so they do not run here merely because its
-/// daemon is down.
+/// The kind of node that a job needs. A cluster member's jobs are meant for its cluster, so they do
+/// not run locally just because its daemon is down.
 fn node_needed(job: &Job, detach: bool, context: &Context) -> Need {
-    let is_lone = context
+    let is_standalone = context
         .repo()
         .is_ok_and(|repo| matches!(Cluster::role_on_disk(&repo), Ok(None)));
-    if !detach && (is_lone || job.parallel == Some(0)) {
+    if !detach && (is_standalone || job.parallel == Some(0)) {
         Need::Handlers
     } else {
         Need::Daemon
@@ -204,7 +215,7 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
     let incremental = upload::incremental(context, args.rehash, Default::default());
     let folder = args.output.clone();
     let program_options = args.program_options.clone();
-    let descriptions = [
+    let config_files = [
         args.file.clone(),
         program_options.requirements.clone(),
         context.settings()?.file.clone(),
@@ -213,16 +224,15 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
 
     let mut local = files::survey(&mut job, hidden).await?;
     local.all.extend(
-        descriptions
+        config_files
             .iter()
             .flatten()
             .flat_map(std::fs::canonicalize),
     );
     folder.check(&local.over, &local.all)?;
-    local
-        .notes
-        .iter()
-        .for_each(|note| context.note(&format!("note: {note}")));
+    for note in &local.notes {
+        context.note(&format!("note: {note}"));
+    }
 
     let node = reach::node(context, node_needed(&job, detach, context)).await?;
     let client = node
@@ -232,6 +242,7 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
         .without_cid_base();
     let mut stop = Stop::listen()?;
     let line = Line::new(context, "reading the input".to_owned());
+
     let running = async {
         Packer {
             client: &client,
@@ -241,36 +252,26 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
         .pack_job(&mut job, &program_options)
         .await?;
         files::add(&client, &mut job, local.scans, hidden, &incremental).await?;
+
         if detach {
-            line.set("members copy the input".into());
-            let JobStatus {
-                id,
-                state,
-                error,
-                tasks,
-                ..
-            } = client.post_json("/api/v1/jobs/submit", &job).await?;
-            if state == JobState::Failed && tasks == 0 {
-                return Err(Failure::new(format!(
-                    "job {id} cannot begin: {}",
-                    error.unwrap_or_default()
-                )));
-            }
+            line.set("copying the input to the cluster".into());
+            let id = submit_detached(&client, &job).await?;
             return Ok(RunOutput {
                 outcome: None,
                 id: Some(id),
             });
         }
+
         let mut outcome = foreground(&client, &job, context, &line).await?;
         outcome.notes.extend(
             folder
                 .write(&client, &outcome.cid, &local.all, outcome.failed.is_empty())
                 .await?,
         );
-        outcome
-            .notes
-            .iter()
-            .for_each(|note| line.note(context, &format!("note: {note}")));
+        for note in &outcome.notes {
+            line.note(context, &format!("note: {note}"));
+        }
+
         outcome.notes.extend(local.notes);
         context.rebase(&mut outcome.cid)?;
         Ok(RunOutput {
@@ -278,6 +279,7 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
             id: None,
         })
     };
+
     let output = tokio::select! {
         output = running => output,
         never = line.draw() => never,
@@ -300,6 +302,20 @@ pub async fn run(args: RunArgs, context: &Context) -> Result<(), Failure> {
     }
 }
 
+/// Submits a detached job, and returns its ID.
+async fn submit_detached(client: &Client, job: &Job) -> Result<String, Failure> {
+    let status: JobStatus = client.post_json("/api/v1/jobs/submit", job).await?;
+    if status.state == JobState::Failed && status.tasks == 0 {
+        return Err(Failure::new(format!(
+            "job {} failed to start: {}",
+            status.id,
+            status.error.unwrap_or_default()
+        )));
+    }
+    Ok(status.id)
+}
+
+/// Runs a job to its end and shows its progress. With `--timeout`, cancels it when it stalls.
 async fn foreground(
     client: &Client,
     job: &Job,
@@ -317,20 +333,25 @@ async fn foreground(
         client = client.for_owner(&proof.secret);
     }
 
+    // The stage and its task counts. Any change restarts the timeout.
     let progress = watch::Sender::new((1, 0));
     let stalled = async {
-        let (Some(limit), mut progress) = (context.timeout_or(None), progress.subscribe()) else {
+        let mut progress = progress.subscribe();
+        let Some(limit) = context.timeout_or(None) else {
             return std::future::pending().await;
         };
         while tokio::time::timeout(limit, progress.changed())
             .await
             .is_ok()
         {}
-        let hint = "without --timeout it waits, and 'ipfs-kit task list' and 'task explain ID' say for what";
+
+        let hint = "run it without `--timeout`, and use `ipfs-kit task list` and \
+         `ipfs-kit task explain ID` to see why tasks are waiting";
         Failure::new(format!(
             "no task has ended for {limit:?}, so the job is cancelled; {hint}"
         ))
     };
+
     let running = async {
         let mut events = client.post_lines("/api/v1/jobs", job).await?;
         let mut reporter = Reporter::default();
@@ -338,7 +359,7 @@ async fn foreground(
             match events.next().await? {
                 Some(JobEvent::Progress(JobProgress { tasks: 0, .. })) => {}
                 Some(JobEvent::Progress(now)) => {
-                    // A task that is split adds one.
+                    // Splitting a task raises `tasks`, and counts as progress too.
                     let reached = (now.stage, now.ended + now.tasks);
                     progress
                         .send_if_modified(|before| std::mem::replace(before, reached) != reached);
@@ -347,12 +368,13 @@ async fn foreground(
                 Some(JobEvent::Done(output)) => return Ok(output),
                 None => {
                     return Err(Failure::new(
-                        "the daemon ended the job before it was done; see its log",
+                        "the daemon closed the connection before the job finished; see its log",
                     ));
                 }
             }
         }
     };
+
     tokio::select! {
         output = running => output,
         failure = stalled => Err(failure),

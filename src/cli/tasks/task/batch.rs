@@ -11,10 +11,15 @@ use std::{
 use clap::Args;
 use serde::Deserialize;
 
-use super::{ended, need, with_needs, with_waiting_line};
+use super::{need, state_of, wait_for_end, with_needs, with_waiting_line};
 use crate::{
-    base::{HasKind, Kind, cid, spawn_blocking},
+    base::{
+        HasKind, Kind, cid,
+        retry::{self, Retry},
+        spawn_blocking,
+    },
     cli::{Context, Failure, content::resolve::cid_of, json_help, node::daemon::Stop},
+    cluster::TaskState,
     http::{
         client::{Client, ClientError},
         model::TaskReply,
@@ -23,26 +28,28 @@ use crate::{
 };
 
 const MAX_FILE_BYTES: u64 = 64 << 20;
-/// A request is closed when its tasks have this size, which is well below the API's 256 KiB.
+/// The maximum size of the tasks in one request, well below the API's limit of 256 KiB.
 const REQUEST_BYTES: usize = 192 << 10;
-/// The time for the reply after `--timeout`: it says which tasks were accepted.
+/// The extra time after `--timeout` for the reply, which says which tasks were accepted.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
-/// A request that exceeds its token's rate is repeated so often, after such a pause.
-const RATE_RETRIES: u32 = 60;
-const RATE_PAUSE: Duration = Duration::from_secs(1);
+/// The number of retries for a rate-limited request. Together they take about a minute.
+const RATE_RETRIES: u32 = 40;
 
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<BatchReply>(
-    r#"A line has a kind, and may have an input, params, needs and a priority: {"kind": "hash", "input": "CID"}
-Each task is accepted or refused on its own, and they run in any order. The exit code is 1 unless all are accepted, and
-with --wait completed. They are listed in the order of the lines; one that is not accepted is `refused` or `unknown`.
+    r#"Each line needs a kind, and may have an input, params, needs and a priority, such as
+{"kind": "hash", "input": "CID"}
+
+Tasks are accepted or refused individually, and run in any order. They are listed in the order of
+the lines; a task that was not accepted has the state `refused` or `unknown`.
+The exit code is 1 unless all tasks are accepted and, with `--wait`, completed.
 
 Examples:
   ipfs-kit task batch tasks.jsonl --wait"#))]
 pub struct BatchArgs {
-    /// The file, of at most 64 MiB; - is standard input
+    /// File with one task per line, up to 64 MiB; `-` reads standard input
     file: PathBuf,
-    /// Wait for the outcomes; if --timeout is given, at most that long for each
+    /// Wait for the tasks to end; `--timeout` applies to each task
     #[arg(long)]
     wait: bool,
     /// Send the tasks to a master instead of publishing them
@@ -76,48 +83,58 @@ pub(super) async fn run(
         .await
         .map_err(io::Error::other)
         .flatten();
-    let text = text
-        .map_err(|error| Failure::new(format!("cannot read {}: {error}", args.file.display())))?;
+    let text = text.map_err(|error| {
+        Failure::new(format!("failed to read {}: {error}", args.file.display()))
+    })?;
     let requests = parse(&text, client, context).await?;
 
     // The tasks that were submitted are shown after a failure or an interruption too.
     let mut stop = Stop::listen()?;
-    let mut all = BatchReply::default();
-    let mut result = submit(requests, args.direct, &mut all, &mut stop, client, context).await;
+    let mut batch = BatchReply::default();
+    let mut result = submit(
+        requests,
+        args.direct,
+        &mut batch,
+        &mut stop,
+        client,
+        context,
+    )
+    .await;
     if result.is_ok() && args.wait {
         result = tokio::select! {
-            waited = wait(&mut all, client, context) => waited,
-            () = stop.wait() => Err(Failure::new("interrupted; the tasks continue, and their states may have changed")),
+            waited = wait(&mut batch, client, context) => waited,
+            () = stop.wait() => Err(Failure::new(
+                "interrupted; the tasks continue, and their states may have changed",
+            )),
         };
     }
 
-    for BatchEntry { task, .. } in &mut all.tasks {
-        task.input
-            .iter_mut()
-            .chain(&mut task.result)
-            .try_for_each(|cid| context.rebase(cid))?;
+    for BatchEntry { task, .. } in &mut batch.tasks {
+        for cid in task.input.iter_mut().chain(&mut task.result) {
+            context.rebase(cid)?;
+        }
     }
-    if !all.tasks.is_empty() {
-        context.show(&all, || {
-            all.tasks.iter().map(line).collect::<Vec<_>>().join("\n")
+    if !batch.tasks.is_empty() {
+        context.show(&batch, || {
+            batch.tasks.iter().map(line).collect::<Vec<_>>().join("\n")
         })?;
     }
     result?;
 
-    let completed = all
+    let completed = batch
         .tasks
         .iter()
-        .filter(|entry| entry.task.state == "completed")
+        .filter(|entry| state_of(&entry.task) == Some(TaskState::Completed))
         .count();
     let (count, verb) = if args.wait {
         (completed, "completed")
     } else {
-        (all.accepted, "accepted")
+        (batch.accepted, "accepted")
     };
-    if count < all.tasks.len() {
+    if count < batch.tasks.len() {
         return Err(Failure::new(format!(
             "only {count} of {} tasks were {verb}",
-            all.tasks.len()
+            batch.tasks.len()
         )));
     }
     Ok(())
@@ -129,9 +146,10 @@ fn read(path: &Path) -> io::Result<String> {
     } else {
         Box::new(File::open(path)?)
     };
+
     let text = io::read_to_string(source.take(MAX_FILE_BYTES + 1))?;
     if text.len() as u64 > MAX_FILE_BYTES {
-        return Err(io::Error::other("it has more than 64 MiB; split it"));
+        return Err(io::Error::other("the file is larger than 64 MiB; split it"));
     }
     Ok(text)
 }
@@ -144,15 +162,16 @@ async fn parse(
 ) -> Result<Vec<Vec<BatchTask>>, Failure> {
     let mut requests: Vec<Vec<BatchTask>> = Vec::new();
     let mut bytes = 0;
-    for (at, line) in text
+
+    for (index, line) in text
         .lines()
         .enumerate()
         .filter(|(_, line)| !line.trim().is_empty())
     {
-        let invalid = |why: String| {
+        let invalid = |reason: String| {
             Failure::new(format!(
-                "line {} is not a task, so none was submitted: {why}",
-                at + 1
+                "invalid task on line {}, so nothing was submitted: {reason}",
+                index + 1
             ))
         };
         let task = task_of(line, client, context).await.map_err(invalid)?;
@@ -160,7 +179,7 @@ async fn parse(
         let size = serde_json::to_vec(&task).map_or(line.len(), |json| json.len());
         if size > REQUEST_BYTES {
             return Err(invalid(format!(
-                "it has more than {} KiB",
+                "the task is larger than {} KiB",
                 REQUEST_BYTES >> 10
             )));
         }
@@ -179,7 +198,7 @@ async fn parse(
 
     if requests.is_empty() {
         return Err(Failure::new(
-            r#"the file has no tasks; write one a line, such as {"kind": "noop"}"#,
+            r#"the file has no tasks; write one per line, such as {"kind": "noop"}"#,
         ));
     }
     Ok(requests)
@@ -200,10 +219,11 @@ async fn task_of(line: &str, client: &Client, context: &Context) -> Result<Batch
         .collect::<Result<Vec<_>, _>>()?;
 
     if let Some(input) = &mut input {
-        let resolved = within_rate(|| cid_of(client, context, input.clone())).await;
+        let resolved = retry_while_busy(|| cid_of(client, context, input.clone())).await;
         *input = resolved.map_err(|error| error.to_string())?;
         cid::parse(input).map_err(|error| error.to_string())?;
     }
+
     Ok(BatchTask {
         kind,
         input,
@@ -212,26 +232,29 @@ async fn task_of(line: &str, client: &Client, context: &Context) -> Result<Batch
     })
 }
 
-/// Repeats a request while it is refused as busy, which it is before it has any effect.
-pub(super) async fn within_rate<T, F>(request: impl Fn() -> F) -> Result<T, ClientError>
+/// Retries a request while it is refused as busy. Such a refusal comes before the request has any
+/// effect.
+pub(super) async fn retry_while_busy<T, F>(request: impl Fn() -> F) -> Result<T, ClientError>
 where
     F: Future<Output = Result<T, ClientError>>,
 {
+    let mut retry = Retry::new(retry::SERVICE);
     for _ in 0..RATE_RETRIES {
         match request().await {
             Err(ClientError::Refused {
                 kind: Kind::Busy, ..
-            }) => tokio::time::sleep(RATE_PAUSE).await,
+            }) => retry.wait().await,
             answer => return answer,
         }
     }
     request().await
 }
 
+/// Sends the requests in order, and collects the replies in `batch`.
 async fn submit(
     requests: Vec<Vec<BatchTask>>,
     direct: bool,
-    all: &mut BatchReply,
+    batch: &mut BatchReply,
     stop: &mut Stop,
     client: &Client,
     context: &Context,
@@ -244,14 +267,10 @@ async fn submit(
     );
 
     for tasks in requests {
-        if all
-            .tasks
-            .last()
-            .is_some_and(|entry| entry.task.state == "unknown")
-        {
+        if batch.tasks.last().is_some_and(BatchEntry::is_in_doubt) {
             return Err(Failure::new(format!(
-                "the cluster accepts no more; only the first {} tasks were sent",
-                all.tasks.len()
+                "the cluster stopped accepting tasks; only the first {} tasks were sent",
+                batch.tasks.len()
             )));
         }
 
@@ -262,57 +281,61 @@ async fn submit(
             ..BatchOrder::default()
         };
         let in_doubt = |cause: &str| {
-            let first = all.tasks.len() + 1;
-            let last = all.tasks.len() + order.tasks.len();
+            let first = batch.tasks.len() + 1;
+            let last = batch.tasks.len() + order.tasks.len();
             Failure::new(format!(
-                "{cause}\ntasks {first} to {last} of the file may have been accepted, and no later one was sent; \
-                 see 'ipfs-kit task list' before you submit them again"
+                "{cause}\ntasks {first} to {last} of the file may have been accepted, and no \
+                 later one was sent; check `ipfs-kit task list` before you submit them again"
             ))
         };
 
         let submitting =
-            within_rate(|| client.post_json::<BatchReply>("/api/v1/tasks/batch", &order));
+            retry_while_busy(|| client.post_json::<BatchReply>("/api/v1/tasks/batch", &order));
+        let submitting = with_waiting_line(context, "a master to accept the tasks", submitting);
         let answer = tokio::select! {
-            answer = with_waiting_line(context, "a master to accept the tasks", submitting) => answer,
+            answer = submitting => answer,
             () = stop.wait() => return Err(in_doubt("interrupted")),
         };
         let reply = answer.map_err(|error| match error {
             ClientError::Refused { .. } if error.kind() != Kind::Timeout => error.into(),
             _ => in_doubt(&error.to_string()),
         })?;
-        all.accepted += reply.accepted;
-        all.tasks.extend(reply.tasks);
+
+        batch.accepted += reply.accepted;
+        batch.tasks.extend(reply.tasks);
     }
     Ok(())
 }
 
-/// After a wait has failed, the remaining tasks get their current states.
-async fn wait(all: &mut BatchReply, client: &Client, context: &Context) -> Result<(), Failure> {
+/// Waits for each accepted task. Once a wait has failed, only reads the current states of the
+/// remaining tasks.
+async fn wait(batch: &mut BatchReply, client: &Client, context: &Context) -> Result<(), Failure> {
     let mut failure = None;
 
-    for BatchEntry { task, .. } in all
+    for BatchEntry { task, .. } in batch
         .tasks
         .iter_mut()
         .filter(|entry| entry.error_kind.is_none())
     {
         let mut latest = None;
         if failure.is_none() {
-            match ended(client, context, &task.id).await {
+            match wait_for_end(client, context, &task.id).await {
                 Ok(outcome) => latest = Some(outcome),
                 Err(error) => failure = Some(error),
             }
         }
         if latest.is_none() {
-            latest = within_rate(|| client.task_status(&task.id)).await.ok();
+            latest = retry_while_busy(|| client.task_status(&task.id)).await.ok();
         }
 
         let Some(latest) = latest else {
             context.note(&format!(
-                "the states from {} on could not be read again",
+                "failed to refresh the states of task {} and those after it",
                 task.id
             ));
             break;
         };
+
         let TaskReply {
             kind,
             input,
@@ -328,6 +351,7 @@ async fn wait(all: &mut BatchReply, client: &Client, context: &Context) -> Resul
             ..latest
         };
     }
+
     failure.map_or(Ok(()), Err)
 }
 

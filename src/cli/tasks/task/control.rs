@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{completed, text, with_waiting_line};
+use super::{require_completed, text, with_waiting_line};
 use crate::{
     cli::{Context, Failure, Item, Listing, json_help, output},
     http::{
@@ -14,10 +14,10 @@ use crate::{
     },
 };
 
-/// Longest wait of one request for a change of a task, in milliseconds.
-const CHANGE_MS: u128 = 20_000;
-/// Longest wait of one request for output: its end is noticed so late.
-const OUTPUT_MS: &str = "1000";
+/// The length of one long poll for a task's next change.
+const CHANGE_POLL_MS: u128 = 20_000;
+/// The length of one long poll for output. The end of the task is noticed at most this late.
+const OUTPUT_POLL_MS: &str = "1000";
 const STATES: [&str; 7] = [
     "all",
     "pending",
@@ -31,65 +31,70 @@ const STATES: [&str; 7] = [
 /// Lists, follows, explains, cancels and repeats tasks.
 #[derive(Subcommand, Debug)]
 pub enum ControlCommand {
-    /// List tasks, those that have not ended first
-    #[command(after_help = json_help::<Listing<TaskReply>>("Ended tasks are listed until an hour after they expire.
-A busy cluster deletes completed tasks of jobs and of wait_ms sooner.
+    /// List tasks, unfinished ones first
+    #[command(after_help = json_help::<Listing<TaskReply>>(
+        "Ended tasks are listed until an hour after they expire. A busy cluster deletes
+completed tasks sooner if they belong to a job or were submitted with `wait_ms`.
 
 Examples:
   ipfs-kit task list
   ipfs-kit task list --state failed"))]
     List {
-        /// Only tasks in this state, or all [default: those that have not ended]
+        /// Only list tasks in this state, or all tasks [default: unfinished tasks]
         #[arg(long, value_parser = PossibleValuesParser::new(STATES), hide_possible_values = false)]
         state: Option<String>,
     },
     /// Show every change of a task's state until it ends
-    #[command(after_help = json_help::<Listing<TaskChange>>("The exit code is 1 unless the task is completed.
+    #[command(after_help = json_help::<Listing<TaskChange>>(
+        "The exit code is 1 unless the task completes.
 
 Examples:
   ipfs-kit task watch ID"))]
     Watch {
-        /// Task ID, as 'task submit' printed it
+        /// Task ID, as printed by `task submit`
         id: String,
     },
-    /// Write what a task's program has printed
+    /// Print the log of a task's program
     #[command(
-        after_help = "It is the output of the last attempt. Workers keep its end, at least half a MiB. The built-in kinds print nothing.
+        after_help = "Shows the output of the last attempt. Workers keep at least its last 512 KiB.
+The built-in kinds print nothing.
 
 Examples:
   ipfs-kit task logs ID
   ipfs-kit task logs ID --follow"
     )]
     Logs {
-        /// Task ID, as 'task submit' printed it
+        /// Task ID, as printed by `task submit`
         id: String,
         /// Keep printing until the task ends
         #[arg(short, long)]
         follow: bool,
     },
-    /// Say why a task runs where it does, or why nowhere
+    /// Explain why a task runs on its worker, or why it is waiting
     #[command(after_help = json_help::<ExplainReply>("Examples:
   ipfs-kit task explain ID"))]
     Explain {
-        /// Task ID, as 'task submit' printed it
+        /// Task ID, as printed by `task submit`
         id: String,
     },
-    /// End a task that has not ended
-    #[command(after_help = json_help::<TaskReport>("Only the node that submitted a task and masters can cancel it.
+    /// Cancel an unfinished task
+    #[command(after_help = json_help::<TaskReport>(
+        "Only a master or the node that submitted a task can cancel it.
 
 Examples:
   ipfs-kit task cancel ID"))]
     Cancel {
-        /// Task ID, as 'task submit' printed it
+        /// Task ID, as printed by `task submit`
         id: String,
     },
-    /// Submit the work of an ended task again, as a new task
-    #[command(after_help = json_help::<TaskReport>("It has as long to end as the old task had, or as --timeout says if that is longer.
+    /// Resubmit an ended task as a new task
+    #[command(after_help = json_help::<TaskReport>(
+        "The new task gets the same time limit as the old one, or `--timeout` if that is longer.
 
 Examples:
   ipfs-kit task retry ID"))]
     Retry {
-        /// Task ID, as 'task submit' printed it
+        /// Task ID, as printed by `task submit`
         id: String,
     },
 }
@@ -103,11 +108,11 @@ impl Item for TaskReply {
 pub struct TaskChange {
     /// The new state, as in `task status`
     state: String,
-    /// When it changed, in milliseconds since 1970
+    /// Time of the change, in milliseconds since 1970
     time_ms: Option<u64>,
-    /// Peer ID of the worker that runs it or ran it last
+    /// Peer ID of the worker that runs the task or ran it last
     worker: Option<String>,
-    /// Why its last attempt failed, or what it waits for
+    /// Why the last attempt failed, or why the task is waiting
     reason: Option<String>,
 }
 
@@ -121,6 +126,7 @@ pub async fn run(
     context: &Context,
 ) -> Result<(), Failure> {
     let answer = "a master's answer";
+
     match command {
         ControlCommand::List { state } => list(client, context, state.as_deref()).await,
         ControlCommand::Watch { id } => watch(client, context, &id).await,
@@ -130,26 +136,7 @@ pub async fn run(
             let asking = client.get_json::<ExplainReply>("/api/v1/tasks/explain", &query);
             let reply = with_waiting_line(context, answer, asking).await?;
             let names = crate::cli::cluster::names::Names::read(client).await;
-            context.show(&reply, || {
-                let members = reply
-                    .members
-                    .iter()
-                    .map(|fit| format!("\n{} {} {}", fit.role, fit.peer, fit.note));
-                let failures = reply.failures.iter().map(|failure| {
-                    format!(
-                        "\nfailed {} on {}: {}",
-                        crate::base::time::utc(failure.ended_ms),
-                        failure.worker,
-                        failure.error
-                    )
-                });
-                names.annotate(&format!(
-                    "{}: {}{}",
-                    reply.state,
-                    reply.reason,
-                    failures.chain(members).collect::<String>()
-                ))
-            })
+            context.show(&reply, || names.annotate(&explanation(&reply)))
         }
         ControlCommand::Cancel { id } => {
             let body = json!({"id": id});
@@ -167,9 +154,23 @@ pub async fn run(
     }
 }
 
+/// The text output of `task explain`.
+fn explanation(reply: &ExplainReply) -> String {
+    let mut text = format!("{}: {}", reply.state, reply.reason);
+    for failure in &reply.failures {
+        let time = crate::base::time::utc(failure.ended_ms);
+        text += &format!("\nfailed {time} on {}: {}", failure.worker, failure.error);
+    }
+    for member in &reply.members {
+        text += &format!("\n{} {} {}", member.role, member.peer, member.note);
+    }
+    text
+}
+
 async fn list(client: &Client, context: &Context, state: Option<&str>) -> Result<(), Failure> {
     let mut listing = Listing::new(context);
     let mut after = None::<String>;
+
     loop {
         let query = [("state", state), ("after", after.as_deref())];
         let query: Vec<_> = query
@@ -177,6 +178,7 @@ async fn list(client: &Client, context: &Context, state: Option<&str>) -> Result
             .filter_map(|(name, value)| Some((name, value?)))
             .collect();
         let page: TasksReply = client.get_json("/api/v1/tasks", &query).await?;
+
         for task in page.tasks {
             listing.item(&task, || {
                 let kind = task.kind.as_deref().unwrap_or_default();
@@ -190,6 +192,7 @@ async fn list(client: &Client, context: &Context, state: Option<&str>) -> Result
                 .into()
             })?;
         }
+
         match page.next {
             Some(next) => after = Some(next),
             None => return listing.end(),
@@ -200,11 +203,14 @@ async fn list(client: &Client, context: &Context, state: Option<&str>) -> Result
 async fn watch(client: &Client, context: &Context, id: &str) -> Result<(), Failure> {
     let mut listing = Listing::live(context);
     let mut seen = 0;
-    // Each request has the time limit too.
+    // `--timeout` applies to each request, so a poll has to be shorter.
     let wait_ms = context
         .timeout()
-        .map_or(CHANGE_MS, |limit| CHANGE_MS.min(limit.as_millis() / 2))
+        .map_or(CHANGE_POLL_MS, |limit| {
+            CHANGE_POLL_MS.min(limit.as_millis() / 2)
+        })
         .to_string();
+
     loop {
         let after = seen.to_string();
         let query = [("id", id), ("after", &after), ("wait_ms", &wait_ms)];
@@ -216,6 +222,7 @@ async fn watch(client: &Client, context: &Context, id: &str) -> Result<(), Failu
             changed_ms,
             ..
         } = report;
+
         if changed_index > Some(seen) {
             let change = TaskChange {
                 state: task.state.clone(),
@@ -237,10 +244,11 @@ async fn watch(client: &Client, context: &Context, id: &str) -> Result<(), Failu
                 format!("{}{worker}{reason}", change.state)
             })?;
         }
+
         seen = changed_index.unwrap_or(seen);
         if task.outcome_index.is_some() {
             listing.end()?;
-            return completed(task);
+            return require_completed(task);
         }
     }
 }
@@ -249,15 +257,19 @@ async fn logs(client: &Client, context: &Context, id: &str, follow: bool) -> Res
     let mut attempt = None::<String>;
     let mut offset = 0;
     let mut until = None;
+
     loop {
         let from = offset.to_string();
         let mut query = vec![("id", id), ("offset", from.as_str())];
         query.extend(attempt.as_deref().map(|attempt| ("attempt", attempt)));
-        query.extend(follow.then_some(("wait_ms", OUTPUT_MS)));
+        if follow {
+            query.push(("wait_ms", OUTPUT_POLL_MS));
+        }
         let part: OutputReply = client.get_json("/api/v1/tasks/output", &query).await?;
+
         if attempt.is_some() && part.attempt != attempt {
             context.note(&format!(
-                "another attempt begins on {}",
+                "another attempt started on {}",
                 part.worker.as_deref().unwrap_or("a worker")
             ));
             offset = 0;
@@ -270,15 +282,18 @@ async fn logs(client: &Client, context: &Context, id: &str, follow: bool) -> Res
         }
         output::write(part.text.as_bytes())?;
         output::flush()?;
+
         let until = *until.get_or_insert(part.printed);
-        let ended = match follow {
-            true => !part.running && part.next >= part.printed,
-            // A program that prints faster than this reads would have no end.
-            false => part.next >= until,
+        let ended = if follow {
+            !part.running && part.next >= part.printed
+        } else {
+            // Stop at the initial length: the program may print faster than this reads.
+            part.next >= until
         };
         if ended {
             return Ok(());
         }
-        (attempt, offset) = (part.attempt, part.next);
+        attempt = part.attempt;
+        offset = part.next;
     }
 }

@@ -22,9 +22,12 @@ use crate::{
         output::{self, progress::SCREEN},
         reach,
     },
-    cluster::model::{
-        needs::{Feature, NEEDS},
-        spec::MAX_LIFE_MS,
+    cluster::{
+        TaskState,
+        model::{
+            needs::{Feature, NEEDS},
+            spec::MAX_LIFE_MS,
+        },
     },
     config::value::read_size,
     http::{
@@ -36,13 +39,13 @@ use crate::{
 /// Interval for polling a task and redrawing its status line.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay of the first poll; most tasks end before it.
-const FIRST_POLL: Duration = Duration::from_millis(300);
+const FIRST_POLL_DELAY: Duration = Duration::from_millis(300);
 
 /// Submits tasks to the cluster, follows them and reads their results.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit task submit word-count CID --wait     prints the task's ID and its result's CID
-  ipfs-kit task logs ID --follow                 prints what its program prints
+  ipfs-kit task logs ID --follow                 prints the task's log
   ipfs-kit task result ID                        writes the result")]
 pub struct TaskArgs {
     #[command(subcommand)]
@@ -52,25 +55,33 @@ pub struct TaskArgs {
 /// The subcommands of `task`.
 #[derive(Subcommand, Debug)]
 pub enum TaskCommand {
-    /// Publish a task; returns when a master has accepted it
+    /// Submit a task, and return once a master has accepted it
     #[command(after_help = json_help::<TaskReport>(
-        "Kinds: noop does nothing; word-count counts files, bytes, lines and words as wc does; hash lists the SHA-256 of every
-file; verify checks the blocks that the worker has; dag-stat counts the input's blocks; car-export archives it; fetch
-keeps a copy on a worker for some hours; pin keeps one there until it is unpinned. Workers can have further ones: see the
-setting tasks.handlers.
-With --wait the exit code is 1 unless the task is completed. Keys whose values are not known yet are null.
+        "Built-in kinds:
+  noop        does nothing
+  word-count  counts files, bytes, lines and words, as wc does
+  hash        lists the SHA-256 of every file
+  verify      checks the blocks that the worker has
+  dag-stat    counts the input's blocks
+  car-export  writes the input into a CAR archive
+  fetch       keeps a copy on a worker for a few hours
+  pin         keeps a copy on a worker until it is unpinned
+
+Workers can offer further kinds through the setting `tasks.handlers`.
+With `--wait`, the exit code is 1 unless the task completes.
+In JSON output, values that are not known yet are null.
 
 Examples:
   ipfs-kit task submit word-count CID --wait
   ipfs-kit task submit noop --direct
   ipfs-kit task submit hash CID --needs cores=1 --needs memory=512MiB"))]
     Submit {
-        /// The kind of task: one of those below, or of the workers' own
+        /// Task kind: a built-in one (see below), or one configured on the workers
         kind: String,
         /// The input: a CID, or a path below one
         #[arg(value_name = "CID[/PATH]")]
         input: Option<String>,
-        /// Wait for the outcome, at most as long as --timeout says
+        /// Wait for the task to end, for at most `--timeout`
         #[arg(long)]
         wait: bool,
         /// Send the task to a master instead of publishing it
@@ -79,33 +90,33 @@ Examples:
         /// A parameter of the task; may be repeated
         #[arg(long = "param", value_name = "KEY=VALUE", value_parser = pair)]
         params: Vec<(String, String)>,
-        /// A requirement for the machine that runs it: a label, cores=N or memory=SIZE; may be
-        /// repeated
+        /// Requirement for the worker: a label, cores=N or memory=SIZE; may be repeated
         #[arg(long, value_name = "NEED", value_parser = need)]
         needs: Vec<String>,
-        /// Priority: with each step it overtakes ten waiting tasks of each node
+        /// Priority; each level moves the task ahead of ten queued tasks of each node
         #[arg(long, value_name = "0..255", default_value_t = 0)]
         priority: u8,
     },
-    /// Submit many tasks from a file with one JSON object a line
+    /// Submit many tasks from a file with one JSON object per line
     Batch(batch::BatchArgs),
     /// Show the state of a task
     #[command(after_help = json_help::<TaskReport>("Examples:
   ipfs-kit task status ID"))]
     Status {
-        /// Task ID, as 'task submit' printed it
+        /// Task ID, as printed by `task submit`
         id: String,
     },
-    /// Write the bytes of a task's result
-    #[command(after_help = json_help::<ResultOutput>("Without -o it writes the bytes, whatever --format says.
+    /// Print or save a task's result
+    #[command(after_help = json_help::<ResultOutput>(
+        "Without `-o`, the result's bytes go to standard output, regardless of `--format`.
 
 Examples:
   ipfs-kit task result ID
   ipfs-kit task result ID -o counted.json"))]
     Result {
-        /// Task ID, as 'task submit' printed it
+        /// Task ID, as printed by `task submit`
         id: String,
-        /// Where to write [default: standard output]
+        /// Write the result to this path [default: standard output]
         #[arg(short, long, value_name = "PATH")]
         output: Option<PathBuf>,
     },
@@ -119,18 +130,20 @@ struct ResultOutput {
     id: String,
     /// CID of the result
     cid: String,
-    /// Where it was written, with `-o`; without it the command writes the bytes of the result
+    /// Path that the result was written to with `-o`; without `-o` the command prints the result's
+    /// bytes instead
     path: String,
     /// Size of the result in bytes
     size: u64,
 }
 
-/// Reads what a task needs, such as `gpu` or `memory=8GiB`.
+/// Parses a requirement such as `gpu` or `memory=8GiB`.
 pub(in crate::cli) fn need(text: &str) -> Result<String, String> {
     let need = match text.split_once('=') {
         Some((name, number)) => {
-            let number = read_size(number)
-                .ok_or_else(|| format!("'{number}' is no number or size such as 8GiB"))?;
+            let number = read_size(number).ok_or_else(|| {
+                format!("invalid amount `{number}`: expected a number or a size such as 8GiB")
+            })?;
             format!("{name}={number}")
         }
         None => text.to_owned(),
@@ -147,8 +160,9 @@ pub(super) fn with_needs(
     params.into_iter().chain(needs).collect()
 }
 
+/// Parses a `KEY=VALUE` argument.
 pub(super) fn pair(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("write KEY=VALUE")?;
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     Ok((key.to_owned(), value.to_owned()))
 }
 
@@ -160,6 +174,7 @@ async fn submit(client: &Client, order: &TaskOrder) -> Result<TaskReply, ClientE
 pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
+
     match args.command {
         TaskCommand::Submit {
             kind,
@@ -170,10 +185,11 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
             needs,
             priority,
         } => {
-            let timeout_ms = context.timeout().map(|t| t.as_millis() as u64);
+            let timeout_ms = context.timeout().map(|timeout| timeout.as_millis() as u64);
             if timeout_ms.is_some_and(|limit| limit > MAX_LIFE_MS) {
-                context.note("a task ends as timed out after 24 hours at the latest, whatever --timeout says");
+                context.note("a task times out after at most 24 hours, regardless of `--timeout`");
             }
+
             let params = with_needs(params, &needs);
             let input = match input {
                 Some(input) => Some(cid_of(client, context, input).await?),
@@ -188,6 +204,7 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
                 priority,
                 wait_ms: None,
             };
+
             let mut task = with_waiting_line(
                 context,
                 "a master to accept the task",
@@ -195,22 +212,28 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
             )
             .await?;
             if wait {
-                let outcome = ended(client, context, &task.id).await?;
+                let outcome = wait_for_end(client, context, &task.id).await?;
                 task = TaskReply {
                     accepted_index: task.accepted_index,
                     accepted_by: task.accepted_by,
                     ..outcome
                 };
             }
+
             let task = with_cid_base(task, context)?;
             context.show(&TaskReport::from(task.clone()), || text(&task))?;
-            if wait { completed(task) } else { Ok(()) }
+            if wait {
+                require_completed(task)
+            } else {
+                Ok(())
+            }
         }
         TaskCommand::Batch(args) => batch::run(args, client, context).await,
         TaskCommand::Status { id } => {
             let mut report =
                 with_waiting_line(context, "a master's answer", client.task_report(&id)).await?;
             report.task = with_cid_base(report.task, context)?;
+
             let author = report
                 .author
                 .as_ref()
@@ -218,8 +241,9 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
                 .unwrap_or_default();
             let names = crate::cli::cluster::names::Names::read(client).await;
             context.show(&report, || names.annotate(&(text(&report.task) + &author)))?;
-            if let (Some(why), Format::Text) = (&report.waiting, context.common.format) {
-                context.note(&format!("the task waits: {why}"));
+
+            if let (Some(reason), Format::Text) = (&report.waiting, context.common.format) {
+                context.note(&format!("the task is waiting: {reason}"));
             }
             Ok(())
         }
@@ -228,7 +252,7 @@ pub async fn run(args: TaskArgs, context: &Context) -> Result<(), Failure> {
     }
 }
 
-/// The task with its CIDs as `--cid-base` asks.
+/// Re-encodes the task's CIDs according to `--cid-base`.
 fn with_cid_base(mut task: TaskReply, context: &Context) -> Result<TaskReply, Failure> {
     for cid in task.input.iter_mut().chain(&mut task.result) {
         context.rebase(cid)?;
@@ -236,14 +260,23 @@ fn with_cid_base(mut task: TaskReply, context: &Context) -> Result<TaskReply, Fa
     Ok(task)
 }
 
+/// Parses a reply's state, which is text in the API. Returns `None` for a state that this build
+/// does not know, or for a batch entry that was not accepted.
+fn state_of(task: &TaskReply) -> Option<TaskState> {
+    TaskState::ALL
+        .into_iter()
+        .find(|state| state.as_str() == task.state)
+}
+
 /// Fails unless an ended task is completed.
-fn completed(task: TaskReply) -> Result<(), Failure> {
-    if task.state == "completed" {
+fn require_completed(task: TaskReply) -> Result<(), Failure> {
+    if state_of(&task) == Some(TaskState::Completed) {
         return Ok(());
     }
-    let why = task.error.unwrap_or_else(|| "no reason was given".into());
+
+    let reason = task.error.unwrap_or_else(|| "no reason was given".into());
     Err(Failure::new(format!(
-        "the task ended as {}: {why}",
+        "the task ended as {}: {reason}",
         task.state
     )))
 }
@@ -266,16 +299,16 @@ pub(super) struct Line(Option<ProgressBar>);
 
 impl Line {
     pub(in crate::cli) fn new(context: &Context, text: String) -> Self {
-        let bar = context.shows_progress().then(|| {
-            let style = ProgressStyle::with_template("{wide_msg}")
-                .unwrap_or_else(|_| ProgressStyle::default_spinner());
-            SCREEN.add(
-                ProgressBar::new_spinner()
-                    .with_style(style)
-                    .with_prefix(text),
-            )
-        });
-        Line(bar)
+        if !context.shows_progress() {
+            return Line(None);
+        }
+
+        let style = ProgressStyle::with_template("{wide_msg}")
+            .unwrap_or_else(|_| ProgressStyle::default_spinner());
+        let bar = ProgressBar::new_spinner()
+            .with_style(style)
+            .with_prefix(text);
+        Line(Some(SCREEN.add(bar)))
     }
 
     pub(in crate::cli) fn set(&self, text: String) {
@@ -284,7 +317,7 @@ impl Line {
         }
     }
 
-    /// Prints a remark above the line.
+    /// Prints a note above the line.
     pub(in crate::cli) fn note(&self, context: &Context, text: &str) {
         match &self.0 {
             Some(bar) => bar.suspend(|| context.note(text)),
@@ -292,7 +325,7 @@ impl Line {
         }
     }
 
-    /// Draws the line every second, for ever.
+    /// Redraws the line every second. Never returns.
     pub(super) async fn draw<T>(&self) -> T {
         let Some(bar) = &self.0 else {
             return pending().await;
@@ -312,40 +345,44 @@ impl Drop for Line {
     }
 }
 
-/// Waits for a task's end, and prints why it is not done yet whenever the reason changes.
-async fn ended(client: &Client, context: &Context, id: &str) -> Result<TaskReply, Failure> {
-    let line = Line::new(context, "waiting for the task's end".into());
+/// Waits for a task to end, and prints each new reason why it is waiting.
+async fn wait_for_end(client: &Client, context: &Context, id: &str) -> Result<TaskReply, Failure> {
+    let line = Line::new(context, "waiting for the task to end".into());
+
     let watching = async {
         let mut printed = None;
-        tokio::time::sleep(FIRST_POLL).await;
+        tokio::time::sleep(FIRST_POLL_DELAY).await;
         loop {
             // Errors of the daemon are reported by `task_wait` below.
             if let Ok(TaskReport { task, waiting, .. }) = client.task_report(id).await {
                 line.set(match &task.worker {
-                    Some(worker) if task.state == "assigned" => format!("{worker} runs the task"),
+                    Some(worker) if state_of(&task) == Some(TaskState::Assigned) => {
+                        format!("{worker} runs the task")
+                    }
                     _ => format!("the task is {}", task.state),
                 });
-                if let Some(why) = waiting.filter(|why| printed.as_ref() != Some(why)) {
-                    line.note(context, &format!("the task waits: {why}"));
-                    printed = Some(why);
+                if let Some(reason) = waiting.filter(|reason| printed.as_ref() != Some(reason)) {
+                    line.note(context, &format!("the task is waiting: {reason}"));
+                    printed = Some(reason);
                 }
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
+
     let waiting = async {
         loop {
-            match batch::within_rate(|| client.task_wait(id)).await {
+            match batch::retry_while_busy(|| client.task_wait(id)).await {
                 Err(
                     error @ ClientError::Refused {
                         kind: Kind::Timeout,
                         ..
                     },
                 ) => {
-                    // Only --timeout limits the whole wait, while the masters answer.
+                    // Without `--timeout`, keep waiting for as long as the masters respond.
                     if context.timeout_or(None).is_some() || client.task_status(id).await.is_err() {
                         return Err(Failure::new(format!(
-                            "{error}; the task continues: 'ipfs-kit task watch {id}'"
+                            "{error}; the task continues: follow it with `ipfs-kit task watch {id}`"
                         )));
                     }
                 }
@@ -353,6 +390,7 @@ async fn ended(client: &Client, context: &Context, id: &str) -> Result<TaskReply
             }
         }
     };
+
     tokio::select! {
         ended = waiting => ended,
         never = watching => never,
@@ -367,29 +405,33 @@ async fn result(
     context: &Context,
 ) -> Result<(), Failure> {
     let task = with_waiting_line(context, "a master's answer", client.task_status(id)).await?;
-    let cid = match (task.state.as_str(), task.result) {
-        ("completed", Some(cid)) => cid,
-        ("completed", None) => {
-            return Err(Failure::new(format!(
-                "task {id} completed without a result: its kind has none, or its program wrote no file"
-            )));
-        }
-        (state, _) => {
-            let why = task.error.map(|e| format!(" ({e})")).unwrap_or_default();
-            return Err(Failure::new(format!(
-                "task {id} has no result: it is {state}{why}"
-            )));
-        }
+    if state_of(&task) != Some(TaskState::Completed) {
+        let reason = task
+            .error
+            .map(|error| format!(" ({error})"))
+            .unwrap_or_default();
+        return Err(Failure::new(format!(
+            "task {id} has no result: it is {}{reason}",
+            task.state
+        )));
+    }
+    let Some(cid) = task.result else {
+        return Err(Failure::new(format!(
+            "task {id} completed without a result: its kind has none, or its program wrote no file"
+        )));
     };
+
     let unreadable = |error: ClientError| match (error.kind(), &task.worker) {
         (Kind::NotFound | Kind::Timeout, Some(worker)) => Failure::new(format!(
-            "{error}; the result was made on {worker}: start that, or use 'ipfs-kit task retry {id}'"
+            "{error}; the result is on worker {worker}: start that node, or run \
+             `ipfs-kit task retry {id}`"
         )),
         (Kind::Invalid, _) if output.is_none() => Failure::new(format!(
-            "the result {cid} is no single file; save it with -o PATH"
+            "the result {cid} is not a single file; save it with `-o PATH`"
         )),
         _ => error.into(),
     };
+
     match &output {
         None => {
             output::copy(
@@ -414,6 +456,7 @@ async fn result(
     }
 }
 
+/// Formats a task with one field per line.
 fn text(task: &TaskReply) -> String {
     let mut out = format!("task       {}\nstate      {}", task.id, task.state);
     let mut line = |name: &str, value: Option<&str>| {
@@ -421,6 +464,7 @@ fn text(task: &TaskReply) -> String {
             out.push_str(&format!("\n{name:<10} {value}"));
         }
     };
+
     line("kind", task.kind.as_deref());
     line("input", task.input.as_deref());
     line("worker", task.worker.as_deref());

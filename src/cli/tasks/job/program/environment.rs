@@ -1,5 +1,5 @@
-//! The environments of a bundle. Their CIDs are remembered, so that the next job neither resolves
-//! nor adds them.
+//! Builds the Python environments of a bundle. Their CIDs are cached, so that the next job need not
+//! resolve or add them again.
 
 use std::{collections::BTreeMap, fs, path::PathBuf};
 
@@ -7,8 +7,8 @@ use super::{Packer, requirements::Requirements, temporary_folder, uv};
 use crate::{base::cid, cli::Failure, cluster::model::bundle::Python};
 
 impl Packer<'_> {
-    /// The CIDs of the environments, by their names. A Python that cannot have one is left out with
-    /// a note.
+    /// Builds an environment for each of `pythons`, and returns their CIDs by name. A Python that
+    /// cannot meet the requirements is skipped with a note.
     pub(super) async fn environments(
         &self,
         requirements: &Requirements,
@@ -27,42 +27,40 @@ impl Packer<'_> {
                 continue;
             }
 
-            let record = requirements
+            let cache_file = requirements
                 .key(&python)
-                .and_then(|key| Some(records()?.join(key)));
-            if let Some(cid) = self.remembered(record.as_ref()).await {
+                .and_then(|key| Some(cache_folder()?.join(key)));
+            if let Some(cid) = self.cached(cache_file.as_ref()).await {
                 environments.insert(name, cid);
                 continue;
             }
 
             self.line
-                .set(format!("uv resolves the libraries for {python}"));
+                .set(format!("resolving the libraries for {python} with uv"));
             let scratch = temporary_folder()?;
-            match uv::install(
-                &requirements.files(scratch.path())?,
-                &python,
-                scratch.path(),
-            )
-            .await?
-            {
-                uv::Outcome::Installed(folder) => installed.push((name, folder, record, scratch)),
-                uv::Outcome::Refused(why) => problems.push(format!("{python}: {why}")),
+            let files = requirements.files(scratch.path())?;
+            match uv::install(&files, &python, scratch.path()).await? {
+                uv::Outcome::Installed(folder) => {
+                    installed.push((name, folder, cache_file, scratch))
+                }
+                uv::Outcome::Refused(reason) => problems.push(format!("{python}: {reason}")),
             }
         }
 
-        // Only now, because the daemon keeps an upload for a minute and uv may take longer.
+        // Upload only after all installations, because the daemon keeps an upload for a minute and
+        // uv may take longer.
         self.line.set("adding the libraries".into());
-        for (name, folder, record, _scratch) in installed {
+        for (name, folder, cache_file, _scratch) in installed {
             let cid = self.add(&folder).await?;
-            if let Some(record) = record
-                && let Err(error) = record
+            if let Some(cache_file) = cache_file
+                && let Err(error) = cache_file
                     .parent()
                     .map_or(Ok(()), fs::create_dir_all)
-                    .and(fs::write(&record, &cid))
+                    .and(fs::write(&cache_file, &cid))
             {
                 self.note(&format!(
-                    "the next job resolves the libraries again: {}: {error}",
-                    record.display()
+                    "failed to write {}: {error}; the next job resolves the libraries again",
+                    cache_file.display()
                 ));
             }
             environments.insert(name, cid);
@@ -70,19 +68,19 @@ impl Packer<'_> {
 
         if environments.is_empty() {
             return Err(Failure::new(format!(
-                "no worker can run the program. {}",
+                "no worker can run the program: {}",
                 problems.join("\n")
             )));
         }
-        problems
-            .iter()
-            .for_each(|problem| self.note(&format!("no tasks go to the workers with {problem}")));
+        for problem in problems {
+            self.note(&format!("skipping the workers with {problem}"));
+        }
         Ok(environments)
     }
 
-    /// The CID in the file `record`, if the daemon still has all of its blocks.
-    async fn remembered(&self, record: Option<&PathBuf>) -> Option<String> {
-        let cid = cid::parse(&fs::read_to_string(record?).ok()?).ok()?;
+    /// The CID in `cache_file`, if the daemon still has all of its blocks.
+    async fn cached(&self, cache_file: Option<&PathBuf>) -> Option<String> {
+        let cid = cid::parse(&fs::read_to_string(cache_file?).ok()?).ok()?;
         let stat = self
             .client
             .clone()
@@ -94,7 +92,7 @@ impl Packer<'_> {
     }
 }
 
-/// The folder that has a file with a CID for each resolution.
-fn records() -> Option<PathBuf> {
+/// The cache folder, which has one file with a CID for each resolution.
+fn cache_folder() -> Option<PathBuf> {
     crate::cli::upload::cache_folder("environments")
 }

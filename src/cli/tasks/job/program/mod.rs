@@ -33,31 +33,33 @@ pub struct ProgramArgs {
     /// The file to run in the program's folder [default: main.py, __main__.py or main]
     #[arg(long, value_name = "NAME")]
     entry: Option<String>,
-    /// An argument of the program; may be repeated
+    /// Argument to pass to the program; may be repeated
     #[arg(long = "arg", value_name = "ARGUMENT", allow_hyphen_values = true)]
     args: Vec<String>,
-    /// An environment variable of the program, which is no place for secrets; may be repeated
+    /// Environment variable for the program, not suitable for secrets; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
     env: Vec<(String, String)>,
-    /// Python libraries to send with the program, besides its inline dependencies; needs uv
+    /// Python libraries to send with the program, in addition to its inline dependencies; requires
+    /// uv
     #[arg(long, value_name = "FILE")]
     pub requirements: Option<PathBuf>,
 }
 
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<PackedBundle>(
-    "Libraries are resolved for the workers that are connected now. The daemon keeps the bundle for an hour, and 'pin add' for longer.
+    "Libraries are resolved for the workers that are connected now.
+The daemon keeps the bundle for an hour; run `pin add` to keep it for longer.
 
 Examples:
   ipfs-kit job pack ./resize.py
   ipfs-kit job pack ./project --entry train.py --arg --fast --requirements requirements.txt"))]
 pub struct PackArgs {
-    /// The program
+    /// The program's file or folder
     #[arg(value_name = "FILE|DIR")]
     program: PathBuf,
     #[command(flatten)]
     options: ProgramArgs,
-    /// Resolve for the daemon's own Python, for jobs with --parallel 0
+    /// Resolve libraries for the daemon's own Python, for jobs with `--parallel 0`
     #[arg(long)]
     this_node: bool,
 }
@@ -78,6 +80,7 @@ pub async fn run(args: PackArgs, context: &Context) -> Result<(), Failure> {
         context,
         line: &line,
     };
+
     let packing = async {
         packer
             .pack(source, packer.pythons(args.this_node).await?)
@@ -94,6 +97,7 @@ pub async fn run(args: PackArgs, context: &Context) -> Result<(), Failure> {
     context.show(&bundle, || bundle.cid.clone())
 }
 
+/// Packs programs into bundles, and reports progress on a status line.
 pub(super) struct Packer<'a> {
     pub client: &'a Client,
     pub context: &'a Context,
@@ -101,25 +105,25 @@ pub(super) struct Packer<'a> {
 }
 
 impl Packer<'_> {
-    /// Replaces those of a job's local programs that need a bundle by its CID. `options` are those
-    /// of the first.
+    /// Packs each local program of `job` that needs a bundle, and replaces its path by the bundle's
+    /// CID. `options` apply to the first program.
     pub async fn pack_job(&self, job: &mut Job, options: &ProgramArgs) -> Result<(), Failure> {
         let is_local = job.parallel == Some(0);
         let is_path =
             |program: &str| ContentPath::parse(program).is_err() && Path::new(program).exists();
-        let of_stages = job
+        let stage_programs = job
             .stages
             .iter_mut()
             .filter_map(|stage| stage.program.as_mut());
-        let programs: Vec<&mut String> = job.program.iter_mut().chain(of_stages).collect();
+        let programs: Vec<&mut String> = job.program.iter_mut().chain(stage_programs).collect();
 
         let mut options = options.clone();
         if options != ProgramArgs::default()
             && !programs.first().is_some_and(|program| is_path(program))
         {
-            let options = "--entry, --arg, --env and --requirements";
+            let options = "`--entry`, `--arg`, `--env` and `--requirements`";
             return Err(Failure::new(format!(
-                "{options} need a --program that is an existing file or folder"
+                "{options} require a `--program` that is an existing file or folder"
             )));
         }
 
@@ -130,8 +134,8 @@ impl Packer<'_> {
             }
 
             match self.pythons(is_local).await {
-                // The workers or the daemon are of an earlier release, where the script may find
-                // its libraries installed.
+                // The workers or the daemon run a release without bundles. The script may still
+                // find its libraries installed there.
                 Err(error)
                     if source.is_plain
                         && matches!(error.kind(), Kind::Invalid | Kind::NotFound) =>
@@ -160,17 +164,16 @@ impl Packer<'_> {
         WorkerPythons { pythons }: WorkerPythons,
     ) -> Result<PackedBundle, Failure> {
         if pythons.is_empty() && (source.manifest.python || source.requirements.is_some()) {
-            let remedy = "install the system's python3 (CPython 3.8 or later) on one";
+            let remedy = "install the system's python3 (CPython 3.8 or later) on a worker";
             return Err(Failure::new(format!(
                 "no worker has a Python inside its sandbox; {remedy}"
             )));
         }
 
         let staged = temporary_folder()?;
-        source
-            .stage(staged.path())?
-            .iter()
-            .for_each(|note| self.note(note));
+        for note in source.stage(staged.path())? {
+            self.note(&note);
+        }
 
         let environments = match &source.requirements {
             Some(requirements) => self.environments(requirements, pythons).await?,
@@ -197,6 +200,7 @@ impl Packer<'_> {
             profile: Some("unixfs-v1-2025".into()),
             ..AddOptions::default()
         };
+
         Ok(self
             .client
             .clone()
@@ -216,6 +220,6 @@ fn temporary_folder() -> Result<tempfile::TempDir, Failure> {
         .map_err(|error| failure(&std::env::temp_dir(), error))
 }
 
-fn failure(path: &Path, why: impl std::fmt::Display) -> Failure {
-    Failure::new(format!("{}: {why}", path.display()))
+fn failure(path: &Path, reason: impl std::fmt::Display) -> Failure {
+    Failure::new(format!("{}: {reason}", path.display()))
 }

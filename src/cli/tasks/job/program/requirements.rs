@@ -1,5 +1,5 @@
-//! What a program requires: its inline metadata (PEP 723), and a requirements file. uv reads both
-//! itself, but ignores `requires-python`.
+//! A Python program's requirements, from its inline metadata (PEP 723) and a requirements file. uv
+//! reads both itself, but ignores `requires-python`.
 
 use std::{
     fs,
@@ -16,7 +16,7 @@ const MAX_FILE_BYTES: u64 = 16 << 20;
 
 #[derive(Default)]
 pub struct Requirements {
-    /// The script and its metadata, if that has dependencies.
+    /// The script's path and inline metadata, if the metadata lists dependencies.
     inline: Option<(PathBuf, String)>,
     /// The requirements file and its text.
     file: Option<(PathBuf, String)>,
@@ -25,9 +25,10 @@ pub struct Requirements {
 }
 
 impl Requirements {
-    /// Those of `script`, whose content is `text`, and of `file`.
+    /// Reads the requirements of `script`, whose content is `text`, and of `file`. Returns `None`
+    /// if there is neither metadata nor a file.
     pub fn read(script: &Path, text: &str, file: Option<&Path>) -> Result<Option<Self>, Failure> {
-        let metadata = metadata(text).map_err(|why| failure(script, why))?;
+        let metadata = metadata(text).map_err(|reason| failure(script, reason))?;
         if metadata.is_none() && file.is_none() {
             return Ok(None);
         }
@@ -38,7 +39,10 @@ impl Requirements {
             if matches(versions, [3, 0, 0]).is_none() {
                 return Err(failure(
                     script,
-                    format!("requires-python is {versions:?}; write it as \">=3.10, <3.14\""),
+                    format!(
+                        "invalid `requires-python` {versions:?}: expected a range such as \
+                     \">=3.10, <3.14\""
+                    ),
                 ));
             }
             requirements.python_versions = versions.into();
@@ -47,21 +51,23 @@ impl Requirements {
                 requirements.inline = Some((script.into(), metadata));
             }
         }
+
         if let Some(file) = file {
             requirements.file = Some((file.into(), read_file(file)?));
         }
         Ok(Some(requirements))
     }
 
+    /// Whether `python` satisfies `requires-python`.
     pub fn accept(&self, python: &Python) -> bool {
         matches(&self.python_versions, python.version) == Some(true)
     }
 
-    /// The files for uv to read. It may write one into `scratch`.
+    /// The files for uv to read. One of them may be generated in `scratch`.
     pub fn files(&self, scratch: &Path) -> Result<Vec<PathBuf>, Failure> {
         let mut files: Vec<PathBuf> = self.file.iter().map(|(path, _)| path.clone()).collect();
         match &self.inline {
-            // Its paths are relative to the script.
+            // Pass the original, because the paths in its metadata are relative to it.
             Some((script, metadata)) if names_files(script, metadata) => files.push(script.clone()),
             // The copy has a name and an encoding in which uv finds the metadata.
             Some((_, metadata)) => {
@@ -76,7 +82,7 @@ impl Requirements {
         Ok(files)
     }
 
-    /// The name under which their resolution is remembered; `None` if it depends on further files.
+    /// The cache key of the resolution for `python`, or `None` if it depends on further files.
     pub fn key(&self, python: &Python) -> Option<String> {
         let mut texts = Vec::new();
         for (path, text) in self.inline.iter().chain(&self.file) {
@@ -86,7 +92,7 @@ impl Requirements {
             texts.push(text);
         }
 
-        // They choose indexes and versions.
+        // uv's environment variables select indexes and versions.
         let mut settings: Vec<_> = std::env::vars_os().collect();
         settings.retain(|(name, _)| {
             name.as_encoded_bytes().starts_with(b"UV_") && name != "UV_RUN_RECURSION_DEPTH"
@@ -104,7 +110,7 @@ fn read_file(path: &Path) -> Result<String, Failure> {
     if !found.is_file() || found.len() > MAX_FILE_BYTES {
         return Err(failure(
             path,
-            "--requirements takes a regular file of at most 16 MiB",
+            "invalid `--requirements`: expected a regular file of at most 16 MiB",
         ));
     }
 
@@ -116,17 +122,18 @@ fn read_file(path: &Path) -> Result<String, Failure> {
 fn metadata(script: &str) -> Result<Option<String>, &'static str> {
     let script = script.replace("\r\n", "\n");
     let mut lines = script.split(['\n', '\r']).map(str::trim_end);
+
     if lines
         .clone()
         .any(|line| matches!(line, "#/// script" | "# ///script" | "#///script"))
     {
-        return Err("its block must begin with '# /// script', with both spaces");
+        return Err("the metadata block must begin with `# /// script`, with both spaces");
     }
     if !lines.any(|line| line == "# /// script") {
         return Ok(None);
     }
     if lines.clone().any(|line| line == "# /// script") {
-        return Err("it has two blocks '# /// script'; merge them");
+        return Err("found two `# /// script` blocks; merge them");
     }
 
     let comments: Vec<&str> = lines
@@ -135,7 +142,7 @@ fn metadata(script: &str) -> Result<Option<String>, &'static str> {
         .collect();
     let end = comments.iter().rposition(|line| *line == "///");
     let end = end.ok_or(
-        "its block '# /// script' is not closed; begin each line with '#', and end with '# ///'",
+        "the `# /// script` block is not closed; begin each line with `#`, and end with `# ///`",
     )?;
     Ok(Some(comments[..end].join("\n")))
 }
@@ -191,7 +198,8 @@ fn matches(specifiers: &str, version: [u32; 3]) -> Option<bool> {
             .map(|number| number.parse().ok());
         let numbers: Vec<u32> = numbers.collect::<Option<_>>()?;
 
-        let padded: [u32; 3] = std::array::from_fn(|at| numbers.get(at).copied().unwrap_or(0));
+        let padded: [u32; 3] =
+            std::array::from_fn(|index| numbers.get(index).copied().unwrap_or(0));
         let is_equal = if bound.ends_with(".*") {
             version.starts_with(&numbers)
         } else {

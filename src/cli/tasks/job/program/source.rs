@@ -14,14 +14,15 @@ const DEFAULT_ENTRIES: [&str; 3] = ["main.py", "__main__.py", "main"];
 /// How much of an entry point is searched for inline metadata.
 const MAX_SCRIPT_BYTES: u64 = 16 << 20;
 const MAX_FILES: usize = 100_000;
-/// How many of the files that are left out a note names.
+/// The maximum number of skipped files listed in a note.
 const NAMED_FILES: usize = 10;
 
 pub struct Source {
     path: PathBuf,
     pub manifest: Manifest,
     pub requirements: Option<Requirements>,
-    /// Whether it is one executable file without options, which workers of all releases run.
+    /// Whether the program is one executable file without options, which workers of all releases
+    /// can run.
     pub is_plain: bool,
 }
 
@@ -36,7 +37,7 @@ impl Source {
             (Some(_), false) => {
                 return Err(failure(
                     path,
-                    "it is a file; --entry names the file to run in a folder",
+                    "`--entry` requires a folder, but the program is a file",
                 ));
             }
             (None, true) => default_entry(path)?,
@@ -99,7 +100,7 @@ impl Source {
                 .map_err(|error| failure(&entry, error));
         }
 
-        let left_out = link_files(&root, staged)?;
+        let skipped = link_files(&root, staged)?;
         if !entry.exists() {
             return Err(failure(
                 &self.path,
@@ -108,19 +109,20 @@ impl Source {
         }
 
         let mut notes = Vec::new();
-        if !left_out.is_empty() {
-            let mut names = left_out[..left_out.len().min(NAMED_FILES)].join(", ");
-            if left_out.len() > NAMED_FILES {
-                names += &format!(" and {} more", left_out.len() - NAMED_FILES);
+        if !skipped.is_empty() {
+            let mut names = skipped[..skipped.len().min(NAMED_FILES)].join(", ");
+            if skipped.len() > NAMED_FILES {
+                names += &format!(" and {} more", skipped.len() - NAMED_FILES);
             }
             notes.push(format!(
                 "the program's dot files and virtual environments are not sent: {names}"
             ));
         }
+
         let requirements = self.path.join("requirements.txt");
         if self.requirements.is_none() && requirements.exists() {
             notes.push(format!(
-                "no libraries are sent; pass --requirements {}",
+                "no libraries are sent; pass `--requirements {}`",
                 requirements.display()
             ));
         }
@@ -136,15 +138,15 @@ fn default_entry(folder: &Path) -> Result<String, Failure> {
         Some(name) => Ok(name.into()),
         None => Err(failure(
             folder,
-            "it has no main.py, __main__.py or main; name the file to run with --entry",
+            "found no main.py, __main__.py or main; name the file to run with `--entry`",
         )),
     }
 }
 
-/// Repeats the folders of `root` in `staged`, with links to its files. Returns the paths that are
-/// left out, sorted.
+/// Mirrors the folders of `root` in `staged`, with links to its files. Returns the skipped paths,
+/// sorted.
 fn link_files(root: &Path, staged: &Path) -> Result<Vec<String>, Failure> {
-    let mut left_out = Vec::new();
+    let mut skipped = Vec::new();
     let mut folders = vec![PathBuf::new()];
     let mut count = 0;
 
@@ -155,35 +157,37 @@ fn link_files(root: &Path, staged: &Path) -> Result<Vec<String>, Failure> {
             let relative = folder.join(&name);
             let path = root.join(&relative);
 
-            // Bytecode appears when the program is tried here, which must not change the CID.
+            // Running the program locally creates bytecode, which must not change the CID.
             if name == "__pycache__" || path == staged {
                 continue;
             }
             if name.as_encoded_bytes().starts_with(b".") || path.join("pyvenv.cfg").exists() {
-                left_out.push(relative.to_string_lossy().escape_debug().to_string());
+                skipped.push(relative.to_string_lossy().escape_debug().to_string());
                 continue;
             }
+
             count += 1;
             if count > MAX_FILES {
                 return Err(failure(
                     root,
-                    format!("a program has at most {MAX_FILES} files; pass data by --with"),
+                    format!("the program has more than {MAX_FILES} files; pass data with `--with`"),
                 ));
             }
 
-            let found = path.metadata().map_err(|error| failure(&path, error))?;
+            let metadata = path.metadata().map_err(|error| failure(&path, error))?;
             let link = staged.join(&relative);
-            let linked = if found.is_dir() {
+            let linked = if metadata.is_dir() {
                 folders.push(relative);
                 fs::create_dir(link)
-            } else if found.is_file() {
+            } else if metadata.is_file() {
                 symlink(&path, link)
             } else {
-                return Err(failure(&path, "it is neither a file nor a folder"));
+                return Err(failure(&path, "neither a file nor a folder"));
             };
             linked.map_err(|error| failure(&path, error))?;
         }
     }
-    left_out.sort();
-    Ok(left_out)
+
+    skipped.sort();
+    Ok(skipped)
 }

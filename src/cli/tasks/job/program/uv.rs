@@ -1,5 +1,5 @@
-//! Lets uv install wheels for another machine, and removes what would differ between two such
-//! installations.
+//! Runs uv to install wheels for another machine, and normalizes the installation so that its CID
+//! is reproducible.
 
 use std::{
     fs, io,
@@ -26,11 +26,11 @@ const INSTALLER_FILES: [&str; 4] = [
 pub enum Outcome {
     /// The folder with the packages.
     Installed(PathBuf),
-    /// uv's explanation.
+    /// uv failed, with this explanation.
     Refused(String),
 }
 
-/// Installs what the requirements in `files` name, into a new folder in `scratch`.
+/// Installs the requirements in `files` into a new folder in `scratch`.
 pub async fn install(
     files: &[PathBuf],
     python: &Python,
@@ -42,10 +42,11 @@ pub async fn install(
         return Ok(Outcome::Installed(target));
     }
 
-    // A source distribution would be built for this machine, and bytecode for its Python.
     let uv = std::env::var_os("UV")
         .filter(|uv| !uv.is_empty())
         .unwrap_or_else(|| "uv".into());
+
+    // Install only wheels, without bytecode: both builds would target this machine.
     let mut command = Command::new(&uv);
     command.args([
         "pip",
@@ -65,31 +66,31 @@ pub async fn install(
         command.arg("-r").arg(Path::new(".").join(file));
     }
 
-    let ended = command
+    let output = command
         .stdin(Stdio::null())
         .kill_on_drop(true)
         .output()
         .await
         .map_err(|error| {
-            let remedy = "install it with 'pip install uv', or name it in the variable UV";
+            let remedy = "install it with `pip install uv`, or set `UV` to its path";
             Failure::new(format!(
-                "the program's libraries need uv, but {uv:?} cannot be started: {error}; {remedy}"
+                "the program's libraries need uv, but {uv:?} failed to start: {error}; {remedy}"
             ))
         })?;
-    if !ended.status.success() {
-        let lines: Vec<String> = String::from_utf8_lossy(&ended.stderr)
+    if !output.status.success() {
+        let lines: Vec<String> = String::from_utf8_lossy(&output.stderr)
             .lines()
             .map(printable)
             .collect();
         return Ok(Outcome::Refused(format!(
             "uv failed ({})\n{}",
-            ended.status,
+            output.status,
             lines.join("\n")
         )));
     }
 
     normalize(&target)
-        .map_err(|error| Failure::new(format!("the libraries cannot be sent: {error}")))?;
+        .map_err(|error| Failure::new(format!("failed to pack the libraries: {error}")))?;
     Ok(Outcome::Installed(target))
 }
 
@@ -110,19 +111,21 @@ fn normalize(target: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// Removes the installer's files from a `.dist-info` folder and from its `RECORD`.
 fn normalize_package(info: &Path) -> io::Result<()> {
     let origin = fs::read(info.join("direct_url.json")).unwrap_or_default();
     let origin: serde_json::Value = serde_json::from_slice(&origin).unwrap_or_default();
     if origin["dir_info"]["editable"] == true {
-        let why = format!(
-            "{} is editable, so its files would stay here; require a wheel of it",
+        let reason = format!(
+            "{} is editable, so its files would not be sent; require a wheel instead",
             origin["url"]
         );
-        return Err(io::Error::other(why));
+        return Err(io::Error::other(reason));
     }
-    INSTALLER_FILES
-        .iter()
-        .try_for_each(|name| remove(&info.join(name)))?;
+
+    for name in INSTALLER_FILES {
+        remove(&info.join(name))?;
+    }
 
     let path = info.join("RECORD");
     let mut record = String::new();
@@ -130,7 +133,7 @@ fn normalize_package(info: &Path) -> io::Result<()> {
         let file = line.rsplitn(3, ',').last().unwrap_or_default();
         match file.rsplit_once(".dist-info/") {
             Some((_, name)) if INSTALLER_FILES.contains(&name) => {}
-            // The hash of a script covers its first line.
+            // Drop a script's hash, which covers the shebang that is rewritten.
             _ if file.starts_with("bin/") => record += &format!("{file},,\n"),
             _ => record += &format!("{line}\n"),
         }
@@ -138,11 +141,12 @@ fn normalize_package(info: &Path) -> io::Result<()> {
     replace(&path, &record)
 }
 
-/// Replaces the path of this machine's Python.
+/// Replaces the path of this machine's Python in a script's shebang.
 fn normalize_script(path: &Path) -> io::Result<()> {
     let Ok(text) = fs::read_to_string(path) else {
         return Ok(());
     };
+
     let parts = match text.strip_prefix("#!/bin/sh\n'''exec' ") {
         // uv's form for a path that is long or has spaces.
         Some(rest) => rest.split_once("\n' '''\n"),
@@ -150,12 +154,14 @@ fn normalize_script(path: &Path) -> io::Result<()> {
             .split_once('\n')
             .filter(|(first, _)| first.starts_with("#!") && first.contains("python")),
     };
-    parts.map_or(Ok(()), |(_, code)| {
-        replace(path, &format!("#!/usr/bin/env python3\n{code}"))
-    })
+
+    match parts {
+        Some((_, code)) => replace(path, &format!("#!/usr/bin/env python3\n{code}")),
+        None => Ok(()),
+    }
 }
 
-/// The old file may be a link into uv's cache.
+/// Replaces a file rather than overwriting it, because it may be a link into uv's cache.
 fn replace(path: &Path, text: &str) -> io::Result<()> {
     remove(path)?;
     fs::write(path, text)
