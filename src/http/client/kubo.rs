@@ -191,6 +191,7 @@ impl ImportSource for KuboApi {
             ("direct", PinKind::Direct),
             ("recursive", PinKind::Recursive),
         ];
+
         let listings = stream::iter(kinds).then(move |(name, kind)| async move {
             let query = PinQuery {
                 kind: name.into(),

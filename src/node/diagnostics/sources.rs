@@ -200,6 +200,7 @@ fn over_http(online: &Online, cid: Cid) -> stream::BoxStream<'_, (PeerId, Eviden
         .iter()
         .map(|gateway| (gateway.id(), Evidence::Guess))
         .collect();
+
     let named = http
         .providers_at_routers(&cid)
         .take(MAX_PROVIDERS)
