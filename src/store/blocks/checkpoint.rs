@@ -79,9 +79,18 @@ pub(super) fn read(bytes: &[u8], segment_salt: Option<u64>) -> LoadedCheckpoint 
         ..LoadedCheckpoint::empty()
     };
     while let Some(Chunk { from, to, body }) = decode_chunk(&bytes[out.end as usize..], salt) {
-        if u64::from(from) != out.covered || !decode_entries(body, &mut out.found) {
+        let mut entries = Vec::new();
+        if u64::from(from) != out.covered || !decode_entries(body, &mut entries) {
             break;
         }
+
+        // Earlier releases claimed too much for a chunk that ends in a stub. Trusting that would
+        // hide the records after the stub.
+        if entries.last().map(FoundRecord::end) != Some(u64::from(to)) {
+            break;
+        }
+
+        out.found.append(&mut entries);
         out.covered = u64::from(to);
         out.end += (CHUNK_BYTES + body.len()) as u64;
     }
@@ -250,8 +259,10 @@ impl Checkpoint {
             let Some(head) = self.body[at + len..].get(..ENTRY_BYTES) else {
                 break;
             };
-            let end =
-                u32_at(head, 1) + record::RECORD_BYTES as u32 + u32_at(head, 5) + u32_at(head, 9);
+            let offset = u32_at(head, 1);
+            let meta_len = u32_at(head, 5);
+            let stored_len = record::stored_len(u32_at(head, 9));
+            let end = offset + record::RECORD_BYTES as u32 + meta_len + stored_len;
             if end > synced {
                 break;
             }
@@ -285,9 +296,50 @@ fn ensure_len(file: &File, len: u64) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::store::blocks::PackOffset;
 
     const ENTRIES: u32 = 3 * CHUNK_ENTRIES as u32 + 5;
     const RECORD: u32 = record::RECORD_BYTES as u32 + 10;
+
+    /// A checkpoint whose only pending entry is a stub, and that stub.
+    fn with_stub(path: &Path) -> (Checkpoint, FoundRecord) {
+        let (data_len, _) = record::stub(1_000, PackOffset { pack: 1, offset: 0 });
+        let stub = FoundRecord {
+            kind: RecordKind::Put,
+            offset: HEAD_BYTES as u32,
+            meta_len: 0,
+            data_len,
+            hash: vec![1],
+        };
+
+        let mut checkpoint = Checkpoint::new(path, 7, &LoadedCheckpoint::empty());
+        checkpoint.push(&stub);
+        (checkpoint, stub)
+    }
+
+    #[test]
+    fn a_stub_covers_only_its_own_record() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("00000001.idx");
+        let (mut checkpoint, stub) = with_stub(&path);
+
+        checkpoint.write(64 << 20).unwrap();
+
+        assert_eq!(load(&path, Some(7)).covered, stub.end());
+    }
+
+    #[test]
+    fn a_chunk_that_claims_more_than_its_entries_is_ignored() {
+        let (checkpoint, stub) = with_stub(Path::new("unwritten"));
+        let claimed = stub.offset + record::RECORD_BYTES as u32 + stub.data_len;
+        let mut bytes = record::encode_head(7).to_vec();
+        bytes.extend(encode_chunk(stub.offset, claimed, &checkpoint.body, 7));
+
+        let loaded = read(&bytes, Some(7));
+
+        assert_eq!(loaded.covered, HEAD_BYTES as u64);
+        assert!(loaded.found.is_empty());
+    }
 
     #[test]
     fn many_entries_are_written_in_chunks_up_to_what_is_synced() {
