@@ -40,6 +40,8 @@ type Job = Box<dyn FnOnce(&mut Transaction<'_>) -> Completion + Send>;
 pub(super) struct Transaction<'a> {
     state: &'a dyn Kv,
     changed: BTreeMap<Row, Option<Vec<u8>>>,
+    /// Run in reverse order if the commit fails.
+    rollbacks: Vec<Box<dyn FnOnce()>>,
 }
 
 impl<'a> Transaction<'a> {
@@ -47,6 +49,7 @@ impl<'a> Transaction<'a> {
         Transaction {
             state,
             changed: BTreeMap::new(),
+            rollbacks: Vec::new(),
         }
     }
 
@@ -99,6 +102,12 @@ impl<'a> Transaction<'a> {
         self.changed.insert((table, key), None);
     }
 
+    /// Registers how to undo a change in memory. If the commit fails, `rollback` runs before the
+    /// next group begins.
+    pub(super) fn on_failure(&mut self, rollback: impl FnOnce() + 'static) {
+        self.rollbacks.push(Box::new(rollback));
+    }
+
     fn events(&self) -> Vec<PinEvent> {
         self.changed
             .iter()
@@ -118,7 +127,14 @@ impl<'a> Transaction<'a> {
                 None => batch.delete(table, key),
             }
         }
-        self.state.commit(batch, Durability::Immediate)
+
+        let outcome = self.state.commit(batch, Durability::Immediate);
+        if outcome.is_err() {
+            for rollback in self.rollbacks.into_iter().rev() {
+                rollback();
+            }
+        }
+        outcome
     }
 }
 

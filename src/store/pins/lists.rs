@@ -107,6 +107,14 @@ impl Lists {
     fn pending(&self) -> MutexGuard<'_, PendingRows> {
         self.pending.lock()
     }
+
+    /// Makes the rows of a failed commit pending again, except those that have changed since.
+    fn restore(&self, rows: PendingRows) {
+        let mut pending = self.pending();
+        for (key, row) in rows {
+            pending.entry(key).or_insert(row);
+        }
+    }
 }
 
 impl Pins {
@@ -421,7 +429,7 @@ impl Pins {
         let lists = Arc::clone(&self.lists);
         let run = move |tx: &mut Transaction<'_>| {
             let pending = mem::take(&mut *lists.pending());
-            for ((list, root), row) in pending {
+            for (&(list, root), &row) in &pending {
                 match row {
                     Some(row) => put(tx, list, row),
                     None if may_be_listed(tx, list, &root) => {
@@ -430,6 +438,9 @@ impl Pins {
                     None => {}
                 }
             }
+
+            // A lost row of the user's own content would let that content be reclaimed.
+            tx.on_failure(move || lists.restore(pending));
             change(tx)
         };
 

@@ -148,6 +148,20 @@ impl<F: Fn(usize) -> Result<(), StoreError> + Send + Sync + 'static> Kv for Gate
 }
 
 #[tokio::test]
+async fn listed_roots_survive_a_failed_commit() {
+    let failure = Mutex::new(Some(StoreError::Closed));
+    let pins = gated(move |_| failure.lock().take().map_or(Ok(()), Err));
+    pins.list_root(RootList::Own, cid(1), RootState::Normal)
+        .await
+        .unwrap();
+
+    pins.save_lists().await.unwrap_err();
+    pins.save_lists().await.unwrap();
+
+    assert!(pins.is_listed(RootList::Own, &cid(1)).unwrap());
+}
+
+#[tokio::test]
 async fn concurrent_changes_share_the_next_sync() {
     use futures::{FutureExt, future::join_all};
     let (entered, commits) = std::sync::mpsc::sync_channel(16);
