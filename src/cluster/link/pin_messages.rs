@@ -270,6 +270,14 @@ impl ReplicaState {
         }
     }
 
+    /// Whether a member whose copy has this state and `reason` has nothing of the pin to lose. A
+    /// damaged copy is failed too, but may be all that is left of the content.
+    pub fn has_nothing_to_lose(self, reason: Option<&str>) -> bool {
+        let is_damaged =
+            reason.is_some_and(|reason| CopyFailure::from_reason(reason).keeps_partial_copy);
+        self == Self::Failed && !is_damaged
+    }
+
     pub fn from_name(name: &str) -> Self {
         match name {
             "pinned" => Self::Pinned,

@@ -229,9 +229,9 @@ impl Replicas {
     fn state(&self, pin: &PinId, version: u64) -> (ReplicaState, Option<String>) {
         let group = Group::of(pin);
         match self.missing.get(pin) {
-            Some(Missing {
-                error: Some(error), ..
-            }) => (ReplicaState::Failed, Some(error.reason.clone())),
+            Some(missing) if missing.error.is_some() => {
+                (ReplicaState::Failed, missing.reported_reason())
+            }
             Some(_) if self.queue.is_running(pin) => (ReplicaState::Copying, None),
             None if self.suspect_until(group) >= Some(version) => (
                 ReplicaState::Queued,

@@ -336,7 +336,7 @@ impl Stop<'_> {
         if !self.stopping.has(copy.node) {
             self.destroy && self.peers.contains(&copy.peer)
         } else if self.destroy {
-            !copy.is_failed()
+            !copy.state().has_nothing_to_lose(copy.reason.as_deref())
         } else {
             copy.is_pinned()
         }

@@ -566,7 +566,8 @@ pub fn check_copies_elsewhere(tracker: &PinTracker, node: NodeId) -> Response {
                 .ok()
                 .flatten()
                 .map_or(u64::MAX, |pin| pin.index);
-            state_of(&own, id, index, 0).0 == ReplicaState::Failed
+            let (state, reason) = state_of(&own, id, index, 0);
+            state.has_nothing_to_lose(reason.as_deref())
                 || reports.iter().any(|(report, since)| {
                     state_of(report, id, index, *since).0 == ReplicaState::Pinned
                 })

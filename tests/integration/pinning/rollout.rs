@@ -1,9 +1,12 @@
 //! `/settled` and `cluster ok-to-stop`.
 
+use std::{os::unix::fs::FileExt, time::Duration};
+
 use super::{
     space::{data, pin, worker},
     *,
 };
+use crate::common::within;
 
 fn succeeds(daemon: &Daemon, line: &str) -> bool {
     daemon
@@ -176,4 +179,38 @@ fn the_source_of_a_pin_is_not_removed_before_the_first_copy() {
 
     run(&master, &format!("cluster pin rm {cid}"));
     run(&master, &format!("cluster remove {}", source.peer));
+}
+
+#[test]
+#[ignore = "slow; .ci/run daemons runs it"]
+fn a_damaged_copy_that_is_the_only_one_keeps_its_member() {
+    let folder = tempfile::tempdir().unwrap();
+    let master = founder(&folder.path().join("master"), &[]);
+    let holder = worker(
+        &master,
+        "holder",
+        &[("IPFS_KIT_STORAGE_SCRUB_INTERVAL", "1s")],
+    );
+    let cid = add(
+        &holder,
+        Vec::from_iter((0..150_000u32).flat_map(u32::to_be_bytes)),
+    );
+    let status = || run(&master, &format!("cluster pin status {cid}"));
+    run(&holder, &format!("cluster pin add {cid} --copies 1"));
+    until("the worker has the copy", || status()["complete"] == 1);
+
+    let segment = std::fs::File::options()
+        .write(true)
+        .open(holder.repo.join("blocks/00000001.seg"))
+        .unwrap();
+    segment.write_all_at(b"damage", 100_000).unwrap();
+    within(Duration::from_secs(300), "the repair has failed", || {
+        status()
+            .to_string()
+            .contains("keeps the rest")
+            .then_some(())
+    });
+
+    assert!(objections(&master, &format!("{} --destroy", holder.peer)).contains(&cid));
+    assert!(refusal(&master, &format!("cluster remove {}", holder.peer)).contains(&cid));
 }
