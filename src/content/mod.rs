@@ -287,7 +287,7 @@ impl Content {
             .last()
             .cloned()
             .unwrap_or_else(|| root.to_string());
-        extract::extract(self.walk(root), out, PathBuf::from(name)).await
+        extract::extract(self.walk_below(path.root, root), out, PathBuf::from(name)).await
     }
 }
 
