@@ -26,6 +26,9 @@ fn a_small_node_runs_tasks_at_their_parts_and_leaves_large_results_to_the_cluste
     let (rig, root) = filled("");
     let fetched = || rig.members().map(received).sum::<u64>();
 
+    // Copies that still move to even out the load would count as fetched too.
+    run(&rig.master, "cluster config set pins.copy_rate 64KiB");
+
     // One at a time, so that no task goes elsewhere because its holders are busy.
     let before = fetched();
     run(
@@ -36,6 +39,7 @@ fn a_small_node_runs_tasks_at_their_parts_and_leaves_large_results_to_the_cluste
         fetched() - before < 32 * MIB,
         "workers at random would fetch 64 MiB"
     );
+    run(&rig.master, "cluster config set pins.copy_rate 0");
 
     let job = run(
         &rig.master,
