@@ -112,3 +112,26 @@ fn parse_cid(text: &str) -> Result<Cid, ClientError> {
         reason: error.to_string(),
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The compiler makes this check: programs must be able to spawn the calls.
+    #[test]
+    fn futures_are_send() {
+        fn assert_send<F: Future + Send>(_: impl FnOnce(Node, GatewayOptions) -> F) {}
+
+        assert_send(|node, options| async move {
+            node.start_gateway(options).await?;
+            node.gateway().link("", None).await?;
+            node.names().publish("", PublishOptions::default()).await?;
+            node.datasets().push("", "", PushOptions::default()).await?;
+            node.datasets().pull("", "").await?;
+            node.jobs().submit(&Default::default()).await?;
+            node.jobs().list().await?;
+            node.jobs().cancel("").await?;
+            node.jobs().wait("").await
+        });
+    }
+}
