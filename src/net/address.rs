@@ -10,14 +10,14 @@ use crate::base::{Multiaddr, PeerId};
 /// The longest address that is stored or sent to other peers, in bytes.
 pub(super) const MAX_BYTES: usize = 256;
 
-/// The addresses that a DHT may name.
+/// The addresses that may appear in the messages of a DHT.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
-    /// All: the node has one DHT only.
+    /// All addresses, for a node with a single DHT.
     Any,
-    /// Those of the local network.
+    /// Direct addresses on the local network.
     Local,
-    /// Those that every peer can reach.
+    /// Addresses that every peer can reach.
     Public,
 }
 
@@ -31,12 +31,13 @@ impl Scope {
     }
 }
 
-/// The addresses that this node dials although neither the operator nor the cluster gave them.
+/// Which discovered addresses this node dials. Addresses from the operator or the cluster are
+/// exempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DialPolicy {
-    /// Loopback, private and link-local ones.
+    /// Allows loopback, private and link-local addresses.
     private: bool,
-    /// Public ones, and circuits through public relays.
+    /// Allows public addresses, and circuits through public relays.
     public: bool,
 }
 
@@ -51,8 +52,11 @@ impl From<Profile> for DialPolicy {
 
 impl DialPolicy {
     pub(super) fn allows(self, address: &Multiaddr) -> bool {
+        if is_relayed(address) {
+            return self.public && is_public(address);
+        }
+
         match ip(address) {
-            _ if is_relayed(address) => self.public && is_public(address),
             Some(_) if is_local_or_named(address) => self.private,
             Some(_) => self.public,
             None => is_local_or_named(address),
@@ -60,7 +64,7 @@ impl DialPolicy {
     }
 }
 
-/// Whether every peer can reach the address, as far as it shows: a public IP address or a DNS name.
+/// Whether the address looks publicly reachable: a public IP address or a DNS name.
 pub(super) fn is_public(address: &Multiaddr) -> bool {
     match address.iter().next() {
         Some(Protocol::Ip4(_) | Protocol::Ip6(_)) => !is_local_or_named(address),
@@ -142,8 +146,9 @@ pub(super) fn ip(address: &Multiaddr) -> Option<IpAddr> {
     }
 }
 
-/// The key of limits per address: the IPv4 address, or the /56 network of an IPv6 one, which one
-/// site commonly has. `None` for `localhost`, from which a reverse proxy passes on all its clients.
+/// The key for per-address limits: the IPv4 address, or the /56 prefix of an IPv6 address, which is
+/// a common allocation for one site. `None` for `localhost`, which all clients of a reverse proxy
+/// share.
 pub(super) fn origin(ip: IpAddr) -> Option<IpAddr> {
     match ip {
         IpAddr::V4(Ipv4Addr::LOCALHOST) | IpAddr::V6(Ipv6Addr::LOCALHOST) => None,
@@ -157,13 +162,14 @@ pub(super) fn is_private(address: &Multiaddr) -> bool {
     ip(address).is_some_and(|ip| !ip.is_loopback()) && is_local_or_named(address)
 }
 
-/// The addresses of a node behind a NAT that has the address `outer`: its private ones, with the
-/// same ports. None if the node has that address itself.
+/// Guesses the addresses of a node behind a NAT: its private addresses with the NAT's IP address
+/// `outer` and the same ports. Empty if the node has that IP address itself.
 pub(crate) fn translated(own: &[Multiaddr], outer: IpAddr) -> Vec<Multiaddr> {
     let mut addrs = Vec::new();
     if outer.is_loopback() || own.iter().any(|own| ip(own) == Some(outer)) {
         return addrs;
     }
+
     let inner = own
         .iter()
         .filter(|own| is_private(own) && !is_relayed(own) && is_ipv6(own) == outer.is_ipv6());
@@ -175,24 +181,25 @@ pub(crate) fn translated(own: &[Multiaddr], outer: IpAddr) -> Vec<Multiaddr> {
     addrs
 }
 
-/// Limits of one peer's addresses in a message, in number and in bytes with `/p2p/…`: twenty
-/// providers and the twenty closest peers then fit into a DHT response that every implementation
-/// reads.
+/// The maximum number of one peer's addresses in a message.
 const MAX_ADVERTISED: usize = 16;
+/// The maximum size of one peer's addresses in a message, including `/p2p/…`. Twenty providers and
+/// the twenty closest peers then fit into a DHT response that every implementation reads.
 const MAX_ADVERTISED_BYTES: usize = 1400;
 /// Bytes that `/p2p/…` adds to an address in a message.
 const PEER_BYTES: usize = 45;
 
 /// The first addresses of a peer that fit the limits of a message.
 pub(super) fn fitting(addrs: impl IntoIterator<Item = Multiaddr>) -> Vec<Multiaddr> {
-    let mut left = MAX_ADVERTISED_BYTES;
-    let fits = |address: &Multiaddr| match left.checked_sub(address.len() + PEER_BYTES) {
-        Some(less) => {
-            left = less;
+    let mut budget = MAX_ADVERTISED_BYTES;
+    let fits = |address: &Multiaddr| match budget.checked_sub(address.len() + PEER_BYTES) {
+        Some(remaining) => {
+            budget = remaining;
             true
         }
         None => false,
     };
+
     addrs
         .into_iter()
         .filter(fits)
@@ -228,6 +235,7 @@ pub(super) fn is_supported(address: &Multiaddr) -> bool {
             _ => {}
         }
     }
+
     tcp || quic || named
 }
 
@@ -273,6 +281,7 @@ mod tests {
         ] {
             assert!(is_local_or_named(&at(local)), "{local}");
         }
+
         for local in [
             "/dns4/node/tcp/1",
             "/ip4/192.168.0.9/udp/1/quic-v1",
@@ -280,6 +289,7 @@ mod tests {
         ] {
             assert!(is_local_or_named(&at(local)), "{local}");
         }
+
         for public in [
             "/ip4/8.8.8.8/tcp/1",
             "/ip6/2001:4860::1/tcp/1",
@@ -315,6 +325,7 @@ mod tests {
             ];
             addrs.map(|address| DialPolicy::from(profile).allows(&at(address)))
         };
+
         assert_eq!(dialled(Profile::Local), [true, true, false, false, false]);
         assert_eq!(dialled(Profile::Public), [true, true, true, true, false]);
         assert_eq!(dialled(Profile::Server), [false, true, true, true, false]);
@@ -325,6 +336,7 @@ mod tests {
         assert!(is_supported(&at("/ip4/1.2.3.4/udp/1/quic-v1")));
         assert!(is_supported(&at("/dnsaddr/bootstrap.example")));
         assert!(is_supported(&at("/dns4/relay.example/tcp/443/wss")));
+
         for bad in [
             "/ip4/0.0.0.0/tcp/4001",
             "/ip4/1.2.3.4/tcp/0",

@@ -1,10 +1,10 @@
-//! Why the network could not do something.
+//! The error type of the network.
 
 use std::time::Duration;
 
 use crate::base::{HasKind, Kind, Multiaddr, PeerId};
 
-/// Why the network could not do something.
+/// Why a network operation failed.
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum NetError {
@@ -116,7 +116,7 @@ pub enum NetError {
     /// A message is over the limit.
     #[error("a message of {bytes} bytes is over the limit of {limit}; send a CID instead")]
     TooLarge {
-        /// Its size.
+        /// The size of the message, in bytes.
         bytes: usize,
         /// The limit.
         limit: usize,

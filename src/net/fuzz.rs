@@ -15,16 +15,19 @@ pub(crate) fn decoders(data: &[u8]) {
     super::reachability::autonat_server::fuzz::requests(data);
     let _ = String::from_utf8_lossy(data).parse::<SwarmKey>();
     let _ = WebSocketCertificate::from_pem(data, data);
+
     let Some((key, row)) = data
         .split_first()
         .and_then(|(len, rest)| rest.split_at_checked(usize::from(*len)))
     else {
         return;
     };
+
     let store = Arc::new(MemoryDhtStore::default());
     store
         .write(vec![(key.to_vec(), Some(row.to_vec()))])
         .expect("memory takes every row");
+
     ProviderStore::load(
         PeerId::from_bytes(&[0, 0]).expect("the empty identity"),
         4,

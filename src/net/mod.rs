@@ -41,20 +41,21 @@ use self::{
 };
 use crate::base::{PeerId, Tasks};
 
-/// The queue of commands to the swarm task.
+/// The capacity of the queue of commands to the swarm task.
 const MAX_COMMANDS: usize = 256;
-/// The queue of gossip validation results to the swarm task.
+/// The capacity of the queue of gossip validation results to the swarm task.
 const MAX_VALIDATIONS: usize = 16 * 1024;
-
-/// The queue of ports that the router has opened.
+/// The capacity of the queue of port mapping updates to the swarm task.
 const MAX_PORTS: usize = 16;
-/// The protocol names of the DHTs of the local network and of the public IPFS network.
+
+/// The protocol name of the local network's DHT.
 const LAN_DHT: &str = "/ipfs/lan/kad/1.0.0";
+/// The protocol name of the public IPFS network's DHT.
 const PUBLIC_DHT: &str = "/ipfs/kad/1.0.0";
 
-/// The tag of [`Peers::protect`] for hubs: peers that all nodes of a group reach, as a cluster's
-/// masters. They get every provider record and are asked in every search, because the closest
-/// servers of a key may be out of reach for some nodes.
+/// The tag of [`Peers::protect`] for hubs: peers that all nodes of a group reach, such as a
+/// cluster's masters. They get every provider record and are asked in every search, because the
+/// closest servers of a key may be out of reach for some nodes.
 pub(crate) const HUB: &str = "hub";
 
 pub(crate) use address::{is_loopback, translated};
@@ -96,8 +97,8 @@ struct Inner {
     discovery: Discovery,
     bandwidth: Arc<Bandwidth>,
     registry: Arc<Mutex<Registry>>,
-    /// The most connections and known peers.
-    limits: (u32, usize),
+    max_connections: u32,
+    max_known_peers: usize,
 }
 
 impl Net {
@@ -117,7 +118,7 @@ impl Net {
         Self::start_with(options, Connectivity::default(), records, tasks)
     }
 
-    /// As [`Net::start`], with a say in how far the node reaches.
+    /// As [`Net::start`], with settings for how the node finds peers and is reached.
     ///
     /// # Errors
     /// As [`Net::start`].
@@ -140,6 +141,8 @@ impl Net {
         let local = options.keypair.public().to_peer_id();
         let limits = &options.limits;
         let mut registry = Registry::default();
+
+        // The state that the handles share with the swarm task.
         let filters = Filters::new(connectivity.filters.clone());
         let book = AddressBook::new(
             local,
@@ -164,13 +167,25 @@ impl Net {
             &connectivity,
             dialer.clone(),
         );
-        options
-            .announce
-            .iter()
-            .for_each(|announced| state.add_external_addr(address::split(announced).0));
-        let origins = (book.clone(), state.clone());
-        let (kept, pending_writes, saved_peers) =
-            load_records(local, limits.remote_records, records.clone(), origins).await?;
+        for announced in &options.announce {
+            state.add_external_addr(address::split(announced).0);
+        }
+
+        let persisted = load_persisted(
+            local,
+            limits.remote_records,
+            records.clone(),
+            book.clone(),
+            state.clone(),
+        )
+        .await?;
+        let Persisted {
+            dht_records,
+            pending_writes,
+            saved_peers,
+        } = persisted;
+
+        // The swarm and its protocols.
         let tunnels = Tunnels::default();
         let gossip_filter = gossip::MessageFilter::new(limits.gossip_message_bytes);
         let filter = PeerFilter::default();
@@ -200,16 +215,9 @@ impl Net {
                 tasks,
             );
         }
-        // The public DHT beside that of the local network, unless the node has one of its own.
-        let is_private = options.kad_protocol != LAN_DHT;
-        let names = match profile {
-            _ if is_private => vec![(options.kad_protocol.as_str(), Scope::Any)],
-            Profile::Local => vec![(LAN_DHT, Scope::Any)],
-            Profile::Server => vec![(PUBLIC_DHT, Scope::Public)],
-            Profile::Public | Profile::LowPower => {
-                vec![(PUBLIC_DHT, Scope::Public), (LAN_DHT, Scope::Local)]
-            }
-        };
+
+        let dht_protocols = dht_protocols(&options.kad_protocol, profile);
+        let (primary_protocol, _) = dht_protocols[0];
         let remote = |(name, scope)| {
             SwarmRemote::new(
                 intern(name),
@@ -220,7 +228,11 @@ impl Net {
                 limits.connections,
             )
         };
-        let dhts = Servers::new(local, names.iter().copied().map(remote).collect(), kept);
+        let dhts = Servers::new(
+            local,
+            dht_protocols.iter().copied().map(remote).collect(),
+            dht_records,
+        );
         dhts.restore(saved_peers.all().into_iter().map(|(peer, _)| peer));
 
         let dropped = Counter::default();
@@ -234,6 +246,7 @@ impl Net {
             "Inbound streams refused at a limit",
             streams.refused_counter(),
         );
+
         // Requests of the public DHT are answered while others reach this node.
         let serves = options.kad_server && profile != Profile::LowPower;
         let (serves_public, serving_public) = watch::channel(false);
@@ -255,7 +268,7 @@ impl Net {
                 state,
                 saved_peers,
                 pending_writes.clone(),
-                names[0].0.to_owned(),
+                primary_protocol.to_owned(),
             ),
             dht: dhts.clone(),
             gossip: gossip::Driver::new(validations, dropped.clone(), gossip_filter),
@@ -266,6 +279,7 @@ impl Net {
         };
         service.listen(&options.listen, &options.announce).await?;
 
+        // The listeners are bound: create the handles and start the background tasks.
         let peers = Peers {
             local,
             dialer,
@@ -276,13 +290,14 @@ impl Net {
             tunnels,
         };
         let dht = Dht::new(&dhts, peers.clone(), filter.clone(), tasks.clone());
-        for (at, (_, scope)) in names.iter().enumerate() {
+        for (index, (_, scope)) in dht_protocols.iter().enumerate() {
             let serving = match scope {
                 Scope::Public => serving_public.clone(),
                 _ => watch::channel(options.kad_server).1,
             };
-            dhts.start(at, &streams, serving, tasks);
+            dhts.start(index, &streams, serving, tasks);
         }
+
         if profile.is_public() && profile != Profile::Server {
             let peers = peers.clone();
             tasks.spawn(
@@ -290,6 +305,7 @@ impl Net {
                 reachability::port_mapping::run(move || peers.listen_addrs(), opened),
             );
         }
+
         let discovery = Discovery::start(peers.clone(), dht.clone(), tasks);
         discovery.set_bootstrap_peers(connectivity.bootstrap);
         for address in &connectivity.peering {
@@ -302,6 +318,7 @@ impl Net {
         if let Some(name) = connectivity.rendezvous {
             tasks.spawn("rendezvous", discovery::rendezvous::meet(dht.clone(), name));
         }
+
         let gossip = Gossip {
             commands,
             dropped,
@@ -312,8 +329,8 @@ impl Net {
             dht::persist_records(pending_writes, records, tasks.clone()),
         );
         tasks.spawn("swarm", service.run());
+
         let registry = Arc::new(Mutex::new(registry));
-        let limits = (limits.connections, limits.known_peers);
         let inner = Inner {
             local_peer: local,
             peers,
@@ -324,7 +341,8 @@ impl Net {
             discovery,
             bandwidth,
             registry,
-            limits,
+            max_connections: limits.connections,
+            max_known_peers: limits.known_peers,
         };
         Ok(Net {
             inner: Arc::new(inner),
@@ -382,19 +400,46 @@ impl Net {
     }
 }
 
+/// The protocol and address scope of each DHT that the node joins, the primary one first. A custom
+/// protocol replaces both the public and the LAN DHT.
+fn dht_protocols(configured: &str, profile: Profile) -> Vec<(&str, Scope)> {
+    if configured != LAN_DHT {
+        return vec![(configured, Scope::Any)];
+    }
+
+    match profile {
+        Profile::Local => vec![(LAN_DHT, Scope::Any)],
+        Profile::Server => vec![(PUBLIC_DHT, Scope::Public)],
+        Profile::Public | Profile::LowPower => {
+            vec![(PUBLIC_DHT, Scope::Public), (LAN_DHT, Scope::Local)]
+        }
+    }
+}
+
+/// The state that is restored from the [`DhtStore`].
+struct Persisted {
+    dht_records: Arc<Records>,
+    pending_writes: Arc<PendingWrites>,
+    saved_peers: SavedPeers,
+}
+
 /// Reads the persisted DHT records and saved peers, on a blocking thread.
-async fn load_records(
+async fn load_persisted(
     local: PeerId,
     max: usize,
     store: Arc<dyn DhtStore>,
-    (book, state): (Arc<AddressBook>, Arc<SwarmState>),
-) -> Result<(Arc<Records>, Arc<PendingWrites>, SavedPeers), NetError> {
+    book: Arc<AddressBook>,
+    state: Arc<SwarmState>,
+) -> Result<Persisted, NetError> {
     let load = move || {
         let (providers, values) = ProviderStore::load(local, max, store.as_ref());
-        let pending_writes = providers.pending_writes();
-        let records = Records::new(providers.with_origins(book, state), values);
-        (records, pending_writes, SavedPeers::load(store.as_ref()))
+        Persisted {
+            pending_writes: providers.pending_writes(),
+            dht_records: Records::new(providers.with_origins(book, state), values),
+            saved_peers: SavedPeers::load(store.as_ref()),
+        }
     };
+
     crate::base::spawn_blocking(load)
         .await
         .map_err(|error| NetError::Setup {
@@ -409,6 +454,7 @@ fn intern(name: &str) -> &'static str {
     if let Some(known) = names.iter().find(|known| **known == name) {
         return known;
     }
+
     let interned: &'static str = Box::leak(name.to_owned().into_boxed_str());
     names.push(interned);
     interned

@@ -53,15 +53,15 @@ pub enum Profile {
     Local,
     /// Also the public IPFS network, as a full peer.
     Public,
-    /// As `Public`, on a machine with a public address: never dials private addresses that other
-    /// peers name.
+    /// As `Public`, on a machine with a public address: never dials private addresses learned from
+    /// other peers.
     Server,
     /// As `Public`, with few connections and without serving others.
     LowPower,
 }
 
 impl Profile {
-    /// Their names in settings.
+    /// The names of the profiles in settings.
     pub const NAMES: &[&str] = &["local", "public", "server", "lowpower"];
 
     /// Whether the node takes part in the public IPFS network.
@@ -80,14 +80,18 @@ impl std::str::FromStr for Profile {
             Profile::Server,
             Profile::LowPower,
         ];
-        let at = Profile::NAMES.iter().position(|other| *other == name);
-        at.map(|at| all[at])
-            .ok_or_else(|| format!("'{name}' is no profile: {}", Profile::NAMES.join(", ")))
+        match Profile::NAMES.iter().position(|other| *other == name) {
+            Some(index) => Ok(all[index]),
+            None => Err(format!(
+                "invalid profile `{name}`: expected one of {}",
+                Profile::NAMES.join(", ")
+            )),
+        }
     }
 }
 
-/// How a node finds peers and is reached by them. [`NetOptions`] has no fields for it, because
-/// programs written for 0.1.0 name all of its fields.
+/// How a node finds peers and is reached by them. Separate from [`NetOptions`], which cannot gain
+/// fields because programs written for 0.1.0 list them all.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Connectivity {
@@ -95,27 +99,27 @@ pub struct Connectivity {
     pub profile: Profile,
     /// The key of a private network: only nodes with the same key can connect, over TCP.
     pub swarm_key: Option<SwarmKey>,
-    /// Peers to begin with, as addresses that end in `/p2p/PEER`.
+    /// Bootstrap peers, as addresses that end in `/p2p/PEER`.
     pub bootstrap: Vec<Multiaddr>,
-    /// Peers to stay connected to, likewise.
+    /// Peers to stay connected to, as addresses that end in `/p2p/PEER`.
     pub peering: Vec<Multiaddr>,
     /// IP ranges whose peers are neither dialled nor accepted.
     pub filters: Vec<AddressFilter>,
-    /// The name of a meeting point: nodes with the same one find each other by the DHT.
+    /// A rendezvous name: nodes with the same name find each other through the DHT.
     pub rendezvous: Option<String>,
-    /// Limits of the bytes exchanged in a second.
+    /// Bandwidth limits.
     pub rates: RateLimits,
     /// Whether every stored block is announced, and not only the roots; `None` follows the profile.
     pub provide_all: Option<bool>,
     /// The certificate for listen addresses that end in `/tls/ws` or `/wss`.
     pub certificate: Option<WebSocketCertificate>,
-    /// The most inbound connections from one IP address, protected peers and `localhost` aside;
-    /// `None` is [`Connectivity::PER_ADDRESS`].
+    /// The maximum number of inbound connections from one IP address, except for protected peers
+    /// and `localhost`; `None` is [`Connectivity::PER_ADDRESS`].
     pub connections_per_address: Option<u32>,
     /// How many connections stay when [`NetLimits::connections`] is near and idle ones are closed;
     /// `None` closes only as many as new ones need.
     pub low_water: Option<u32>,
-    /// What outsiders are kept from, from the first connection on.
+    /// The data that is hidden from outsiders, starting with the first connection.
     pub(crate) privacy: super::Privacy,
 }
 

@@ -1,5 +1,5 @@
-//! Which peers may see a node's reserved topics and its content. A higher layer names them; an
-//! unknown peer is an outsider.
+//! Decides which peers may see a node's reserved topics and its content. A higher layer lists the
+//! admitted peers; any other peer is an outsider.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -13,8 +13,8 @@ use tokio::sync::watch;
 
 use crate::base::PeerId;
 
-/// What only members get: nothing (`open`), the cluster's `topics`, or those and all content
-/// (`private`).
+/// The data that is restricted to members: nothing (`open`), the cluster's topics (`topics`), or
+/// the topics and all content (`private`).
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
 )]
@@ -26,7 +26,7 @@ pub(crate) enum Privacy {
     Private,
 }
 
-/// The state of a [`PeerFilter`] at one moment.
+/// A snapshot of a [`PeerFilter`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Admitted {
     pub privacy: Privacy,
@@ -34,27 +34,29 @@ pub(crate) struct Admitted {
 }
 
 impl Admitted {
+    /// Whether `peer` is admitted to the reserved topics.
     pub fn to_topics(&self, peer: &PeerId) -> bool {
         self.privacy == Privacy::Open || self.peers.contains(peer)
     }
 
+    /// Whether `peer` is admitted to the node's content.
     pub fn to_content(&self, peer: &PeerId) -> bool {
         self.privacy != Privacy::Private || self.peers.contains(peer)
     }
 }
 
-/// What outsiders may see of a disclosed key.
+/// How much outsiders may see of a disclosed key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Extent {
-    /// That this node looks for its providers.
+    /// Only this node's search for the key's providers.
     Search,
-    /// Every request about it, and its records.
+    /// Every request about the key, and its records.
     All,
 }
 
 type DisclosedKey = (Extent, Vec<u8>);
 
-/// See the module. Clones share their state.
+/// The admitted peers, and the DHT keys disclosed to outsiders. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PeerFilter {
     admitted: watch::Sender<Admitted>,
@@ -95,8 +97,8 @@ impl PeerFilter {
         self.add_disclosure((Extent::All, key.to_vec()))
     }
 
-    /// As [`PeerFilter::disclose`], for a search only. The content may be announced before that
-    /// search has ended.
+    /// As [`PeerFilter::disclose`], for a provider search only, so that an announcement of the
+    /// content during the search stays hidden.
     pub fn disclose_search(&self, key: &[u8]) -> Disclosure {
         self.add_disclosure((Extent::Search, key.to_vec()))
     }
@@ -128,7 +130,7 @@ impl PeerFilter {
     }
 }
 
-/// See [`PeerFilter::disclose`].
+/// Keeps a key visible to outsiders until it is dropped. See [`PeerFilter::disclose`].
 #[must_use]
 pub(crate) struct Disclosure {
     filter: PeerFilter,

@@ -40,7 +40,7 @@ const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 pub(super) enum Command {
     /// Dials a peer.
     Dial(DialRequest),
-    /// For gossip.
+    /// A command for the gossip driver.
     Gossip(gossip::Command),
 }
 
@@ -71,12 +71,14 @@ impl Service {
         cleanup.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut redial = tokio::time::interval(REDIAL_INTERVAL);
         redial.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
         // A peer that is still connected after the idle timeout is in use: worth a probe of its
         // addresses.
         let mut probe_addresses =
             tokio::time::interval(self.idle_timeout.max(Duration::from_millis(1)));
         probe_addresses.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         probe_addresses.reset();
+
         loop {
             tokio::select! {
                 event = self.swarm.select_next_some() => self.on_event(event),
@@ -84,9 +86,13 @@ impl Service {
                     Some(command) => self.on_command(command),
                     None => return,
                 },
-                Some(result) = self.validations.recv() => self.gossip.on_validation(&mut self.swarm, result),
+                Some(result) = self.validations.recv() => {
+                    self.gossip.on_validation(&mut self.swarm, result);
+                }
                 Ok(()) = self.admitted.changed() => self.apply_filter(),
-                () = state.pending_notify.notified() => self.peers.run_pending_commands(&mut self.swarm),
+                () = state.pending_notify.notified() => {
+                    self.peers.run_pending_commands(&mut self.swarm);
+                }
                 _ = redial.tick() => {
                     self.peers.redial(&mut self.swarm);
                     self.swarm.behaviour_mut().mdns.tick();
@@ -125,36 +131,16 @@ impl Service {
     fn on_event(&mut self, event: SwarmEvent<BehaviourEvent>) {
         self.metrics.record(&event);
         self.reachability.on_event(&mut self.swarm, &event);
+
         match event {
-            SwarmEvent::Behaviour(BehaviourEvent::Identify(event)) => {
-                self.metrics.record(&event);
-                if let identify::Event::Received {
-                    peer_id,
-                    info,
-                    connection_id,
-                } = event
-                {
-                    if self
-                        .peers
-                        .state
-                        .is_dialled_publicly(&peer_id, connection_id)
-                    {
-                        self.swarm
-                            .behaviour_mut()
-                            .observed
-                            .add(address::split(&info.observed_addr).0);
-                    }
-                    // The routing table before the event, so that it has the peer when
-                    // `PeerEvent::Identified` goes out.
-                    self.peers.identified(peer_id, &info);
-                    self.dht.identified(peer_id, &info);
-                    self.peers.state.identified(peer_id, &info);
-                }
-            }
+            SwarmEvent::Behaviour(BehaviourEvent::Identify(event)) => self.on_identify(event),
             SwarmEvent::Behaviour(BehaviourEvent::Ping(event)) => {
                 self.metrics.record(&event);
                 if self.peers.pinged(&event) {
-                    tracing::debug!(peer = %event.peer, "closing a connection that does not answer pings");
+                    tracing::debug!(
+                        peer = %event.peer,
+                        "closing a connection that does not answer pings"
+                    );
                     self.swarm.close_connection(event.connection);
                 }
             }
@@ -163,59 +149,79 @@ impl Service {
                 self.gossip.on_event(&mut self.swarm, event);
             }
             SwarmEvent::Behaviour(BehaviourEvent::Mdns(event)) => self.peers.on_mdns(event),
-            event => {
-                if let SwarmEvent::OutgoingConnectionError {
-                    peer_id: Some(peer),
-                    error,
-                    ..
-                } = &event
-                    && !self.swarm.is_connected(peer)
-                {
-                    self.dht.unreachable(peer, error);
+            event => self.on_connection_event(event),
+        }
+    }
+
+    fn on_identify(&mut self, event: identify::Event) {
+        self.metrics.record(&event);
+        let identify::Event::Received {
+            peer_id,
+            info,
+            connection_id,
+        } = event
+        else {
+            return;
+        };
+
+        if self
+            .peers
+            .state
+            .is_dialled_publicly(&peer_id, connection_id)
+        {
+            let (observed, _) = address::split(&info.observed_addr);
+            self.swarm.behaviour_mut().observed.add(observed);
+        }
+
+        // The routing table must have the peer before `PeerEvent::Identified` goes out.
+        self.peers.identified(peer_id, &info);
+        self.dht.identified(peer_id, &info);
+        self.peers.state.identified(peer_id, &info);
+    }
+
+    /// Handles the events of connections, dials and listeners.
+    fn on_connection_event(&mut self, event: SwarmEvent<BehaviourEvent>) {
+        if let SwarmEvent::OutgoingConnectionError {
+            peer_id: Some(peer),
+            error,
+            ..
+        } = &event
+            && !self.swarm.is_connected(peer)
+        {
+            self.dht.unreachable(peer, error);
+        }
+        self.peers.on_event(&event);
+
+        match event {
+            SwarmEvent::ConnectionEstablished {
+                peer_id,
+                connection_id,
+                num_established,
+                ..
+            } => {
+                if num_established.get() > 1 {
+                    gossip::Driver::repeat_subscriptions(&mut self.swarm, peer_id, connection_id);
                 }
-                self.peers.on_event(&event);
-                match event {
-                    SwarmEvent::ConnectionEstablished {
-                        peer_id,
-                        connection_id,
-                        num_established,
-                        ..
-                    } => {
-                        if num_established.get() > 1 {
-                            gossip::Driver::repeat_subscriptions(
-                                &mut self.swarm,
-                                peer_id,
-                                connection_id,
-                            );
-                        }
-                        self.evict_for(connection_id);
-                    }
-                    // Any connection takes messages from the peer's queue, a dead one too.
-                    SwarmEvent::ConnectionClosed {
-                        peer_id,
-                        connection_id,
-                        ..
-                    } if self.swarm.is_connected(&peer_id) => {
-                        gossip::Driver::repeat_subscriptions(
-                            &mut self.swarm,
-                            peer_id,
-                            connection_id,
-                        );
-                    }
-                    _ => {}
-                }
+                self.evict_for(connection_id);
             }
+            // The closed connection may have taken the subscriptions from the peer's send
+            // queue.
+            SwarmEvent::ConnectionClosed {
+                peer_id,
+                connection_id,
+                ..
+            } if self.swarm.is_connected(&peer_id) => {
+                gossip::Driver::repeat_subscriptions(&mut self.swarm, peer_id, connection_id);
+            }
+            _ => {}
         }
     }
 
     /// Trims the least valuable connections when the limit is near.
     fn evict_for(&mut self, fresh: ConnectionId) {
-        for connection in
-            self.swarm
-                .behaviour()
-                .streams
-                .surplus(fresh, self.connections, self.low_water)
-        {
+        let streams = &self.swarm.behaviour().streams;
+        let surplus = streams.surplus(fresh, self.connections, self.low_water);
+        for connection in surplus {
             tracing::debug!(%connection, "closing a connection to stay within the limit");
             self.swarm.close_connection(connection);
         }
@@ -234,21 +240,27 @@ impl Service {
                 in_use: error.kind() == io::ErrorKind::AddrInUse,
                 reason: error.to_string(),
             };
-            probe(address).map_err(failed)?;
-            let listening = self.swarm.listen_on(address.clone()).map_err(|error| match error {
-                TransportError::Other(error) => failed(error),
-                TransportError::MultiaddrNotSupported(_) => NetError::BadAddress {
-                    address: address.to_string(),
-                    reason: "only /ip4|ip6/ADDRESS/tcp/PORT, …/tcp/PORT/ws, …/udp/PORT/quic-v1 and, with swarm.certificate, \
-                             …/tcp/PORT/tls/ws can be listened on, and with a swarm key only the first"
-                        .into(),
-                },
-            })?;
+            check_port_free(address).map_err(failed)?;
+            let listening = self
+                .swarm
+                .listen_on(address.clone())
+                .map_err(|error| match error {
+                    TransportError::Other(error) => failed(error),
+                    TransportError::MultiaddrNotSupported(_) => NetError::BadAddress {
+                        address: address.to_string(),
+                        reason: "expected /ip4|ip6/ADDRESS/tcp/PORT, …/tcp/PORT/ws, \
+                     …/udp/PORT/quic-v1 or, with `swarm.certificate`, …/tcp/PORT/tls/ws; \
+                     with a swarm key, only plain TCP is supported"
+                            .into(),
+                    },
+                })?;
             waiting.insert(listening);
         }
+
         for address in announce {
             self.swarm.add_external_address(address.clone());
         }
+
         let bound = async {
             while !waiting.is_empty() {
                 let event = self.swarm.select_next_some().await;
@@ -271,8 +283,9 @@ impl Service {
             }
             Ok(())
         };
+
         match tokio::time::timeout(LISTEN_TIMEOUT, bound).await {
-            Ok(done) => done,
+            Ok(result) => result,
             Err(_) => Err(NetError::Timeout {
                 what: "listening",
                 limit: LISTEN_TIMEOUT,
@@ -283,7 +296,7 @@ impl Service {
 
 /// Fails when the port is in use: libp2p sets `SO_REUSEPORT`, so its own bind would succeed beside
 /// another daemon's.
-fn probe(address: &Multiaddr) -> io::Result<()> {
+fn check_port_free(address: &Multiaddr) -> io::Result<()> {
     let mut parts = address.iter();
     let ip: IpAddr = match parts.next() {
         Some(Protocol::Ip4(ip)) => ip.into(),
@@ -295,18 +308,20 @@ fn probe(address: &Multiaddr) -> io::Result<()> {
         Some(Protocol::Udp(port)) if port != 0 => (port, Type::DGRAM),
         _ => return Ok(()),
     };
-    let at = SocketAddr::new(ip, port);
-    let socket = Socket::new(Domain::for_address(at), kind, None)?;
-    if at.is_ipv6() {
+
+    let socket_addr = SocketAddr::new(ip, port);
+    let socket = Socket::new(Domain::for_address(socket_addr), kind, None)?;
+    if socket_addr.is_ipv6() {
         // As libp2p does: IPv4 has its own listener on the same port.
         socket.set_only_v6(true)?;
     }
     if kind == Type::DGRAM {
-        return socket.bind(&at.into());
+        return socket.bind(&socket_addr.into());
     }
+
     // A port with connections in TIME_WAIT only is free.
     socket.set_reuse_address(true)?;
-    socket.bind(&at.into())?;
+    socket.bind(&socket_addr.into())?;
     socket.listen(1)
 }
 

@@ -1,7 +1,7 @@
 //! Sans-IO: the DHT servers that lookups skip for a while, because they did not answer.
 //!
-//! Other servers keep naming a dead one until they ask it themselves. Without this list every
-//! lookup would dial it again, and wait for it.
+//! Other servers keep returning a dead server until they query it themselves. Without this list
+//! every lookup would dial it again, and wait for it.
 
 use std::{
     collections::HashMap,
@@ -10,16 +10,27 @@ use std::{
 
 use crate::base::{PeerId, backoff::Backoff};
 
+/// The ceiling is high because each attempt at a dead server delays a lookup.
 const BACKOFF: Backoff = Backoff {
     base: Duration::from_secs(2),
     max: Duration::from_secs(60),
 };
-/// The most servers in the list; the one whose backoff ends first is evicted.
+/// The capacity of the list. The server whose backoff ends first is evicted.
 const MAX_SERVERS: usize = 1024;
 
-/// Servers that did not answer: their failures in a row, and the end of their backoff.
+#[derive(Debug)]
+struct Entry {
+    /// Consecutive failures of the server.
+    failures: u32,
+    /// The end of the backoff.
+    until: Instant,
+}
+
+/// The servers that did not answer.
 #[derive(Debug, Default)]
-pub(super) struct ServerBackoff(HashMap<PeerId, (u32, Instant)>);
+pub(super) struct ServerBackoff {
+    servers: HashMap<PeerId, Entry>,
+}
 
 impl ServerBackoff {
     /// Starts or doubles the backoff of a server. Concurrent requests that fail count once.
@@ -27,30 +38,28 @@ impl ServerBackoff {
         if self.skips(&peer, now) {
             return;
         }
-        let failures = self
-            .0
-            .remove(&peer)
-            .map_or(1, |(failures, _)| failures.saturating_add(1));
-        if self.0.len() >= MAX_SERVERS
-            && let Some(first) = self
-                .0
-                .iter()
-                .min_by_key(|(_, (_, until))| *until)
-                .map(|(peer, _)| *peer)
+
+        let previous = self.servers.remove(&peer);
+        if self.servers.len() >= MAX_SERVERS
+            && let Some((&earliest, _)) = self.servers.iter().min_by_key(|(_, entry)| entry.until)
         {
-            self.0.remove(&first);
+            self.servers.remove(&earliest);
         }
-        self.0
-            .insert(peer, (failures, now + BACKOFF.wait(failures, 0.0)));
+
+        let failures = previous.map_or(1, |entry| entry.failures.saturating_add(1));
+        let until = now + BACKOFF.wait(failures, 0.0);
+        self.servers.insert(peer, Entry { failures, until });
     }
 
     /// Ends the backoff of a server.
     pub(super) fn answered(&mut self, peer: &PeerId) {
-        self.0.remove(peer);
+        self.servers.remove(peer);
     }
 
     pub(super) fn skips(&self, peer: &PeerId, now: Instant) -> bool {
-        self.0.get(peer).is_some_and(|(_, until)| now < *until)
+        self.servers
+            .get(peer)
+            .is_some_and(|entry| now < entry.until)
     }
 }
 
@@ -64,13 +73,16 @@ mod tests {
         let mut backoff = ServerBackoff::default();
         let peer = PeerId::random();
         let now = time::now();
+
         (0..8).for_each(|_| backoff.failed(peer, now));
         let later = now + BACKOFF.base;
         assert!(backoff.skips(&peer, now) && !backoff.skips(&peer, later));
+
         backoff.failed(peer, later);
         (0..2 * MAX_SERVERS).for_each(|_| backoff.failed(PeerId::random(), later));
-        assert_eq!(backoff.0.len(), MAX_SERVERS);
+        assert_eq!(backoff.servers.len(), MAX_SERVERS);
         assert!(backoff.skips(&peer, later + BACKOFF.base));
+
         backoff.answered(&peer);
         assert!(!backoff.skips(&peer, later));
     }

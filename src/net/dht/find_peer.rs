@@ -1,5 +1,5 @@
-//! Looks up a peer (`FIND_NODE`). Servers may name addresses that it has left, so only a connection
-//! ends the lookup early.
+//! Looks up a peer (`FIND_NODE`). Servers may return stale addresses, so only a connection to the
+//! peer ends the lookup early.
 
 use std::{future::ready, ops::ControlFlow, pin::pin};
 
@@ -8,7 +8,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{
-    kademlia::{Kademlia, Remote, SLOW},
+    kademlia::{Kademlia, Remote, SLOW_PEER_TIMEOUT},
     wire::{self, Message, MessageType},
 };
 use crate::base::{Multiaddr, PeerId};
@@ -19,19 +19,20 @@ const MAX_DIALS: usize = 4;
 const MAX_ADDRESSES: usize = 64;
 
 impl<R: Remote> Kademlia<R> {
-    /// Looks up the addresses of a peer, and dials them. Returns them, the last named first, and
-    /// how many servers have answered.
+    /// Looks up the addresses of a peer, and dials them. Returns the addresses, latest answer
+    /// first, and the number of servers that answered.
     pub(super) async fn find_peer(&self, peer: PeerId) -> (Vec<Multiaddr>, usize) {
         let _disclosed = self.disclose(&peer.to_bytes());
         let mut addrs = Vec::new();
         let mut answers = 0;
+
         {
-            let (to_dial, named) = mpsc::channel(MAX_ADDRESSES);
+            let (to_dial, dial_queue) = mpsc::channel(MAX_ADDRESSES);
             let addrs = &mut addrs;
             let answers = &mut answers;
             let on_answer = move |_, answer: &Message| {
                 *answers += 1;
-                let found = wire::peers(&answer.closer_peers).find(|(who, _)| *who == peer);
+                let found = wire::peers(&answer.closer_peers).find(|(id, _)| *id == peer);
                 let mut new = self
                     .remote
                     .admitted(found.map(|(_, addrs)| addrs).unwrap_or_default());
@@ -42,6 +43,7 @@ impl<R: Remote> Kademlia<R> {
                 {
                     addrs.splice(..0, new);
                 }
+
                 let is_found = !addrs.is_empty() && self.remote.is_connected(&peer);
                 if is_found {
                     ControlFlow::Break(())
@@ -49,15 +51,19 @@ impl<R: Remote> Kademlia<R> {
                     ControlFlow::Continue(())
                 }
             };
+
             let request = wire::request(MessageType::FindNode, &peer.to_bytes());
             let lookup = pin!(self.walk(request, Some(peer), on_answer));
-            let dials = ReceiverStream::new(named).map(|addrs| self.remote.connect(peer, addrs));
+            let dials =
+                ReceiverStream::new(dial_queue).map(|addrs| self.remote.connect(peer, addrs));
             let mut connected = dials.buffer_unordered(MAX_DIALS).any(ready).boxed();
+
             tokio::select! {
                 _ = &mut connected => {}
-                _ = lookup => drop(tokio::time::timeout(SLOW, connected).await),
+                _ = lookup => drop(tokio::time::timeout(SLOW_PEER_TIMEOUT, connected).await),
             }
         }
+
         (addrs, answers)
     }
 }

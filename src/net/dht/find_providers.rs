@@ -1,5 +1,5 @@
 //! Searches for providers (`GET_PROVIDERS`) in all DHTs of the node, and looks up the addresses of
-//! those named without.
+//! providers whose records have none.
 //!
 //! Servers keep a record longer than its addresses, so most providers without addresses have left.
 //! They count towards the limit of a search only when a lookup finds them, or when there are no
@@ -26,19 +26,20 @@ use crate::base::{PeerId, random, time};
 
 /// The time limit of a search on the network.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
-/// Address lookups of one search in one DHT, in total and concurrent.
+/// The maximum number of address lookups for one search in one DHT.
 const MAX_PEER_LOOKUPS: usize = 256;
+/// Concurrent address lookups for one search in one DHT.
 const CONCURRENT_PEER_LOOKUPS: usize = 8;
 
 /// Reports the found providers, each once, up to the limit.
 struct FoundProviders {
     reported: Mutex<HashSet<PeerId>>,
-    /// Providers that were named without addresses, and by which server.
+    /// Maps each provider without addresses to the server that returned it.
     without_address: Mutex<HashMap<PeerId, PeerId>>,
     limit: usize,
-    to: mpsc::Sender<ProviderRecord>,
+    sender: mpsc::Sender<ProviderRecord>,
     /// Notified when the limit is reached.
-    enough: Notify,
+    limit_reached: Notify,
 }
 
 impl FoundProviders {
@@ -54,24 +55,26 @@ impl FoundProviders {
     fn report(&self, record: ProviderRecord) -> ControlFlow<()> {
         let mut reported = self.reported.lock();
         let peer = record.peer;
+
         // A slow receiver misses providers; it never stalls the search.
         if reported.len() < self.limit
             && !reported.contains(&peer)
-            && self.to.try_send(record).is_ok()
+            && self.sender.try_send(record).is_ok()
         {
             reported.insert(peer);
         }
+
         if reported.len() < self.limit {
             return ControlFlow::Continue(());
         }
-        self.enough.notify_one();
+        self.limit_reached.notify_one();
         ControlFlow::Break(())
     }
 }
 
-/// Gives a record without addresses those that this node knows. False if its provider has to be
-/// looked up.
-fn complete<R: Remote>(dht: &Kademlia<R>, record: &mut ProviderRecord) -> bool {
+/// Fills a record that has no addresses from the address book. Returns false if its provider has to
+/// be looked up.
+fn fill_addresses<R: Remote>(dht: &Kademlia<R>, record: &mut ProviderRecord) -> bool {
     if record.addrs.is_empty() {
         record.addrs = dht.remote.addresses_of(&record.peer);
     }
@@ -85,16 +88,17 @@ pub(super) async fn providers<R: Remote>(
     permits: &Semaphore,
     key: &[u8],
     limit: usize,
-    to: mpsc::Sender<ProviderRecord>,
+    sender: mpsc::Sender<ProviderRecord>,
 ) {
-    let (reported, without_address, enough) = Default::default();
     let found = &FoundProviders {
-        reported,
-        without_address,
+        reported: Mutex::default(),
+        without_address: Mutex::default(),
         limit,
-        to,
-        enough,
+        sender,
+        limit_reached: Notify::new(),
     };
+
+    // The DHTs share one provider store.
     let Some(first) = dhts.first() else { return };
     let records = first.records.providers().of(key, time::unix_ms());
     let mut stored = Vec::new();
@@ -104,12 +108,13 @@ pub(super) async fn providers<R: Remote>(
             addrs,
             from: first.local,
         };
-        if !complete(first, &mut record) {
+        if !fill_addresses(first, &mut record) {
             stored.push(record);
         } else if found.report(record).is_break() {
             return;
         }
     }
+
     let Ok(_permit) = permits.acquire().await else {
         return;
     };
@@ -118,14 +123,15 @@ pub(super) async fn providers<R: Remote>(
             .map(|dht| search(dht, key, stored.clone(), found)),
     );
     tokio::select! {
-        () = found.enough.notified() => return,
+        () = found.limit_reached.notified() => return,
         done = tokio::time::timeout(SEARCH_TIMEOUT, searches) => {
             if done.is_err() {
                 tracing::debug!("a provider search timed out");
             }
         }
     }
-    // The caller may have another way to reach them.
+
+    // Report the providers without addresses too: the caller may have another way to reach them.
     for (peer, from) in found.without_address().drain() {
         let _ = found.report(ProviderRecord {
             peer,
@@ -142,25 +148,29 @@ async fn search<R: Remote>(
     stored: Vec<ProviderRecord>,
     found: &FoundProviders,
 ) {
-    let (unknown, to_look_up) = mpsc::channel(MAX_PEER_LOOKUPS);
+    let (lookup_queue, to_look_up) = mpsc::channel(MAX_PEER_LOOKUPS);
     let mut queued = HashSet::new();
     let mut on_provider = move |mut record: ProviderRecord| {
         if found.has(&record.peer) || record.peer == dht.local {
             return ControlFlow::Continue(());
         }
+
         dht.remote.learn(record.peer, record.addrs.clone());
-        if complete(dht, &mut record) {
+        if fill_addresses(dht, &mut record) {
             return found.report(record);
         }
+
         if queued.len() < MAX_PEER_LOOKUPS && queued.insert(record.peer) {
             found.without_address().insert(record.peer, record.from);
-            let _ = unknown.try_send(record);
+            let _ = lookup_queue.try_send(record);
         }
         ControlFlow::Continue(())
     };
     let _ = stored.into_iter().try_for_each(&mut on_provider);
+
     let lookup = async move {
-        // It owns the queue of address lookups, which closes with this search.
+        // This closure owns the sender of the address lookups, so their queue closes with the
+        // search.
         let mut on_answer = move |from, answer: &wire::Message| {
             let record = |(peer, addrs)| ProviderRecord {
                 peer,
@@ -173,13 +183,15 @@ async fn search<R: Remote>(
             records.sort_by_cached_key(|record| (record.addrs.is_empty(), random::u64()));
             records.into_iter().try_for_each(&mut on_provider)
         };
+
         let request = wire::request(MessageType::GetProviders, key);
-        let asked = dht.lookup(request.clone(), &mut on_answer).await;
+        let queried = dht.lookup(request.clone(), &mut on_answer).await;
+
         let hubs = dht
             .remote
             .hubs()
             .into_iter()
-            .filter(|hub| !asked.contains(hub));
+            .filter(|hub| !queried.contains(hub));
         let answers = hubs.map(|hub| {
             dht.exchange(hub, vec![request.clone()])
                 .map(move |answer| (hub, answer))
@@ -191,11 +203,12 @@ async fn search<R: Remote>(
             }
         }
     };
+
     let look_up = |mut record: ProviderRecord| async move {
         let _permit = dht.provider_lookups.acquire().await;
         if !found.has(&record.peer) {
             record.addrs = dht.find_peer(record.peer).await.0;
-            if complete(dht, &mut record) {
+            if fill_addresses(dht, &mut record) {
                 let _ = found.report(record);
             }
         }

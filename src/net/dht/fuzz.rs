@@ -16,11 +16,13 @@ pub(crate) fn message(data: &[u8]) {
     for key in [&b"/ipns/"[..], b"/pk/"] {
         let _ = values::validate(&[key, PEER].concat(), data, 0);
     }
+
     let mut stream = data;
     let memory = wire::read_permits();
     let Ok(message) = block_on(wire::read(&mut stream, wire::MAX_ANSWER_BYTES, &memory)) else {
         return;
     };
+
     let written = message.encode_length_delimited_to_vec();
     assert_eq!(
         block_on(wire::read(
@@ -28,9 +30,10 @@ pub(crate) fn message(data: &[u8]) {
             wire::MAX_ANSWER_BYTES,
             &memory
         ))
-        .expect("what was written is read"),
+        .expect("an encoded message decodes"),
         message
     );
+
     for list in [&message.closer_peers, &message.provider_peers] {
         for (peer, addresses) in wire::peers(list) {
             let again = wire::peer(peer, &addresses);

@@ -18,39 +18,40 @@ use crate::base::{PeerId, time};
 const MAX_SERVERS: usize = 10;
 
 impl Dht {
-    /// The value that this node itself holds for a key. It was valid when it came, and is not
-    /// checked again.
+    /// The value that this node itself stores for a key. The value was valid when it arrived, and
+    /// is not checked again.
     pub(crate) fn held_value(&self, key: &[u8]) -> Option<Bytes> {
         self.dhts.first()?.records.values().peek(key)
     }
 }
 
 impl<R: Remote> Kademlia<R> {
-    /// The newest value of a key, and how many servers have answered. Close servers with an older
-    /// one, or none, get it.
+    /// Returns the newest value of a key, and the number of servers that answered. Also sends that
+    /// value to the closest servers that have an older one, or none.
     pub(super) async fn get_value(&self, key: &[u8]) -> (Option<(Version, Bytes)>, usize) {
         let now = time::unix_ms();
-        let judged = |value: Bytes| {
+        let validated = |value: Bytes| {
             validate(key, &value, now)
                 .ok()
                 .map(|version| (version, value))
         };
-        let mut newest = self.records.values().get(key, now).and_then(judged);
-        let own = newest.as_ref().map(|(version, _)| *version);
+        let mut newest = self.records.values().get(key, now).and_then(validated);
+        let local_version = newest.as_ref().map(|(version, _)| *version);
+
         let mut found: Vec<(PeerId, Option<Version>)> = Vec::new();
         let mut on_answer = |server, answer: &wire::Message| {
             let value = answer
                 .record
                 .as_ref()
-                .and_then(|record| judged(record.value.clone()));
-            found.push((server, value.as_ref().map(|(version, _)| *version)));
-            if value.as_ref().map(|(version, _)| version)
-                > newest.as_ref().map(|(version, _)| version)
-            {
+                .and_then(|record| validated(record.value.clone()));
+            let version = value.as_ref().map(|(version, _)| *version);
+            found.push((server, version));
+            if version > newest.as_ref().map(|(version, _)| *version) {
                 newest = value;
             }
             ControlFlow::Continue(())
         };
+
         let request = wire::request(MessageType::GetValue, key);
         let closest = self.lookup(request.clone(), &mut on_answer).await;
         for hub in self.hubs_for_values() {
@@ -62,17 +63,23 @@ impl<R: Remote> Kademlia<R> {
         }
 
         if let Some((version, value)) = &newest {
-            if own.is_some_and(|own| own < *version) {
+            if local_version.is_some_and(|local_version| local_version < *version) {
                 let _ = self.records.values().put(key, value, now);
             }
-            let behind = |server: &PeerId| {
+
+            let is_outdated = |server: &PeerId| {
                 found
                     .iter()
-                    .any(|(who, known)| who == server && *known != Some(*version))
+                    .any(|(peer, known)| peer == server && *known != Some(*version))
             };
-            self.put_at(closest.into_iter().filter(behind).collect(), key, value)
-                .await;
+            self.put_at(
+                closest.into_iter().filter(is_outdated).collect(),
+                key,
+                value,
+            )
+            .await;
         }
+
         (newest, found.len())
     }
 
@@ -82,7 +89,8 @@ impl<R: Remote> Kademlia<R> {
         self.put_at(servers, key, value).await
     }
 
-    /// Lookups that skip the outsiders of a large DHT need not end at the same servers.
+    /// The hubs that also store values. Only private nodes need them: lookups that skip the
+    /// outsiders in a large DHT may end at different servers.
     fn hubs_for_values(&self) -> Vec<PeerId> {
         if self.is_private() {
             self.remote.hubs()
@@ -91,6 +99,7 @@ impl<R: Remote> Kademlia<R> {
         }
     }
 
+    /// Sends a value to `servers`, and returns how many accepted it.
     async fn put_at(&self, servers: Vec<PeerId>, key: &[u8], value: &Bytes) -> usize {
         let mut request = wire::request(MessageType::PutValue, key);
         request.record = Some(Record {
@@ -98,6 +107,7 @@ impl<R: Remote> Kademlia<R> {
             value: value.clone(),
             ..Record::default()
         });
+
         let stored = servers
             .into_iter()
             .map(|server| self.exchange(server, vec![request.clone()]));

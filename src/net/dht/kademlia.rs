@@ -25,18 +25,17 @@ use super::{
 };
 use crate::base::{Multiaddr, PeerId, random, time};
 
-/// A server that has not answered for so long does not hold up a lookup. Its answer still counts
-/// when it comes.
-pub(super) const SLOW: Duration = Duration::from_millis(2500);
-/// Buckets behind this one are not refreshed by themselves: finding a key for one takes 2^bits
-/// hashes, and the lookup of this node's own position covers them.
+/// How long a lookup waits for a server before it queries another. A late answer still counts.
+pub(super) const SLOW_PEER_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The deepest bucket that gets a refresh of its own. Finding a key for a bucket takes 2^bits
+/// hashes, and the lookup of this node's own position covers the deeper buckets.
 pub(super) const MAX_BITS: usize = 15;
 /// Concurrent lookups of providers without addresses, for all searches.
 const MAX_PROVIDER_LOOKUPS: usize = 32;
 /// Concurrent requests to silent servers.
 const MAX_PINGS: usize = 16;
 
-/// The peers around a node, as far as one DHT is concerned with them.
+/// The network as one DHT sees it.
 pub(super) trait Remote: Send + Sync + 'static {
     /// Sends messages to a peer on one stream; returns the answer to the last.
     fn exchange(
@@ -44,29 +43,40 @@ pub(super) trait Remote: Send + Sync + 'static {
         peer: PeerId,
         messages: Vec<Message>,
     ) -> BoxFuture<'_, Result<Message, NetError>>;
-    /// Dials addresses that another peer has named; true when the peer is connected.
+
+    /// Dials addresses learned from another peer. Returns whether the peer is connected.
     fn connect(&self, peer: PeerId, addrs: Vec<Multiaddr>) -> BoxFuture<'_, bool>;
+
     fn is_connected(&self, peer: &PeerId) -> bool;
-    /// Takes addresses that another peer has named.
+
+    /// Records addresses learned from another peer.
     fn learn(&self, peer: PeerId, addrs: Vec<Multiaddr>);
-    /// The addresses of a peer that may be named in this DHT.
+
+    /// The addresses of a peer that may be advertised in this DHT.
     fn addresses_of(&self, peer: &PeerId) -> Vec<Multiaddr>;
-    /// Further ones, with transports that browsers have and this node lacks.
+
+    /// The peer's addresses with transports that browsers have and this node lacks.
     fn browser_addresses_of(&self, _: &PeerId) -> Vec<Multiaddr> {
         Vec::new()
     }
-    /// Those of this node.
+
+    /// The addresses of this node that may be advertised in this DHT.
     fn own_addresses(&self) -> Vec<Multiaddr>;
-    /// Keeps the addresses that may be named in this DHT.
+
+    /// Keeps the addresses that may be advertised in this DHT.
     fn admitted(&self, addrs: Vec<Multiaddr>) -> Vec<Multiaddr>;
+
     /// The connected servers of this DHT.
     fn connected(&self) -> Vec<PeerId>;
-    /// Those of them that are [hubs](crate::net::HUB).
+
+    /// The connected servers that are [hubs](crate::net::HUB).
     fn hubs(&self) -> Vec<PeerId>;
-    /// Which peers may see which keys; `None` for all.
+
+    /// Decides which peers may see which keys; `None` means no restriction.
     fn filter(&self) -> Option<&PeerFilter> {
         None
     }
+
     /// The connection limit of this node.
     fn max_connections(&self) -> usize {
         usize::MAX
@@ -126,19 +136,15 @@ pub(in super::super) struct Kademlia<R> {
 impl<R: Remote> Kademlia<R> {
     /// A DHT without servers; `diverse` limits how many of one IP network the routing table takes.
     pub(super) fn new(local: PeerId, remote: R, records: Arc<Records>, diverse: bool) -> Self {
-        let table = Mutex::new(RoutingTable::new(&local, diverse));
-        let (backoff, joined) = Default::default();
-        let provide_limits = ProvideLimits::new(remote.max_connections());
-        let provider_lookups = Semaphore::new(MAX_PROVIDER_LOOKUPS);
         Kademlia {
             local,
-            remote,
             records,
-            table,
-            backoff,
-            joined,
-            provide_limits,
-            provider_lookups,
+            table: Mutex::new(RoutingTable::new(&local, diverse)),
+            backoff: Mutex::default(),
+            joined: Notify::new(),
+            provide_limits: ProvideLimits::new(remote.max_connections()),
+            provider_lookups: Semaphore::new(MAX_PROVIDER_LOOKUPS),
+            remote,
         }
     }
 
@@ -154,7 +160,8 @@ impl<R: Remote> Kademlia<R> {
         self.remote.filter().is_some_and(PeerFilter::is_private)
     }
 
-    /// On a private node, every key may be a CID or a name unless it is disclosed.
+    /// Whether `peer` may learn `key`. A private node hides every key that is not disclosed,
+    /// because it may be a CID or a name.
     fn may_see(&self, peer: &PeerId, key: &[u8]) -> bool {
         self.remote
             .filter()
@@ -172,6 +179,7 @@ impl<R: Remote> Kademlia<R> {
                     .is_some_and(|filter| filter.may_search(peer, &message.key))
     }
 
+    /// Lets every peer see `key` until the returned guard is dropped.
     pub(super) fn disclose(&self, key: &[u8]) -> Option<Disclosure> {
         self.remote.filter().map(|filter| filter.disclose(key))
     }
@@ -180,35 +188,35 @@ impl<R: Remote> Kademlia<R> {
     fn failed(&self, peer: PeerId) {
         self.table().failed(&peer);
         self.backoff().failed(peer, time::timer_now().into_std());
-        // When none answers, this node's own link is the likely cause.
+
+        // If no server answers, this node's own link is the likely cause.
         if self.table().is_empty() {
             *self.backoff() = ServerBackoff::default();
         }
     }
 
-    /// Adds a server that answers to the routing table, if others can be told an address of it.
-    pub(super) fn met(&self, peer: PeerId) {
+    /// Adds a responsive server to the routing table, if it has an address that may be advertised.
+    pub(super) fn add_server(&self, peer: PeerId) {
         self.backoff().answered(&peer);
         let addrs = self.remote.addresses_of(&peer);
         if addrs.is_empty() || peer == self.local {
             return;
         }
+
         let mut table = self.table();
-        let first = table.is_empty();
-        if table.insert(
-            peer,
-            addrs.iter().find_map(address::ip),
-            time::timer_now().into_std(),
-        ) && first
-        {
+        let was_empty = table.is_empty();
+        let ip = addrs.iter().find_map(address::ip);
+        let inserted = table.insert(peer, ip, time::timer_now().into_std());
+        if inserted && was_empty {
             self.joined.notify_one();
         }
     }
 
-    /// The answer to a request; `None` for one that has none.
+    /// Handles a request and returns its response; `None` for `ADD_PROVIDER`, which has no
+    /// response.
     ///
     /// # Errors
-    /// The reason, for the log: the stream is reset.
+    /// A reason for the log. The caller resets the stream.
     pub(super) fn answer(
         &self,
         from: PeerId,
@@ -221,18 +229,19 @@ impl<R: Remote> Kademlia<R> {
             key: key.clone(),
             ..Message::default()
         };
+
         match kind {
             MessageType::Ping => return Ok(Some(answer)),
             MessageType::FindNode => {
-                // The peer itself is asked for, and may be no server.
+                // The requested peer may be a client, which is not in the routing table.
                 let wanted = PeerId::from_bytes(key).ok().filter(|peer| *peer != from);
                 answer
                     .closer_peers
-                    .extend(wanted.and_then(|peer| self.named(peer)));
+                    .extend(wanted.and_then(|peer| self.wire_peer(peer)));
             }
             MessageType::GetProviders | MessageType::GetValue if !self.may_see(&from, key) => {}
             MessageType::AddProvider | MessageType::PutValue if !self.may_see(&from, key) => {
-                return Err("a private node keeps no records of outsiders".into());
+                return Err("a private node does not store records from outsiders".into());
             }
             MessageType::GetProviders => answer.provider_peers = self.providers(key, from),
             MessageType::AddProvider => {
@@ -256,7 +265,7 @@ impl<R: Remote> Kademlia<R> {
             }
             MessageType::PutValue => {
                 let record = request.record.as_ref().filter(|record| record.key == *key);
-                let record = record.ok_or("PUT_VALUE without a record of its key")?;
+                let record = record.ok_or("PUT_VALUE has no record for its key")?;
                 self.records
                     .values()
                     .put(key, &record.value, time::unix_ms())
@@ -265,19 +274,19 @@ impl<R: Remote> Kademlia<R> {
                 return Ok(Some(answer));
             }
         }
+
         let closest = self.table().closest(&kad_id(key), K + 2).into_iter();
         for peer in closest.filter(|peer| *peer != from && peer.to_bytes() != key[..]) {
             if answer.closer_peers.len() < K {
-                answer.closer_peers.extend(self.named(peer));
+                answer.closer_peers.extend(self.wire_peer(peer));
             }
         }
         Ok(Some(answer))
     }
 
-    /// A peer as named in an answer; `None` without an address.
-    fn named(&self, peer: PeerId) -> Option<wire::Peer> {
-        let own = peer == self.local;
-        let addrs = if own {
+    /// Encodes a peer for a response; `None` if it has no address.
+    fn wire_peer(&self, peer: PeerId) -> Option<wire::Peer> {
+        let addrs = if peer == self.local {
             self.remote.own_addresses()
         } else {
             self.remote.addresses_of(&peer)
@@ -290,32 +299,35 @@ impl<R: Remote> Kademlia<R> {
         (!addrs.is_empty()).then(|| wire::peer(peer, &addrs))
     }
 
-    /// The providers of `key` other than `asker`. A Kubo that finds itself waits for its own answer
-    /// to every later want of that Bitswap session, and asks further peers only once a minute.
-    fn providers(&self, key: &[u8], asker: PeerId) -> Vec<wire::Peer> {
+    /// The providers of `key` other than `requester`. A Kubo that finds itself waits for its own
+    /// answer to every later want of that Bitswap session, and asks further peers only once a
+    /// minute.
+    fn providers(&self, key: &[u8], requester: PeerId) -> Vec<wire::Peer> {
         let records = self.records.providers().of(key, time::unix_ms());
-        let named = |(peer, addrs): (PeerId, Vec<Multiaddr>)| {
+        let wire_peer = |(peer, addrs): (PeerId, Vec<Multiaddr>)| {
             if peer == self.local || addrs.is_empty() {
                 // Without an address the caller looks the provider up.
-                return Some(self.named(peer).unwrap_or_else(|| wire::peer(peer, &[])));
+                return Some(
+                    self.wire_peer(peer)
+                        .unwrap_or_else(|| wire::peer(peer, &[])),
+                );
             }
-            // A provider of another DHT is not named in this one. A connected one may have other
-            // addresses by now.
+
+            // A provider from another DHT is left out. A connected provider may have newer
+            // addresses than its record.
             let mut known = self.remote.addresses_of(&peer);
-            known.extend(
-                self.remote
-                    .admitted(addrs)
-                    .into_iter()
-                    .filter(|address| !known.contains(address))
-                    .collect::<Vec<_>>(),
-            );
+            let mut recorded = self.remote.admitted(addrs);
+            recorded.retain(|address| !known.contains(address));
+            known.extend(recorded);
+
             let addrs = address::fitting(known);
             (!addrs.is_empty()).then(|| wire::peer(peer, &addrs))
         };
+
         records
             .into_iter()
-            .filter(|(peer, _)| *peer != asker)
-            .filter_map(named)
+            .filter(|(peer, _)| *peer != requester)
+            .filter_map(wire_peer)
             .collect()
     }
 
@@ -330,38 +342,40 @@ impl<R: Remote> Kademlia<R> {
                 return Err(NetError::Closed { peer });
             }
 
-            let puts = messages
+            let stores_records = messages
                 .iter()
                 .any(|message| message.record.is_some() || !message.provider_peers.is_empty());
-            let done = self.remote.exchange(peer, messages).await;
-            match &done {
-                Ok(_) => self.met(peer),
+            let result = self.remote.exchange(peer, messages).await;
+
+            match &result {
+                Ok(_) => self.add_server(peer),
                 Err(NetError::Unsupported { .. }) => self.table().remove(&peer),
                 // This node's own state says nothing about the server.
                 Err(NetError::Stopped | NetError::Busy { .. } | NetError::Refused { .. }) => {}
-                // That is how a server refuses a record.
-                Err(NetError::Closed { .. }) if puts => {}
-                // A reset stream costs no time, and the server may take the next.
+                // A server refuses a record by resetting the stream.
+                Err(NetError::Closed { .. }) if stores_records => {}
+                // No backoff: a reset costs no time, and the server may accept the next stream.
                 Err(NetError::Closed { .. }) => self.table().failed(&peer),
                 Err(_) => self.failed(peer),
             }
-            done
+            result
         })
     }
 
-    fn ask(&self, peer: PeerId, request: Message) -> BoxFuture<'_, (PeerId, Reply<'_>)> {
+    /// Sends one request of a lookup, and waits up to [`SLOW_PEER_TIMEOUT`] for the response.
+    fn query(&self, peer: PeerId, request: Message) -> BoxFuture<'_, (PeerId, Reply<'_>)> {
         let mut exchange = self.exchange(peer, vec![request]);
         Box::pin(async move {
-            match tokio::time::timeout(SLOW, &mut exchange).await {
-                Ok(done) => (peer, Reply::Done(done)),
+            match tokio::time::timeout(SLOW_PEER_TIMEOUT, &mut exchange).await {
+                Ok(result) => (peer, Reply::Done(result)),
                 Err(_) => (peer, Reply::Slow(exchange)),
             }
         })
     }
 
     /// Sends a request to ever closer servers of its key. Passes each answer and its sender to
-    /// `on_answer`, until that breaks or the closest servers have answered. Returns those, closest
-    /// first.
+    /// `on_answer`, until it breaks or the closest servers have answered. Returns these servers,
+    /// closest first.
     pub(super) async fn lookup(
         &self,
         request: Message,
@@ -370,8 +384,8 @@ impl<R: Remote> Kademlia<R> {
         self.walk(request, None, on_answer).await.closest()
     }
 
-    /// As [`Kademlia::lookup`]; returns all that it has found. It does not follow answers to the
-    /// `wanted` peer, which the caller dials.
+    /// Like [`Kademlia::lookup`], but returns the whole state of the lookup. Does not follow
+    /// answers to the `wanted` peer, which the caller dials.
     pub(super) async fn walk(
         &self,
         request: Message,
@@ -384,8 +398,14 @@ impl<R: Remote> Kademlia<R> {
             .closest(&target, K)
             .into_iter()
             .chain(self.remote.connected());
-        let may_ask = |peer: &PeerId| self.may_send(peer, &request);
-        let mut lookup = Lookup::new(target, self.local, seeds.filter(may_ask), Params::default());
+        let may_query = |peer: &PeerId| self.may_send(peer, &request);
+        let mut lookup = Lookup::new(
+            target,
+            self.local,
+            seeds.filter(may_query),
+            Params::default(),
+        );
+
         let mut in_flight = FuturesUnordered::new();
         loop {
             match lookup.next() {
@@ -396,12 +416,13 @@ impl<R: Remote> Kademlia<R> {
                     continue;
                 }
                 LookupStep::Query(peer) => {
-                    in_flight.push(self.ask(peer, request.clone()));
+                    in_flight.push(self.query(peer, request.clone()));
                     continue;
                 }
                 LookupStep::Wait => {}
                 LookupStep::Done => return lookup,
             }
+
             match in_flight.next().await {
                 Some((peer, Reply::Done(Ok(answer)))) => {
                     let closer: Vec<_> = wire::peers(&answer.closer_peers).collect();
@@ -409,10 +430,11 @@ impl<R: Remote> Kademlia<R> {
                         .iter()
                         .map(|(peer, _)| *peer)
                         .filter(|peer| Some(*peer) != wanted);
-                    lookup.answered(&peer, next.filter(may_ask));
-                    closer
-                        .into_iter()
-                        .for_each(|(peer, addrs)| self.remote.learn(peer, addrs));
+                    lookup.answered(&peer, next.filter(may_query));
+                    for (peer, addrs) in closer {
+                        self.remote.learn(peer, addrs);
+                    }
+
                     if on_answer(peer, &answer).is_break() {
                         return lookup;
                     }
@@ -424,7 +446,7 @@ impl<R: Remote> Kademlia<R> {
                 Some((peer, Reply::Slow(rest))) => {
                     self.failed(peer);
                     lookup.failed(&peer);
-                    in_flight.push(rest.map(move |done| (peer, Reply::Done(done))).boxed());
+                    in_flight.push(rest.map(move |result| (peer, Reply::Done(result))).boxed());
                 }
                 None => return lookup,
             }
@@ -439,8 +461,8 @@ impl<R: Remote> Kademlia<R> {
         .await
     }
 
-    /// Renews the routing table: asks its silent servers, and looks up this node's own position and
-    /// a key in each bucket.
+    /// Refreshes the routing table: pings its silent servers, and looks up this node's own position
+    /// and a key in each bucket.
     pub(super) async fn refresh(&self) {
         let silent = self.table().silent(time::timer_now().into_std());
         // The message `PING` is deprecated.
@@ -450,15 +472,17 @@ impl<R: Remote> Kademlia<R> {
             .for_each_concurrent(MAX_PINGS, ping)
             .boxed()
             .await;
+
         self.closest(&self.local.to_bytes()).await;
         let (servers, depth) = {
             let table = self.table();
             (table.len(), table.depth())
         };
-        // With fewer the lookup has asked them all.
+        // With fewer than `K` servers, that lookup has queried them all.
         if servers < K {
             return;
         }
+
         let own: KadId = kad_id(&self.local.to_bytes());
         for bit in 0..=depth.min(MAX_BITS) {
             let key = key_near(&flipped(&own, bit), bit + 1, random::bytes());

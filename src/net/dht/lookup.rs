@@ -16,9 +16,9 @@ pub(super) struct Params {
     pub(super) k: usize,
     /// Concurrent queries.
     pub(super) alpha: usize,
-    /// The most queries of one lookup.
-    pub(super) max_asked: usize,
-    /// The most candidates; the farthest are dropped.
+    /// The maximum number of queries in one lookup.
+    pub(super) max_queries: usize,
+    /// The maximum number of candidates; the farthest are dropped.
     pub(super) max_known: usize,
 }
 
@@ -27,7 +27,7 @@ impl Default for Params {
         Params {
             k: K,
             alpha: 6,
-            max_asked: 120,
+            max_queries: 120,
             max_known: 400,
         }
     }
@@ -36,7 +36,7 @@ impl Default for Params {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum QueryState {
     Waiting,
-    Asked,
+    InFlight,
     Answered,
     Failed,
 }
@@ -58,9 +58,10 @@ pub(super) struct Lookup {
     target: KadId,
     local: PeerId,
     params: Params,
+    /// The candidates, keyed by their distance to the target.
     known: BTreeMap<KadId, (PeerId, QueryState)>,
     in_flight: usize,
-    asked: usize,
+    queries: usize,
 }
 
 impl Lookup {
@@ -77,7 +78,7 @@ impl Lookup {
             params,
             known: BTreeMap::new(),
             in_flight: 0,
-            asked: 0,
+            queries: 0,
         };
         lookup.learn(seeds);
         lookup
@@ -86,21 +87,22 @@ impl Lookup {
     fn learn(&mut self, peers: impl IntoIterator<Item = PeerId>) {
         for peer in peers {
             if peer != self.local {
-                let at = distance(&self.target, &kad_id(&peer.to_bytes()));
-                self.known.entry(at).or_insert((peer, QueryState::Waiting));
+                let key = distance(&self.target, &kad_id(&peer.to_bytes()));
+                self.known.entry(key).or_insert((peer, QueryState::Waiting));
             }
         }
+
         while self.known.len() > self.params.max_known {
             // Peers with a pending query stay until it finishes.
             let farthest = self
                 .known
                 .iter()
                 .rev()
-                .find(|(_, (_, state))| *state != QueryState::Asked);
-            let Some(at) = farthest.map(|(at, _)| *at) else {
+                .find(|(_, (_, state))| *state != QueryState::InFlight);
+            let Some(key) = farthest.map(|(key, _)| *key) else {
                 break;
             };
-            self.known.remove(&at);
+            self.known.remove(&key);
         }
     }
 
@@ -112,22 +114,24 @@ impl Lookup {
             .values_mut()
             .filter(|(_, state)| *state != QueryState::Failed)
             .take(self.params.k);
+
         let mut pending = false;
         for (peer, state) in closest {
             match state {
                 QueryState::Waiting if self.in_flight >= self.params.alpha => {
                     return LookupStep::Wait;
                 }
-                QueryState::Waiting if self.asked < self.params.max_asked => {
-                    *state = QueryState::Asked;
+                QueryState::Waiting if self.queries < self.params.max_queries => {
+                    *state = QueryState::InFlight;
                     self.in_flight += 1;
-                    self.asked += 1;
+                    self.queries += 1;
                     return LookupStep::Query(*peer);
                 }
-                QueryState::Asked => pending = true,
+                QueryState::InFlight => pending = true,
                 _ => {}
             }
         }
+
         if pending {
             LookupStep::Wait
         } else {
@@ -135,15 +139,15 @@ impl Lookup {
         }
     }
 
-    fn finish(&mut self, peer: &PeerId, settled: QueryState) {
-        let at = distance(&self.target, &kad_id(&peer.to_bytes()));
-        match self.known.get_mut(&at) {
-            Some((_, state @ QueryState::Asked)) => {
-                *state = settled;
+    fn finish(&mut self, peer: &PeerId, outcome: QueryState) {
+        let key = distance(&self.target, &kad_id(&peer.to_bytes()));
+        match self.known.get_mut(&key) {
+            Some((_, state @ QueryState::InFlight)) => {
+                *state = outcome;
                 self.in_flight -= 1;
             }
-            // An answer that comes late.
-            Some((_, state @ QueryState::Failed)) => *state = settled,
+            // A late answer still counts.
+            Some((_, state @ QueryState::Failed)) => *state = outcome,
             _ => {}
         }
     }
@@ -167,13 +171,13 @@ impl Lookup {
             .map(|(peer, _)| *peer)
     }
 
-    /// The `k` closest of them.
+    /// The `k` closest peers that have answered.
     pub(super) fn closest(&self) -> Vec<PeerId> {
         self.answered_peers().take(self.params.k).collect()
     }
 
-    /// A finished lookup has met every server that shares this many bits with its target. Dead ones
-    /// count: they take the slots of an answer too.
+    /// The length of the target's prefix under which a finished lookup has seen every server. Dead
+    /// servers count, because they also take up slots in an answer.
     pub(super) fn covered_bits(&self) -> usize {
         self.known
             .keys()
@@ -203,17 +207,18 @@ mod tests {
         dead: &HashSet<PeerId>,
         alpha: usize,
     ) -> (usize, Vec<PeerId>) {
-        let mut flying = Vec::new();
-        let mut asked = 0;
+        let mut in_flight = Vec::new();
+        let mut queries = 0;
+
         loop {
             match lookup.next() {
                 LookupStep::Query(peer) => {
-                    asked += 1;
-                    flying.push(peer);
-                    assert!(flying.len() <= alpha);
+                    queries += 1;
+                    in_flight.push(peer);
+                    assert!(in_flight.len() <= alpha);
                 }
                 LookupStep::Wait => {
-                    let peer = flying.remove(0);
+                    let peer = in_flight.remove(0);
                     match knows.get(&peer) {
                         Some(closer) if !dead.contains(&peer) => {
                             lookup.answered(&peer, closer.iter().copied())
@@ -222,8 +227,8 @@ mod tests {
                     }
                 }
                 LookupStep::Done => {
-                    assert!(flying.is_empty());
-                    return (asked, lookup.closest());
+                    assert!(in_flight.is_empty());
+                    return (queries, lookup.closest());
                 }
             }
         }
@@ -241,16 +246,17 @@ mod tests {
     #[test]
     fn queries_are_bounded_when_responses_invent_peers() {
         let params = Params {
-            max_asked: 30,
+            max_queries: 30,
             max_known: 50,
             ..Params::default()
         };
         let mut lookup = Lookup::new(kad_id(b"x"), PeerId::random(), [PeerId::random()], params);
-        let mut asked = 0;
+
+        let mut queries = 0;
         loop {
             match lookup.next() {
                 LookupStep::Query(peer) => {
-                    asked += 1;
+                    queries += 1;
                     lookup.answered(&peer, (0..20).map(|_| PeerId::random()));
                     assert!(lookup.known.len() <= 50);
                 }
@@ -258,16 +264,22 @@ mod tests {
                 LookupStep::Done => break,
             }
         }
-        assert!(asked <= 30);
+
+        assert!(queries <= 30);
     }
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(24))]
         #[test]
-        fn finds_the_closest_reachable_peers(size in 1usize..80, dead_every in 3usize..20, key in any::<[u8; 8]>()) {
+        fn finds_the_closest_reachable_peers(
+            size in 1usize..80,
+            dead_every in 3usize..20,
+            key in any::<[u8; 8]>(),
+        ) {
             let target = kad_id(&key);
             let peers: Vec<_> = (0..size).map(|_| PeerId::random()).collect();
             let dead: HashSet<_> = peers.iter().copied().skip(1).step_by(dead_every).collect();
+
             // Every peer knows its closest peers and its successor in a ring, so the network is
             // connected.
             let knows = peers.iter().enumerate().map(|(i, peer)| {
@@ -275,13 +287,15 @@ mod tests {
                 let next = (1..=8).map(|step| peers[(i + step) % size]);
                 (*peer, near.into_iter().take(20).chain(next).collect())
             }).collect();
+
             let params = Params { k: 8, ..Params::default() };
             let mut lookup = Lookup::new(target, PeerId::random(), peers.first().copied(), params);
-            let (asked, found) = run(&mut lookup, &knows, &dead, params.alpha);
+            let (queries, found) = run(&mut lookup, &knows, &dead, params.alpha);
+
             let living = peers.iter().copied().filter(|peer| !dead.contains(peer)).collect();
             let mut best = sorted(living, &target);
             best.truncate(8);
-            prop_assert!(asked <= params.max_asked);
+            prop_assert!(queries <= params.max_queries);
             prop_assert_eq!(found, best);
         }
     }

@@ -36,7 +36,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
 use parking_lot::Mutex;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 
 pub(super) use self::{
     kademlia::Records,
@@ -52,10 +52,11 @@ pub(crate) use self::{provide::is_announced, sweep_order::SweepOrder};
 use super::{PeerFilter, error::NetError, peers::Peers};
 use crate::base::{Multiaddr, PeerId, Tasks, time};
 
-/// The queue of found providers of one search.
+/// The capacity of the channel that returns the providers of one search.
 const FOUND_QUEUE: usize = 1024;
-/// Concurrent provider searches, and concurrent other lookups, of a handle and its clones.
+/// Concurrent provider searches of a handle and its clones.
 const MAX_SEARCHES: usize = 16;
+/// Concurrent lookups of any other kind, of a handle and its clones.
 const MAX_OTHER_LOOKUPS: usize = 16;
 /// How long changes of records are batched before they are written.
 const WRITE_DELAY: Duration = Duration::from_millis(500);
@@ -139,6 +140,18 @@ impl LookupLimits {
             moved: MovedProviders::default(),
         })
     }
+
+    /// Waits for a permit for any lookup but a provider search.
+    async fn acquire_other(&self) -> Result<SemaphorePermit<'_>, NetError> {
+        self.other.acquire().await.map_err(|_| NetError::Stopped)
+    }
+}
+
+/// The error of an operation that reached no DHT server.
+fn no_servers() -> NetError {
+    NetError::NoPeers {
+        what: "the DHT".into(),
+    }
 }
 
 /// The DHT handle, for all DHTs of the node. Cheap to clone; clones share the limits of concurrent
@@ -181,10 +194,11 @@ impl Dht {
         let limits = self.limits.clone();
         let dhts = self.dhts.clone();
         let key = key.to_vec();
+
         self.tasks.spawn("dht search", async move {
-            let gone = found.clone();
+            let caller = found.clone();
             tokio::select! {
-                () = gone.closed() => {}
+                () = caller.closed() => {}
                 () = find_providers::providers(&dhts, &limits.searches, &key, limit, found) => {}
             }
         });
@@ -192,17 +206,15 @@ impl Dht {
     }
 
     /// Announces this node as a provider of `key` (a multihash's bytes) to the closest DHT servers,
-    /// and stores the record here. Records expire after 48 hours, so call it again before. Servers
-    /// take no key over 80 bytes.
+    /// and stores the record here. Records expire after 48 hours, so repeat the call before then.
+    /// Servers reject keys over 80 bytes.
     ///
     /// # Errors
     /// [`NetError::NoPeers`] when no other node accepted the record; this node still returns it to
     /// others.
     pub async fn provide(&self, key: &[u8]) -> Result<(), NetError> {
         match self.provide_counted(key).await? {
-            0 => Err(NetError::NoPeers {
-                what: "the DHT".into(),
-            }),
+            0 => Err(no_servers()),
             _ => Ok(()),
         }
     }
@@ -216,7 +228,7 @@ impl Dht {
     }
 
     /// As [`Dht::provide_counted`] for many keys, with far fewer messages: keys close to each other
-    /// share their lookups. The numbers have the order of the keys.
+    /// share their lookups. The counts are in the order of the keys.
     ///
     /// # Errors
     /// [`NetError::Stopped`].
@@ -234,8 +246,8 @@ impl Dht {
         }
     }
 
-    /// As [`Dht::provide_all`], without a record here, which would take memory. Calls `on_done` as
-    /// each key is done, with whether a server has stored it.
+    /// As [`Dht::provide_all`], but saves memory by storing no local record. Calls `on_done` once
+    /// for each key, with whether a server has stored it.
     pub(crate) async fn announce(
         &self,
         keys: &[Vec<u8>],
@@ -247,21 +259,19 @@ impl Dht {
             keys.iter().for_each(|_| on_done(false));
             return Ok(vec![0; keys.len()]);
         }
-        let _permit = self
-            .limits
-            .other
-            .acquire()
-            .await
-            .map_err(|_| NetError::Stopped)?;
+
+        let _permit = self.limits.acquire_other().await?;
         let results = Mutex::new(vec![(self.dhts.len(), 0); keys.len()]);
-        let on_stored = |at: usize, servers: usize| {
-            let (pending_dhts, stored) = &mut results.lock()[at];
-            (*pending_dhts, *stored) = (*pending_dhts - 1, *stored + servers);
+        let on_stored = |index: usize, servers: usize| {
+            let (pending_dhts, stored) = &mut results.lock()[index];
+            *pending_dhts -= 1;
+            *stored += servers;
             if *pending_dhts == 0 {
                 on_done(*stored > 0);
             }
         };
         join_all(self.dhts.iter().map(|dht| dht.provide(keys, &on_stored))).await;
+
         Ok(results
             .into_inner()
             .into_iter()
@@ -276,8 +286,8 @@ impl Dht {
         }
     }
 
-    /// The addresses of a peer, from the DHT; those of the address book if it is connected or not
-    /// found.
+    /// Looks up the addresses of a peer in the DHT. Uses the address book if the peer is connected
+    /// or not found.
     ///
     /// # Errors
     /// [`NetError::NotFound`], [`NetError::NoPeers`], [`NetError::Stopped`].
@@ -290,18 +300,12 @@ impl Dht {
                 known
             });
         }
-        let _permit = self
-            .limits
-            .other
-            .acquire()
-            .await
-            .map_err(|_| NetError::Stopped)?;
+
+        let _permit = self.limits.acquire_other().await?;
         match self.look_up(peer).await {
             (found, _) if !found.is_empty() => Ok(found),
             _ if !known.is_empty() => Ok(known),
-            (_, 0) => Err(NetError::NoPeers {
-                what: "the DHT".into(),
-            }),
+            (_, 0) => Err(no_servers()),
             _ => Err(NetError::NotFound {
                 what: format!("peer {peer}"),
             }),
@@ -315,6 +319,7 @@ impl Dht {
             self.dhts.iter().map(|dht| dht.find_peer(peer)).collect();
         let mut found = Vec::new();
         let mut answers = 0;
+
         while (found.is_empty() || !self.peers.is_connected(&peer))
             && let Some((addrs, answered)) = searches.next().await
         {
@@ -332,22 +337,16 @@ impl Dht {
         &self,
         key: &[u8],
     ) -> Result<Vec<(PeerId, Vec<Multiaddr>)>, NetError> {
-        let _permit = self
-            .limits
-            .other
-            .acquire()
-            .await
-            .map_err(|_| NetError::Stopped)?;
+        let _permit = self.limits.acquire_other().await?;
         let all = join_all(self.dhts.iter().map(|dht| dht.closest(key))).await;
+
         let peers: Vec<_> = all
             .into_iter()
             .flatten()
             .map(|peer| (peer, self.peers.addresses_of(&peer)))
             .collect();
         if peers.is_empty() {
-            Err(NetError::NoPeers {
-                what: "the DHT".into(),
-            })
+            Err(no_servers())
         } else {
             Ok(peers)
         }
@@ -359,22 +358,16 @@ impl Dht {
     /// # Errors
     /// [`NetError::NotFound`], [`NetError::NoPeers`], [`NetError::Stopped`].
     pub async fn get_value(&self, key: &[u8]) -> Result<Vec<u8>, NetError> {
-        let _permit = self
-            .limits
-            .other
-            .acquire()
-            .await
-            .map_err(|_| NetError::Stopped)?;
+        let _permit = self.limits.acquire_other().await?;
         let found = join_all(self.dhts.iter().map(|dht| dht.get_value(key))).await;
+
         let newest = found
             .iter()
             .filter_map(|(value, _)| value.as_ref())
             .max_by_key(|(version, _)| *version);
         match newest {
             Some((_, value)) => Ok(value.to_vec()),
-            None if found.iter().all(|(_, answers)| *answers == 0) => Err(NetError::NoPeers {
-                what: "the DHT".into(),
-            }),
+            None if found.iter().all(|(_, answers)| *answers == 0) => Err(no_servers()),
             None => Err(NetError::NotFound {
                 what: "a value of this key".into(),
             }),
@@ -384,39 +377,29 @@ impl Dht {
     /// Stores a value at the closest DHT servers; returns how many have accepted it.
     ///
     /// # Errors
-    /// [`NetError::BadValue`] for one that is not valid or not the newest, [`NetError::NoPeers`],
+    /// [`NetError::BadValue`] for an invalid or outdated value, [`NetError::NoPeers`],
     /// [`NetError::Stopped`].
     pub async fn put_value(&self, key: &[u8], value: Vec<u8>) -> Result<usize, NetError> {
-        let _permit = self
-            .limits
-            .other
-            .acquire()
-            .await
-            .map_err(|_| NetError::Stopped)?;
-        values::validate(key, &value, time::unix_ms()).map_err(|e| NetError::BadValue {
-            reason: e.to_string(),
-        })?;
-        let value = bytes::Bytes::from(value);
+        let _permit = self.limits.acquire_other().await?;
+        let bad_value = |error: values::ValueError| NetError::BadValue {
+            reason: error.to_string(),
+        };
+        values::validate(key, &value, time::unix_ms()).map_err(bad_value)?;
+
         // The DHTs share their records.
-        if let Some(Err(error)) = self
-            .dhts
-            .first()
-            .map(|dht| dht.records.values().put(key, &value, time::unix_ms()))
-        {
-            return Err(NetError::BadValue {
-                reason: error.to_string(),
-            });
+        let value = bytes::Bytes::from(value);
+        if let Some(dht) = self.dhts.first() {
+            dht.records
+                .values()
+                .put(key, &value, time::unix_ms())
+                .map_err(bad_value)?;
         }
-        match join_all(self.dhts.iter().map(|dht| dht.put_value(key, &value)))
-            .await
-            .into_iter()
-            .sum()
-        {
-            0 if self.is_alone() => Err(NetError::NoPeers {
-                what: "the DHT".into(),
-            }),
+
+        let counts = join_all(self.dhts.iter().map(|dht| dht.put_value(key, &value))).await;
+        match counts.into_iter().sum() {
+            0 if self.is_alone() => Err(no_servers()),
             0 => Err(NetError::BadValue {
-                reason: "no DHT server has taken it; they may have a newer record".into(),
+                reason: "no DHT server accepted it; they may have a newer record".into(),
             }),
             stored => Ok(stored),
         }
@@ -428,9 +411,7 @@ impl Dht {
     /// [`NetError::NoPeers`] when no DHT server is known.
     pub async fn bootstrap(&self) -> Result<(), NetError> {
         if self.is_alone() {
-            return Err(NetError::NoPeers {
-                what: "the DHT".into(),
-            });
+            return Err(no_servers());
         }
         join_all(self.dhts.iter().map(|dht| dht.refresh())).await;
         Ok(())
@@ -466,8 +447,9 @@ impl Dht {
         let Some(dht) = self.dhts.first() else {
             return 0;
         };
+
         let in_table = dht.table().len();
-        // A neighbour may speak the protocol, and be no way into the public DHT.
+        // A connected LAN peer may speak the protocol without leading into the public DHT.
         if dht.remote.is_public() {
             in_table
         } else {
@@ -481,7 +463,7 @@ impl Dht {
     }
 }
 
-/// Writes changed records to the store until `tasks` are stopped, and a last time then.
+/// Writes changed records to the store until `tasks` stop, and once more at that point.
 pub(super) async fn persist_records(
     pending_writes: Arc<PendingWrites>,
     store: Arc<dyn DhtStore>,
@@ -495,14 +477,16 @@ pub(super) async fn persist_records(
                 tokio::time::sleep(WRITE_DELAY).await;
             } => {}
         }
+
         let changes = pending_writes.take();
         if changes.is_empty() {
             continue;
         }
+
         let store = store.clone();
         match crate::base::spawn_blocking(move || store.write(changes)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(error, "DHT records could not be persisted"),
+            Ok(Err(error)) => tracing::warn!(error, "failed to persist DHT records"),
             Err(error) => tracing::warn!(%error, "the DHT's record store failed"),
         }
     }

@@ -5,6 +5,9 @@ use multihash_codetable::{Code, MultihashDigest};
 /// A position: the SHA-256 of a key, which is a multihash, a peer id or the name of a value record.
 pub(super) type KadId = [u8; 32];
 
+/// The multihash header of a SHA-256 digest: its code and its length.
+const SHA2_256_HEADER: [u8; 2] = [0x12, 0x20];
+
 /// The position of a key.
 pub(super) fn kad_id(key: &[u8]) -> KadId {
     // Unlike sha2's generic code this is compiled in its own crate, which development builds
@@ -27,7 +30,7 @@ pub(super) fn common_bits(a: &KadId, b: &KadId) -> usize {
     first.map_or(256, |at| at * 8 + (a[at] ^ b[at]).leading_zeros() as usize)
 }
 
-/// The position with another bit at `bit`, counted from the first.
+/// The position with bit number `bit` inverted; bit 0 is the most significant.
 pub(super) fn flipped(position: &KadId, bit: usize) -> KadId {
     let mut other = *position;
     other[bit / 8] ^= 0x80 >> (bit % 8);
@@ -37,7 +40,7 @@ pub(super) fn flipped(position: &KadId, bit: usize) -> KadId {
 /// A key whose position shares its first `bits` bits with `prefix`: a SHA-256 multihash, as in a
 /// peer id. Tries about 2^`bits` keys, from `start` on.
 pub(super) fn key_near(prefix: &KadId, bits: usize, start: [u8; 32]) -> Vec<u8> {
-    let mut key = [&[0x12, 0x20][..], &start].concat();
+    let mut key = [&SHA2_256_HEADER[..], &start].concat();
     let mut counter = 0u64;
     while common_bits(&kad_id(&key), prefix) < bits {
         counter += 1;
@@ -60,6 +63,7 @@ mod tests {
             ),
             (256, 77)
         );
+
         for bits in 0..12 {
             let other = flipped(&here, bits);
             let key = key_near(&other, bits + 1, [7; 32]);

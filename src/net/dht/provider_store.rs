@@ -25,12 +25,16 @@ use crate::base::{Multiaddr, PeerId, time};
 
 /// The lifetime of a record, in milliseconds.
 const TTL_MS: u64 = 48 * 3600 * 1000;
-/// The most providers of one key: as many as a response returns.
+/// The maximum number of providers stored for one key, which all fit into a response.
 const MAX_PROVIDERS: usize = 20;
 /// The longest key, in bytes: a multihash.
-const MAX_KEY: usize = 128;
+const MAX_KEY_BYTES: usize = 128;
 /// Records in one read from the store.
 const PAGE_RECORDS: usize = 1000;
+/// The first byte of the store key of this node's own records.
+const OWN_PREFIX: u8 = b'o';
+/// The first byte of the store key of other peers' records.
+const REMOTE_PREFIX: u8 = b'r';
 
 /// Changes to be written to the store. Bounded: only the last change of each record is kept.
 #[derive(Debug, Default)]
@@ -79,20 +83,28 @@ struct Origin {
 /// The expiry times and keys of one provider's records.
 type ExpiryIndex = BTreeSet<(u64, Vec<u8>)>;
 
+/// A provider's rank for eviction. The greatest rank loses a record first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct EvictionRank {
+    records: usize,
+    earliest_expiry_ms: Reverse<u64>,
+    provider: PeerId,
+}
+
 /// The provider records.
 #[derive(Debug)]
 pub(in super::super) struct ProviderStore {
     local: PeerId,
+    /// The maximum number of records of other peers.
     max: usize,
+    /// The expiry time of each of this node's own records, in Unix milliseconds.
     own: HashMap<Vec<u8>, u64>,
     remote: HashMap<Vec<u8>, Vec<StoredRecord>>,
     /// The number of records of other peers.
     count: usize,
-    /// Their expiry times, by provider.
+    /// The expiry times of other peers' records, by provider.
     expiries: HashMap<PeerId, ExpiryIndex>,
-    /// Providers by their number of records; among equals the one with the earliest expiry comes
-    /// last.
-    sizes: BTreeSet<(usize, Reverse<u64>, PeerId)>,
+    ranks: BTreeSet<EvictionRank>,
     pending_writes: Arc<PendingWrites>,
     /// The sources of [`Origin`].
     origins: Option<(Arc<AddressBook>, Arc<SwarmState>)>,
@@ -101,15 +113,14 @@ pub(in super::super) struct ProviderStore {
 impl ProviderStore {
     /// An empty store for up to `max` records of other peers.
     pub(super) fn new(local: PeerId, max: usize) -> Self {
-        let (own, remote, expiries, sizes) = Default::default();
         ProviderStore {
             local,
             max: max.max(1),
-            own,
-            remote,
+            own: HashMap::new(),
+            remote: HashMap::new(),
             count: 0,
-            expiries,
-            sizes,
+            expiries: HashMap::new(),
+            ranks: BTreeSet::new(),
             pending_writes: Arc::default(),
             origins: None,
         }
@@ -125,6 +136,7 @@ impl ProviderStore {
         let mut records = ProviderStore::new(local, max);
         let mut values = ValueStore::new(records.pending_writes.clone());
         let now = time::unix_ms();
+
         let mut after = None::<Vec<u8>>;
         loop {
             let page = match store.load(after.as_deref(), PAGE_RECORDS) {
@@ -132,11 +144,12 @@ impl ProviderStore {
                 Err(error) => {
                     tracing::warn!(
                         error,
-                        "persisted DHT records cannot be read; continuing without them"
+                        "failed to read the persisted DHT records; continuing without them"
                     );
                     return (records, values);
                 }
             };
+
             for (key, row) in &page {
                 let restored = match key.split_first() {
                     Some((&value_store::PREFIX, key)) => values.restore(key, row, now),
@@ -146,6 +159,7 @@ impl ProviderStore {
                     records.pending_writes.put(key.clone(), None);
                 }
             }
+
             if page.len() < PAGE_RECORDS {
                 return (records, values);
             }
@@ -169,23 +183,26 @@ impl ProviderStore {
         self.pending_writes.clone()
     }
 
+    /// Restores a record from its row in the store. Returns false if the row should be deleted.
     fn restore(&mut self, key: &[u8], value: &[u8], now: u64) -> bool {
         let Some((head, rest)) = value.split_first_chunk::<8>() else {
             return false;
         };
+
         // A clock that was set back must not extend the lifetime.
         let expires_ms = u64::from_be_bytes(*head).min(now + TTL_MS);
         if expires_ms <= now {
             return false;
         }
+
         match key.split_first() {
-            Some((b'o', key)) if key.len() <= MAX_KEY => {
+            Some((&OWN_PREFIX, key)) if key.len() <= MAX_KEY_BYTES => {
                 self.own.insert(key.to_vec(), expires_ms);
                 true
             }
             // Rows of the saved peers.
             Some((&peers::PREFIX, _)) => true,
-            Some((b'r', rest_key)) => {
+            Some((&REMOTE_PREFIX, rest_key)) => {
                 let Some((len, rest_key)) = rest_key.split_first() else {
                     return false;
                 };
@@ -198,6 +215,7 @@ impl ProviderStore {
                 let Some((provider, addrs)) = wire::peers(&[peer]).next() else {
                     return false;
                 };
+
                 let origin = Origin {
                     ip: addrs.first().and_then(address::ip),
                     proven: false,
@@ -218,12 +236,12 @@ impl ProviderStore {
     }
 
     fn own_key(key: &[u8]) -> Vec<u8> {
-        [b"o", key].concat()
+        [&[OWN_PREFIX], key].concat()
     }
 
     fn remote_key(key: &[u8], provider: &PeerId) -> Vec<u8> {
         [
-            b"r".as_slice(),
+            [REMOTE_PREFIX].as_slice(),
             &[key.len() as u8],
             key,
             &provider.to_bytes(),
@@ -231,39 +249,42 @@ impl ProviderStore {
         .concat()
     }
 
-    /// The record that a full key evicts: the oldest of the IP address with the most records,
-    /// proven providers last. So the identities of one machine evict each other only.
-    fn pick_evicted(all: &[StoredRecord], by: &StoredRecord) -> Option<PeerId> {
+    /// Picks the provider to evict from a full key: the oldest record of the IP address with the
+    /// most records, proven providers last. The identities of one machine thus evict only each
+    /// other.
+    fn pick_evicted(records: &[StoredRecord], incoming: &StoredRecord) -> Option<PeerId> {
         let same_ip = |stored: &StoredRecord| {
-            all.iter()
-                .chain([by])
+            records
+                .iter()
+                .chain([incoming])
                 .filter(|other| other.origin.ip == stored.origin.ip)
                 .count()
         };
-        let least = all.iter().max_by_key(|stored| {
+        let victim = records.iter().max_by_key(|stored| {
             (
                 !stored.origin.proven,
                 same_ip(stored),
                 Reverse(stored.expires_ms),
             )
         });
-        least.map(|stored| stored.provider)
+        victim.map(|stored| stored.provider)
     }
 
     /// Inserts or replaces a record of another peer; at the limit the provider with the most
     /// records loses its oldest.
     fn insert_remote(&mut self, key: Vec<u8>, stored: StoredRecord) {
         self.remove_remote(&key, &stored.provider);
-        if let Some(all) = self
+        if let Some(records) = self
             .remote
             .get(&key)
-            .filter(|all| all.len() >= MAX_PROVIDERS)
-            && let Some(evicted) = Self::pick_evicted(all, &stored)
+            .filter(|records| records.len() >= MAX_PROVIDERS)
+            && let Some(evicted) = Self::pick_evicted(records, &stored)
         {
             self.evict(&key, &evicted);
         }
+
         while self.count >= self.max {
-            let Some((_, _, largest)) = self.sizes.last().copied() else {
+            let Some(largest) = self.ranks.last().map(|rank| rank.provider) else {
                 break;
             };
             let Some((_, oldest)) = self
@@ -276,46 +297,60 @@ impl ProviderStore {
             };
             self.evict(&oldest, &largest);
         }
+
         self.count += 1;
-        self.change(stored.provider, |expiries| {
+        self.update_expiries(stored.provider, |expiries| {
             expiries.insert((stored.expires_ms, key.clone()))
         });
 
-        // Most keys have one or two providers, and a list would grow by four.
+        // Most keys have one or two providers, but a `Vec` would allocate for four.
         let providers = self.remote.entry(key).or_default();
         providers.reserve_exact(1);
         providers.push(stored);
     }
 
-    /// Changes the expiry index of a provider and its rank in `sizes`.
-    fn change(&mut self, provider: PeerId, change: impl FnOnce(&mut ExpiryIndex) -> bool) {
-        let place =
-            |expiries: &ExpiryIndex| Some((expiries.len(), Reverse(expiries.first()?.0), provider));
+    /// Changes the expiry index of a provider, and updates its eviction rank.
+    fn update_expiries(&mut self, provider: PeerId, change: impl FnOnce(&mut ExpiryIndex) -> bool) {
+        let rank_of = |expiries: &ExpiryIndex| {
+            let (earliest_expiry_ms, _) = expiries.first()?;
+            Some(EvictionRank {
+                records: expiries.len(),
+                earliest_expiry_ms: Reverse(*earliest_expiry_ms),
+                provider,
+            })
+        };
+
         let mut expiries = self.expiries.remove(&provider).unwrap_or_default();
-        if let Some(place) = place(&expiries) {
-            self.sizes.remove(&place);
+        if let Some(rank) = rank_of(&expiries) {
+            self.ranks.remove(&rank);
         }
+
         change(&mut expiries);
-        if let Some(place) = place(&expiries) {
-            self.sizes.insert(place);
+        if let Some(rank) = rank_of(&expiries) {
+            self.ranks.insert(rank);
             self.expiries.insert(provider, expiries);
         }
     }
 
     /// Removes a record of another peer from memory.
     fn remove_remote(&mut self, key: &[u8], provider: &PeerId) -> bool {
-        let Some(all) = self.remote.get_mut(key) else {
+        let Some(records) = self.remote.get_mut(key) else {
             return false;
         };
-        let Some(at) = all.iter().position(|stored| stored.provider == *provider) else {
+        let Some(at) = records
+            .iter()
+            .position(|stored| stored.provider == *provider)
+        else {
             return false;
         };
-        let stored = all.swap_remove(at);
-        if all.is_empty() {
+
+        let stored = records.swap_remove(at);
+        if records.is_empty() {
             self.remote.remove(key);
         }
+
         self.count -= 1;
-        self.change(stored.provider, |expiries| {
+        self.update_expiries(stored.provider, |expiries| {
             expiries.remove(&(stored.expires_ms, key.to_vec()))
         });
         true
@@ -340,6 +375,7 @@ impl ProviderStore {
         for (provider, key) in expired.collect::<Vec<_>>() {
             self.evict(&key, &provider);
         }
+
         let pending_writes = &self.pending_writes;
         self.own.retain(|key, expires_ms| {
             let keep = *expires_ms > now_ms;
@@ -398,10 +434,10 @@ impl ProviderStore {
             ip: state.ip(&provider),
             proven: book.is_proven(&provider),
         });
-        self.keep(key, provider, addrs, origin.unwrap_or_default(), now_ms)
+        self.add_with_origin(key, provider, addrs, origin.unwrap_or_default(), now_ms)
     }
 
-    fn keep(
+    fn add_with_origin(
         &mut self,
         key: &[u8],
         provider: PeerId,
@@ -409,12 +445,13 @@ impl ProviderStore {
         origin: Origin,
         now_ms: u64,
     ) -> Result<(), String> {
-        if key.len() > MAX_KEY {
+        if key.len() > MAX_KEY_BYTES {
             return Err(format!(
-                "a key of {} bytes is over the limit of {MAX_KEY}",
+                "a key of {} bytes is over the limit of {MAX_KEY_BYTES}",
                 key.len()
             ));
         }
+
         let expires_ms = now_ms + TTL_MS;
         let addrs = address::fitting(addrs);
         let row = [
@@ -424,6 +461,7 @@ impl ProviderStore {
         .concat();
         self.pending_writes
             .put(Self::remote_key(key, &provider), Some(row));
+
         self.insert_remote(
             key.to_vec(),
             StoredRecord {
@@ -442,8 +480,8 @@ mod tests {
     use super::{super::MemoryDhtStore, *};
 
     impl ProviderStore {
-        fn keep_from(&mut self, key: &[u8], provider: PeerId, origin: Origin, now_ms: u64) {
-            self.keep(
+        fn add_from(&mut self, key: &[u8], provider: PeerId, origin: Origin, now_ms: u64) {
+            self.add_with_origin(
                 key,
                 provider,
                 vec!["/ip4/127.0.0.1/tcp/1".parse().unwrap()],
@@ -462,8 +500,9 @@ mod tests {
             records.add_own(&i.to_be_bytes(), 1000);
         }
         assert_eq!(records.own.len(), 3000);
+
         for i in 0..30u32 {
-            records.keep_from(
+            records.add_from(
                 &i.to_be_bytes(),
                 PeerId::random(),
                 Origin::default(),
@@ -473,13 +512,14 @@ mod tests {
         assert_eq!(records.count, 10);
         assert_eq!(records.of(&29u32.to_be_bytes(), 2000).len(), 2);
         assert_eq!(records.of(&0u32.to_be_bytes(), 2000).len(), 1);
+
         for _ in 0..40 {
-            records.keep_from(b"popular", PeerId::random(), Origin::default(), 5000);
+            records.add_from(b"popular", PeerId::random(), Origin::default(), 5000);
         }
         assert!(records.count <= 10 && records.of(b"popular", 6000).len() <= MAX_PROVIDERS);
         assert!(
             records
-                .add(&[0; MAX_KEY + 1], PeerId::random(), Vec::new(), 5000)
+                .add(&[0; MAX_KEY_BYTES + 1], PeerId::random(), Vec::new(), 5000)
                 .is_err()
         );
     }
@@ -490,15 +530,17 @@ mod tests {
         let honest = PeerId::random();
         let greedy = PeerId::random();
         let mut records = ProviderStore::new(PeerId::random(), 100);
-        records.keep_from(b"honest", honest, Origin::default(), 1000);
+        records.add_from(b"honest", honest, Origin::default(), 1000);
+
         for i in 0..100_000u32 {
-            records.keep_from(
+            records.add_from(
                 &i.to_be_bytes(),
                 greedy,
                 Origin::default(),
                 2000 + u64::from(i),
             );
         }
+
         assert_eq!(records.of(b"honest", 3000).len(), 1);
         assert_eq!(
             records.of(&99_999u32.to_be_bytes(), 3000).len(),
@@ -516,10 +558,11 @@ mod tests {
         let now = time::unix_ms();
         let mut records = ProviderStore::new(local, 100);
         records.add_own(b"mine", now);
-        records.keep_from(b"theirs", other, Origin::default(), now);
-        records.keep_from(b"gone", other, Origin::default(), now);
+        records.add_from(b"theirs", other, Origin::default(), now);
+        records.add_from(b"gone", other, Origin::default(), now);
         records.evict(b"gone", &other);
-        records.keep_from(b"old", other, Origin::default(), now - TTL_MS);
+        records.add_from(b"old", other, Origin::default(), now - TTL_MS);
+
         store.write(records.pending_writes.take()).unwrap();
         store
             .write(vec![
@@ -527,12 +570,15 @@ mod tests {
                 (b"r".to_vec(), Some(vec![255; 20])),
             ])
             .unwrap();
+
         let (mut back, _) = ProviderStore::load(local, 100, &store);
         assert_eq!(back.of(b"mine", now), vec![(local, vec![])]);
         assert_eq!(back.of(b"theirs", now), records.of(b"theirs", now));
         assert!(back.of(b"gone", now).is_empty() && back.of(b"old", now).is_empty());
+
         store.write(back.pending_writes.take()).unwrap();
         assert_eq!(store.load(None, 100).unwrap().len(), 2);
+
         back.sweep(now + TTL_MS);
         store.write(back.pending_writes.take()).unwrap();
         assert!(store.load(None, 100).unwrap().is_empty());
@@ -547,16 +593,18 @@ mod tests {
         };
         let honest = PeerId::random();
         let proven = PeerId::random();
-        records.keep_from(b"key", honest, from([10, 0, 0, 1], false), 1000);
-        records.keep_from(b"key", proven, from([10, 0, 0, 9], true), 1001);
+        records.add_from(b"key", honest, from([10, 0, 0, 1], false), 1000);
+        records.add_from(b"key", proven, from([10, 0, 0, 9], true), 1001);
+
         for i in 0..100 {
-            records.keep_from(
+            records.add_from(
                 b"key",
                 PeerId::random(),
                 from([10, 0, 0, 9], false),
                 2000 + i,
             );
         }
+
         let kept: Vec<_> = records
             .of(b"key", 3000)
             .into_iter()
@@ -578,6 +626,7 @@ mod tests {
                 .add(b"key", PeerId::random(), (0..16).map(long).collect(), 1000)
                 .unwrap();
         }
+
         let of = records.of(b"key", 1000);
         let bytes: usize = of
             .iter()

@@ -6,7 +6,7 @@ use std::pin::pin;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-use super::{Dht, backoff::ServerBackoff, kademlia::SLOW};
+use super::{Dht, backoff::ServerBackoff, kademlia::SLOW_PEER_TIMEOUT};
 use crate::{
     base::{Multiaddr, PeerId, time},
     net::NetError,
@@ -15,19 +15,19 @@ use crate::{
 /// Concurrent lookups of providers that were not reached.
 const MAX_LOOKUPS: usize = 8;
 
-/// The limits of those lookups.
+/// Limits the lookups of providers that were not reached at their known addresses.
 pub(super) struct MovedProviders {
     lookups: Semaphore,
-    /// Those that a lookup has not reached either: the searches for many CIDs may name the same
-    /// one.
-    gone: Mutex<ServerBackoff>,
+    /// Providers that a lookup did not reach either. The searches for many CIDs may return the same
+    /// provider.
+    unreachable: Mutex<ServerBackoff>,
 }
 
 impl Default for MovedProviders {
     fn default() -> Self {
         MovedProviders {
             lookups: Semaphore::new(MAX_LOOKUPS),
-            gone: Mutex::default(),
+            unreachable: Mutex::default(),
         }
     }
 }
@@ -48,12 +48,13 @@ impl Dht {
         if !may_have_moved(&dialled) {
             return dialled;
         }
+
         match self.find_peer(peer).await {
             Ok(found) => self
                 .dial_others(peer, found, &tried)
                 .await
                 .unwrap_or(dialled),
-            Err(unknown) if tried.is_empty() => Err(unknown),
+            Err(error) if tried.is_empty() => Err(error),
             Err(_) => dialled,
         }
     }
@@ -68,13 +69,14 @@ impl Dht {
     ) -> Result<(), NetError> {
         let mut dial = pin!(dial);
         let mut found = pin!(self.find_moved(peer, tried));
-        let dialled = match tokio::time::timeout(SLOW, &mut dial).await {
+        let dialled = match tokio::time::timeout(SLOW_PEER_TIMEOUT, &mut dial).await {
             Ok(dialled) => dialled,
             Err(_) => tokio::select! {
                 dialled = &mut dial => dialled,
                 found = &mut found => return if found { Ok(()) } else { dial.await },
             },
         };
+
         if may_have_moved(&dialled) && found.await {
             Ok(())
         } else {
@@ -85,13 +87,14 @@ impl Dht {
     /// Looks up a provider; true when it is connected then.
     async fn find_moved(&self, peer: PeerId, tried: &[Multiaddr]) -> bool {
         let moved = &self.limits.moved;
-        let gone = || moved.gone.lock();
+        let unreachable = || moved.unreachable.lock();
         let _permit = moved.lookups.acquire().await;
-        if !self.peers.is_connected(&peer) && !gone().skips(&peer, time::now()) {
+
+        if !self.peers.is_connected(&peer) && !unreachable().skips(&peer, time::now()) {
             let (found, _) = self.look_up(peer).await;
             match self.dial_others(peer, found, tried).await {
-                Some(Ok(())) => gone().answered(&peer),
-                _ => gone().failed(peer, time::now()),
+                Some(Ok(())) => unreachable().answered(&peer),
+                _ => unreachable().failed(peer, time::now()),
             }
         }
         self.peers.is_connected(&peer)

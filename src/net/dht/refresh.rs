@@ -17,9 +17,9 @@ use crate::{
 };
 
 /// How often the routing table is refreshed.
-const INTERVAL: Duration = Duration::from_secs(600);
-/// How long to wait after the first server was met: others come with it.
-const SETTLE: Duration = Duration::from_millis(500);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(600);
+/// The delay between meeting the first server and the refresh, so that other servers can connect.
+const SETTLE_DELAY: Duration = Duration::from_millis(500);
 
 /// All DHTs of the node, as the swarm task sees them.
 #[derive(Clone)]
@@ -29,7 +29,7 @@ pub(in super::super) struct Servers {
 }
 
 impl Servers {
-    /// The DHTs over these remotes; none runs yet.
+    /// Creates a DHT for each remote, without starting it.
     pub(in super::super) fn new(
         local: PeerId,
         remotes: Vec<SwarmRemote>,
@@ -49,27 +49,29 @@ impl Servers {
         self.dhts.clone()
     }
 
-    /// Starts upkeep, and answers requests of the DHT at `at` while `serving` is true.
+    /// Starts the DHT at `index`: its refreshes, and its server while `serving` is true.
     pub(in super::super) fn start(
         &self,
-        at: usize,
+        index: usize,
         streams: &Streams,
         serving: watch::Receiver<bool>,
         tasks: &Tasks,
     ) {
-        let dht = self.dhts[at].clone();
-        // A client of a local DHT meets servers by its searches: it would connect to the whole
-        // neighbourhood for nothing.
+        let dht = self.dhts[index].clone();
+
+        // A client of a LAN DHT meets servers through its searches. A refresh would connect it to
+        // the whole LAN for nothing.
         if *serving.borrow() || dht.remote.is_public() {
             tasks.spawn("dht refresh", refresh(dht.clone()));
         }
+
         tasks.spawn(
             "dht server",
             server::serve(dht, streams.clone(), serving, tasks.clone()),
         );
     }
 
-    /// Adds servers known from earlier, which a lookup asks when it knows no others.
+    /// Adds servers from an earlier run, which a lookup queries when it knows no others.
     pub(in super::super) fn restore(&self, peers: impl IntoIterator<Item = PeerId>) {
         for peer in peers {
             self.dhts
@@ -78,7 +80,7 @@ impl Servers {
         }
     }
 
-    /// Takes a peer's identify message, once its addresses are in the address book.
+    /// Handles a peer's identify message, once its addresses are in the address book.
     pub(in super::super) fn identified(&self, peer: PeerId, info: &identify::Info) {
         for dht in self.dhts.iter() {
             if info
@@ -86,7 +88,7 @@ impl Servers {
                 .iter()
                 .any(|name| name.as_ref() == dht.remote.protocol)
             {
-                dht.met(peer);
+                dht.add_server(peer);
             } else {
                 dht.table().remove(&peer);
             }
@@ -112,13 +114,13 @@ impl Servers {
 /// Refreshes the routing table when it gets its first server, and periodically.
 async fn refresh(dht: Arc<Kademlia<SwarmRemote>>) {
     loop {
-        // Nodes that start together do not refresh together for ever.
-        let interval = INTERVAL.mul_f64(0.75 + random::fraction() / 2.0);
+        // The jitter spreads the refreshes of nodes that started together.
+        let interval = REFRESH_INTERVAL.mul_f64(0.75 + random::fraction() / 2.0);
         if tokio::time::timeout(interval, dht.joined.notified())
             .await
             .is_ok()
         {
-            tokio::time::sleep(SETTLE).await;
+            tokio::time::sleep(SETTLE_DELAY).await;
         }
         dht.refresh().await;
     }

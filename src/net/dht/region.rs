@@ -12,18 +12,19 @@ use crate::base::{PeerId, random};
 
 /// Lookups for one region. A few suffice; the limit is for servers that invent others.
 const MAX_LOOKUPS: usize = 32;
-/// The widest region of a lookup that has found few of many known servers: the link may have
-/// stalled, or the DHT has shrunk.
-const DOUBTFUL_BITS: usize = 4;
+/// The shortest prefix of an unreliable region, which bounds its width.
+const MIN_UNRELIABLE_BITS: usize = 4;
 
 /// The part of the key space around a position, with all its servers that answer.
 pub(super) struct Region {
     position: KadId,
-    /// Leading bits that all its positions share.
+    /// The number of leading bits that all positions in the region share.
     pub(super) bits: usize,
-    /// Some lie just outside.
+    /// The servers that answered, by position. Some lie just outside the region.
     pub(super) servers: BTreeMap<KadId, PeerId>,
-    doubtful: bool,
+    /// The lookup found few of many known servers: the link may have stalled, or the DHT has
+    /// shrunk.
+    unreliable: bool,
 }
 
 impl Region {
@@ -44,7 +45,7 @@ impl Region {
         all.into_iter().take(K).map(|(_, peer)| *peer).collect()
     }
 
-    /// Whether the closest servers of each of its positions lie inside.
+    /// Whether the region contains the closest servers of each of its positions.
     fn is_sufficient(&self) -> bool {
         self.bits == 0
             || self
@@ -67,39 +68,42 @@ impl<R: Remote> Kademlia<R> {
             .answered_peers()
             .map(|peer| (kad_id(&peer.to_bytes()), peer))
             .collect();
+
         let expects_many = !self.is_private() && self.table().known() >= K;
-        let doubtful = servers.is_empty() || servers.len() < K / 2 && expects_many;
-        let bits = lookup
-            .covered_bits()
-            .clamp(if doubtful { DOUBTFUL_BITS } else { 0 }, MAX_BITS);
+        let unreliable = servers.is_empty() || (servers.len() < K / 2 && expects_many);
+        let min_bits = if unreliable { MIN_UNRELIABLE_BITS } else { 0 };
+        let bits = lookup.covered_bits().clamp(min_bits, MAX_BITS);
+
         Region {
             position: kad_id(key),
             bits,
             servers,
-            doubtful,
+            unreliable,
         }
     }
 
     /// Doubles a region until it has [`K`] servers, or is the whole DHT.
     pub(super) async fn widen(&self, region: &mut Region) {
         let mut lookups = 0;
-        while !region.doubtful && !region.is_sufficient() {
-            let mut unknown = vec![(flipped(&region.position, region.bits - 1), region.bits)];
-            while let Some((prefix, bits)) = unknown.pop() {
+        while !region.unreliable && !region.is_sufficient() {
+            // Explore the sibling half. Each lookup covers a part of it, and queues the rest.
+            let mut unexplored = vec![(flipped(&region.position, region.bits - 1), region.bits)];
+            while let Some((prefix, bits)) = unexplored.pop() {
                 let part = self.region(&key_near(&prefix, bits, random::bytes())).await;
                 region.servers.extend(part.servers);
                 lookups += 1;
-                if part.doubtful || lookups == MAX_LOOKUPS {
+                if part.unreliable || lookups == MAX_LOOKUPS {
                     return;
                 }
-                unknown
+                unexplored
                     .extend((bits..part.bits).map(|bit| (flipped(&part.position, bit), bit + 1)));
             }
+
             region.bits -= 1;
         }
     }
 
-    /// About how many leading bits the positions of two neighbouring regions share, judged by the
+    /// Estimates how many leading bits the positions of two neighbouring regions share, from the
     /// servers around this node.
     pub(super) fn area_bits(&self) -> usize {
         let own = kad_id(&self.local.to_bytes());

@@ -18,14 +18,14 @@ use crate::base::{Multiaddr, PeerId};
 
 /// The time limit of an exchange with one request, including the dial.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// The further time for each record that comes before it.
+/// The time added to the limit for each message of an exchange.
 const RECORD_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// The servers of one DHT, over raw streams.
 pub(in super::super) struct SwarmRemote {
     /// The protocol's name.
     pub(in super::super) protocol: &'static str,
-    /// Which addresses this DHT may name.
+    /// The addresses that may be advertised in this DHT.
     pub(in super::super) scope: Scope,
     pub(in super::super) streams: Streams,
     dialer: Dialer,
@@ -45,28 +45,32 @@ impl Remote for SwarmRemote {
         let exchange = async move {
             let failed = |_| NetError::Closed { peer };
             let mut stream = self.streams.propose(peer, self.protocol, None).await?;
-            // Only now is it known by which address a saved or named server is reached.
+
+            // The address at which a saved or discovered server is reached is known only now.
             if self.is_outside(&peer) {
                 return Err(NetError::Unsupported {
                     peer,
                     protocols: self.protocol.into(),
                 });
             }
+
             if send(&mut stream, &messages).await.is_err() {
-                // Every request may be repeated.
+                // Requests are idempotent, so they can be repeated on a fully negotiated stream.
                 (_, stream) = self.streams.open_on(peer, &[self.protocol], None).await?;
                 send(&mut stream, &messages).await.map_err(failed)?;
             }
+
             let answer = wire::read(&mut stream, wire::MAX_ANSWER_BYTES, &self.read_permits)
                 .await
                 .map_err(failed)?;
-            // With the answer here, an error on close does not matter.
+            // The answer has arrived, so an error on close does not matter.
             let _ = stream.close().await;
             Ok(answer)
         };
+
         Box::pin(async move {
             match tokio::time::timeout(limit, exchange).await {
-                Ok(done) => done,
+                Ok(result) => result,
                 Err(_) => Err(NetError::Timeout {
                     what: "a DHT request",
                     limit,
@@ -160,17 +164,16 @@ impl SwarmRemote {
         }
     }
 
-    /// Whether this is the LAN DHT of a public node, and the peer is in the internet. Most peers
-    /// there speak that protocol too, for their own networks; they must neither learn private
-    /// addresses nor name any. A cluster's masters may.
+    /// Whether this is the LAN DHT of a public node, and the peer is on the internet. Most peers
+    /// there also speak the LAN protocol, for their own networks; they must neither learn nor
+    /// supply private addresses. A cluster's masters are exempt.
     pub(super) fn is_outside(&self, peer: &PeerId) -> bool {
         self.scope == Scope::Local
             && self.dialer.state.is_far(peer)
             && !self.streams.tagged(HUB).contains(peer)
     }
 
-    /// Whether an address of the peer may be named in this DHT: else the peer is no server for
-    /// others.
+    /// Whether this is the public DHT.
     pub(super) fn is_public(&self) -> bool {
         self.scope == address::Scope::Public
     }

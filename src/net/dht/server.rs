@@ -15,10 +15,10 @@ use crate::{
     net::{Inbound, streams::Streams},
 };
 
-/// The queue of inbound streams.
-const QUEUE: usize = 256;
+/// The capacity of the queue of inbound streams.
+const INBOUND_QUEUE: usize = 256;
 /// How long a stream stays open without a request: go-libp2p sends several on one.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a peer may take to read an answer.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -32,29 +32,31 @@ pub(super) async fn serve(
 ) {
     let read_permits = Arc::new(wire::read_permits());
     while serving.wait_for(|serving| *serving).await.is_ok() {
-        let mut inbound = streams.accept_on(&[dht.remote.protocol], None, QUEUE);
+        let mut inbound = streams.accept_on(&[dht.remote.protocol], None, INBOUND_QUEUE);
         loop {
             let mut stopped = serving.clone();
             let stopped = async {
                 if stopped.wait_for(|serving| !serving).await.is_err() {
-                    // It stays a server.
+                    // The sender was dropped, so this node remains a server.
                     std::future::pending().await
                 }
             };
+
             tokio::select! {
                 () = stopped => break,
-                stream = inbound.recv() => match stream {
-                    Some(stream) => drop(tasks.spawn("dht requests", answer(dht.clone(), stream, read_permits.clone()))),
-                    None => return,
-                },
+                stream = inbound.recv() => {
+                    let Some(stream) = stream else { return };
+                    tasks.spawn("dht requests", answer(dht.clone(), stream, read_permits.clone()));
+                }
             }
         }
+
         drop(inbound);
         streams.forget_closed();
     }
 }
 
-/// Providers stay: one that is named without an address is looked up.
+/// Strips all addresses from a message. Provider ids stay, because the receiver can look them up.
 fn remove_addresses(message: &mut wire::Message) {
     message.closer_peers.clear();
     message
@@ -63,13 +65,15 @@ fn remove_addresses(message: &mut wire::Message) {
         .for_each(|provider| provider.addrs.clear());
 }
 
+/// Answers the requests on one stream until it closes or is idle.
 async fn answer(dht: Arc<Kademlia<SwarmRemote>>, inbound: Inbound, read_permits: Arc<Semaphore>) {
     let Inbound {
         peer, mut stream, ..
     } = inbound;
     stream.ignore_for_keep_alive();
+
     while let Ok(Ok(mut request)) = tokio::time::timeout(
-        IDLE,
+        IDLE_TIMEOUT,
         wire::read(&mut stream, MAX_REQUEST_BYTES, &read_permits),
     )
     .await
@@ -78,6 +82,7 @@ async fn answer(dht: Arc<Kademlia<SwarmRemote>>, inbound: Inbound, read_permits:
         if is_outside {
             remove_addresses(&mut request);
         }
+
         match dht.answer(peer, &request) {
             Ok(None) => {}
             Ok(Some(mut answer)) => {
@@ -93,5 +98,6 @@ async fn answer(dht: Arc<Kademlia<SwarmRemote>>, inbound: Inbound, read_permits:
             Err(reason) => return tracing::debug!(%peer, reason, "a DHT request was refused"),
         }
     }
+
     let _ = tokio::time::timeout(WRITE_TIMEOUT, stream.close()).await;
 }

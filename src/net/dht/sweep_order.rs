@@ -25,7 +25,9 @@ pub(crate) struct SweepOrder {
     file: SpooledTempFile,
     /// For each page, the offset of each slice and of the end.
     pages: Vec<Vec<u64>>,
+    /// The number of CIDs in each slice.
     counts: [u64; SLICES],
+    /// The first slice that has not been returned yet.
     next: usize,
 }
 
@@ -52,10 +54,12 @@ impl SweepOrder {
                 counts[slice] += 1;
             }
         }
+
         let mut offsets = vec![self.file.seek(SeekFrom::End(0))?];
         for (at, slice) in slices.iter().enumerate() {
             offsets.push(offsets[at] + slice.len() as u64);
         }
+
         self.file.write_all(&slices.concat())?;
         self.pages.push(offsets);
         self.counts = counts;
@@ -74,7 +78,7 @@ impl SweepOrder {
             .filter(|_| self.remaining() > 0)
     }
 
-    /// The next neighbouring CIDs.
+    /// Reads the next batch of CIDs with neighbouring positions.
     pub(crate) fn next_batch(&mut self) -> io::Result<Vec<Cid>> {
         let mut end = self.next;
         let mut count = 0;
@@ -82,6 +86,7 @@ impl SweepOrder {
             count += self.counts[end];
             end += 1;
         }
+
         let mut cids = Vec::with_capacity(count as usize);
         for offsets in &self.pages {
             let mut bytes = vec![0; (offsets[end] - offsets[self.next]) as usize];
@@ -92,6 +97,7 @@ impl SweepOrder {
                 cids.push(Cid::read_bytes(&mut rest).map_err(io::Error::other)?);
             }
         }
+
         self.next = end;
         Ok(cids)
     }
@@ -132,6 +138,7 @@ pub(super) mod tests {
             )])
             .unwrap();
         assert!(order.file.is_rolled());
+
         let mut left: HashSet<_> = all.iter().filter(|cid| slice(cid) >= 3).collect();
         while let Some(first) = order.next_slice() {
             assert_eq!(order.remaining(), left.len() as u64);
@@ -152,6 +159,7 @@ pub(super) mod tests {
         let page = cids(0..BATCH);
         let mut order = SweepOrder::new(&dir.path().join("missing"), 0);
         assert_eq!((0..9).take_while(|_| order.push(&page).is_ok()).count(), 3);
+
         let batches = std::iter::from_fn(|| {
             order
                 .next_slice()

@@ -2,8 +2,7 @@
 //! position shares with this node's.
 //!
 //! A server that does not answer stays in its bucket until another takes its slot: when this node's
-//! own link was down, no server has answered, and an empty table would leave it without anybody to
-//! ask.
+//! own link is down, no server answers, and an empty table would leave it with no server to query.
 
 use std::{
     net::IpAddr,
@@ -15,14 +14,15 @@ use crate::base::PeerId;
 
 /// The slots of a bucket, and the peers of a response (`k` in specs/kad-dht).
 pub(super) const K: usize = 20;
-/// A server that has not answered for so long is removed.
+/// A server that has not answered for this long is removed.
 const MAX_AGE: Duration = Duration::from_secs(24 * 3600);
-/// A refresh asks a server that has not been heard for so long (specs/kad-dht).
+/// A refresh pings a server that has been silent for this long (specs/kad-dht).
 const MAX_SILENCE: Duration = Duration::from_secs(300);
-/// In the public DHT: servers of one IP network in a bucket, and in the table. One operator can
-/// then not fill it.
-const MAX_OF_NETWORK_IN_BUCKET: usize = 2;
-const MAX_OF_NETWORK: usize = 3;
+/// The maximum number of servers from one IP network in a bucket of the public DHT, so that one
+/// operator cannot fill it.
+const MAX_PER_NETWORK_IN_BUCKET: usize = 2;
+/// The maximum number of servers from one IP network in the whole table of the public DHT.
+const MAX_PER_NETWORK: usize = 3;
 
 /// An IP network whose addresses probably have one operator: a /16 of IPv4, a /32 of IPv6.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,9 +45,9 @@ struct Entry {
     peer: PeerId,
     position: KadId,
     network: Option<IpNetwork>,
-    /// Requests since the last answer that failed.
+    /// Failed requests since the last answer.
     failures: u32,
-    answered: Instant,
+    last_answer: Instant,
 }
 
 /// The routing table.
@@ -80,7 +80,7 @@ impl RoutingTable {
     /// The servers that answer, by bucket, with the time of their last answer.
     pub(super) fn buckets(&self) -> Vec<Vec<(PeerId, Instant)>> {
         let answering =
-            |entry: &Entry| (entry.failures == 0).then_some((entry.peer, entry.answered));
+            |entry: &Entry| (entry.failures == 0).then_some((entry.peer, entry.last_answer));
         self.buckets
             .iter()
             .map(|bucket| bucket.iter().filter_map(answering).collect())
@@ -97,45 +97,53 @@ impl RoutingTable {
         let position = kad_id(&peer.to_bytes());
         let network = ip.map(IpNetwork::from);
         let limited = self.diverse && network.is_some();
-        let alike = |entry: &&Entry| limited && entry.network == network && entry.peer != peer;
+        let same_network =
+            |entry: &&Entry| limited && entry.network == network && entry.peer != peer;
         let in_table = if limited {
-            self.entries().filter(alike).count()
+            self.entries().filter(same_network).count()
         } else {
             0
         };
+
         let bucket = self.bucket(&position);
         if let Some(entry) = bucket.iter_mut().find(|entry| entry.peer == peer) {
-            (entry.failures, entry.answered, entry.network) = (0, now, network.or(entry.network));
+            entry.failures = 0;
+            entry.last_answer = now;
+            entry.network = network.or(entry.network);
             return true;
         }
-        if in_table >= MAX_OF_NETWORK
-            || bucket.iter().filter(alike).count() >= MAX_OF_NETWORK_IN_BUCKET
+
+        if in_table >= MAX_PER_NETWORK
+            || bucket.iter().filter(same_network).count() >= MAX_PER_NETWORK_IN_BUCKET
         {
             return false;
         }
+
         if bucket.len() >= K {
             let worst = bucket
                 .iter()
                 .enumerate()
                 .filter(|(_, entry)| entry.failures > 0);
             let Some((worst, _)) =
-                worst.max_by_key(|(_, entry)| (entry.failures, now - entry.answered))
+                worst.max_by_key(|(_, entry)| (entry.failures, now - entry.last_answer))
             else {
                 return false;
             };
             bucket.swap_remove(worst);
         }
+
         bucket.push(Entry {
             peer,
             position,
             network,
             failures: 0,
-            answered: now,
+            last_answer: now,
         });
         true
     }
 
-    /// Adds a server known from earlier, which may not answer any more, if its bucket is not full.
+    /// Adds a server from an earlier run, unless its bucket is full. It counts as failed until it
+    /// answers.
     pub(super) fn restore(&mut self, peer: PeerId, now: Instant) {
         let position = kad_id(&peer.to_bytes());
         let bucket = self.bucket(&position);
@@ -145,7 +153,7 @@ impl RoutingTable {
                 position,
                 network: None,
                 failures: 1,
-                answered: now,
+                last_answer: now,
             });
         }
     }
@@ -158,7 +166,7 @@ impl RoutingTable {
         }
     }
 
-    /// Removes a peer that is no server any more.
+    /// Removes a peer that is no longer a server.
     pub(super) fn remove(&mut self, peer: &PeerId) {
         self.bucket(&kad_id(&peer.to_bytes()))
             .retain(|entry| entry.peer != *peer);
@@ -168,20 +176,22 @@ impl RoutingTable {
     pub(super) fn sweep(&mut self, now: Instant) {
         for bucket in &mut self.buckets {
             bucket.retain(|entry| {
-                entry.failures == 0 || now.saturating_duration_since(entry.answered) < MAX_AGE
+                entry.failures == 0 || now.saturating_duration_since(entry.last_answer) < MAX_AGE
             });
         }
     }
 
-    /// The servers closest to a position, closest first: those that answer, or else those that did.
+    /// The servers closest to a position, closest first. Failed servers are included only if no
+    /// server answers.
     pub(super) fn closest(&self, target: &KadId, count: usize) -> Vec<PeerId> {
-        let answers = !self.is_empty();
+        let any_responsive = !self.is_empty();
         let known = self
             .entries()
-            .filter(|entry| !answers || entry.failures == 0);
+            .filter(|entry| !any_responsive || entry.failures == 0);
         let mut known: Vec<_> = known
             .map(|entry| (distance(target, &entry.position), entry.peer))
             .collect();
+
         if known.len() > count {
             known.select_nth_unstable_by_key(count, |(distance, _)| *distance);
             known.truncate(count);
@@ -194,7 +204,7 @@ impl RoutingTable {
     pub(super) fn silent(&self, now: Instant) -> Vec<PeerId> {
         let silent = self
             .entries()
-            .filter(|entry| entry.failures == 0 && now >= entry.answered + MAX_SILENCE);
+            .filter(|entry| entry.failures == 0 && now >= entry.last_answer + MAX_SILENCE);
         silent.map(|entry| entry.peer).collect()
     }
 
@@ -203,7 +213,7 @@ impl RoutingTable {
         self.entries().all(|entry| entry.failures > 0)
     }
 
-    /// The number of servers, with those that have failed.
+    /// The number of servers, including failed ones.
     pub(super) fn known(&self) -> usize {
         self.entries().count()
     }
@@ -213,8 +223,8 @@ impl RoutingTable {
         self.entries().filter(|entry| entry.failures == 0).count()
     }
 
-    /// The index of the last bucket with a server that answers: more than that many bits are shared
-    /// with none.
+    /// The index of the last bucket with a server that answers, which is the longest prefix that
+    /// such a server shares with this node.
     pub(super) fn depth(&self) -> usize {
         self.buckets
             .iter()
@@ -251,14 +261,17 @@ mod tests {
                 .count(),
             K
         );
+
         table.failed(&peers[3]);
         table.failed(&peers[7]);
         table.failed(&peers[7]);
         assert_eq!(table.len(), K - 2);
+
         assert!(table.insert(peers[K], None, now) && table.insert(peers[3], None, now));
         let closest = table.closest(&kad_id(b"x"), 100);
         assert!(closest.contains(&peers[3]) && !closest.contains(&peers[7]) && closest.len() == K);
         assert!(!table.insert(peers[K + 1], None, now));
+
         table.remove(&peers[0]);
         assert!(table.insert(peers[K + 1], None, now));
     }
@@ -274,10 +287,13 @@ mod tests {
             .for_each(|peer| assert!(table.insert(*peer, None, now)));
         table.restore(peers[0], now);
         assert_eq!((table.len(), table.closest(&kad_id(b"x"), 9).len()), (4, 4));
+
         peers.iter().for_each(|peer| table.failed(peer));
         assert_eq!((table.len(), table.closest(&kad_id(b"x"), 9).len()), (0, 5));
+
         table.insert(peers[2], None, now);
         assert_eq!(table.closest(&kad_id(b"x"), 9), [peers[2]]);
+
         table.sweep(now + MAX_AGE);
         table.failed(&peers[2]);
         assert_eq!(table.closest(&kad_id(b"x"), 9), [peers[2]]);
@@ -288,7 +304,7 @@ mod tests {
         let local = PeerId::random();
         let now = time::now();
         let ip = |last: u8| Some(IpAddr::from([198, 18, 0, last]));
-        for (diverse, most) in [(true, MAX_OF_NETWORK), (false, 60)] {
+        for (diverse, most) in [(true, MAX_PER_NETWORK), (false, 60)] {
             let mut table = RoutingTable::new(&local, diverse);
             let added = (0..200)
                 .filter(|i| table.insert(PeerId::random(), ip(*i), now))
@@ -301,6 +317,7 @@ mod tests {
                 },
                 "{added}"
             );
+
             let other = far(&local, 1)[0];
             assert_eq!(
                 table.insert(other, Some([198, 19, 0, 1].into()), now),

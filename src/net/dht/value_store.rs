@@ -10,11 +10,12 @@ use super::{
     values::{ValueError, validate},
 };
 
-/// The first byte of their keys in the store.
+/// The first byte of a value record's key in the store.
 pub(super) const PREFIX: u8 = b'v';
-/// How long a record is kept after it was received, in milliseconds. Its author repeats it before.
+/// How long a record is kept after it was received, in milliseconds. Its author republishes it
+/// before then.
 const TTL_MS: u64 = 48 * 3600 * 1000;
-/// The most bytes of all records.
+/// The maximum total size of all records.
 const MAX_BYTES: usize = 16 << 20;
 /// Bytes that a record takes besides its key and value.
 const OVERHEAD: usize = 128;
@@ -51,6 +52,7 @@ impl ValueStore {
         let Some((expires_ms, value)) = row.split_first_chunk::<8>() else {
             return false;
         };
+
         let expires_ms = u64::from_be_bytes(*expires_ms).min(now_ms + TTL_MS);
         let valid = expires_ms > now_ms && validate(key, value, now_ms).is_ok();
         if valid {
@@ -69,12 +71,13 @@ impl ValueStore {
         if known.is_some_and(|known| known > version) {
             return Err(ValueError::Old);
         }
+
         let expires_ms = now_ms + TTL_MS;
         self.pending_writes.put(
-            row(key),
+            row_key(key),
             Some([&expires_ms.to_be_bytes()[..], value].concat()),
         );
-        // A copy: the value may be a slice of a large message.
+        // Copy the value: it may be a slice that keeps a large message alive.
         self.insert(key, Bytes::copy_from_slice(value), expires_ms);
         Ok(())
     }
@@ -87,15 +90,16 @@ impl ValueStore {
         {
             self.bytes -= size(key, &old.value);
         }
+
         while self.bytes > MAX_BYTES {
-            let Some(oldest) = self
+            let Some((oldest, _)) = self
                 .records
                 .iter()
                 .min_by_key(|(_, stored)| stored.expires_ms)
             else {
                 return;
             };
-            let oldest = oldest.0.clone();
+            let oldest = oldest.clone();
             self.remove(&oldest);
         }
     }
@@ -103,7 +107,7 @@ impl ValueStore {
     fn remove(&mut self, key: &[u8]) {
         if let Some(old) = self.records.remove(key) {
             self.bytes -= size(key, &old.value);
-            self.pending_writes.put(row(key), None);
+            self.pending_writes.put(row_key(key), None);
         }
     }
 
@@ -133,7 +137,7 @@ impl ValueStore {
     }
 }
 
-fn row(key: &[u8]) -> Vec<u8> {
+fn row_key(key: &[u8]) -> Vec<u8> {
     [&[PREFIX], key].concat()
 }
 
@@ -154,9 +158,11 @@ mod tests {
         let (_, second) = record(&keypair, 2, UNTIL);
         let first = Bytes::from(first);
         let second = Bytes::from(second);
+
         assert!(values.put(&key, &first, now).is_ok() && values.put(&key, &second, now).is_ok());
         assert_eq!(values.put(&key, &first, now), Err(ValueError::Old));
         assert_eq!(values.get(&key, now), Some(second.clone()));
+
         let (written, value) = pending.take().remove(0);
         let mut again = ValueStore::new(pending.clone());
         assert!(
@@ -164,6 +170,7 @@ mod tests {
                 && !again.restore(&key, b"short", now)
         );
         assert_eq!(again.get(&key, now), Some(second));
+
         again.sweep(now + TTL_MS);
         assert_eq!((again.get(&key, now), again.bytes), (None, 0));
         assert_eq!(pending.take(), [(written, None)]);

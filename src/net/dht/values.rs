@@ -26,19 +26,21 @@ pub(super) fn validate(key: &[u8], value: &[u8], now_ms: u64) -> Result<Version,
     if value.len() > MAX_RECORD_BYTES {
         return Err(RecordError::TooLarge(value.len()).into());
     }
+
     let name = |prefix: &[u8]| {
         key.strip_prefix(prefix)
             .and_then(|name| PeerId::from_bytes(name).ok())
     };
     if let Some(peer) = name(b"/pk/") {
         let public = PublicKey::try_decode_protobuf(value)
-            .map_err(|_| RecordError::Damaged("it is no public key"))?;
+            .map_err(|_| RecordError::Damaged("it is not a public key"))?;
         return if public.to_peer_id() == peer {
             Ok((0, Timestamp::MAX))
         } else {
             Err(RecordError::Forged.into())
         };
     }
+
     let peer = name(b"/ipns/").ok_or(ValueError::UnknownKey)?;
     Ok(Record::verified(&peer, value, now_ms)?.version())
 }
@@ -68,6 +70,7 @@ pub(super) mod tests {
                 v1: false,
             },
         );
+
         (
             [b"/ipns/", &keypair.public().to_peer_id().to_bytes()[..]].concat(),
             record.unwrap().bytes().to_vec(),
@@ -80,18 +83,22 @@ pub(super) mod tests {
         let (key, value) = record(&keypair, 7, "2030-01-01T00:00:00.000000000Z");
         let end = "2030-01-01T00:00:00Z".parse::<Timestamp>().unwrap();
         let end_ms = end.as_millisecond() as u64;
+
         assert_eq!(validate(&key, &value, end_ms - 1), Ok((7, end)));
         assert_eq!(
             validate(&key, &value, end_ms),
             Err(RecordError::Expired.into())
         );
+
         let (other, _) = record(&Keypair::generate_ed25519(), 7, "2030-01-01T00:00:00Z");
         assert!(validate(&other, &value, 0).is_err());
+
         for at in 0..value.len() {
             let mut damaged = value.clone();
             damaged[at] ^= 1;
             assert!(validate(&key, &damaged, 0).is_err(), "{at}");
         }
+
         let public = keypair.public().encode_protobuf();
         let pk = [b"/pk/", &keypair.public().to_peer_id().to_bytes()[..]].concat();
         assert!(validate(&pk, &public, 0).is_ok() && validate(&pk, &value, 0).is_err());

@@ -35,12 +35,13 @@ pub(super) const MAX_REQUEST_BYTES: usize = 64 * 1024;
 const PIECE_BYTES: usize = 64 * 1024;
 /// Permits for all responses being read: 32 MiB.
 const MAX_PIECES: usize = 512;
-/// The most addresses read of one peer.
+/// The maximum number of addresses that are decoded for one peer.
 const MAX_ADDRESSES: usize = 32;
-/// The most peers of each kind that are read of a message: closer ones, providers with addresses,
-/// and those without.
+/// The maximum number of peers of each kind that are decoded from a message: closer peers,
+/// providers with addresses, and providers without.
 const MAX_PEERS: usize = 64;
-/// The fields with peers, and the one with a peer's addresses, in `proto/kad.proto`.
+
+// Field numbers in `proto/kad.proto`.
 const CLOSER_PEERS: u32 = 8;
 const PROVIDERS: u32 = 9;
 const ADDRESSES: u32 = 2;
@@ -117,23 +118,22 @@ pub(super) async fn read<R: AsyncRead + Unpin>(
             "a DHT message of {len} bytes is over the limit of {limit}"
         )));
     }
+
     let mut bytes = Vec::new();
     let mut permits = Vec::new();
     while bytes.len() < len {
         let from = bytes.len();
-        let more = bytes.len().max(PIECE_BYTES).min(len - bytes.len());
+        let more = from.max(PIECE_BYTES).min(len - from);
         if from > 0 {
-            permits.push(
-                read_permits
-                    .acquire_many(more.div_ceil(PIECE_BYTES) as u32)
-                    .await
-                    .map_err(invalid)?,
-            );
+            let pieces = more.div_ceil(PIECE_BYTES) as u32;
+            permits.push(read_permits.acquire_many(pieces).await.map_err(invalid)?);
         }
+
         bytes.reserve_exact(more);
         bytes.resize(from + more, 0);
         io.read_exact(&mut bytes[from..]).await?;
     }
+
     Message::decode(truncated(&bytes)?.as_slice()).map_err(invalid)
 }
 
@@ -141,20 +141,21 @@ fn invalid(reason: impl ToString) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.to_string())
 }
 
-/// Passes each field of an encoded message to `take`: the tag and value of a length-delimited one,
-/// and all its bytes.
+/// Calls `visit` for each field of an encoded message, with the tag and value if the field is
+/// length-delimited, and with the field's whole encoding.
 fn for_each_field<'a>(
     mut rest: &'a [u8],
-    mut take: impl FnMut(Option<(u32, &'a [u8])>, &'a [u8]) -> io::Result<()>,
+    mut visit: impl FnMut(Option<(u32, &'a [u8])>, &'a [u8]) -> io::Result<()>,
 ) -> io::Result<()> {
     while !rest.is_empty() {
         let field = rest;
         let (tag, wire_type) = decode_key(&mut rest).map_err(invalid)?;
         let mut value = rest;
         skip_field(wire_type, tag, &mut rest, DecodeContext::default()).map_err(invalid)?;
+
         let is_delimited =
             wire_type == WireType::LengthDelimited && decode_varint(&mut value).is_ok();
-        take(
+        visit(
             is_delimited.then(|| (tag, &value[..value.len() - rest.len()])),
             &field[..field.len() - rest.len()],
         )?;
@@ -177,8 +178,8 @@ fn truncated_peer(peer: &[u8]) -> io::Result<(Vec<u8>, bool)> {
     Ok((out, addresses > 0))
 }
 
-/// A random sample of [`MAX_PEERS`] encoded providers. The first ones may be the same departed ones
-/// in every answer.
+/// A reservoir sample of [`MAX_PEERS`] encoded providers. Taking the first ones could yield the
+/// same departed providers from every answer.
 #[derive(Default)]
 struct Sample {
     kept: Vec<Vec<u8>>,
@@ -192,6 +193,7 @@ impl Sample {
         if self.seen <= MAX_PEERS {
             return self.kept.push(peer);
         }
+
         let rng = self
             .rng
             .get_or_insert_with(|| StdRng::from_seed(random::bytes()));
@@ -207,7 +209,8 @@ fn truncated(message: &[u8]) -> io::Result<Vec<u8>> {
     let mut out = Vec::new();
     let mut closer = Vec::new();
     let mut with_address = Sample::default();
-    let mut without = Sample::default();
+    let mut without_address = Sample::default();
+
     for_each_field(message, |value, field| {
         match value {
             Some((CLOSER_PEERS, peer)) if closer.len() < MAX_PEERS => {
@@ -216,16 +219,17 @@ fn truncated(message: &[u8]) -> io::Result<Vec<u8>> {
             Some((CLOSER_PEERS, _)) => {}
             Some((PROVIDERS, peer)) => match truncated_peer(peer)? {
                 (peer, true) => with_address.offer(peer),
-                (peer, false) => without.offer(peer),
+                (peer, false) => without_address.offer(peer),
             },
             _ => out.extend_from_slice(field),
         }
         Ok(())
     })?;
+
     for (tag, peers) in [
         (CLOSER_PEERS, closer),
         (PROVIDERS, with_address.kept),
-        (PROVIDERS, without.kept),
+        (PROVIDERS, without_address.kept),
     ] {
         prost::encoding::bytes::encode_repeated(tag, &peers, &mut out);
     }
@@ -248,6 +252,7 @@ mod tests {
             id: Bytes::from_static(b"nonsense"),
             ..Peer::default()
         });
+
         let mut out = Cursor::new(Vec::new());
         block_on(write(&mut out, std::slice::from_ref(&message))).unwrap();
         let bytes = out.into_inner();
@@ -257,6 +262,7 @@ mod tests {
             peers(&back.provider_peers).collect::<Vec<_>>(),
             vec![(id, addrs)]
         );
+
         assert!(
             block_on(read(
                 &mut &bytes[..bytes.len() - 1],
@@ -292,6 +298,7 @@ mod tests {
         message.provider_peers = (0..4000).map(|_| peer(PeerId::random(), &addrs)).collect();
         let bytes = message.encode_length_delimited_to_vec();
         assert!(bytes.len() > 2 << 20 && bytes.len() < MAX_ANSWER_BYTES);
+
         let memory = read_permits();
         let back = block_on(read(&mut &bytes[..], MAX_ANSWER_BYTES, &memory)).unwrap();
         assert_eq!(
@@ -308,6 +315,7 @@ mod tests {
                 .any(|(kept, first)| kept.id != first.id)
         );
         assert_eq!(memory.available_permits(), MAX_PIECES);
+
         // Without free permits a small response is read, a large one waits.
         let held = memory.try_acquire_many(MAX_PIECES as u32).unwrap();
         let small = request(MessageType::FindNode, b"key");
@@ -320,6 +328,7 @@ mod tests {
             .unwrap(),
             small
         );
+
         let mut large = &bytes[..];
         let mut waiting = std::task::Context::from_waker(std::task::Waker::noop());
         let mut reading = std::pin::pin!(read(&mut large, MAX_ANSWER_BYTES, &memory));

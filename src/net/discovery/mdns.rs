@@ -23,33 +23,34 @@ use libp2p::{
 use super::super::address;
 use crate::base::{Multiaddr, PeerId};
 
-/// Peers taken from mDNS at a time: half the addresses of a /24 network, an eighth of the default
+/// The maximum number of candidates: half the addresses of a /24 network, an eighth of the default
 /// connection limit. Peers beyond it can still dial this node.
 const MAX_PEERS: usize = 128;
-/// Addresses taken of one peer: a few ports, over TCP and QUIC.
+/// The maximum number of addresses for one peer: a few ports, over TCP and QUIC.
 const MAX_ADDRESSES: usize = 8;
-/// Dials a second: [`MAX_PEERS`] are reached within 16 s, and false answers cause no more.
+/// The dial rate, which also bounds the effect of forged answers. [`MAX_PEERS`] are reached within
+/// 16 s.
 const DIALS_PER_SECOND: usize = 8;
 /// Failed dials, a second or more apart, after which a peer is given up.
 const MAX_FAILURES: usize = 3;
 /// The interval in seconds for retrying announced peers that were given up or exceeded the limit.
-const RETAKE: u64 = 120;
+const READMIT_INTERVAL_SECS: u64 = 120;
 /// Addresses that libp2p's behaviour may hold. It has no limit of its own, and searches all of them
 /// for each answer.
-const MAX_HELD: usize = 4096;
-/// How long mDNS pauses after more addresses than that, in seconds.
-const PAUSE: u64 = 600;
-/// IPv4 addresses of this machine above which mDNS ends. libp2p has a socket for each, and each
-/// reads every response to every query of the others: the work grows with the cube, and 250 keep
-/// the runtime's threads from all else.
-const MAX_OWN: usize = 64;
+const MAX_ANNOUNCED: usize = 4096;
+/// How long mDNS pauses after more than [`MAX_ANNOUNCED`] addresses were announced.
+const FLOOD_COOLDOWN_SECS: u64 = 600;
+/// mDNS stops on a machine with more IPv4 addresses than this. libp2p has a socket for each, and
+/// each socket reads every response to every query of the others: the work is cubic, and 250
+/// addresses starve the runtime's threads.
+const MAX_LOCAL_ADDRESSES: usize = 64;
 
 /// A change of the address book by mDNS.
 #[derive(Debug)]
 pub(in crate::net) enum Event {
     /// A peer is announced at the address.
     Found(PeerId, Multiaddr),
-    /// It is not any more, or the peer was given up.
+    /// The address is no longer announced, or the peer was given up.
     Expired(PeerId, Multiaddr),
 }
 
@@ -72,34 +73,35 @@ struct Candidates {
 }
 
 impl Candidates {
-    /// Takes an announced address; false when it is refused or known.
+    /// Adds an announced address. Returns false if it is refused or already known.
     fn add(&mut self, peer: PeerId, address: &Multiaddr) -> bool {
         let full = self.peers.len() >= MAX_PEERS && !self.peers.contains_key(&peer);
         let direct = address::is_private(address) && !address::is_relayed(address);
         if full || !direct || !address::is_supported(address) {
             return false;
         }
+
         let addrs = &mut self.peers.entry(peer).or_default().addrs;
-        let taken = addrs.len() < MAX_ADDRESSES && !addrs.contains(address);
-        if taken {
+        let accepted = addrs.len() < MAX_ADDRESSES && !addrs.contains(address);
+        if accepted {
             addrs.push(address.clone());
             if !self.queue.contains(&peer) {
                 self.queue.push_back(peer);
             }
         }
-        taken
+        accepted
     }
 
-    /// Removes an address that is no longer announced; false when it was not taken.
+    /// Removes an address that is no longer announced. Returns false if it was never accepted.
     fn expire(&mut self, peer: &PeerId, address: &Multiaddr) -> bool {
         let Some(Candidate { addrs, .. }) = self.peers.get_mut(peer) else {
             return false;
         };
+
         let before = addrs.len();
         addrs.retain(|other| other != address);
         let removed = addrs.len() < before;
-        let last = addrs.is_empty();
-        if last {
+        if addrs.is_empty() {
             self.remove(peer);
         }
         removed
@@ -122,6 +124,7 @@ impl Candidates {
         let Some(candidate) = self.peers.get_mut(peer) else {
             return Vec::new();
         };
+
         candidate.failures += 1;
         if candidate.failures >= MAX_FAILURES {
             return self.remove(peer);
@@ -132,6 +135,7 @@ impl Candidates {
         Vec::new()
     }
 
+    /// Renews the dial budget, and queues the peers whose dial failed.
     fn start_second(&mut self) {
         self.dials = DIALS_PER_SECOND;
         self.queue.append(&mut self.retry);
@@ -142,9 +146,11 @@ impl Candidates {
         if self.dials == 0 {
             return None;
         }
+
         let peer = self.queue.pop_front()?;
         let candidate = self.peers.get(&peer)?;
         self.dials -= 1;
+
         let mut addrs = candidate.addrs.clone();
         if candidate.failures == 0 && addrs.iter().any(address::is_tcp) {
             addrs.retain(address::is_tcp);
@@ -156,7 +162,7 @@ impl Candidates {
 /// The `NetworkBehaviour` of mDNS.
 pub(in crate::net) struct Behaviour {
     local: PeerId,
-    /// Whether this node has addresses for others.
+    /// Whether this node has addresses that other machines can dial.
     reachable: bool,
     /// libp2p's behaviour and this machine's addresses; `None` while mDNS is off or pauses.
     inner: Option<(mdns::tokio::Behaviour, IfWatcher)>,
@@ -167,25 +173,24 @@ pub(in crate::net) struct Behaviour {
     events: VecDeque<Event>,
     /// Calls of [`Behaviour::tick`].
     seconds: u64,
-    /// When a pause ends.
-    resume: Option<u64>,
+    /// The value of `seconds` at which the current pause ends.
+    resume_at: Option<u64>,
 }
 
 impl Behaviour {
-    /// Neither asks nor announces until [`Behaviour::enable`], and never on a node that is not
+    /// Neither queries nor announces until [`Behaviour::enable`], and never on a node that is not
     /// `reachable`.
     pub(in crate::net) fn new(local: PeerId, reachable: bool) -> Self {
-        let (listening, announced, candidates, events) = Default::default();
         Behaviour {
             local,
             reachable,
             inner: None,
-            listening,
-            announced,
-            candidates,
-            events,
+            listening: ListenAddresses::default(),
+            announced: HashSet::new(),
+            candidates: Candidates::default(),
+            events: VecDeque::new(),
             seconds: 0,
-            resume: None,
+            resume_at: None,
         }
     }
 
@@ -200,23 +205,24 @@ impl Behaviour {
     pub(in crate::net) fn tick(&mut self) {
         self.candidates.start_second();
         self.seconds += 1;
-        if self.resume.take_if(|at| *at <= self.seconds).is_some() {
+        if self.resume_at.take_if(|at| *at <= self.seconds).is_some() {
             self.start();
         }
-        if self.seconds.is_multiple_of(RETAKE) {
-            let taken = self
-                .announced
-                .iter()
-                .filter(|(peer, address)| self.candidates.add(*peer, address));
-            self.events
-                .extend(taken.map(|(peer, address)| Event::Found(*peer, address.clone())));
+
+        if self.seconds.is_multiple_of(READMIT_INTERVAL_SECS) {
+            for (peer, address) in &self.announced {
+                if self.candidates.add(*peer, address) {
+                    self.events.push_back(Event::Found(*peer, address.clone()));
+                }
+            }
         }
+
         // At the first call the listeners may not have reported all their addresses yet.
         let reachable =
             |address| address::ip(address).is_some_and(|ip| ip.is_ipv4() && !ip.is_loopback());
         if self.seconds == 2 && self.inner.is_some() && !self.listening.iter().any(reachable) {
             tracing::info!(
-                "mDNS waits for a network: this node listens on no IPv4 address but loopback"
+                "mDNS is waiting for a network: this node's only IPv4 listen address is loopback"
             );
         }
     }
@@ -224,7 +230,7 @@ impl Behaviour {
     fn start(&mut self) {
         let inner = mdns::tokio::Behaviour::new(mdns::Config::default(), self.local);
         match inner.and_then(|inner| Ok((inner, IfWatcher::new()?))) {
-            Ok((mut inner, own)) => {
+            Ok((mut inner, interfaces)) => {
                 for addr in self.listening.iter() {
                     let listener_id = ListenerId::next();
                     inner.on_swarm_event(FromSwarm::NewListenAddr(NewListenAddr {
@@ -232,10 +238,10 @@ impl Behaviour {
                         addr,
                     }));
                 }
-                self.inner = Some((inner, own));
+                self.inner = Some((inner, interfaces));
             }
             Err(error) => {
-                tracing::warn!(%error, "mDNS is off: the network interfaces cannot be watched")
+                tracing::warn!(%error, "mDNS is off: failed to watch the network interfaces")
             }
         }
     }
@@ -257,10 +263,12 @@ impl Behaviour {
 
     fn pause(&mut self) {
         tracing::warn!(
-            "mDNS pauses for {PAUSE} s: over {MAX_HELD} addresses are announced on this network"
+            "mDNS is paused for {FLOOD_COOLDOWN_SECS} s: over {MAX_ANNOUNCED} addresses are \
+             announced on this network"
         );
         self.stop();
-        self.resume = Some(self.seconds + PAUSE);
+        self.resume_at = Some(self.seconds + FLOOD_COOLDOWN_SECS);
+
         self.announced.clear();
         for (peer, Candidate { addrs, .. }) in std::mem::take(&mut self.candidates).peers {
             self.events.extend(
@@ -328,6 +336,7 @@ impl NetworkBehaviour for Behaviour {
             }
             _ => {}
         }
+
         if let Some((inner, _)) = &mut self.inner {
             inner.on_swarm_event(event);
         }
@@ -347,29 +356,33 @@ impl NetworkBehaviour for Behaviour {
                     opts: DialOpts::peer_id(peer).addresses(addrs).build(),
                 });
             }
-            let Some((inner, own)) = &mut self.inner else {
+
+            let Some((inner, interfaces)) = &mut self.inner else {
                 return Poll::Pending;
             };
-            // Counted first: libp2p opens its sockets when it is polled, and they outlive it.
-            while let Poll::Ready(Ok(_)) = own.poll_if_event(cx) {}
-            match own
+
+            // Count the addresses first: libp2p's behaviour opens its sockets when it is polled,
+            // and they outlive it.
+            while let Poll::Ready(Ok(_)) = interfaces.poll_if_event(cx) {}
+            match interfaces
                 .iter()
                 .filter(|network| network.addr().is_ipv4())
                 .count()
             {
                 0 => return Poll::Pending,
-                1..=MAX_OWN => {}
+                1..=MAX_LOCAL_ADDRESSES => {}
                 count => {
                     tracing::warn!(
-                        "mDNS is off: this machine has {count} IPv4 addresses, and the limit is {MAX_OWN}; name peers by \
-                         'ipfs-kit bootstrap add' or --join"
+                        "mDNS is off: this machine has {count} IPv4 addresses, and the limit is \
+                         {MAX_LOCAL_ADDRESSES}; add peers with `ipfs-kit bootstrap add` or `--join`"
                     );
                     self.stop();
                     return Poll::Pending;
                 }
             }
+
             let event = ready!(inner.poll(cx));
-            if inner.discovered_nodes().len() > MAX_HELD {
+            if inner.discovered_nodes().len() > MAX_ANNOUNCED {
                 self.pause();
             } else if let ToSwarm::GenerateEvent(event) = event {
                 self.on_event(event);
@@ -400,6 +413,7 @@ mod tests {
         ] {
             assert!(candidates.add(PeerId::random(), &at(taken)), "{taken}");
         }
+
         for refused in [
             "/ip4/8.8.8.8/tcp/4001",
             "/ip4/127.0.0.1/tcp/4001",
@@ -419,6 +433,7 @@ mod tests {
         let mut candidates = Candidates::default();
         let peer = PeerId::random();
         candidates.start_second();
+
         // One peer in thousands of answers.
         let taken = (1..5000)
             .filter(|n| candidates.add(peer, &port(*n)))
@@ -431,11 +446,13 @@ mod tests {
             Some((peer, MAX_ADDRESSES))
         );
         assert!(candidates.next_dial().is_none());
+
         // Thousands of peers.
         for _ in 0..5000 {
             candidates.add(PeerId::random(), &port(1));
         }
         assert_eq!(candidates.peers.len(), MAX_PEERS);
+
         let mut seconds = vec![std::iter::from_fn(|| candidates.next_dial()).count()];
         while seconds.last() != Some(&0) {
             candidates.start_second();
@@ -452,6 +469,7 @@ mod tests {
         let tcp = port(1);
         let quic = at("/ip4/192.168.1.9/udp/1/quic-v1");
         assert!(candidates.add(peer, &quic) && candidates.add(peer, &tcp));
+
         for (failure, dialled) in [
             vec![tcp.clone()],
             vec![quic.clone(), tcp.clone()],
@@ -489,6 +507,7 @@ mod tests {
             (0..300).for_each(|_| mdns.tick());
             mdns.candidates.next_dial().is_some()
         };
+
         assert!(is_dialled_again(&mut mdns));
         mdns.on_event(mdns::Event::Expired(vec![(peer, port(1))]));
         assert!(!is_dialled_again(&mut mdns));

@@ -11,32 +11,33 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore, broadcast::error::RecvError};
 
 use super::{Dht, NetError, Peers, address};
-use crate::base::{Multiaddr, PeerId, Tasks, backoff::Backoff, random, time};
+use crate::base::{Multiaddr, PeerId, Tasks, backoff::Backoff, random, retry::Retry, time};
 
-/// While the DHT has fewer servers, bootstrap peers are dialled.
+/// Bootstrap peers are dialled while the DHT has fewer servers than this.
 const ENOUGH_SERVERS: usize = 4;
 /// Bootstrap peers dialled at a time.
 const MAX_DIALS: usize = 4;
 /// How often the number of servers is checked.
-const INTERVAL: Duration = Duration::from_secs(60);
-/// Between two tries while no server is known.
-const RETRY: Backoff = Backoff {
+const BOOTSTRAP_INTERVAL: Duration = Duration::from_secs(60);
+/// The wait between attempts while no server is known. It grows to the regular interval, because a
+/// node may be offline for long and bootstrap peers are shared.
+const BOOTSTRAP_BACKOFF: Backoff = Backoff {
     base: Duration::from_secs(1),
-    max: INTERVAL,
+    max: BOOTSTRAP_INTERVAL,
 };
-/// Between two tries to reach a peer that this node is to stay connected to.
-const PEERING_RETRY: Backoff = Backoff {
+/// The wait between attempts to reach a peer of the peering list, which may be gone for good.
+const PEERING_BACKOFF: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: Duration::from_secs(600),
 };
-/// A shorter connection counts as a failed try: a peer that bans this node, or is at its connection
+/// A shorter connection counts as a failure: a peer that bans this node, or is at its connection
 /// limit, refuses after the handshake.
-const STABLE: Duration = Duration::from_secs(10);
-/// Such peers that are searched in the DHT at a time.
+const MIN_STABLE_DURATION: Duration = Duration::from_secs(10);
+/// Concurrent DHT lookups for peers of the peering list.
 const MAX_SEARCHES: usize = 2;
-/// The tag that keeps the connections of such peers open.
+/// The tag that keeps the connections to peers of the peering list open.
 const TAG: &str = "peering";
-/// The most peers of each list.
+/// The maximum length of the bootstrap list, and of the peering list.
 const MAX_PEERS: usize = 1000;
 
 /// The default bootstrap peers of the public IPFS network.
@@ -100,55 +101,61 @@ impl Discovery {
         self.changed.notify_one();
     }
 
+    /// Dials bootstrap peers whenever too few DHT servers are known, until the node stops.
     async fn bootstrap(self) {
-        let mut tries = 0;
+        let mut retry = Retry::new(BOOTSTRAP_BACKOFF);
         let mut has_warned = false;
         loop {
-            let mut listed = self.bootstrap_peers();
+            let listed = self.bootstrap_peers();
             if !listed.is_empty() && self.dht.primary_servers() < ENOUGH_SERVERS {
-                // Another selection at each try.
-                let start = random::u64() as usize % listed.len();
-                listed.rotate_left(start);
-                let peers = &self.peers;
-                let dialled = listed
-                    .into_iter()
-                    .take(MAX_DIALS)
-                    .map(|address| async move {
-                        peers.dialer.book.trust_bootstrap(&address);
-                        let error = peers.connect(address.clone()).await.err()?;
-                        tracing::debug!(%address, %error, "a bootstrap peer was not reached");
-                        Some(error)
-                    });
-                let errors: Option<Vec<_>> = join_all(dialled).await.into_iter().collect();
-                // All nodes of a group may have the same list.
-                let error = errors
-                    .into_iter()
-                    .flatten()
-                    .find(|error| !matches!(error, NetError::OwnAddress));
-                if let Some(error) =
-                    error.filter(|_| !has_warned && self.dht.primary_servers() == 0)
+                let error = self.dial_bootstrap_peers(listed).await;
+                if let Some(error) = error
+                    && !has_warned
+                    && self.dht.primary_servers() == 0
                 {
                     tracing::warn!(%error, "no bootstrap peer was reached; this node keeps trying");
                     has_warned = true;
                 }
             }
-            (tries, has_warned) = if self.dht.primary_servers() == 0 {
-                (tries + 1, has_warned)
+
+            let wait = if self.dht.primary_servers() == 0 {
+                retry.next_delay()
             } else {
-                (0, false)
-            };
-            let wait = if tries == 0 {
-                INTERVAL
-            } else {
-                RETRY.wait(tries, random::fraction())
+                retry.reset();
+                has_warned = false;
+                BOOTSTRAP_INTERVAL
             };
             if tokio::time::timeout(wait, self.changed.notified())
                 .await
                 .is_ok()
             {
-                tries = 0;
+                retry.reset();
             }
         }
+    }
+
+    /// Dials a random selection of `listed`, which must not be empty. Returns one of the errors if
+    /// every dial failed.
+    async fn dial_bootstrap_peers(&self, mut listed: Vec<Multiaddr>) -> Option<NetError> {
+        let start = random::u64() as usize % listed.len();
+        listed.rotate_left(start);
+
+        let peers = &self.peers;
+        let dials = listed
+            .into_iter()
+            .take(MAX_DIALS)
+            .map(|address| async move {
+                peers.dialer.book.trust_bootstrap(&address);
+                let error = peers.connect(address.clone()).await.err()?;
+                tracing::debug!(%address, %error, "failed to reach a bootstrap peer");
+                Some(error)
+            });
+        let errors: Option<Vec<_>> = join_all(dials).await.into_iter().collect();
+
+        // All nodes of a group may share one list, so this node's own address is not an error.
+        errors?
+            .into_iter()
+            .find(|error| !matches!(error, NetError::OwnAddress))
     }
 
     /// The peers that this node stays connected to, with their addresses.
@@ -167,22 +174,24 @@ impl Discovery {
     /// never trimmed, and it is dialled again when they end.
     ///
     /// # Errors
-    /// [`NetError::BadAddress`] without a peer id, [`NetError::OwnAddress`], [`NetError::Busy`] for
-    /// too many.
+    /// [`NetError::BadAddress`] without a peer id, [`NetError::OwnAddress`], [`NetError::Busy`]
+    /// when the list is full.
     pub fn add_peering(&self, address: &Multiaddr) -> Result<PeerId, NetError> {
         let (bare, peer) = address::split(address);
         let missing = || NetError::BadAddress {
             address: address.to_string(),
-            reason: "it names no /p2p/PEER".into(),
+            reason: "it does not end in `/p2p/PEER`".into(),
         };
         let peer = peer.ok_or_else(missing)?;
         if peer == self.peers.local {
             return Err(NetError::OwnAddress);
         }
+
         let mut lists = self.lists();
         if lists.peering.len() >= MAX_PEERS && !lists.peering.contains_key(&peer) {
             return Err(NetError::Busy { what: "peering" });
         }
+
         let (addrs, tasks) = lists
             .peering
             .entry(peer)
@@ -197,7 +206,7 @@ impl Discovery {
         Ok(peer)
     }
 
-    /// Lets connections to the peer end. False when it was not in the list.
+    /// Stops keeping a connection to the peer. Returns false if it was not in the peering list.
     pub fn remove_peering(&self, peer: &PeerId) -> bool {
         let removed = self.lists().peering.remove(peer);
         if let Some((_, tasks)) = &removed {
@@ -207,40 +216,46 @@ impl Discovery {
         removed.is_some()
     }
 
+    /// Redials `peer` whenever its connection ends, while it is in the peering list.
     async fn stay_connected(self, peer: PeerId) {
         let mut events = self.peers.subscribe();
-        let mut tries = 0;
+        let mut failures = 0;
         loop {
             let Some((addrs, _)) = self.lists().peering.get(&peer).cloned() else {
                 return;
             };
+
             if !self.peers.is_connected(&peer) {
                 self.peers.add_address(peer, addrs);
-                // It may have moved. Most peers only restart, and many searches would delay those
-                // of others.
-                let search = (tries > 0 && tries % 2 == 0)
-                    .then(|| self.searches.try_acquire().ok())
-                    .flatten();
+                // The peer may have moved, so every second retry looks it up in the DHT. Most peers
+                // only restart, and many lookups would delay those of other callers.
+                let search = if failures > 0 && failures % 2 == 0 {
+                    self.searches.try_acquire().ok()
+                } else {
+                    None
+                };
                 let dialled = match search {
                     Some(_permit) => self.dht.connect(peer).await,
                     None => self.peers.connect_peer(peer, Vec::new()).await,
                 };
                 if let Err(error) = dialled {
-                    tracing::debug!(%peer, %error, "a peer to stay connected to was not reached");
+                    tracing::debug!(%peer, %error, "failed to reach a peer of the peering list");
                 }
             }
+
             let since = time::now();
-            // Also after missed events the connection is checked anew.
+            // Check the state rather than the event, because events can be missed.
             while self.peers.is_connected(&peer) {
                 if events.recv().await == Err(RecvError::Closed) {
                     return;
                 }
             }
-            if since.elapsed() < STABLE {
-                tries += 1;
-                tokio::time::sleep(PEERING_RETRY.wait(tries, random::fraction())).await;
+
+            if since.elapsed() < MIN_STABLE_DURATION {
+                failures += 1;
+                tokio::time::sleep(PEERING_BACKOFF.wait(failures, random::fraction())).await;
             } else {
-                tries = 0;
+                failures = 0;
             }
         }
     }

@@ -6,28 +6,32 @@ use std::time::Duration;
 use futures::future::join_all;
 
 use super::super::{Dht, NetError};
-use crate::base::{PeerId, backoff::Backoff, cid::Hash, random, time::WallClock};
+use crate::base::{PeerId, backoff::Backoff, cid::Hash, retry::Retry, time::WallClock};
 
 /// How often a node announces itself; records expire after 48 hours.
-const ANNOUNCE: Duration = Duration::from_secs(12 * 3600);
-/// Pauses while no other node takes the record.
-const RETRY: Backoff = Backoff {
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(12 * 3600);
+/// The wait while no other node accepts the record. The ceiling is high because a node may stay
+/// alone, and each attempt is a DHT lookup.
+const ANNOUNCE_BACKOFF: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: Duration::from_secs(600),
 };
-/// Pauses between searches that find nothing.
-const PAUSE: Backoff = Backoff {
+/// The wait between searches that find nothing: short at first because a caller waits, then longer
+/// because each search is a DHT lookup.
+const SEARCH_BACKOFF: Backoff = Backoff {
     base: Duration::from_millis(200),
     max: Duration::from_secs(5),
 };
-/// The most nodes that a search returns.
+/// The maximum number of nodes that a search returns.
 const MAX_FOUND: usize = 20;
-/// How often a node looks for others with the same name: while it knows none, and later.
-const LOOK: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(600));
-/// The time limit of such a search.
-const SEARCH: Duration = Duration::from_secs(20);
+/// How often a node searches its rendezvous point while it has reached no other node there.
+const ALONE_SEARCH_INTERVAL: Duration = Duration::from_secs(30);
+/// How often a node searches its rendezvous point once it has reached another node there.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(600);
+/// The time limit for one search of the rendezvous point.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The key for a name of this kind.
+/// The DHT key for `name` in the namespace `kind`.
 pub fn rendezvous_key(kind: &str, name: &[u8]) -> Vec<u8> {
     let hash = Hash::Sha2_256.digest(&[kind.as_bytes(), b"\0", name].concat());
     hash.expect("a SHA-256 digest fits").to_bytes()
@@ -38,25 +42,26 @@ impl Dht {
     /// changed.
     pub async fn stay_announced(&self, key: &[u8]) {
         let _disclosed = self.filter.disclose(key);
-        let mut failures = 0;
-        let mut moved = self.peers.address_changes();
+        let mut retry = Retry::new(ANNOUNCE_BACKOFF);
+        let mut address_changes = self.peers.address_changes();
         let clock = WallClock::default();
+
         loop {
             let wait = match self.provide(key).await {
                 Ok(()) => {
-                    failures = 0;
-                    ANNOUNCE
+                    retry.reset();
+                    ANNOUNCE_INTERVAL
                 }
                 Err(NetError::Stopped) => return,
                 Err(error) => {
-                    failures += 1;
-                    tracing::debug!(%error, "no other node takes the announcement yet");
-                    RETRY.wait(failures, random::fraction())
+                    tracing::debug!(%error, "no other node has accepted the announcement yet");
+                    retry.next_delay()
                 }
             };
+
             tokio::select! {
                 () = clock.sleep(wait) => {}
-                changed = moved.changed() => if changed.is_err() {
+                changed = address_changes.changed() => if changed.is_err() {
                     return;
                 },
             }
@@ -68,7 +73,8 @@ impl Dht {
     pub async fn find_announced(&self, key: &[u8], limit: Duration) -> Vec<PeerId> {
         let _disclosed = self.filter.disclose(key);
         let searching = async {
-            for tries in 1.. {
+            let mut retry = Retry::new(SEARCH_BACKOFF);
+            loop {
                 let mut providers = self.find_providers(key, MAX_FOUND).await;
                 let mut found = Vec::new();
                 while let Some(record) = providers.recv().await {
@@ -77,35 +83,43 @@ impl Dht {
                         found.push(record.peer);
                     }
                 }
+
                 if !found.is_empty() {
                     return found;
                 }
-                tokio::time::sleep(PAUSE.wait(tries, random::fraction())).await;
+                retry.wait().await;
             }
-            Vec::new()
         };
+
         tokio::time::timeout(limit, searching)
             .await
             .unwrap_or_default()
     }
 }
 
-/// Connects to the nodes that name the same meeting point, until the node stops.
+/// Connects to the nodes with the same rendezvous name, until the node stops.
 pub(in crate::net) async fn meet(dht: Dht, name: String) {
     let key = rendezvous_key("ipfs-kit rendezvous v1", name.as_bytes());
     let looking = async {
         loop {
-            let found = dht.find_announced(&key, SEARCH).await;
+            let found = dht.find_announced(&key, SEARCH_TIMEOUT).await;
             let dials = found
                 .into_iter()
                 .map(|peer| dht.peers.connect_peer(peer, Vec::new()));
-            let met = join_all(dials)
+            let connected = join_all(dials)
                 .await
                 .into_iter()
                 .filter(Result::is_ok)
                 .count();
-            tokio::time::sleep(if met == 0 { LOOK.0 } else { LOOK.1 }).await;
+
+            let interval = if connected == 0 {
+                ALONE_SEARCH_INTERVAL
+            } else {
+                SEARCH_INTERVAL
+            };
+            tokio::time::sleep(interval).await;
         }
     };
+
     tokio::join!(dht.stay_announced(&key), looking);
 }

@@ -17,11 +17,12 @@ use crate::{
     net::{NetError, PeerFilter},
 };
 
-/// Topics one peer may subscribe to, and the bytes of a name.
+/// The maximum number of topics that one peer may subscribe to.
 const MAX_TOPICS: usize = 100;
+/// The maximum length of a topic's name.
 const MAX_TOPIC_BYTES: usize = 16 << 10;
-/// A frame's bytes beside its payload: 4 KiB for topic and signature, and 8 KiB of the next frame,
-/// which libp2p reads ahead and counts too.
+/// The bytes of a frame besides its payload: 4 KiB for topic and signature, and 8 KiB of the next
+/// frame, which libp2p reads ahead and counts too.
 const FRAME_OVERHEAD: usize = 12 << 10;
 /// Message ids in one IHAVE or IWANT. By default libp2p closes a stream with more than 16 KiB of
 /// them, and ends gossip on a connection after a few such streams.
@@ -47,7 +48,7 @@ impl MessageFilter {
         }
     }
 
-    /// The topics that pass.
+    /// The topics whose messages pass the filter.
     pub(super) fn topics(&self) -> MutexGuard<'_, HashSet<TopicHash>> {
         self.topics.lock()
     }
@@ -57,7 +58,7 @@ impl DataTransform for MessageFilter {
     fn inbound_transform(&self, message: RawMessage) -> io::Result<Message> {
         if message.data.len() > self.max_bytes || !self.topics().contains(&message.topic) {
             return Err(io::Error::other(
-                "it is too large, or this node is not subscribed to its topic",
+                "the message is too large, or this node is not subscribed to its topic",
             ));
         }
         IdentityTransform.inbound_transform(message)
@@ -68,7 +69,7 @@ impl DataTransform for MessageFilter {
     }
 }
 
-fn setup(error: impl ToString) -> NetError {
+fn setup_error(error: impl ToString) -> NetError {
     NetError::Setup {
         reason: error.to_string(),
     }
@@ -96,7 +97,8 @@ pub(in crate::net) fn build(
         .unsubscribe_backoff(Duration::from_secs(2))
         .connection_handler_queue_len(1024)
         .build()
-        .map_err(setup)?;
+        .map_err(setup_error)?;
+
     let filter: TopicFilter =
         CallbackSubscriptionFilter(|topic| topic.as_str().len() <= MAX_TOPIC_BYTES);
     let topics = MaxCountSubscriptionFilter {
@@ -107,7 +109,8 @@ pub(in crate::net) fn build(
     let signed = MessageAuthenticity::Signed(keypair.clone());
     let gossip =
         Gossipsub::new_with_subscription_filter_and_transform(signed, config, topics, messages)
-            .map_err(setup)?;
+            .map_err(setup_error)?;
+
     let metrics = MetricsConfig {
         // Every score is zero, and OpenMetrics forbids the default's negative buckets beside a sum.
         score_buckets: vec![0.0],
@@ -120,8 +123,8 @@ pub(in crate::net) fn build(
 }
 
 /// Makes unanswered IWANTs expire. Without peer scores libp2p remembers them for ever, and never
-/// asks again; so scores are switched on, with no weights. That costs time for every peer in every
-/// heartbeat, which a node without topics saves.
+/// asks again; so scores are switched on, with no weights. Scoring costs time for every peer in
+/// every heartbeat, so it starts only with the first subscription.
 pub(super) fn expire_requests(gossip: &mut Gossipsub) {
     let params = PeerScoreParams {
         ip_colocation_factor_weight: 0.0,
@@ -130,6 +133,6 @@ pub(super) fn expire_requests(gossip: &mut Gossipsub) {
         retain_score: Duration::ZERO,
         ..Default::default()
     };
-    // It fails when they are on already.
+    // The call fails if scoring is already on.
     let _ = gossip.with_peer_score(params, PeerScoreThresholds::default());
 }

@@ -50,7 +50,7 @@ pub(in super::super) struct ValidationResult {
     pub(super) acceptance: MessageAcceptance,
 }
 
-/// Reports one validation result of a message; when dropped before, the message is ignored.
+/// Reports the validation result of one message. If it is dropped first, the message is ignored.
 #[derive(Debug)]
 pub(super) struct PendingValidation {
     message: Option<(MessageId, PeerId)>,
@@ -113,7 +113,7 @@ impl Driver {
             Command::Cleanup => self.cleanup(swarm),
             Command::Publish { topic, data, reply } => {
                 let bytes = data.len();
-                let done = match gossip.publish(IdentTopic::new(&topic), data) {
+                let result = match gossip.publish(IdentTopic::new(&topic), data) {
                     Ok(id) => {
                         gossip.requests.note(&topic, &id);
                         Ok(())
@@ -131,7 +131,7 @@ impl Driver {
                         reason: error.to_string(),
                     }),
                 };
-                let _ = reply.send(done);
+                let _ = reply.send(result);
             }
             Command::Subscribers { topic, reply } => {
                 let hash = IdentTopic::new(topic).hash();
@@ -157,6 +157,7 @@ impl Driver {
         {
             return Err(NetError::Subscribed { topic });
         }
+
         gossip.subscribe(&name).map_err(|error| NetError::Setup {
             reason: error.to_string(),
         })?;
@@ -180,15 +181,15 @@ impl Driver {
     }
 
     /// Sends the subscriptions to a connected peer again. gossipsub sends them only with the first
-    /// connection, but a peer that has restarted or lost its connections knows none, also while
-    /// this node has one of them open.
+    /// connection, but a peer that has restarted or lost its connections has forgotten them, even
+    /// if this node still holds an old connection open.
     pub(in super::super) fn repeat_subscriptions(
         swarm: &mut NetSwarm,
         peer_id: PeerId,
         connection_id: ConnectionId,
     ) {
-        // The library has no call for it. Of this event it takes only the peer, and an IP address
-        // if there is one.
+        // libp2p has no method for this, so replay a first connection. It reads only the peer from
+        // this event, and an IP address if there is one.
         let endpoint = &ConnectedPoint::Listener {
             local_addr: Multiaddr::empty(),
             send_back_addr: Multiaddr::empty(),
@@ -200,6 +201,7 @@ impl Driver {
             failed_addresses: &[],
             other_established: 0,
         };
+
         swarm
             .behaviour_mut()
             .gossip
@@ -230,11 +232,13 @@ impl Driver {
         else {
             return;
         };
+
         swarm
             .behaviour()
             .gossip
             .requests
             .note(message.topic.as_str(), &message_id);
+
         let ignore = |driver: &Self, swarm: &mut NetSwarm, id| {
             driver.on_validation(
                 swarm,
@@ -250,6 +254,7 @@ impl Driver {
         else {
             return ignore(self, swarm, message_id);
         };
+
         let topic = topic.clone();
         let queue = queue.clone();
         let validation = |id| PendingValidation {
@@ -267,7 +272,7 @@ impl Driver {
             }),
             Err(mpsc::error::TrySendError::Full(())) => {
                 self.dropped.inc();
-                tracing::debug!(topic, %author, "gossip ignored, the queue is full");
+                tracing::debug!(topic, %author, "ignoring a gossip message: the queue is full");
                 ignore(self, swarm, message_id);
             }
             Err(mpsc::error::TrySendError::Closed(())) => {

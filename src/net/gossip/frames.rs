@@ -33,7 +33,7 @@ use crate::{
 pub(super) type HandlerEvent = THandlerOutEvent<Gossipsub>;
 type Upgrade = <THandler<Gossipsub> as ConnectionHandler>::OutboundProtocol;
 
-/// The next frame of at most `limit` bytes, with its length.
+/// Reads the next frame of at most `limit` bytes, including its length prefix. Skips larger frames.
 async fn next_frame(stream: &mut Stream, limit: usize) -> io::Result<Vec<u8>> {
     loop {
         let bytes = unsigned_varint::aio::read_u64(&mut *stream)
@@ -45,14 +45,15 @@ async fn next_frame(stream: &mut Stream, limit: usize) -> io::Result<Vec<u8>> {
             body.read_to_end(&mut frame).await?;
             return Ok(frame);
         }
+
         tracing::debug!(bytes, limit, "skipping a gossip frame that is too large");
         futures::io::copy(body, &mut futures::io::sink()).await?;
     }
 }
 
-/// A function that decodes one frame with its length.
+/// Returns a function that decodes one length-prefixed frame.
 pub(super) fn decoder(upgrade: Upgrade) -> impl FnMut(Vec<u8>) -> Option<HandlerEvent> + Send {
-    let mut kept = None;
+    let mut cached = None;
     move |frame| {
         // libp2p's codec is private, but its upgrade takes any reader.
         let new = || {
@@ -62,15 +63,17 @@ pub(super) fn decoder(upgrade: Upgrade) -> impl FnMut(Vec<u8>) -> Option<Handler
                 .now_or_never()?
                 .ok()
         };
-        let (mut decoder, kind) = kept.take().or_else(new)?;
+        let (mut decoder, kind) = cached.take().or_else(new)?;
+
         *decoder = Cursor::new(frame);
         let decoded = decoder.next().now_or_never()??;
         let event = decoded
             .inspect_err(|error| tracing::debug!(%error, "skipping a gossip frame"))
             .ok()?;
+
         *decoder = Cursor::default();
-        // After an error it would still hold the frame.
-        kept = Some((decoder, kind));
+        // Reuse the decoder only after a success: after an error it still holds the frame.
+        cached = Some((decoder, kind));
         Some(event)
     }
 }
@@ -100,7 +103,7 @@ pub(in crate::net) struct Handler {
     peer: PeerId,
     requests: RequestFilter,
     inbound: Option<BoxStream<'static, HandlerEvent>>,
-    /// Both directions tell the peer's version of the protocol; the behaviour expects it once.
+    /// Both directions report the peer's protocol version, but the behaviour expects it once.
     has_reported_kind: bool,
 }
 
@@ -156,6 +159,7 @@ impl ConnectionHandler for Handler {
                     .map(ConnectionHandlerEvent::NotifyBehaviour),
                 event => event,
             };
+
             let is_kind = matches!(
                 event,
                 Poll::Ready(ConnectionHandlerEvent::NotifyBehaviour(
@@ -195,7 +199,7 @@ impl ConnectionHandler for Handler {
     }
 }
 
-/// Gossipsub with that handler, and without outsiders on [reserved](super::reserved) topics.
+/// Gossipsub with [`Handler`], and without outsiders on [reserved](super::reserved) topics.
 pub(in crate::net) struct FilteredGossipsub {
     inner: Gossipsub,
     pub(super) requests: RequestFilter,

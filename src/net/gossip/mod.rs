@@ -39,17 +39,18 @@ pub struct Incoming {
 }
 
 impl Incoming {
-    /// Valid: gossipsub forwards it.
+    /// Marks the message as valid, so that gossipsub forwards it.
     pub fn accept(mut self) {
         self.validation.report(MessageAcceptance::Accept);
     }
 
-    /// Forged or malformed: not forwarded, and counted in the metrics.
+    /// Marks the message as forged or malformed: it is not forwarded, and is counted in the
+    /// metrics.
     pub fn reject(mut self) {
         self.validation.report(MessageAcceptance::Reject);
     }
 
-    /// Not forwarded, without a penalty.
+    /// Drops the message without forwarding it, and without a penalty.
     pub fn ignore(mut self) {
         self.validation.report(MessageAcceptance::Ignore);
     }
@@ -60,6 +61,7 @@ impl Incoming {
 pub struct Gossip {
     pub(super) commands: mpsc::Sender<service::Command>,
     pub(super) dropped: Counter,
+    /// The maximum size of a message, in bytes.
     pub(super) limit: usize,
 }
 
@@ -85,8 +87,8 @@ impl Gossip {
         Ok(receiver)
     }
 
-    /// Ends a subscription at once. Peers hear of a receiver that is merely dropped up to a minute
-    /// later.
+    /// Ends a subscription at once. If the receiver is merely dropped, peers learn of it up to a
+    /// minute later.
     pub(crate) async fn unsubscribe(&self, receiver: mpsc::Receiver<Incoming>) {
         drop(receiver);
         let _ = self
@@ -107,6 +109,7 @@ impl Gossip {
                 limit: self.limit,
             });
         }
+
         let topic = topic.to_owned();
         self.request(|reply| Command::Publish { topic, data, reply })
             .await?

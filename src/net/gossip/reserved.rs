@@ -1,8 +1,8 @@
 //! Keeps the messages of reserved topics from peers that the [`PeerFilter`] does not admit.
 //!
 //! Gossipsub sends a message to the subscribers of its topic, and to any peer that names its id in
-//! an IWANT. So it does not learn of an outsider's subscriptions until that peer is admitted, and
-//! gets its IWANTs only for other topics.
+//! an IWANT. An outsider's subscriptions are therefore withheld from gossipsub until that peer is
+//! admitted, and its IWANTs are passed on only for unreserved topics.
 
 use std::{
     collections::{HashMap, HashSet},
@@ -28,10 +28,11 @@ use crate::{
 };
 
 const RESERVED_PREFIX: &str = "ipfs-kit/";
-/// The most withheld subscriptions of a peer, and the longest name of one.
+/// The maximum number of withheld subscriptions for one peer.
 const MAX_WITHHELD: usize = 32;
+/// The maximum length of a withheld topic's name.
 const MAX_NAME_BYTES: usize = 256;
-/// How many of the latest messages of other topics an outsider can ask for.
+/// How many of the latest messages of unreserved topics an outsider can request.
 const MAX_PUBLIC_IDS: NonZeroUsize = NonZeroUsize::new(8_192).expect("it is not zero");
 
 fn is_reserved(topic: &str) -> bool {
@@ -100,8 +101,8 @@ impl RequestFilter {
         }
     }
 
-    /// A frame with its length, without the requests that its sender may not make. `None` if it is
-    /// malformed.
+    /// Removes from a length-prefixed frame the requests that its sender may not make. Returns
+    /// `None` if an outsider's frame is malformed.
     pub fn apply(&self, sender: &PeerId, frame: Vec<u8>) -> Option<Vec<u8>> {
         if self.peers.admitted().to_topics(sender) {
             return Some(frame);
@@ -132,7 +133,7 @@ impl Withheld {
         }
     }
 
-    /// Takes an outsider's subscriptions to reserved topics out of what it has sent.
+    /// Moves an outsider's subscriptions to reserved topics out of `event`.
     pub fn take_from(&mut self, peer: PeerId, event: &mut HandlerEvent) {
         let HandlerEvent::Message { rpc, .. } = event else {
             return;
@@ -189,9 +190,9 @@ impl Withheld {
         }
 
         for (peer, topics) in self.topics.extract_if(|peer, _| admitted.to_topics(peer)) {
-            topics
-                .iter()
-                .for_each(|topic| report(gossip, peer, topic, true));
+            for topic in &topics {
+                report(gossip, peer, topic, true);
+            }
         }
         self.admitted = admitted;
     }
@@ -210,6 +211,7 @@ fn subscription(topic: &str, subscribe: bool) -> Option<HandlerEvent> {
     frames::decoder(Default::default())(frame.encode_length_delimited_to_vec())
 }
 
+/// Tells gossipsub that `peer` has subscribed to `topic`, or unsubscribed.
 fn report(gossip: &mut Gossipsub, peer: PeerId, topic: &TopicHash, subscribe: bool) {
     if let Some(event) = subscription(topic.as_str(), subscribe) {
         // Gossipsub does not read the connection.

@@ -15,21 +15,28 @@ use crate::base::{Multiaddr, PeerId};
 
 /// Consecutive failures after which an address is removed, unless the operator or the cluster gave
 /// it.
-const FORGET_AFTER: u32 = 3;
-/// Peers whose addresses for browsers are kept, and those addresses of one peer.
+const MAX_FAILURES: u32 = 3;
+/// The maximum number of peers whose browser addresses (WebTransport, WebRTC) are kept.
 const MAX_BROWSER_PEERS: NonZeroUsize = NonZeroUsize::new(2048).expect("it is not zero");
+/// The maximum number of browser addresses for one peer.
 const MAX_BROWSER_ADDRESSES: usize = 6;
 
+// Indexes into `Inner::groups`.
+const CLAIMED: usize = 0;
+const PROVEN: usize = 1;
+const TRUSTED: usize = 2;
+
 /// The source of an address, the least trusted first. An address keeps the best source it ever had.
+/// Addresses from sources below `Cluster` are dialled only where the profile allows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(in super::super) enum AddressSource {
-    /// Another peer, as in a DHT response: dialled only where the profile allows it.
+    /// Another peer, as in a DHT response.
     ThirdParty,
-    /// An mDNS answer from the local network. Same rule.
+    /// An mDNS answer from the local network.
     Mdns,
-    /// The peer itself, by identify. Same rule.
+    /// The peer itself, by identify.
     Identify,
-    /// A successful connection. Same rule.
+    /// A successful connection.
     Proven,
     /// The cluster. May always be dialled.
     Cluster,
@@ -68,7 +75,7 @@ enum Trust {
     Given,
     /// The cluster has introduced its peer.
     Introduced,
-    /// It is on the bootstrap list, which may be another at the next start.
+    /// The address is on the bootstrap list, which may differ at the next start.
     Bootstrap,
 }
 
@@ -80,7 +87,7 @@ struct Inner {
     /// The addresses that may be dialled in any profile.
     trusted: LruCache<Multiaddr, Trust>,
     own: Vec<Multiaddr>,
-    /// Addresses that this node cannot dial, but names in the DHT.
+    /// Addresses that this node cannot dial, but advertises in the DHT.
     for_browsers: LruCache<PeerId, Vec<Multiaddr>>,
 }
 
@@ -93,11 +100,14 @@ impl Inner {
             .find_map(|group| group.pop(&peer))
             .unwrap_or_default();
         change(&mut entries);
+
         let group = match entries.iter().map(|entry| entry.source).max() {
             None => return,
-            Some(AddressSource::ThirdParty | AddressSource::Mdns | AddressSource::Identify) => 0,
-            Some(AddressSource::Proven) => 1,
-            Some(AddressSource::Cluster | AddressSource::Operator) => 2,
+            Some(AddressSource::ThirdParty | AddressSource::Mdns | AddressSource::Identify) => {
+                CLAIMED
+            }
+            Some(AddressSource::Proven) => PROVEN,
+            Some(AddressSource::Cluster | AddressSource::Operator) => TRUSTED,
         };
         self.groups[group].put(peer, entries);
     }
@@ -111,12 +121,11 @@ pub(in super::super) struct AddressBook {
     per_peer: usize,
     policy: DialPolicy,
     pub(in super::super) filters: Filters,
-    /// IP addresses that this node has dialled: a router lets them in also when it keeps others
-    /// out.
+    /// IP addresses that this node has dialled. A router lets them in even if it keeps others out.
     dialled: Mutex<LruCache<IpAddr, ()>>,
 }
 
-/// The most remembered IP addresses.
+/// The maximum number of dialled IP addresses that are remembered.
 const MAX_DIALLED: NonZeroUsize = NonZeroUsize::new(4096).expect("it is not zero");
 
 impl AddressBook {
@@ -134,16 +143,14 @@ impl AddressBook {
             own: Vec::new(),
             for_browsers: LruCache::new(MAX_BROWSER_PEERS),
         };
-        let per_peer = per_peer.max(1);
-        let policy = profile.into();
-        let dialled = Mutex::new(LruCache::new(MAX_DIALLED));
+
         AddressBook {
             inner: Mutex::new(inner),
             local,
-            per_peer,
-            policy,
+            per_peer: per_peer.max(1),
+            policy: profile.into(),
             filters: Filters::default(),
-            dialled,
+            dialled: Mutex::new(LruCache::new(MAX_DIALLED)),
         }
     }
 
@@ -168,7 +175,7 @@ impl AddressBook {
 
     /// Whether it is a listen address of this node.
     pub(in super::super) fn is_own(&self, address: &Multiaddr) -> bool {
-        // Without the peer's id its address at a relay equals this node's at the same relay.
+        // Without the trailing peer id, all peers at one relay have the same address.
         !address::is_relayed(address) && self.inner().own.contains(&address::split(address).0)
     }
 
@@ -204,7 +211,7 @@ impl AddressBook {
 
     /// Whether the peer has a proven or trusted address.
     pub(in super::super) fn is_proven(&self, peer: &PeerId) -> bool {
-        self.inner().groups[1..]
+        self.inner().groups[PROVEN..]
             .iter()
             .any(|group| group.contains(peer))
     }
@@ -250,6 +257,7 @@ impl AddressBook {
         if peer == self.local {
             return;
         }
+
         for address in addrs.iter().take(self.per_peer * 2) {
             let (address, named) = address::split(address);
             let unusable =
@@ -257,44 +265,47 @@ impl AddressBook {
             if unusable || address.len() > address::MAX_BYTES {
                 continue;
             }
+
             if source.is_trusted() {
                 self.trust(&address);
             } else if !self.may_dial(&address) {
                 continue;
             }
-            self.inner().change(peer, |entries| {
-                match entries.iter_mut().find(|entry| entry.address == address) {
-                    Some(entry) => {
-                        entry.source = entry.source.max(source);
-                        if source.is_trusted() {
-                            entry.failures = 0;
-                        }
-                    }
-                    // The latest proven address comes first; the limit removes the oldest.
-                    None if source == AddressSource::Proven => entries.insert(
-                        0,
-                        Entry {
-                            address,
-                            source,
-                            failures: 0,
-                        },
-                    ),
-                    None => entries.push(Entry {
-                        address,
-                        source,
-                        failures: 0,
-                    }),
-                }
-                let alike = entries
-                    .iter()
-                    .enumerate()
-                    .filter(|(_, entry)| entry.source == source);
-                if alike.clone().count() > source.limit(self.per_peer)
-                    && let Some((at, _)) = alike.max_by_key(|(_, entry)| entry.failures)
-                {
-                    entries.remove(at);
-                }
-            });
+            self.inner()
+                .change(peer, |entries| self.insert_entry(entries, address, source));
+        }
+    }
+
+    /// Adds an address to the entries of a peer or upgrades its source, within that
+    /// source's limit.
+    fn insert_entry(&self, entries: &mut Vec<Entry>, address: Multiaddr, source: AddressSource) {
+        if let Some(entry) = entries.iter_mut().find(|entry| entry.address == address) {
+            entry.source = entry.source.max(source);
+            if source.is_trusted() {
+                entry.failures = 0;
+            }
+        } else {
+            let entry = Entry {
+                address,
+                source,
+                failures: 0,
+            };
+            if source == AddressSource::Proven {
+                // The latest proven address comes first, so that the limit removes the oldest.
+                entries.insert(0, entry);
+            } else {
+                entries.push(entry);
+            }
+        }
+
+        let same_source = entries
+            .iter()
+            .enumerate()
+            .filter(|(_, entry)| entry.source == source);
+        if same_source.clone().count() > source.limit(self.per_peer)
+            && let Some((worst, _)) = same_source.max_by_key(|(_, entry)| entry.failures)
+        {
+            entries.remove(worst);
         }
     }
 
@@ -306,16 +317,20 @@ impl AddressBook {
             });
         });
         self.learn(peer, addrs, AddressSource::Identify);
-        let is_kept = |at: &&Multiaddr| {
-            address::is_for_browsers(at) && at.len() <= address::MAX_BYTES && self.may_dial(at)
+
+        let is_kept = |address: &&Multiaddr| {
+            address::is_for_browsers(address)
+                && address.len() <= address::MAX_BYTES
+                && self.may_dial(address)
         };
-        let mut kept: Vec<_> = addrs.iter().filter(is_kept).cloned().collect();
-        kept.sort_by_key(|at| (!address::is_public(at), address::is_relayed(at)));
-        kept.truncate(MAX_BROWSER_ADDRESSES);
-        if kept.is_empty() {
+        let mut for_browsers: Vec<_> = addrs.iter().filter(is_kept).cloned().collect();
+        for_browsers
+            .sort_by_key(|address| (!address::is_public(address), address::is_relayed(address)));
+        for_browsers.truncate(MAX_BROWSER_ADDRESSES);
+        if for_browsers.is_empty() {
             self.inner().for_browsers.pop(&peer);
         } else {
-            self.inner().for_browsers.put(peer, kept);
+            self.inner().for_browsers.put(peer, for_browsers);
         }
     }
 
@@ -334,7 +349,7 @@ impl AddressBook {
         self.inner().change(peer, |entries| {
             if let Some(at) = entries.iter().position(|entry| entry.address == address) {
                 entries[at].failures = 0;
-                // The latest first; the limit removes the last.
+                // Move the address to the front, because the limit removes the last one.
                 entries[..=at].rotate_right(1);
             }
         });
@@ -348,7 +363,7 @@ impl AddressBook {
             for entry in entries.iter_mut().filter(|entry| entry.address == address) {
                 entry.failures = entry.failures.saturating_add(1);
             }
-            entries.retain(|entry| entry.source.is_trusted() || entry.failures < FORGET_AFTER);
+            entries.retain(|entry| entry.source.is_trusted() || entry.failures < MAX_FAILURES);
         });
     }
 
@@ -379,16 +394,18 @@ impl AddressBook {
             .cloned()
             .unwrap_or_default();
         drop(inner);
+
         entries.sort_by_key(|entry| entry.failures);
         let (verified, mut claimed): (Vec<_>, Vec<_>) = entries
             .into_iter()
             .partition(|entry| entry.source >= AddressSource::Proven);
         claimed.sort_by_key(|entry| (entry.failures, entry.source == AddressSource::ThirdParty));
+
         let mut verified = verified.into_iter();
         let mut claimed = claimed.into_iter();
         let interleaved = std::iter::from_fn(|| match (verified.next(), claimed.next()) {
             (None, None) => None,
-            both => Some([both.0, both.1]),
+            (verified, claimed) => Some([verified, claimed]),
         });
         interleaved
             .flatten()
@@ -412,6 +429,7 @@ mod tests {
         let peer = PeerId::random();
         let public = at("/ip4/8.8.8.8/tcp/1");
         let private = at("/ip4/10.0.0.1/tcp/1");
+
         book.learn(
             peer,
             &[public.clone(), private.clone()],
@@ -419,6 +437,7 @@ mod tests {
         );
         assert_eq!(book.addresses_of(&peer), vec![private.clone()]);
         assert!(!book.may_dial(&public));
+
         book.learn(peer, std::slice::from_ref(&public), AddressSource::Operator);
         assert!(book.may_dial(&public.clone().with_p2p(peer).unwrap()));
         assert_eq!(book.addresses_of(&peer), vec![public, private]);
@@ -431,17 +450,21 @@ mod tests {
         let ports: Vec<_> = (1..=3)
             .map(|port| at(&format!("/ip4/127.0.0.1/tcp/{port}")))
             .collect();
+
         book.learn(peer, &ports[..1], AddressSource::ThirdParty);
         book.identified(peer, &ports[1..]);
         assert_eq!(book.addresses_of(&peer), ports[1..]);
+
         book.failed(peer, &ports[1]);
         assert_eq!(
             book.addresses_of(&peer),
             vec![ports[2].clone(), ports[1].clone()]
         );
+
         book.succeeded(peer, &ports[1]);
         assert_eq!(book.addresses_of(&peer), ports[1..]);
-        for _ in 0..FORGET_AFTER {
+
+        for _ in 0..MAX_FAILURES {
             book.failed(peer, &ports[2]);
         }
         assert_eq!(book.addresses_of(&peer), ports[1..2]);
@@ -458,6 +481,7 @@ mod tests {
             !book.is_own(&circuit.clone().with_p2p(peer).unwrap())
                 && book.is_own(&at("/ip4/10.0.0.1/tcp/1"))
         );
+
         book.identified(peer, std::slice::from_ref(&circuit));
         assert_eq!(book.addresses_of(&peer), [circuit]);
     }
@@ -471,6 +495,7 @@ mod tests {
         book.learn(peer, &[found.clone(), given.clone()], AddressSource::Mdns);
         book.learn(peer, std::slice::from_ref(&given), AddressSource::Operator);
         assert_eq!(book.addresses_of(&peer), vec![given.clone(), found.clone()]);
+
         [&found, &given]
             .iter()
             .for_each(|address| book.expire(peer, address));
@@ -492,6 +517,7 @@ mod tests {
             assert!(book.addresses_of(peer).len() <= 2);
         }
         assert!(book.addresses_of(&peers[0]).is_empty());
+
         let other = at("/ip4/127.0.0.1/tcp/1").with_p2p(peers[1]).unwrap();
         book.forget(peers[2], &at("/ip4/127.0.0.1/tcp/1"));
         let before = book.addresses_of(&peers[2]);
@@ -507,6 +533,7 @@ mod tests {
         let proven = PeerId::random();
         book.learn(trusted, &[port(1)], AddressSource::Operator);
         book.succeeded(proven, &port(2));
+
         for (peer, good) in [(trusted, port(1)), (proven, port(2))] {
             // During an outage other peers name one wrong address after another.
             book.failed(peer, &good);
@@ -517,11 +544,13 @@ mod tests {
             assert_eq!(book.addresses_of(&peer)[0], good);
             assert!(book.addresses_of(&peer).len() <= 5);
         }
+
         for _ in 0..50 {
             book.learn(PeerId::random(), &[port(3)], AddressSource::ThirdParty);
         }
         assert_eq!(book.addresses_of(&trusted)[0], port(1));
         assert_eq!(book.addresses_of(&proven)[0], port(2));
+
         let long = at(&format!("/dns/{}/tcp/1", "a".repeat(address::MAX_BYTES)));
         book.learn(
             trusted,

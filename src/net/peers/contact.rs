@@ -7,11 +7,11 @@ use crate::base::Multiaddr;
 
 impl Peers {
     /// Whether a connection to `ip` is allowed. The profile does not restrict an address that the
-    /// operator has named.
-    pub(crate) fn may_contact(&self, ip: IpAddr, is_named: bool) -> bool {
+    /// operator has configured.
+    pub(crate) fn may_contact(&self, ip: IpAddr, is_configured: bool) -> bool {
         let book = &self.dialer.book;
         let address = Multiaddr::from(ip);
-        if is_named {
+        if is_configured {
             !book.filters.deny(&address)
         } else {
             book.may_dial(&address) && !is_special(ip)
@@ -19,8 +19,8 @@ impl Peers {
     }
 }
 
-/// Addresses of no provider: the unspecified one leads to this machine, and link-local ones to a
-/// cloud's services.
+/// Whether `ip` cannot belong to a provider. The unspecified address leads to this machine, and
+/// link-local addresses lead to a cloud's metadata services.
 fn is_special(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => {

@@ -18,8 +18,8 @@ use crate::base::{Multiaddr, PeerId};
 /// How long a stage of addresses is dialled before the next one starts too.
 pub(super) const HEAD_START: Duration = Duration::from_millis(500);
 /// How long to wait for the identify message of a new connection.
-const IDENTIFY_WAIT: Duration = Duration::from_secs(1);
-/// The most addresses dialled of one peer.
+const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum number of direct addresses that are dialled for one peer.
 const MAX_ADDRESSES: usize = 16;
 
 /// A dial request to the swarm task.
@@ -30,10 +30,10 @@ pub(in super::super) struct DialRequest {
     /// The addresses; when empty, those of the DHT's routing table are used.
     pub(in super::super) addrs: Vec<Multiaddr>,
     /// Dial even if connected.
-    pub(in super::super) another: bool,
+    pub(in super::super) force_new: bool,
     /// This node's part in the handshake.
     pub(in super::super) role: Endpoint,
-    /// The peer that answered.
+    /// Receives the id of the peer that answered.
     pub(in super::super) reply: oneshot::Sender<Result<PeerId, NetError>>,
 }
 
@@ -43,28 +43,31 @@ pub(in super::super) struct Dialer {
     pub(in super::super) commands: mpsc::Sender<Command>,
     pub(in super::super) book: Arc<AddressBook>,
     pub(in super::super) state: Arc<SwarmState>,
+    /// The time limit of a whole dial, with all its stages.
     pub(in super::super) limit: Duration,
     pub(in super::super) has_swarm_key: bool,
 }
 
-/// The addresses that are dialled together, in order. Between near machines TCP is faster than
-/// QUIC; to a distant one QUIC saves two round trips. WebSocket adds a handshake to TCP, and often
-/// a name and a second encryption.
-fn stages(addrs: Vec<Multiaddr>, another: bool) -> Vec<Vec<Multiaddr>> {
+/// Groups addresses into the stages in which they are dialled. Between nearby machines TCP is
+/// faster than QUIC; to a distant one QUIC saves two round trips. WebSocket adds a handshake to
+/// TCP, and often a DNS lookup and a second encryption.
+fn stages(addrs: Vec<Multiaddr>, force_new: bool) -> Vec<Vec<Multiaddr>> {
     let relayed = addrs
         .iter()
-        .filter(|address| address::is_relayed(address) && !another)
+        .filter(|address| address::is_relayed(address) && !force_new)
         .cloned()
         .collect();
     let direct = addrs
         .into_iter()
         .filter(|address| !address::is_relayed(address))
         .take(MAX_ADDRESSES);
+
     let is_near = address::is_local_or_named;
     let (websocket, plain): (Vec<_>, Vec<_>) = direct.partition(address::is_websocket);
     let (first, second) = plain
         .into_iter()
         .partition(|address| address::is_tcp(address) == is_near(address));
+
     [first, second, websocket, relayed]
         .into_iter()
         .filter(|addrs| !addrs.is_empty())
@@ -72,35 +75,39 @@ fn stages(addrs: Vec<Multiaddr>, another: bool) -> Vec<Vec<Multiaddr>> {
 }
 
 impl Dialer {
-    /// Dials the addresses of a peer in the address book; `another` opens a second connection.
+    /// Dials the addresses of a peer in the address book; `force_new` opens a further connection to
+    /// a connected peer.
     pub(in super::super) async fn dial_known(
         &self,
         peer: PeerId,
-        another: bool,
+        force_new: bool,
     ) -> Result<(), NetError> {
         let mut events = self.state.subscribe();
         let mut addrs = self.book.addresses_of(&peer);
+
+        // A peer that has just dialled in is about to send its addresses.
         if addrs.is_empty() && self.state.is_connected(&peer) && !self.state.is_identified(&peer) {
             let identified = async {
                 loop {
                     match events.recv().await {
-                        Ok(PeerEvent::Identified(who)) if who == peer => return,
+                        Ok(PeerEvent::Identified(id)) if id == peer => return,
                         Ok(_) | Err(broadcast::error::RecvError::Lagged(_)) => {}
                         Err(broadcast::error::RecvError::Closed) => return,
                     }
                 }
             };
-            let _ = tokio::time::timeout(IDENTIFY_WAIT, identified).await;
+            let _ = tokio::time::timeout(IDENTIFY_TIMEOUT, identified).await;
             addrs = self.book.addresses_of(&peer);
         }
-        if addrs.is_empty() && another {
+
+        if addrs.is_empty() && force_new {
             return Err(NetError::NoAddress { peer });
         }
-        self.dial(Some(peer), addrs, another).await.map(drop)
+        self.dial(Some(peer), addrs, force_new).await.map(drop)
     }
 
-    /// Dials addresses that another peer has named. The address book may have no room for them
-    /// beside stale ones.
+    /// Dials addresses learned from another peer. They bypass the address book, which may be full
+    /// of stale ones.
     pub(in super::super) async fn dial_named(
         &self,
         peer: PeerId,
@@ -115,22 +122,22 @@ impl Dialer {
         &self,
         peer: Option<PeerId>,
         addrs: Vec<Multiaddr>,
-        another: bool,
+        force_new: bool,
     ) -> Result<PeerId, NetError> {
-        let mut stages = stages(addrs, another);
+        let mut stages = stages(addrs, force_new);
         if stages.is_empty() {
             stages.push(Vec::new());
         }
+
         let attempt = async {
             let mut stages = stages.into_iter();
             let mut running = FuturesUnordered::new();
-            let mut first = None;
+            let mut first_error = None;
             loop {
-                running.extend(
-                    stages
-                        .next()
-                        .map(|addrs| self.try_each(peer, addrs, another)),
-                );
+                if let Some(addrs) = stages.next() {
+                    running.push(self.try_each(peer, addrs, force_new));
+                }
+
                 let head_start = if stages.len() == 0 {
                     Duration::MAX
                 } else {
@@ -138,13 +145,15 @@ impl Dialer {
                 };
                 match tokio::time::timeout(head_start, running.next()).await {
                     Ok(Some(Ok(peer))) => return Ok(peer),
-                    Ok(Some(Err(error))) => drop(first.get_or_insert(error)),
-                    Ok(None) => return Err(first.unwrap_or(NetError::Stopped)),
+                    Ok(Some(Err(error))) => drop(first_error.get_or_insert(error)),
+                    Ok(None) => return Err(first_error.unwrap_or(NetError::Stopped)),
                     Err(_) => {}
                 }
             }
         };
-        // A peer with another key cannot say so.
+
+        // A peer with a different swarm key cannot report the mismatch, so the errors mention the
+        // key.
         let what = if self.has_swarm_key {
             "dialling a peer, which needs this node's swarm key,"
         } else {
@@ -153,11 +162,12 @@ impl Dialer {
         match tokio::time::timeout(self.limit, attempt).await {
             Ok(Err(NetError::Unreachable { target, reason })) if self.has_swarm_key => {
                 let reason = format!(
-                    "{reason}; this node reaches only peers with its swarm key, and only by …/tcp/PORT"
+                    "{reason}; this node reaches only peers with its swarm key, and only by \
+                     …/tcp/PORT"
                 );
                 Err(NetError::Unreachable { target, reason })
             }
-            Ok(done) => done,
+            Ok(result) => result,
             Err(_) => Err(NetError::Timeout {
                 what,
                 limit: self.limit,
@@ -165,22 +175,23 @@ impl Dialer {
         }
     }
 
-    /// Has the swarm dial all addresses at once.
+    /// Asks the swarm task to dial all addresses at once.
     pub(super) async fn request(
         &self,
         peer: Option<PeerId>,
         addrs: Vec<Multiaddr>,
-        another: bool,
+        force_new: bool,
         role: Endpoint,
     ) -> Result<PeerId, NetError> {
         let (reply, answer) = oneshot::channel();
         let request = DialRequest {
             peer,
             addrs,
-            another,
+            force_new,
             role,
             reply,
         };
+
         self.commands
             .send(Command::Dial(request))
             .await
@@ -188,15 +199,16 @@ impl Dialer {
         answer.await.map_err(|_| NetError::Stopped)?
     }
 
+    /// Dials `addrs`, and dials again without any address at which a different peer answers.
     async fn try_each(
         &self,
         peer: Option<PeerId>,
         mut addrs: Vec<Multiaddr>,
-        another: bool,
+        force_new: bool,
     ) -> Result<PeerId, NetError> {
         loop {
             match self
-                .request(peer, addrs.clone(), another, Endpoint::Dialer)
+                .request(peer, addrs.clone(), force_new, Endpoint::Dialer)
                 .await
             {
                 // libp2p aborts a whole dial when one address answers with another peer id.
@@ -216,7 +228,7 @@ impl Dialer {
                         });
                     }
                 }
-                done => return done,
+                result => return result,
             }
         }
     }
@@ -240,6 +252,7 @@ mod tests {
             near_tcp.clone(),
             near_quic.clone(),
         ];
+
         assert_eq!(
             stages(all, false),
             [[far_quic, near_tcp], [far_tcp, near_quic]]

@@ -31,7 +31,7 @@ use super::{
 use crate::base::{Multiaddr, PeerId, random, time};
 
 /// Consecutive ping timeouts after which a connection is closed.
-const MISSED_PINGS: u32 = 2;
+const MAX_MISSED_PINGS: u32 = 2;
 /// Size of the cache of peers whose addresses were probed.
 const PROBED_PEERS: NonZeroUsize = NonZeroUsize::new(1024).expect("it is not zero");
 
@@ -42,7 +42,7 @@ pub(in super::super) struct Driver {
     pub(in super::super) book: Arc<AddressBook>,
     pub(in super::super) state: Arc<SwarmState>,
     dials: HashMap<ConnectionId, (Option<PeerId>, Reply)>,
-    missed: HashMap<ConnectionId, u32>,
+    missed_pings: HashMap<ConnectionId, u32>,
     refusals: Refusals,
     pub(in super::super) saved_peers: SavedPeers,
     /// Peers whose addresses were probed, to decide whether to save them.
@@ -61,13 +61,12 @@ impl Driver {
         pending_writes: Arc<PendingWrites>,
         protocol: String,
     ) -> Self {
-        let (dials, missed, refusals) = Default::default();
         let driver = Driver {
             book,
             state,
-            dials,
-            missed,
-            refusals,
+            dials: HashMap::new(),
+            missed_pings: HashMap::new(),
+            refusals: Refusals::default(),
             saved_peers,
             probed: LruCache::new(PROBED_PEERS),
             pending_writes,
@@ -82,31 +81,30 @@ impl Driver {
         let DialRequest {
             peer,
             addrs,
-            another,
+            force_new,
             role,
             reply,
         } = request;
         if let Some(peer) = peer
-            && !another
+            && !force_new
             && swarm.is_connected(&peer)
         {
             let _ = reply.send(Ok(peer));
             return;
         }
+
         let options = match (peer, addrs.first()) {
             (Some(peer), None) => DialOpts::peer_id(peer)
                 .condition(PeerCondition::Always)
                 .build(),
             (Some(peer), Some(_)) => {
-                let options = DialOpts::peer_id(peer)
+                let mut options = DialOpts::peer_id(peer)
                     .addresses(addrs)
                     .condition(PeerCondition::Always);
                 if role.is_listener() {
-                    options.override_role()
-                } else {
-                    options
+                    options = options.override_role();
                 }
-                .build()
+                options.build()
             }
             (None, Some(address)) => DialOpts::unknown_peer_id().address(address.clone()).build(),
             (None, None) => {
@@ -118,6 +116,7 @@ impl Driver {
                 return;
             }
         };
+
         let id = options.connection_id();
         match swarm.dial(options) {
             Ok(()) => {
@@ -140,6 +139,7 @@ impl Driver {
                 limits.remove_peer_id(&peer)
             }
         }
+
         for (peer, block) in pending.block {
             let list = &mut swarm.behaviour_mut().block_list;
             if block {
@@ -148,9 +148,11 @@ impl Driver {
                 list.unblock_peer(peer)
             };
         }
+
         if pending.mdns {
             swarm.behaviour_mut().mdns.enable();
         }
+
         for peer in pending.disconnect {
             // An error means that the peer is not connected any more.
             let _ = swarm.disconnect_peer_id(peer);
@@ -173,10 +175,12 @@ impl Driver {
                 if let ConnectedPoint::Dialer { address, .. } = endpoint {
                     self.book.succeeded(*peer_id, address);
                 }
+
                 let (address, direction) = remote(endpoint);
                 self.state
                     .opened(*peer_id, *connection_id, address, direction);
                 self.saved_peers.mark_connected(peer_id, time::now());
+
                 if let Some((_, reply)) = self.dials.remove(connection_id) {
                     let _ = reply.send(Ok(*peer_id));
                 }
@@ -187,20 +191,20 @@ impl Driver {
                 cause,
                 ..
             } => {
-                self.missed.remove(connection_id);
+                self.missed_pings.remove(connection_id);
                 let was_server = self.state.speaks(peer_id, &self.protocol);
                 self.state.closed(*peer_id, *connection_id);
+
                 // Peers may close connections at will; only the loss of the last DHT server
                 // triggers a redial.
                 if matches!(cause, Some(ConnectionError::IO(_)))
                     && self.state.speaking(&self.protocol).is_empty()
                 {
-                    match was_server {
-                        true => {
-                            self.saved_peers
-                                .mark_lost(peer_id, time::now(), random::fraction())
-                        }
-                        false => self.mark_unreachable(peer_id),
+                    if was_server {
+                        self.saved_peers
+                            .mark_lost(peer_id, time::now(), random::fraction());
+                    } else {
+                        self.mark_unreachable(peer_id);
                     }
                 }
             }
@@ -215,6 +219,7 @@ impl Driver {
                         self.mark_unreachable(peer);
                     }
                 }
+
                 if let Some((peer, reply)) = self.dials.remove(connection_id) {
                     let _ = reply.send(Err(dial_error(peer, error)));
                 }
@@ -250,6 +255,7 @@ impl Driver {
                 {
                     tracing::warn!(?addresses, %error, "a listener ended");
                 }
+
                 for address in addresses {
                     self.state.remove_listen_addr(&address::split(address).0);
                 }
@@ -260,8 +266,8 @@ impl Driver {
         }
     }
 
-    /// Applies what mDNS found to the address book. The address of a connected peer works,
-    /// announced or not.
+    /// Applies an mDNS event to the address book. The address of a connected peer stays, because it
+    /// evidently works.
     pub(in super::super) fn on_mdns(&self, event: mdns::Event) {
         match event {
             mdns::Event::Found(peer, address) => {
@@ -296,14 +302,14 @@ impl Driver {
     pub(in super::super) fn pinged(&mut self, event: &ping::Event) -> bool {
         match &event.result {
             Ok(latency) => {
-                self.missed.remove(&event.connection);
+                self.missed_pings.remove(&event.connection);
                 self.state.pinged(&event.peer, *latency);
                 false
             }
             Err(ping::Failure::Timeout) => {
-                let missed = self.missed.entry(event.connection).or_default();
-                *missed += 1;
-                let dead = *missed >= MISSED_PINGS;
+                let missed_pings = self.missed_pings.entry(event.connection).or_default();
+                *missed_pings += 1;
+                let dead = *missed_pings >= MAX_MISSED_PINGS;
                 if dead {
                     self.mark_unreachable(&event.peer);
                 }
@@ -316,9 +322,9 @@ impl Driver {
     /// The listen addresses in an identify message that are reachable from here; loopback ones only
     /// on the same host.
     fn reachable(&self, peer: &PeerId, info: &identify::Info) -> Vec<Multiaddr> {
-        let near = self.state.is_on_this_host(peer);
+        let same_host = self.state.is_on_this_host(peer);
         let usable = |address: &&Multiaddr| {
-            (near || !address::is_loopback(address))
+            (same_host || !address::is_loopback(address))
                 && !address::needs_interface(address)
                 && !self.book.is_own(address)
         };
@@ -346,14 +352,12 @@ fn remote(endpoint: &ConnectedPoint) -> (Multiaddr, Direction) {
             send_back_addr,
         } => {
             let from = address::split(send_back_addr).0;
-            (
-                if from.is_empty() {
-                    local_addr.clone()
-                } else {
-                    from
-                },
-                Direction::Inbound,
-            )
+            let address = if from.is_empty() {
+                local_addr.clone()
+            } else {
+                from
+            };
+            (address, Direction::Inbound)
         }
     }
 }
@@ -370,7 +374,7 @@ fn dial_error(peer: Option<PeerId>, error: &DialError) -> NetError {
             },
             None => NetError::Unreachable {
                 target: target(),
-                reason: "its identity is contradictory".into(),
+                reason: "it answered with an unexpected peer id".into(),
             },
         },
         DialError::NoAddresses => match peer {
@@ -386,7 +390,7 @@ fn dial_error(peer: Option<PeerId>, error: &DialError) -> NetError {
                 .is_some() =>
         {
             let reason = format!(
-                "{}; 'ipfs-kit swarm unban PEER' ends its ban",
+                "{}; run `ipfs-kit swarm unban PEER` to lift the ban",
                 root_cause(cause)
             );
             NetError::Refused {
@@ -411,13 +415,13 @@ fn dial_error(peer: Option<PeerId>, error: &DialError) -> NetError {
 
 fn transport_errors(errors: &[(Multiaddr, TransportError<std::io::Error>)]) -> String {
     let reason = |(address, error): &(Multiaddr, TransportError<std::io::Error>)| {
-        let why = match error {
+        let cause = match error {
             TransportError::MultiaddrNotSupported(_) => {
                 "this kind of address is not supported".to_owned()
             }
             TransportError::Other(error) => root_cause(error),
         };
-        format!("{}: {why}", address::split(address).0)
+        format!("{}: {cause}", address::split(address).0)
     };
     errors.iter().map(reason).collect::<Vec<_>>().join("; ")
 }
@@ -443,12 +447,14 @@ mod tests {
             .parse()
             .unwrap();
         let send_back_addr = format!("/p2p/{peer}").parse().unwrap();
+
         let (address, direction) = remote(&ConnectedPoint::Listener {
             local_addr: local_addr.clone(),
             send_back_addr,
         });
         assert_eq!((&address, direction), (&local_addr, Direction::Inbound));
         assert!(address::is_relayed(&address));
+
         let send_back_addr: Multiaddr = "/ip4/10.0.0.1/tcp/5".parse().unwrap();
         let direct = ConnectedPoint::Listener {
             local_addr,

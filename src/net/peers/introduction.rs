@@ -23,18 +23,19 @@ use super::{
 };
 use crate::base::{Multiaddr, PeerId, time};
 
-/// The queue of [`Unreached`] peers.
-const QUEUE: usize = 64;
-/// A peer is reported at most once in this time: many searches may name one that is gone.
-const PAUSE: Duration = Duration::from_secs(2);
+/// The capacity of the queue of [`Unreached`] peers.
+const REPORT_QUEUE: usize = 64;
+/// A peer is reported at most once in this time: many searches may return a peer that is gone.
+const REPORT_COOLDOWN: Duration = Duration::from_secs(2);
 
-/// A peer that a dial has not reached. Those who want it wait until this is dropped.
+/// A peer that a dial has not reached. Callers of [`Peers::reach`] wait until this is dropped.
 pub(crate) struct Unreached {
     pub(crate) peer: PeerId,
     _done: DropGuard,
 }
 
-/// The receiver of [`Unreached`] peers, and the reports of the last [`PAUSE`] or still in progress.
+/// The queue of [`Unreached`] peers, and the reports that are in progress or within
+/// [`REPORT_COOLDOWN`].
 #[derive(Default)]
 pub(in super::super) struct Reports {
     inner: Mutex<Inner>,
@@ -60,10 +61,11 @@ impl Reports {
         let now = time::now();
         inner
             .recent
-            .retain(|_, (at, done)| now < *at + PAUSE || !done.is_cancelled());
+            .retain(|_, (at, done)| now < *at + REPORT_COOLDOWN || !done.is_cancelled());
         if let Some((_, done)) = inner.recent.get(&peer) {
             return Some(done.clone());
         }
+
         let done = CancellationToken::new();
         inner
             .queue
@@ -93,6 +95,7 @@ fn addresses_for(
         addrs.push(seen.clone());
     }
     addrs.extend_from_slice(announced);
+
     let same_host = address::is_loopback(seen) && address::is_loopback(recipient);
     let same_network =
         !address::is_public(recipient) || address::ip(recipient) == address::ip(seen);
@@ -108,10 +111,10 @@ fn addresses_for(
 }
 
 impl Peers {
-    /// The peers that [`Peers::reach`] does not reach by itself, from now on. It replaces the
-    /// former receiver.
+    /// Returns a receiver of the peers that [`Peers::reach`] fails to dial from now on. It replaces
+    /// the previous receiver.
     pub(crate) fn unreached(&self) -> mpsc::Receiver<Unreached> {
-        let (queue, receiver) = mpsc::channel(QUEUE);
+        let (queue, receiver) = mpsc::channel(REPORT_QUEUE);
         self.unreached.inner().queue = Some(queue);
         receiver
     }
@@ -126,19 +129,19 @@ impl Peers {
             }
             early => early.ok(),
         };
-        let Some(introduced) = self.unreached.report(peer) else {
-            return if let Some(failed) = early {
-                failed
-            } else {
-                dial.await
-            };
+
+        let dial_result = async {
+            match early {
+                Some(failed) => failed,
+                None => dial.await,
+            }
         };
+        let Some(introduced) = self.unreached.report(peer) else {
+            return dial_result.await;
+        };
+
         let both = async {
-            let dialled = if let Some(failed) = early {
-                failed
-            } else {
-                dial.await
-            };
+            let dialled = dial_result.await;
             introduced.cancelled().await;
             dialled
         };
@@ -154,7 +157,8 @@ impl Peers {
         self.unreached.more.notify_one();
     }
 
-    /// Returns after the next [`Peers::want_more`], or one since the last call.
+    /// Waits for a call of [`Peers::want_more`]. Returns at once if there was one since the last
+    /// wait.
     pub(crate) async fn more_wanted(&self) {
         self.unreached.more.notified().await;
     }
@@ -169,8 +173,8 @@ impl Peers {
         }
     }
 
-    /// The addresses at which `recipient` may reach `peer`, which has announced some. `None` unless
-    /// both are connected.
+    /// The addresses at which `recipient` may reach `peer`, derived from those that `peer`
+    /// announced. `None` unless both are connected.
     pub(crate) fn addresses_for(
         &self,
         recipient: &PeerId,
@@ -194,9 +198,10 @@ impl Peers {
     ) -> Result<(), NetError> {
         let mut addrs = address::fitting(addrs);
         addrs.retain(|address| address::is_supported(address) && !address::is_relayed(address));
-        addrs
-            .iter()
-            .for_each(|address| self.dialer.book.trust_introduced(address));
+        for address in &addrs {
+            self.dialer.book.trust_introduced(address);
+        }
+
         self.dialer.dial(Some(peer), addrs, false).await.map(drop)
     }
 
@@ -214,8 +219,9 @@ impl Peers {
             .with(Protocol::P2pCircuit);
         let full = tunnel.clone().with(Protocol::P2p(peer));
         self.dialer.book.trust(&tunnel);
-        // The streams inside it count towards the limits of bandwidth.
+        // The streams inside the tunnel already count towards the bandwidth limits.
         self.tunnels.insert(full.clone(), stream.without_rate());
+
         let role = if dials {
             Endpoint::Dialer
         } else {
@@ -225,6 +231,7 @@ impl Peers {
             .dialer
             .request(Some(peer), vec![tunnel], true, role)
             .await;
+
         // The swarm may have refused the dial before the transport saw it.
         self.tunnels.take(&full);
         connected.map(drop)
@@ -256,11 +263,13 @@ mod tests {
         let own = [host, tcp, quic];
         let far = "/ip4/203.0.113.1/tcp/7";
         let seen = "/ip4/198.51.100.1/tcp/9";
+
         assert_eq!(told_to(far, seen, &own), [outer_tcp, outer_quic]);
         assert_eq!(
             told_to("/ip4/198.51.100.1/tcp/8", seen, &own),
             [outer_tcp, outer_quic, tcp, quic]
         );
+
         let mapped = "/ip4/198.51.100.1/udp/9/quic-v1";
         assert_eq!(told_to(far, mapped, &own), [outer_tcp, outer_quic, mapped]);
     }
@@ -292,12 +301,14 @@ mod tests {
         let peer = PeerId::random();
         let (queue, mut receiver) = mpsc::channel(2);
         assert!(reports.report(peer).is_none());
+
         reports.inner().queue = Some(queue);
         let waiting = [reports.report(peer).unwrap(), reports.report(peer).unwrap()];
         let unreached = receiver.try_recv().unwrap();
         assert!(
             receiver.try_recv().is_err() && !waiting.iter().any(CancellationToken::is_cancelled)
         );
+
         drop(unreached);
         assert!(waiting.iter().all(CancellationToken::is_cancelled));
     }

@@ -48,9 +48,9 @@ pub enum Direction {
 /// A connected peer.
 #[derive(Clone, Debug)]
 pub struct PeerInfo {
-    /// Its id.
+    /// The peer's id.
     pub peer: PeerId,
-    /// Its address on the oldest direct connection, or else that of a relay.
+    /// The peer's address on the oldest direct connection, or else that of a relay.
     pub address: Multiaddr,
     /// The direction of that connection.
     pub direction: Direction,
@@ -101,12 +101,16 @@ impl Peers {
         if peer == Some(self.local) {
             return Err(NetError::OwnAddress);
         }
-        if let (Some(peer), true) = (peer, bare.is_empty()) {
+        if let Some(peer) = peer
+            && bare.is_empty()
+        {
             return self.connect_peer(peer, Vec::new()).await.map(|()| peer);
         }
+
         if !address::is_supported(&bare) {
-            let reason =
-                "only …/tcp/PORT, …/ws, …/tls/ws and …/udp/PORT/quic-v1 of a host that is named or numbered are".into();
+            let reason = "expected a host name or IP address with …/tcp/PORT, …/ws, …/tls/ws or \
+             …/udp/PORT/quic-v1"
+                .into();
             return Err(NetError::BadAddress {
                 address: address.to_string(),
                 reason,
@@ -115,6 +119,7 @@ impl Peers {
         if self.dialer.book.is_own(&bare) {
             return Err(NetError::OwnAddress);
         }
+
         self.dialer.book.trust(&bare);
         match peer {
             Some(peer) => {
@@ -145,6 +150,7 @@ impl Peers {
         if peer == self.local {
             return Err(NetError::OwnAddress);
         }
+
         self.hint_address(peer, addrs);
         if self.is_connected(&peer) {
             return Ok(());
@@ -200,8 +206,7 @@ impl Peers {
         self.dialer.state.observed_by(peer)
     }
 
-    /// Changes when others reach this node at another address than before: provider records then
-    /// name an old one.
+    /// Changes when this node gains an external address, which makes its provider records stale.
     pub fn address_changes(&self) -> watch::Receiver<u64> {
         self.dialer.state.external_changes()
     }
@@ -219,6 +224,7 @@ impl Peers {
             .state
             .findings(|findings| all.extend(findings.is_relay.then(hop)));
         all.extend(self.streams.accepted().into_iter().map(str::to_owned));
+
         all.sort_unstable();
         all.dedup();
         all
@@ -291,17 +297,17 @@ impl Peers {
         if !self.dialer.book.filters.add(filter.clone()) {
             return false;
         }
-        // A connection that was dialled by a name does not know its IP address; the next dial
-        // checks it.
-        let named = self.dialer.book.has_dialled_in(&filter);
-        let denied = |at: &Multiaddr| {
-            address::ip(at).map_or(named && address::is_named(at), |ip| filter.matches(ip))
+
+        // The IP address of a connection that was dialled by DNS name is unknown. Close it if it
+        // may be in the range; the next dial checks the address.
+        let was_dialled = self.dialer.book.has_dialled_in(&filter);
+        let denied = |address: &Multiaddr| match address::ip(address) {
+            Some(ip) => filter.matches(ip),
+            None => was_dialled && address::is_named(address),
         };
-        self.dialer
-            .state
-            .connected_at(denied)
-            .into_iter()
-            .for_each(|peer| self.disconnect(peer));
+        for peer in self.dialer.state.connected_at(denied) {
+            self.disconnect(peer);
+        }
         true
     }
 

@@ -24,21 +24,23 @@ impl SavedPeers {
     /// Reads the saved peers; none are loaded when the store fails.
     pub(in super::super) fn load(store: &dyn DhtStore) -> Self {
         let mut saved_peers = SavedPeers::default();
-        let mut rows = store
+        let rows = store
             .load(Some(&[PREFIX]), 2 * MAX_PEERS)
             .unwrap_or_default();
-        rows.retain(|(key, value)| {
-            key.first() == Some(&PREFIX)
-                && !saved_peers.restore(key, value, time::unix_ms(), time::now())
-        });
-        let stale: Vec<_> = rows.into_iter().map(|(key, _)| (key, None)).collect();
+
+        let mut stale = Vec::new();
+        for (key, value) in rows {
+            if key.first() == Some(&PREFIX)
+                && !saved_peers.restore(&key, &value, time::unix_ms(), time::now())
+            {
+                stale.push((key, None));
+            }
+        }
+
         if !stale.is_empty()
             && let Err(error) = store.write(stale)
         {
-            tracing::debug!(
-                error,
-                "stale saved peers could not be deleted from the store"
-            );
+            tracing::debug!(error, "failed to delete stale saved peers from the store");
         }
         saved_peers
     }
@@ -67,11 +69,13 @@ impl Driver {
             // The address book may have removed their addresses after repeated failures.
             self.restore_to_address_book();
         }
+
         for peer in due {
             if swarm.is_connected(&peer) {
                 self.saved_peers.mark_connected(&peer, now);
                 continue;
             }
+
             tracing::debug!(%peer, "dialling a saved peer");
             let options = DialOpts::peer_id(peer)
                 .addresses(self.book.addresses_of(&peer))
@@ -92,6 +96,7 @@ impl Driver {
         if !self.saved_peers.needs_more() {
             return;
         }
+
         let servers = self.state.speaking(&self.protocol).into_iter();
         let unproven =
             servers.filter(|peer| !self.saved_peers.contains(peer) && !self.probed.contains(peer));
@@ -104,7 +109,7 @@ impl Driver {
                     .condition(PeerCondition::Always)
                     .build();
                 if let Err(error) = swarm.dial(options) {
-                    tracing::debug!(%peer, %error, "the addresses of the peer cannot be probed");
+                    tracing::debug!(%peer, %error, "failed to probe the peer's addresses");
                 }
             }
         }
@@ -116,6 +121,7 @@ impl Driver {
             .protocols
             .iter()
             .any(|name| name.as_ref() == self.protocol);
+
         if !serves {
             let change = self.saved_peers.forget(&peer);
             self.write(change);
@@ -141,6 +147,7 @@ impl Driver {
             .mark_unreachable(peer, time::now(), random::fraction());
     }
 
+    /// Queues changes of the saved peers for the store.
     pub(super) fn write(&self, changes: impl IntoIterator<Item = StoreChange>) {
         for (key, value) in changes {
             self.pending_writes.put(key, value);

@@ -27,15 +27,17 @@ impl Peers {
         known.retain(|known| {
             !address::is_relayed(known) && !book.is_own(known) && book.may_dial(known)
         });
-        // From another machine these lead to this one.
+        // The loopback addresses of a peer on another machine would lead to this machine.
         if known.iter().any(|known| !address::is_loopback(known)) {
             known.retain(|known| !address::is_loopback(known));
         }
-        let asked = known
+
+        let probes = known
             .iter()
             .filter_map(socket)
             .map(|at| timeout(limit, TcpStream::connect(at)));
-        let answers = join_all(asked).await;
+        let answers = join_all(probes).await;
+
         let refused = |e: &io::Error| e.kind() == io::ErrorKind::ConnectionRefused;
         answers
             .iter()

@@ -11,7 +11,7 @@ use libp2p::{connection_limits::Exceeded, swarm::ConnectionDenied};
 use super::super::streams::CrowdedAddress;
 use crate::base::{Multiaddr, time};
 
-/// The least time between two warnings: others decide how many connections there are to refuse.
+/// The minimum time between two warnings, so that remote peers cannot flood the log.
 const WARNING_INTERVAL: Duration = Duration::from_secs(600);
 
 /// When the last warning of each kind was logged.
@@ -32,30 +32,34 @@ fn is_due(warned: &mut Option<Instant>) -> bool {
 }
 
 impl Refusals {
-    /// Takes a denied inbound connection. Bans and filters are no reason to warn.
+    /// Warns about an inbound connection that a limit denied. Bans and filters cause no warning.
     pub(super) fn note(&mut self, from: &Multiaddr, cause: &ConnectionDenied) {
-        let (reason, settings) = match (
-            cause.downcast_ref::<Exceeded>(),
-            cause.downcast_ref::<CrowdedAddress>(),
-        ) {
-            (Some(limit), _) => (
+        let (reason, settings) = if let Some(limit) = cause.downcast_ref::<Exceeded>() {
+            (
                 limit.to_string(),
-                "swarm.connections, swarm.pending_connections or swarm.connections_per_peer",
-            ),
-            (_, Some(crowded)) => (crowded.to_string(), "swarm.connections_per_address"),
-            (None, None) => return,
+                "`swarm.connections`, `swarm.pending_connections` or `swarm.connections_per_peer`",
+            )
+        } else if let Some(crowded) = cause.downcast_ref::<CrowdedAddress>() {
+            (crowded.to_string(), "`swarm.connections_per_address`")
+        } else {
+            return;
         };
+
         if is_due(&mut self.denied) {
-            tracing::warn!(%from, "a connection was refused ({reason}); if wanted peers stay out, raise {settings}");
+            tracing::warn!(
+                %from,
+                "a connection was refused ({reason}); to admit more peers, raise {settings}"
+            );
         }
     }
 
-    /// Takes the error of a listener, which tries again ten times a second.
+    /// Warns about the error of a listener, which retries ten times a second.
     pub(super) fn note_accept_failed(&mut self, error: &io::Error) {
         if is_due(&mut self.accept_failed) {
             tracing::warn!(
-                "a listener failed to accept a connection: {error}; if too many files are open, lower swarm.connections \
-                 or raise their limit ('ulimit -n', LimitNOFILE in systemd)"
+                "a listener failed to accept a connection: {error}; if too many files are open, \
+                 lower `swarm.connections` or raise the file limit (`ulimit -n`, or `LimitNOFILE` \
+                 in systemd)"
             );
         }
     }

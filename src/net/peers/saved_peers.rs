@@ -12,13 +12,13 @@ use crate::base::{Multiaddr, PeerId, backoff::Backoff};
 
 /// The first byte of the keys of saved peers in the store.
 pub(in super::super) const PREFIX: u8 = b'p';
-/// The most saved peers.
+/// The maximum number of saved peers.
 pub(super) const MAX_PEERS: usize = 256;
-/// The most saved addresses of one peer, the latest success first.
+/// The maximum number of saved addresses for one peer; the latest success comes first.
 const MAX_ADDRESSES: usize = 4;
-/// A peer without a successful connection for so long is removed, in milliseconds.
+/// A peer without a successful connection for this long is removed.
 const MAX_AGE_MS: u64 = 30 * 24 * 3600 * 1000;
-/// Successes within this time count, and are written, once; in milliseconds.
+/// Successes within this interval are counted, and written to the store, only once.
 const COUNT_INTERVAL_MS: u64 = 3600 * 1000;
 /// While fewer saved peers are connected, others are dialled.
 const MIN_CONNECTED: usize = 4;
@@ -26,7 +26,9 @@ const MIN_CONNECTED: usize = 4;
 const MAX_DIALS: usize = 4;
 /// With so many saved peers, no further addresses are probed.
 const MIN_SAVED: usize = 8;
-const RETRY: Backoff = Backoff {
+/// The wait before a saved peer is dialled again. The ceiling is high because many of them are gone
+/// for good.
+const REDIAL_BACKOFF: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: Duration::from_secs(60),
 };
@@ -49,10 +51,19 @@ enum Status {
 #[derive(Clone, Debug)]
 struct SavedPeer {
     addrs: Vec<SavedAddress>,
-    last_ms: u64,
+    /// The time of the last counted success, in Unix milliseconds.
+    last_success_ms: u64,
     successes: u32,
     status: Status,
     failures: u32,
+}
+
+/// How reliable a saved peer is; the lowest rank is evicted first. Fields compare in order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Rank {
+    has_trusted_address: bool,
+    successes: u32,
+    last_success_ms: u64,
 }
 
 /// The saved peers.
@@ -64,14 +75,15 @@ pub(in super::super) struct SavedPeers {
 impl SavedPeers {
     /// Restores a peer from its row in the store; false when the row is damaged or too old.
     pub(super) fn restore(&mut self, key: &[u8], value: &[u8], now_ms: u64, now: Instant) -> bool {
-        let Some((peer, mut known)) = decode(key, value, now) else {
+        let Some((peer, mut saved)) = decode(key, value, now) else {
             return false;
         };
+
         // A clock that was set back must not extend its age limit.
-        known.last_ms = known.last_ms.min(now_ms);
-        let keep = now_ms - known.last_ms < MAX_AGE_MS && self.peers.len() < MAX_PEERS;
+        saved.last_success_ms = saved.last_success_ms.min(now_ms);
+        let keep = now_ms - saved.last_success_ms < MAX_AGE_MS && self.peers.len() < MAX_PEERS;
         if keep {
-            self.peers.insert(peer, known);
+            self.peers.insert(peer, saved);
         }
         keep
     }
@@ -87,36 +99,38 @@ impl SavedPeers {
         let status = Status::Connected { since: now };
         let fresh = SavedPeer {
             addrs: Vec::new(),
-            last_ms: 0,
+            last_success_ms: 0,
             successes: 0,
             status,
             failures: 0,
         };
-        let known = self.peers.entry(peer).or_insert(fresh);
-        let new = known.addrs.first() != Some(&address);
-        let counts = now_ms.saturating_sub(known.last_ms) >= COUNT_INTERVAL_MS;
-        if !new && !counts {
+        let saved = self.peers.entry(peer).or_insert(fresh);
+        let is_new_address = saved.addrs.first() != Some(&address);
+        let counts = now_ms.saturating_sub(saved.last_success_ms) >= COUNT_INTERVAL_MS;
+        if !is_new_address && !counts {
             return Vec::new();
         }
-        known.addrs.retain(|(other, _)| *other != address.0);
-        known.addrs.insert(0, address);
-        known.addrs.truncate(MAX_ADDRESSES);
+
+        saved.addrs.retain(|(other, _)| *other != address.0);
+        saved.addrs.insert(0, address);
+        saved.addrs.truncate(MAX_ADDRESSES);
         if counts {
-            known.successes = known.successes.saturating_add(1);
-            known.last_ms = now_ms;
+            saved.successes = saved.successes.saturating_add(1);
+            saved.last_success_ms = now_ms;
         }
-        let mut changes = vec![(key(&peer), Some(encode(known)))];
+
+        let mut changes = vec![(key(&peer), Some(encode(saved)))];
         if self.peers.len() > MAX_PEERS {
             let others = self.peers.iter().filter(|(other, _)| **other != peer);
-            let least = others
-                .min_by_key(|(_, known)| known.rank())
+            let evicted = others
+                .min_by_key(|(_, saved)| saved.rank())
                 .map(|(other, _)| *other);
-            changes.extend(least.and_then(|least| self.forget(&least)));
+            changes.extend(evicted.and_then(|evicted| self.forget(&evicted)));
         }
         changes
     }
 
-    /// Removes a peer that is no DHT server any more. Returns the change for the store.
+    /// Removes a peer that is no longer a DHT server. Returns the change for the store.
     pub(super) fn forget(&mut self, peer: &PeerId) -> Option<StoreChange> {
         self.peers.remove(peer).map(|_| (key(peer), None))
     }
@@ -127,47 +141,49 @@ impl SavedPeers {
         peer: &PeerId,
         address: &Multiaddr,
     ) -> Option<StoreChange> {
-        let known = self.peers.get_mut(peer)?;
-        let before = known.addrs.len();
-        known.addrs.retain(|(other, _)| other != address);
-        match known.addrs.len() {
+        let saved = self.peers.get_mut(peer)?;
+        let before = saved.addrs.len();
+        saved.addrs.retain(|(other, _)| other != address);
+        match saved.addrs.len() {
             0 => self.forget(peer),
-            left if left < before => Some((key(peer), Some(encode(known)))),
+            left if left < before => Some((key(peer), Some(encode(saved)))),
             _ => None,
         }
     }
 
     /// Records a connection to the peer.
     pub(super) fn mark_connected(&mut self, peer: &PeerId, now: Instant) {
-        if let Some(known) = self.peers.get_mut(peer)
-            && !known.is_connected()
+        if let Some(saved) = self.peers.get_mut(peer)
+            && !saved.is_connected()
         {
-            known.status = Status::Connected { since: now };
+            saved.status = Status::Connected { since: now };
         }
     }
 
     /// Records a failed dial or a lost connection, and schedules the next dial.
     pub(super) fn mark_unreachable(&mut self, peer: &PeerId, now: Instant, jitter: f64) {
-        if let Some(known) = self.peers.get_mut(peer) {
+        if let Some(saved) = self.peers.get_mut(peer) {
             // A short connection does not reset the backoff.
-            if matches!(known.status, Status::Connected { since } if now.saturating_duration_since(since) >= RETRY.max)
+            if let Status::Connected { since } = saved.status
+                && now.saturating_duration_since(since) >= REDIAL_BACKOFF.max
             {
-                known.failures = 0;
+                saved.failures = 0;
             }
-            known.failures = known.failures.saturating_add(1);
-            known.status = Status::Unreachable {
-                due: now + RETRY.wait(known.failures, jitter),
+
+            saved.failures = saved.failures.saturating_add(1);
+            saved.status = Status::Unreachable {
+                due: now + REDIAL_BACKOFF.wait(saved.failures, jitter),
             };
         }
     }
 
-    /// Records that the connection to the last DHT server is lost: those that closed before it
-    /// count no longer either.
+    /// Records the loss of the connection to the last DHT server. Peers that closed their
+    /// connections earlier no longer count as connected either.
     pub(super) fn mark_lost(&mut self, last: &PeerId, now: Instant, jitter: f64) {
         let lost = self
             .peers
             .iter()
-            .filter(|(peer, known)| known.is_connected() || *peer == last);
+            .filter(|(peer, saved)| saved.is_connected() || *peer == last);
         for peer in lost.map(|(peer, _)| *peer).collect::<Vec<_>>() {
             self.mark_unreachable(&peer, now, jitter);
         }
@@ -175,31 +191,28 @@ impl SavedPeers {
 
     /// The peers to dial now; none while enough are connected.
     pub(super) fn due(&mut self, now: Instant) -> Vec<PeerId> {
-        if self
-            .peers
-            .values()
-            .filter(|known| known.is_connected())
-            .count()
-            >= MIN_CONNECTED
-        {
+        let connected = self.peers.values().filter(|saved| saved.is_connected());
+        if connected.count() >= MIN_CONNECTED {
             return Vec::new();
         }
+
         let dialing = self
             .peers
             .values()
-            .filter(|known| known.status == Status::Dialing)
+            .filter(|saved| saved.status == Status::Dialing)
             .count();
-        let due =
-            |known: &SavedPeer| matches!(known.status, Status::Unreachable { due } if due <= now);
+        let is_due =
+            |saved: &SavedPeer| matches!(saved.status, Status::Unreachable { due } if due <= now);
         let mut due: Vec<_> = self
             .peers
             .iter_mut()
-            .filter(|(_, known)| due(known))
+            .filter(|(_, saved)| is_due(saved))
             .collect();
-        due.sort_by_key(|(_, known)| (known.failures, Reverse(known.rank())));
+        due.sort_by_key(|(_, saved)| (saved.failures, Reverse(saved.rank())));
         due.truncate(MAX_DIALS.saturating_sub(dialing));
-        for (_, known) in &mut due {
-            known.status = Status::Dialing;
+
+        for (_, saved) in &mut due {
+            saved.status = Status::Dialing;
         }
         due.into_iter().map(|(peer, _)| *peer).collect()
     }
@@ -216,9 +229,9 @@ impl SavedPeers {
     /// All saved peers, the most reliable first.
     pub(in super::super) fn all(&self) -> Vec<(PeerId, &[SavedAddress])> {
         let mut all: Vec<_> = self.peers.iter().collect();
-        all.sort_by_key(|(_, known)| (known.failures, Reverse(known.rank())));
+        all.sort_by_key(|(_, saved)| (saved.failures, Reverse(saved.rank())));
         all.into_iter()
-            .map(|(peer, known)| (*peer, &known.addrs[..]))
+            .map(|(peer, saved)| (*peer, &saved.addrs[..]))
             .collect()
     }
 }
@@ -228,14 +241,12 @@ impl SavedPeer {
         matches!(self.status, Status::Connected { .. })
     }
 
-    /// The eviction order, smallest first: peers with trusted addresses last, then by number of
-    /// successes.
-    fn rank(&self) -> (bool, u32, u64) {
-        (
-            self.addrs.iter().any(|(_, trusted)| *trusted),
-            self.successes,
-            self.last_ms,
-        )
+    fn rank(&self) -> Rank {
+        Rank {
+            has_trusted_address: self.addrs.iter().any(|(_, trusted)| *trusted),
+            successes: self.successes,
+            last_success_ms: self.last_success_ms,
+        }
     }
 }
 
@@ -243,11 +254,11 @@ fn key(peer: &PeerId) -> Vec<u8> {
     [PREFIX].into_iter().chain(peer.to_bytes()).collect()
 }
 
-fn encode(known: &SavedPeer) -> Vec<u8> {
+fn encode(saved: &SavedPeer) -> Vec<u8> {
     let mut row = vec![FORMAT];
-    row.extend(known.last_ms.to_be_bytes());
-    row.extend(known.successes.to_be_bytes());
-    for (address, trusted) in &known.addrs {
+    row.extend(saved.last_success_ms.to_be_bytes());
+    row.extend(saved.successes.to_be_bytes());
+    for (address, trusted) in &saved.addrs {
         row.push(u8::from(*trusted));
         row.extend((address.len() as u16).to_be_bytes());
         row.extend(address.to_vec());
@@ -258,8 +269,9 @@ fn encode(known: &SavedPeer) -> Vec<u8> {
 fn decode(key: &[u8], value: &[u8], now: Instant) -> Option<(PeerId, SavedPeer)> {
     let peer = PeerId::from_bytes(key.strip_prefix(&[PREFIX])?).ok()?;
     let value = value.strip_prefix(&[FORMAT])?;
-    let (last_ms, value) = value.split_first_chunk::<8>()?;
+    let (last_success_ms, value) = value.split_first_chunk::<8>()?;
     let (successes, mut rest) = value.split_first_chunk::<4>()?;
+
     let mut addrs = Vec::new();
     while let Some(([trusted, high, low], more)) = rest.split_first_chunk::<3>() {
         let (address, more) =
@@ -267,17 +279,18 @@ fn decode(key: &[u8], value: &[u8], now: Instant) -> Option<(PeerId, SavedPeer)>
         addrs.push((Multiaddr::try_from(address.to_vec()).ok()?, *trusted != 0));
         rest = more;
     }
-    let good = rest.is_empty() && (1..=MAX_ADDRESSES).contains(&addrs.len());
-    let last_ms = u64::from_be_bytes(*last_ms);
+
+    let is_valid = rest.is_empty() && (1..=MAX_ADDRESSES).contains(&addrs.len());
+    let last_success_ms = u64::from_be_bytes(*last_success_ms);
     let successes = u32::from_be_bytes(*successes);
-    let known = SavedPeer {
+    let saved = SavedPeer {
         addrs,
-        last_ms,
+        last_success_ms,
         successes,
         status: Status::Unreachable { due: now },
         failures: 0,
     };
-    good.then_some((peer, known))
+    is_valid.then_some((peer, saved))
 }
 
 #[cfg(test)]
@@ -306,10 +319,12 @@ mod tests {
                 .is_empty(),
             "it is not written for each connection"
         );
+
         let mut after = SavedPeers::default();
         assert!(after.restore(&key, &value, MAX_AGE_MS + 5, now));
         assert_eq!(after.all(), [(peer, &[(at(2).0, true), at(1)][..])]);
         assert_eq!(after.due(now), [peer]);
+
         assert!(!after.restore(&key, &value, 2 * MAX_AGE_MS, now), "too old");
         for len in 0..value.len() {
             // Cut after its first address the row is still valid.
@@ -321,6 +336,7 @@ mod tests {
             );
         }
         assert!(!after.restore(&key[1..], &value, MAX_AGE_MS, now));
+
         assert!(
             after.remove_address(&peer, &at(3).0).is_none()
                 && after.remove_address(&peer, &at(2).0).unwrap().1.is_some()
@@ -330,62 +346,69 @@ mod tests {
 
     #[test]
     fn peers_with_more_successes_are_evicted_last() {
-        let mut known = SavedPeers::default();
+        let mut saved = SavedPeers::default();
         let old = PeerId::random();
         let trusted = PeerId::random();
         let now = time::now();
-        known.record_success(old, at(1), COUNT_INTERVAL_MS, now);
-        known.record_success(old, at(1), 3 * COUNT_INTERVAL_MS, now);
-        known.record_success(trusted, (at(2).0, true), COUNT_INTERVAL_MS, now);
+        saved.record_success(old, at(1), COUNT_INTERVAL_MS, now);
+        saved.record_success(old, at(1), 3 * COUNT_INTERVAL_MS, now);
+        saved.record_success(trusted, (at(2).0, true), COUNT_INTERVAL_MS, now);
+
         for i in 0..2 * MAX_PEERS as u64 {
             let changes =
-                known.record_success(PeerId::random(), at(i + 3), 4 * COUNT_INTERVAL_MS + i, now);
+                saved.record_success(PeerId::random(), at(i + 3), 4 * COUNT_INTERVAL_MS + i, now);
             assert_eq!(
                 changes.len() > 1,
-                known.peers.len() == MAX_PEERS && i >= MAX_PEERS as u64 - 2
+                saved.peers.len() == MAX_PEERS && i >= MAX_PEERS as u64 - 2
             );
         }
-        assert_eq!(known.peers.len(), MAX_PEERS);
-        assert!(known.contains(&old) && known.contains(&trusted));
+
+        assert_eq!(saved.peers.len(), MAX_PEERS);
+        assert!(saved.contains(&old) && saved.contains(&trusted));
     }
 
     #[test]
     fn unreachable_peers_are_dialled_with_backoff_until_enough_are_connected() {
-        let mut known = SavedPeers::default();
+        let mut saved = SavedPeers::default();
         let now = time::now();
         let peers: Vec<_> = (0..6).map(|_| PeerId::random()).collect();
         peers
             .iter()
-            .for_each(|peer| drop(known.record_success(*peer, at(1), COUNT_INTERVAL_MS, now)));
-        assert!(known.due(now).is_empty());
+            .for_each(|peer| drop(saved.record_success(*peer, at(1), COUNT_INTERVAL_MS, now)));
+        assert!(saved.due(now).is_empty());
+
         peers
             .iter()
-            .for_each(|peer| known.mark_unreachable(peer, now, 0.0));
-        assert!(known.due(now).is_empty(), "they wait");
+            .for_each(|peer| saved.mark_unreachable(peer, now, 0.0));
+        assert!(saved.due(now).is_empty(), "they wait");
+
         let mut later = now + Duration::from_secs(1);
-        let first = known.due(later);
+        let first = saved.due(later);
         assert_eq!(first.len(), MAX_DIALS);
-        assert!(known.due(later).is_empty(), "no more at once");
+        assert!(saved.due(later).is_empty(), "no more at once");
+
         first
             .iter()
-            .for_each(|peer| known.mark_unreachable(peer, later, 0.0));
-        let second = known.due(later);
+            .for_each(|peer| saved.mark_unreachable(peer, later, 0.0));
+        let second = saved.due(later);
         assert!(
             second.len() == 2 && second.iter().all(|peer| !first.contains(peer)),
             "the others have their turn"
         );
+
         // The backoff ends at one minute.
         for _ in 0..100 {
             peers
                 .iter()
-                .for_each(|peer| known.mark_unreachable(peer, later, 0.0));
-            later += RETRY.max;
-            assert_eq!(known.due(later).len(), MAX_DIALS);
+                .for_each(|peer| saved.mark_unreachable(peer, later, 0.0));
+            later += REDIAL_BACKOFF.max;
+            assert_eq!(saved.due(later).len(), MAX_DIALS);
         }
+
         peers[..MIN_CONNECTED]
             .iter()
-            .for_each(|peer| known.mark_connected(peer, later));
-        known.mark_unreachable(&peers[5], later, 0.0);
-        assert!(known.due(later + RETRY.max).is_empty());
+            .for_each(|peer| saved.mark_connected(peer, later));
+        saved.mark_unreachable(&peers[5], later, 0.0);
+        assert!(saved.due(later + REDIAL_BACKOFF.max).is_empty());
     }
 }

@@ -8,7 +8,7 @@ use super::Peers;
 use crate::base::{Multiaddr, PeerId};
 use crate::net::address;
 
-const LIMIT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Peers {
     /// As [`Peers::connect_all`], and dials public addresses whatever the profile.
@@ -30,12 +30,12 @@ impl Peers {
                 peers.entry(peer).or_default().push(bare);
             }
         }
+
         let dials = peers.into_iter().map(|(peer, addrs)| async move {
-            tokio::time::timeout(LIMIT, self.connect_peer(peer, addrs))
-                .await
-                .ok()?
-                .ok()
-                .map(|()| peer)
+            match tokio::time::timeout(CONNECT_TIMEOUT, self.connect_peer(peer, addrs)).await {
+                Ok(Ok(())) => Some(peer),
+                Ok(Err(_)) | Err(_) => None,
+            }
         });
         join_all(dials).await.into_iter().flatten().collect()
     }

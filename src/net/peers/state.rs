@@ -22,19 +22,38 @@ use crate::base::{Multiaddr, PeerId};
 
 /// The event buffer: a receiver that lags further misses events.
 const EVENT_QUEUE: usize = 1024;
-/// Limits of an identify message: characters of one text, and protocols.
+/// The maximum length of the agent version or a protocol name in an identify message.
 const MAX_TEXT: usize = 256;
+/// The maximum number of protocols that are kept from an identify message.
 const MAX_PROTOCOLS: usize = 256;
+
+#[derive(Debug)]
+struct Connection {
+    id: ConnectionId,
+    /// The remote address.
+    address: Multiaddr,
+    direction: Direction,
+}
 
 #[derive(Debug, Default)]
 struct ConnectedPeer {
-    connections: Vec<(ConnectionId, Multiaddr, Direction)>,
+    /// The open connections, oldest first.
+    connections: Vec<Connection>,
     latency: Option<Duration>,
     agent_version: Option<String>,
     protocols: Vec<String>,
     identified: bool,
-    /// The IP address at which it sees this node.
+    /// The IP address at which the peer sees this node.
     observed: Option<IpAddr>,
+}
+
+impl ConnectedPeer {
+    /// The remote address of each connection, oldest first.
+    fn addrs(&self) -> impl DoubleEndedIterator<Item = &Multiaddr> {
+        self.connections
+            .iter()
+            .map(|connection| &connection.address)
+    }
 }
 
 /// Commands without a reply, for callers that cannot wait. Bounded: only the last command about
@@ -124,33 +143,29 @@ impl SwarmState {
 
     /// Whether a connection to the peer runs over loopback.
     pub(super) fn is_on_this_host(&self, peer: &PeerId) -> bool {
-        let inner = self.inner();
-        let connections = inner
+        self.inner()
             .connected
             .get(peer)
-            .into_iter()
-            .flat_map(|connected| &connected.connections);
-        connections
-            .into_iter()
-            .any(|(_, address, _)| address::is_loopback(address))
+            .is_some_and(|connected| connected.addrs().any(address::is_loopback))
     }
 
     /// The peers with a connection whose remote address matches.
     pub(super) fn connected_at(&self, matches: impl Fn(&Multiaddr) -> bool) -> Vec<PeerId> {
-        let inner = self.inner();
-        let all = inner.connected.iter();
-        all.filter(|(_, peer)| peer.connections.iter().any(|(_, at, _)| matches(at)))
+        self.inner()
+            .connected
+            .iter()
+            .filter(|(_, connected)| connected.addrs().any(&matches))
             .map(|(peer, _)| *peer)
             .collect()
     }
 
     /// Whether the peer is connected, but not within the local network.
     pub(in super::super) fn is_far(&self, peer: &PeerId) -> bool {
-        let is_near = |(_, address, _): &(_, Multiaddr, _)| address::Scope::Local.admits(address);
+        let is_near = |address: &Multiaddr| address::Scope::Local.admits(address);
         self.inner()
             .connected
             .get(peer)
-            .is_some_and(|connected| !connected.connections.iter().any(is_near))
+            .is_some_and(|connected| !connected.addrs().any(is_near))
     }
 
     /// The remote address of the latest outbound connection to the peer.
@@ -158,34 +173,31 @@ impl SwarmState {
         let inner = self.inner();
         let mut connections = inner.connected.get(peer)?.connections.iter().rev();
         connections
-            .find(|(.., direction)| *direction == Direction::Outbound)
-            .map(|(_, address, _)| address.clone())
+            .find(|connection| connection.direction == Direction::Outbound)
+            .map(|connection| connection.address.clone())
     }
 
     /// Whether this node dialled the connection at a public address, without a relay.
     pub(in super::super) fn is_dialled_publicly(&self, peer: &PeerId, id: ConnectionId) -> bool {
         let inner = self.inner();
-        let connections = inner
-            .connected
-            .get(peer)
-            .into_iter()
-            .flat_map(|connected| &connected.connections);
-        let public = |address| address::is_public(address) && !address::is_relayed(address);
-        connections.into_iter().any(|(other, address, direction)| {
-            *other == id && *direction == Direction::Outbound && public(address)
+        let Some(connected) = inner.connected.get(peer) else {
+            return false;
+        };
+
+        connected.connections.iter().any(|connection| {
+            connection.id == id
+                && connection.direction == Direction::Outbound
+                && address::is_public(&connection.address)
+                && !address::is_relayed(&connection.address)
         })
     }
 
     /// The remote address of the latest direct connection to the peer.
     pub(super) fn seen_at(&self, peer: &PeerId) -> Option<Multiaddr> {
-        let inner = self.inner();
-        let mut addrs = inner
+        self.inner()
             .connected
             .get(peer)?
-            .connections
-            .iter()
-            .map(|(_, address, _)| address);
-        addrs
+            .addrs()
             .rfind(|address| !address::is_relayed(address))
             .cloned()
     }
@@ -196,7 +208,7 @@ impl SwarmState {
 
     /// The IP address of the peer on its oldest connection.
     pub(in super::super) fn ip(&self, peer: &PeerId) -> Option<IpAddr> {
-        address::ip(&self.inner().connected.get(peer)?.connections.first()?.1)
+        address::ip(self.inner().connected.get(peer)?.addrs().next()?)
     }
 
     /// The connected peers whose identify message lists the protocol.
@@ -223,24 +235,23 @@ impl SwarmState {
     pub(super) fn connected(&self) -> Vec<PeerInfo> {
         let inner = self.inner();
         let info = |(peer, connected): (&PeerId, &ConnectedPeer)| {
-            // A direct connection rather than the one through a relay that it began with.
-            let direct = |(_, address, _): &&(_, Multiaddr, _)| !address::is_relayed(address);
+            // Prefer a direct connection to the relayed one that preceded it.
             let shown = connected
                 .connections
                 .iter()
-                .find(direct)
-                .or(connected.connections.first());
-            let (_, address, direction) = shown?;
+                .find(|connection| !address::is_relayed(&connection.address))
+                .or(connected.connections.first())?;
             Some(PeerInfo {
                 peer: *peer,
-                address: address.clone(),
-                direction: *direction,
+                address: shown.address.clone(),
+                direction: shown.direction,
                 connections: connected.connections.len(),
                 latency: connected.latency,
                 agent_version: connected.agent_version.clone(),
                 protocols: connected.protocols.clone(),
             })
         };
+
         inner.connected.iter().filter_map(info).collect()
     }
 
@@ -254,7 +265,11 @@ impl SwarmState {
         let first = {
             let mut inner = self.inner();
             let connected = inner.connected.entry(peer).or_default();
-            connected.connections.push((id, address, direction));
+            connected.connections.push(Connection {
+                id,
+                address,
+                direction,
+            });
             connected.connections.len() == 1
         };
         if first {
@@ -268,7 +283,9 @@ impl SwarmState {
             let Some(connected) = inner.connected.get_mut(&peer) else {
                 return;
             };
-            connected.connections.retain(|(other, ..)| *other != id);
+            connected
+                .connections
+                .retain(|connection| connection.id != id);
             connected.connections.is_empty() && inner.connected.remove(&peer).is_some()
         };
         if last {
@@ -290,6 +307,7 @@ impl SwarmState {
             .take(MAX_PROTOCOLS)
             .map(ToString::to_string);
         let protocols = protocols.filter(|name| name.len() <= MAX_TEXT).collect();
+
         if let Some(connected) = self.inner().connected.get_mut(&peer) {
             connected.agent_version = Some(info.agent_version.chars().take(MAX_TEXT).collect());
             connected.protocols = protocols;
@@ -298,6 +316,7 @@ impl SwarmState {
                 connected.observed = address::ip(&info.observed_addr).or(connected.observed);
             }
         }
+
         self.emit(PeerEvent::Identified(peer));
     }
 
@@ -350,14 +369,16 @@ impl SwarmState {
     /// use.
     pub(super) fn add_listen_addr(&self, address: Multiaddr) {
         let mut inner = self.inner();
-        if !inner.listen.contains(&address) && !address::needs_interface(&address) {
-            let end = inner.listen.len();
-            let ipv6 = inner
-                .listen
-                .iter()
-                .position(address::is_ipv6)
-                .filter(|_| !address::is_ipv6(&address));
-            inner.listen.insert(ipv6.unwrap_or(end), address);
+        if inner.listen.contains(&address) || address::needs_interface(&address) {
+            return;
+        }
+
+        if !address::is_ipv6(&address)
+            && let Some(first_ipv6) = inner.listen.iter().position(address::is_ipv6)
+        {
+            inner.listen.insert(first_ipv6, address);
+        } else {
+            inner.listen.push(address);
         }
     }
 

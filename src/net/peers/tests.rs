@@ -32,14 +32,17 @@ async fn a_restarted_node_reconnects_to_saved_peers() {
     let others = Arc::new(MemoryDhtStore::default());
     let other = Node::with(options(), others.clone()).await;
     let node = Node::with(own.clone(), store.clone()).await;
+
     node.meet(&other).await;
     assert!(node.tasks.shutdown(Duration::from_secs(30)).await);
     assert_eq!(saved_peers(&store), [other.id().to_bytes()]);
+
     // No other peer could name the address to the restarted node.
     let mut events = other.net.peers().subscribe();
     let again = Node::with(own, store).await;
     until(&mut events, PeerEvent::Identified(again.id())).await;
     assert!(again.net.peers().is_connected(&other.id()));
+
     // The other node had an inbound connection only, so it saved no peer.
     assert!(other.tasks.shutdown(Duration::from_secs(30)).await);
     assert!(saved_peers(&others).is_empty());
@@ -69,6 +72,7 @@ async fn a_former_bootstrap_peer_is_dialled_only_where_the_profile_allows_it() {
             tasks,
         }
     };
+
     let other = Node::with(options(), Arc::new(MemoryDhtStore::default())).await;
     let node = start(vec![other.address()]).await;
     until(
@@ -78,6 +82,7 @@ async fn a_former_bootstrap_peer_is_dialled_only_where_the_profile_allows_it() {
     .await;
     assert!(node.tasks.shutdown(Duration::from_secs(30)).await);
     assert_eq!(saved_peers(&store), [other.id().to_bytes()]);
+
     let again = start(Vec::new()).await;
     assert_eq!(again.net.peers().addresses_of(&other.id()), []);
 }
@@ -90,8 +95,10 @@ async fn connections_to_a_peer_that_has_ended_are_refused() {
     let limit = Duration::from_secs(30);
     peers.add_address(other.id(), other.net.peers().listen_addrs());
     assert!(!peers.refuses(&other.id(), limit).await);
+
     assert!(other.tasks.shutdown(Duration::from_secs(30)).await);
     assert!(peers.refuses(&other.id(), limit).await);
+
     // An excluded address is not asked either.
     assert!(peers.add_filter("/ip4/127.0.0.0/ipcidr/8".parse().unwrap()));
     assert!(!peers.refuses(&other.id(), limit).await);
@@ -105,6 +112,7 @@ async fn the_routing_table_refills_after_an_outage() {
     let other = Node::with(far.clone(), store.clone()).await;
     node.meet(&other).await;
     far.listen = other.net.peers().listen_addrs();
+
     let mut events = node.net.peers().subscribe();
     assert!(other.tasks.shutdown(Duration::from_secs(30)).await);
     until(&mut events, PeerEvent::Disconnected(other.id())).await;
@@ -116,6 +124,7 @@ async fn the_routing_table_refills_after_an_outage() {
                 .is_err()
         );
     }
+
     let back = Node::with(far, store).await;
     until(&mut events, PeerEvent::Identified(back.id())).await;
     assert_eq!(node.net.dht().routing_table_size(), 1);
@@ -132,11 +141,13 @@ async fn a_node_with_many_saved_peers_reconnects_after_an_outage() {
         far.listen = other.net.peers().listen_addrs();
         others.push((other, far));
     }
+
     let mut events = node.net.peers().subscribe();
     for (other, _) in &others {
         assert!(other.tasks.shutdown(Duration::from_secs(30)).await);
         until(&mut events, PeerEvent::Disconnected(other.id())).await;
     }
+
     // Not the one that was lost last.
     let back = Node::with(others[0].1.clone(), Arc::new(MemoryDhtStore::default())).await;
     until(&mut events, PeerEvent::Identified(back.id())).await;
@@ -150,12 +161,14 @@ async fn an_inbound_peer_is_saved_once_its_address_is_verified() {
     let node = Node::with(patient, store.clone()).await;
     let other = Node::new().await;
     let mut events = node.net.peers().subscribe();
+
     soon("connect", other.net.peers().connect(node.address()))
         .await
         .unwrap();
     until(&mut events, PeerEvent::Identified(other.id())).await;
     // The probe of its listen address.
     until(&mut events, PeerEvent::Identified(other.id())).await;
+
     assert!(node.tasks.shutdown(Duration::from_secs(30)).await);
     assert_eq!(saved_peers(&store), [other.id().to_bytes()]);
 }
@@ -165,11 +178,13 @@ async fn idle_connections_are_trimmed_for_new_ones() {
     // Without a DHT server no peer looks up others.
     let new = |connections| {
         let mut options = options();
-        (options.kad_server, options.limits.connections) = (false, connections);
+        options.kad_server = false;
+        options.limits.connections = connections;
         Node::with(options, Arc::new(MemoryDhtStore::default()))
     };
     let node = new(16).await;
     node.echo(&[ECHO], Class::Bulk, 64);
+
     let protected = new(64).await;
     let busy = new(64).await;
     node.net.peers().protect(protected.id(), "test");
@@ -186,6 +201,7 @@ async fn idle_connections_are_trimmed_for_new_ones() {
     .await
     .unwrap();
     soon("an echo", ask(&mut stream, b"x")).await.unwrap();
+
     let mut idle = Vec::new();
     for _ in 0..24 {
         // A refused connection would not get as far as identify.
@@ -193,6 +209,7 @@ async fn idle_connections_are_trimmed_for_new_ones() {
         next.meet(&node).await;
         idle.push(next);
     }
+
     soon("an echo", ask(&mut stream, b"x")).await.unwrap();
     assert!(node.net.peers().is_connected(&protected.id()));
     assert!(node.net.peers().connected().len() <= 14);

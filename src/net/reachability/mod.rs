@@ -36,37 +36,37 @@ use super::{
 use crate::base::{Multiaddr, PeerId, time};
 
 /// How long after the start relays are asked for reservations.
-const GRACE: Duration = Duration::from_secs(1);
+const RESERVATION_DELAY: Duration = Duration::from_secs(1);
 /// Relays with a reservation at a time.
 const MAX_RELAYS: usize = 2;
-/// The most tested addresses that are remembered.
+/// The maximum number of test results that are remembered.
 const MAX_TESTED: usize = 64;
-/// The most addresses of a relayed peer that are dialled.
+/// The maximum number of a relayed peer's addresses that are dialled directly.
 const MAX_DIALLED_BACK: usize = 4;
 
 /// The router's response to port mapping.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum PortMapping {
-    /// Nothing yet, or it was not asked.
+    /// The router has not answered yet, or was not asked.
     #[default]
     Unknown,
-    /// It has opened a port at this address.
+    /// The router has opened a port at this address.
     Open(Multiaddr),
     /// No router answers.
     NoRouter,
-    /// The router has no public address itself: another one is before it.
+    /// The router has no public address itself: it is behind another NAT.
     NotPublic,
 }
 
 /// How others reach this node.
 #[derive(Clone, Debug, Default)]
 pub struct Reachability {
-    /// Whether the node takes part in the public network, so that it matters.
+    /// Whether the node takes part in the public network. Otherwise reachability does not matter.
     pub is_public: bool,
     /// Addresses that others have reached.
     pub reachable: Vec<Multiaddr>,
-    /// Whether a peer that this node had never dialled has reached it. Some routers let in only the
-    /// others.
+    /// Whether a peer that this node had never dialled has reached it. Some routers let in only
+    /// peers that were dialled first.
     pub had_unsolicited_inbound: bool,
     /// Addresses that another peer could not reach.
     pub unreachable: Vec<Multiaddr>,
@@ -74,9 +74,9 @@ pub struct Reachability {
     pub relays: Vec<PeerId>,
     /// The router's response.
     pub port_mapping: PortMapping,
-    /// Connections through a relay that became direct, and those that did not.
+    /// Relayed connections that hole punching made direct.
     pub punched: u64,
-    /// See `punched`.
+    /// Relayed connections on which hole punching failed.
     pub not_punched: u64,
 }
 
@@ -84,6 +84,7 @@ pub struct Reachability {
 #[derive(Debug, Default)]
 pub(super) struct Findings {
     pub(super) is_relay: bool,
+    /// Whether each address passed its last AutoNAT test.
     tested: BTreeMap<Multiaddr, bool>,
     had_unsolicited_inbound: bool,
     relays: Vec<PeerId>,
@@ -103,6 +104,7 @@ impl Findings {
             .tested
             .iter()
             .filter(|(address, reached)| !**reached && !reachable.contains(address));
+
         Reachability {
             is_public,
             unreachable: failed.map(|(address, _)| address.clone()).collect(),
@@ -147,6 +149,7 @@ impl Driver {
         // A server's public address needs no proof.
         let had_unsolicited_inbound = profile == Profile::Server;
         state.findings(|findings| findings.had_unsolicited_inbound = had_unsolicited_inbound);
+
         Driver {
             profile,
             state,
@@ -163,15 +166,18 @@ impl Driver {
     /// Handles the events of AutoNAT, UPnP, relays and hole punching.
     pub(super) fn on_event(&mut self, swarm: &mut NetSwarm, event: &SwarmEvent<BehaviourEvent>) {
         match event {
-            SwarmEvent::Behaviour(BehaviourEvent::AutonatClient(event)) => self.tested(event),
-            SwarmEvent::Behaviour(BehaviourEvent::Upnp(event)) => self.mapped(event),
-            SwarmEvent::Behaviour(BehaviourEvent::HolePunching(event)) => self.punched(event),
+            SwarmEvent::Behaviour(BehaviourEvent::AutonatClient(event)) => self.on_autonat(event),
+            SwarmEvent::Behaviour(BehaviourEvent::Upnp(event)) => self.on_upnp(event),
+            SwarmEvent::Behaviour(BehaviourEvent::HolePunching(event)) => self.on_hole_punch(event),
             SwarmEvent::Behaviour(BehaviourEvent::RelayClient(
                 relay::client::Event::ReservationReqAccepted { relay_peer_id, .. },
             )) => {
                 self.state.findings(|findings| {
                     if !findings.relays.contains(relay_peer_id) {
-                        tracing::info!(relay = %relay_peer_id, "others reach this node through a relay");
+                        tracing::info!(
+                            relay = %relay_peer_id,
+                            "others reach this node through a relay"
+                        );
                         findings.relays.push(*relay_peer_id);
                     }
                 });
@@ -197,7 +203,7 @@ impl Driver {
                 // for it.
                 swarm.add_external_address(address::split(address).0);
                 self.state.add_external_addr(address::split(address).0);
-                self.update();
+                self.update_dht_mode();
             }
             SwarmEvent::ExpiredListenAddr { address, .. } if self.profile == Profile::Server => {
                 swarm.remove_external_address(&address::split(address).0);
@@ -232,9 +238,11 @@ impl Driver {
                 connection_id,
                 endpoint: ConnectedPoint::Listener { local_addr, .. },
                 ..
-            } if address::is_relayed(local_addr) => drop(self.relayed_in.insert(*connection_id)),
+            } if address::is_relayed(local_addr) => {
+                self.relayed_in.insert(*connection_id);
+            }
             SwarmEvent::ConnectionClosed { connection_id, .. } => {
-                drop(self.relayed_in.remove(connection_id))
+                self.relayed_in.remove(connection_id);
             }
             SwarmEvent::Behaviour(BehaviourEvent::Identify(identify::Event::Received {
                 connection_id,
@@ -267,24 +275,26 @@ impl Driver {
         if addresses.is_empty() {
             return;
         }
+
         self.relayed_in.remove(&relayed);
-        // From another port than the hole punch.
+        // Dial from a different port than the hole punch uses.
         let dial = DialOpts::peer_id(peer)
             .addresses(addresses)
             .condition(PeerCondition::Always)
             .allocate_new_port();
         if let Err(error) = swarm.dial(dial.build()) {
-            tracing::debug!(%peer, %error, "a relayed peer cannot be dialled directly");
+            tracing::debug!(%peer, %error, "failed to dial a relayed peer directly");
         }
     }
 
-    fn tested(&self, event: &autonat::Event) {
+    fn on_autonat(&self, event: &autonat::Event) {
         let address = address::split(&event.tested_addr).0;
         let reached = event.result.is_ok();
         // A peer connected through a relay sees no address of this node.
         if address::ip(&address).is_none() || address::is_relayed(&address) {
             return;
         }
+
         tracing::debug!(%address, reached, server = %event.server, "AutoNAT has tested an address");
         self.state.findings(|findings| {
             if findings.tested.len() >= MAX_TESTED {
@@ -294,7 +304,7 @@ impl Driver {
         });
     }
 
-    fn mapped(&self, event: &upnp::Event) {
+    fn on_upnp(&self, event: &upnp::Event) {
         let port_mapping = match event {
             upnp::Event::NewExternalAddr { external_addr, .. } => {
                 PortMapping::Open(external_addr.clone())
@@ -310,13 +320,18 @@ impl Driver {
             }
             upnp::Event::NonRoutableGateway => PortMapping::NotPublic,
         };
+
         tracing::debug!(?port_mapping, "the router has answered");
         self.state
             .findings(|findings| findings.port_mapping = port_mapping);
     }
 
-    fn punched(&self, event: &dcutr::Event) {
-        tracing::debug!(peer = %event.remote_peer_id, result = ?event.result, "hole punching has ended");
+    fn on_hole_punch(&self, event: &dcutr::Event) {
+        tracing::debug!(
+            peer = %event.remote_peer_id,
+            result = ?event.result,
+            "hole punching has ended"
+        );
         self.state.findings(|findings| match event.result {
             Ok(_) => findings.punched += 1,
             Err(_) => findings.not_punched += 1,
@@ -331,7 +346,7 @@ impl Driver {
     }
 
     /// Serves the public DHT while others reach this node.
-    fn update(&self) {
+    fn update_dht_mode(&self) {
         if let Some(serving) = &self.serving {
             let reachable = self.is_reachable();
             serving.send_if_modified(|serving| std::mem::replace(serving, reachable) != reachable);
@@ -348,42 +363,57 @@ impl Driver {
         }
     }
 
-    /// Asks relays for reservations until it is certain that this node is reachable.
+    /// Runs the periodic work: updates this node's server roles, drives AutoNAT, and holds relay
+    /// reservations until the node is known to be reachable.
     pub(super) fn tick(&mut self, swarm: &mut NetSwarm) {
-        self.update();
+        self.update_dht_mode();
         self.relay_for_others(swarm);
+
         if let Some(autonat) = swarm.behaviour_mut().autonat_client.as_mut() {
             autonat.tick(time::since_boot());
-            // Between protected peers they would stay open for ever.
+            // Between protected peers, dial-back connections would stay open for ever.
             for connection in autonat.ended_dial_backs(time::since_boot()) {
                 if swarm.behaviour().streams.is_unused(connection) {
                     swarm.close_connection(connection);
                 }
             }
         }
+
         while let Ok(address) = self.opened.try_recv() {
             self.state
                 .findings(|findings| findings.port_mapping = PortMapping::Open(address.clone()));
             swarm.behaviour_mut().observed.add(address);
         }
+
         let now = time::now();
-        if !self.profile.is_public() || now.saturating_duration_since(self.started) < GRACE {
+        if !self.profile.is_public()
+            || now.saturating_duration_since(self.started) < RESERVATION_DELAY
+        {
             return;
         }
         if self.is_reachable() && self.had_unsolicited_inbound {
-            let mut reserved = Vec::new();
-            self.state
-                .findings(|findings| reserved.clone_from(&findings.relays));
-            // Only granted ones: libp2p-relay 0.22 would still send a request that it has queued.
-            for (listener, _) in self
-                .relays
-                .iter()
-                .filter(|(_, relay)| reserved.contains(relay))
-            {
+            self.release_reservations(swarm);
+        } else {
+            self.request_reservations(swarm);
+        }
+    }
+
+    /// Ends the granted reservations. Pending ones stay, because libp2p-relay 0.22 would
+    /// still send a request that it has queued.
+    fn release_reservations(&self, swarm: &mut NetSwarm) {
+        let mut granted = Vec::new();
+        self.state
+            .findings(|findings| granted.clone_from(&findings.relays));
+
+        for (listener, relay) in &self.relays {
+            if granted.contains(relay) {
                 swarm.remove_listener(*listener);
             }
-            return;
         }
+    }
+
+    /// Asks connected relays for reservations, up to [`MAX_RELAYS`].
+    fn request_reservations(&mut self, swarm: &mut NetSwarm) {
         for relay in self.state.speaking(relay::HOP_PROTOCOL_NAME.as_ref()) {
             if self.relays.len() >= MAX_RELAYS {
                 return;
@@ -394,6 +424,7 @@ impl Driver {
             if client.is_backed_off(&relay) || self.relays.values().any(|other| *other == relay) {
                 continue;
             }
+
             let direct =
                 |address: &Multiaddr| address::is_public(address) && !address::is_relayed(address);
             let Some(address) = self.state.dialled(&relay).filter(direct) else {
@@ -403,6 +434,7 @@ impl Driver {
                 .with(Protocol::P2p(relay))
                 .with(Protocol::P2pCircuit);
             let listening = swarm.listen_on(circuit);
+
             let Some(client) = swarm.behaviour_mut().relay_client.as_mut() else {
                 return;
             };

@@ -16,8 +16,8 @@ use lru::LruCache;
 
 use crate::base::{Multiaddr, PeerId};
 
-/// Addresses taken until they are forgotten. A router that chooses another port for each peer gives
-/// many, all useless.
+/// The maximum number of addresses between two calls of [`Behaviour::forget`]. A router that
+/// chooses a different port for each peer produces many, all useless.
 const MAX_ADDRESSES: NonZeroUsize = NonZeroUsize::new(16).expect("it is not zero");
 
 /// Tells the other behaviours about observed addresses.
@@ -38,12 +38,13 @@ impl Default for Behaviour {
 }
 
 impl Behaviour {
-    /// Takes the address at which a peer sees a connection that this node dialled from its listen
+    /// Records the address at which a peer sees a connection that this node dialled from its listen
     /// port.
     pub(in crate::net) fn add(&mut self, address: Multiaddr) {
         if self.seen.get(&address).is_none() && self.seen.len() >= MAX_ADDRESSES.get() {
             return;
         }
+
         self.seen.put(address.clone(), ());
         self.queue.push_back(address);
         if let Some(waker) = self.waker.take() {
@@ -51,7 +52,7 @@ impl Behaviour {
         }
     }
 
-    /// Forgets all: the address of the router may have changed.
+    /// Forgets all addresses, because the router's address may have changed.
     pub(in crate::net) fn forget(&mut self) {
         self.seen.clear();
     }

@@ -1,5 +1,11 @@
 //! Opens ports on the router by PCP (RFC 6887) or NAT-PMP (RFC 6886). UPnP runs beside it, in
 //! libp2p's behaviour.
+//!
+//! The `portmapper` crate (0.20) cannot replace this module. It picks the gateway itself and keeps
+//! its protocol code private, so it can neither be limited to routers with a private address nor be
+//! tested against a mock on loopback. It also sends a mapping request only once and waits 500 ms,
+//! where the RFCs call for retransmission, and it draws a new PCP nonce for each
+//! request, so a router may refuse a renewal.
 
 use std::{
     io,
@@ -11,27 +17,36 @@ use std::{
 use libp2p::multiaddr::Protocol;
 use tokio::{net::UdpSocket, sync::mpsc};
 
-use crate::base::{Multiaddr, platform, random};
+use crate::base::{Multiaddr, backoff::Backoff, platform, random};
 
 /// The port on which routers answer.
-const PORT: u16 = 5351;
+const ROUTER_PORT: u16 = 5351;
 /// How long a port is to stay open, in seconds. It is renewed after half of what the router grants.
-const LIFETIME: u32 = 3600;
+const LIFETIME_SECS: u32 = 3600;
 /// The shortest time between two renewals.
-const MIN_RENEWAL: Duration = Duration::from_secs(30);
-/// How long to wait for an answer, each time twice as long.
-const WAITS: [Duration; 4] = [
-    Duration::from_millis(250),
-    Duration::from_millis(500),
-    Duration::from_secs(1),
-    Duration::from_secs(2),
-];
-/// After a router did not answer or refused, it is asked again this much later.
-const RETRY: Duration = Duration::from_secs(900);
-/// The interval between looks for new listen addresses.
-const LOOK: Duration = Duration::from_secs(5);
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(30);
+/// How long to wait for an answer before the request is sent again (RFC 6886, section 3.1).
+const RETRANSMISSION: Backoff = Backoff {
+    base: Duration::from_millis(250),
+    max: Duration::from_secs(2),
+};
+const MAX_TRANSMISSIONS: u32 = 4;
+/// How often the router is asked while no port is mapped. Many routers support neither protocol.
+const PROBE_INTERVAL: Duration = Duration::from_secs(900);
+/// How often the listen addresses are checked for new ones.
+const LISTEN_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The largest answer of either protocol.
-const MAX_ANSWER: usize = 1100;
+const MAX_ANSWER_BYTES: usize = 1100;
+
+const PCP_VERSION: u8 = 2;
+const PCP_OPCODE_MAP: u8 = 1;
+const PCP_HEADER_BYTES: usize = 24;
+const PCP_LIFETIME_OFFSET: usize = 4;
+const PMP_VERSION: u8 = 0;
+const PMP_OPCODE_ADDRESS: u8 = 0;
+const PMP_LIFETIME_OFFSET: usize = 12;
+/// The bit that both protocols set in the opcode of an answer.
+const ANSWER_BIT: u8 = 0x80;
 
 /// A router renews a mapping only for the nonce that has made it (RFC 6887, section 11.3).
 static NONCE: LazyLock<[u8; 12]> = LazyLock::new(random::bytes);
@@ -41,6 +56,16 @@ static NONCE: LazyLock<[u8; 12]> = LazyLock::new(random::bytes);
 enum Transport {
     Tcp = 6,
     Udp = 17,
+}
+
+impl Transport {
+    /// The NAT-PMP opcode that maps a port of this transport.
+    fn pmp_opcode(self) -> u8 {
+        match self {
+            Transport::Udp => 1,
+            Transport::Tcp => 2,
+        }
+    }
 }
 
 /// The IPv4 transport and port of a listen address.
@@ -58,8 +83,8 @@ fn port_of(address: &Multiaddr) -> Option<(Transport, u16)> {
 fn pcp_request(client: Ipv4Addr, nonce: &[u8; 12], transport: Transport, port: u16) -> Vec<u8> {
     let client = client.to_ipv6_mapped().octets();
     let head = [
-        &[2, 1, 0, 0][..],
-        &LIFETIME.to_be_bytes(),
+        &[PCP_VERSION, PCP_OPCODE_MAP, 0, 0][..],
+        &LIFETIME_SECS.to_be_bytes(),
         &client,
         nonce,
         &[transport as u8, 0, 0, 0],
@@ -69,59 +94,60 @@ fn pcp_request(client: Ipv4Addr, nonce: &[u8; 12], transport: Transport, port: u
     [&head[..], &port.to_be_bytes(), &port.to_be_bytes(), &any].concat()
 }
 
-/// The external address in the answer to it; `None` for a refusal, or an answer to another request.
+/// The external address in a PCP answer; `None` for a refusal, or an answer to another request.
 fn pcp_answer(answer: &[u8], nonce: &[u8; 12]) -> Option<SocketAddr> {
-    let (head, body) = answer.split_at_checked(24)?;
-    let good = head[..2] == [2, 0x81] && head[3] == 0 && body.get(..12)? == nonce;
+    let (head, body) = answer.split_at_checked(PCP_HEADER_BYTES)?;
+    let result_code = head[3];
+    let is_success = head[..2] == [PCP_VERSION, ANSWER_BIT | PCP_OPCODE_MAP]
+        && result_code == 0
+        && body.get(..12)? == nonce;
+
     let port = u16::from_be_bytes(body.get(18..20)?.try_into().ok()?);
     let ip: [u8; 16] = body.get(20..36)?.try_into().ok()?;
-    good.then(|| SocketAddr::new(IpAddr::from(Ipv6Addr::from(ip)).to_canonical(), port))
+    is_success.then(|| SocketAddr::new(IpAddr::from(Ipv6Addr::from(ip)).to_canonical(), port))
 }
 
 /// A NAT-PMP request to map a port.
 fn pmp_request(transport: Transport, port: u16) -> Vec<u8> {
-    let kind = if transport == Transport::Udp { 1 } else { 2 };
     [
-        &[0, kind, 0, 0][..],
+        &[PMP_VERSION, transport.pmp_opcode(), 0, 0][..],
         &port.to_be_bytes(),
         &port.to_be_bytes(),
-        &LIFETIME.to_be_bytes(),
+        &LIFETIME_SECS.to_be_bytes(),
     ]
     .concat()
 }
 
-/// The external port in the answer to it.
-fn pmp_port(answer: &[u8], transport: Transport) -> Option<u16> {
-    let kind = if transport == Transport::Udp {
-        129
-    } else {
-        130
-    };
-    let port = u16::from_be_bytes(answer.get(10..12)?.try_into().ok()?);
-    (answer[..4] == [0, kind, 0, 0]).then_some(port)
+/// Whether `answer` is a successful NAT-PMP answer to a request with `opcode`.
+fn is_pmp_success(answer: &[u8], opcode: u8) -> bool {
+    answer.starts_with(&[PMP_VERSION, ANSWER_BIT | opcode, 0, 0])
 }
 
-/// The router's address in the answer to a request for it.
+/// The external port in the answer to a NAT-PMP mapping request.
+fn pmp_port(answer: &[u8], transport: Transport) -> Option<u16> {
+    let port = u16::from_be_bytes(answer.get(10..12)?.try_into().ok()?);
+    is_pmp_success(answer, transport.pmp_opcode()).then_some(port)
+}
+
+/// The router's external IP address in the answer to a NAT-PMP address request.
 fn pmp_address(answer: &[u8]) -> Option<Ipv4Addr> {
     let ip: [u8; 4] = answer.get(8..12)?.try_into().ok()?;
-    (answer[..4] == [0, 128, 0, 0]).then_some(ip.into())
+    is_pmp_success(answer, PMP_OPCODE_ADDRESS).then_some(ip.into())
 }
 
-/// Sends a request until the router gives the answer that `read` accepts.
-async fn ask<T>(
+/// Sends a request until the router answers. An answer that `read` rejects counts as a refusal.
+async fn exchange<T>(
     socket: &UdpSocket,
     request: &[u8],
     read: impl Fn(&[u8]) -> Option<T>,
 ) -> io::Result<T> {
-    let mut buffer = [0; MAX_ANSWER];
-    for wait in WAITS {
+    let mut buffer = [0; MAX_ANSWER_BYTES];
+    for transmission in 1..=MAX_TRANSMISSIONS {
         socket.send(request).await?;
-        match tokio::time::timeout(wait, socket.recv(&mut buffer)).await {
-            Ok(length) => {
-                return read(&buffer[..length?])
-                    .ok_or_else(|| io::Error::other("the router refuses"));
-            }
-            Err(_) => continue,
+        let wait = RETRANSMISSION.wait(transmission, 0.0);
+        if let Ok(length) = tokio::time::timeout(wait, socket.recv(&mut buffer)).await {
+            return read(&buffer[..length?])
+                .ok_or_else(|| io::Error::other("the router refused the request"));
         }
     }
     Err(io::ErrorKind::TimedOut.into())
@@ -129,8 +155,8 @@ async fn ask<T>(
 
 /// When to renew a mapping whose lifetime is at this offset of the answer.
 fn renewal(answer: &[u8], offset: usize) -> Option<Duration> {
-    let granted = u32::from_be_bytes(*answer.get(offset..)?.first_chunk()?).min(LIFETIME);
-    Some(MIN_RENEWAL.max(Duration::from_secs(granted.into()) / 2))
+    let granted = u32::from_be_bytes(*answer.get(offset..)?.first_chunk()?).min(LIFETIME_SECS);
+    Some(MIN_RENEWAL_INTERVAL.max(Duration::from_secs(granted.into()) / 2))
 }
 
 /// Opens a port; returns its external address, and when to renew it.
@@ -144,20 +170,22 @@ async fn open(
     let IpAddr::V4(client) = socket.local_addr()?.ip() else {
         return Err(io::ErrorKind::Unsupported.into());
     };
+
     let request = pcp_request(client, &NONCE, transport, port);
-    if let Ok(opened) = ask(&socket, &request, |answer| {
-        pcp_answer(answer, &NONCE).zip(renewal(answer, 4))
-    })
-    .await
-    {
+    let read = |answer: &[u8]| pcp_answer(answer, &NONCE).zip(renewal(answer, PCP_LIFETIME_OFFSET));
+    if let Ok(opened) = exchange(&socket, &request, read).await {
         return Ok(opened);
     }
-    let read = |answer: &[u8]| pmp_port(answer, transport).zip(renewal(answer, 12));
-    let (port, renew) = ask(&socket, &pmp_request(transport, port), read).await?;
-    let ip = ask(&socket, &[0, 0], pmp_address).await?;
+
+    // Fall back to NAT-PMP, which needs a second request for the external IP address.
+    let read =
+        |answer: &[u8]| pmp_port(answer, transport).zip(renewal(answer, PMP_LIFETIME_OFFSET));
+    let (port, renew) = exchange(&socket, &pmp_request(transport, port), read).await?;
+    let ip = exchange(&socket, &[PMP_VERSION, PMP_OPCODE_ADDRESS], pmp_address).await?;
     Ok((SocketAddr::new(ip.into(), port), renew))
 }
 
+/// The listen address with the IP address and port of its mapping.
 fn external_address(listen: &Multiaddr, external: SocketAddr) -> Multiaddr {
     let part = |part| match part {
         Protocol::Ip4(_) => external.ip().into(),
@@ -181,13 +209,16 @@ pub(in crate::net) async fn run(
             .await
             .filter(|ip| ip.is_private() || ip.is_link_local())
         {
-            let mut asked = Vec::new();
+            let mut requested = Vec::new();
             for address in &listen {
-                let Some(port) = port_of(address).filter(|port| !asked.contains(port)) else {
+                let Some((transport, port)) =
+                    port_of(address).filter(|port| !requested.contains(port))
+                else {
                     continue;
                 };
-                asked.push(port);
-                match open((router, PORT).into(), port.0, port.1).await {
+                requested.push((transport, port));
+
+                match open((router, ROUTER_PORT).into(), transport, port).await {
                     Ok((external, renew)) => {
                         renewals.push(renew);
                         tracing::debug!(%address, %external, "the router has opened a port");
@@ -200,21 +231,23 @@ pub(in crate::net) async fn run(
                         }
                     }
                     Err(error) => {
-                        tracing::debug!(%router, %error, "the router opens no port by PCP or NAT-PMP")
+                        tracing::debug!(%router, %error, "failed to open a port by PCP or NAT-PMP")
                     }
                 }
             }
         }
+
         // A listener on all interfaces reports them one by one, and they may change.
         let changed = async {
             while listen_addrs()
                 .iter()
                 .all(|address| port_of(address).is_none() || listen.contains(address))
             {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(LISTEN_POLL_INTERVAL).await;
             }
         };
-        let _ = tokio::time::timeout(renewals.into_iter().min().unwrap_or(RETRY), changed).await;
+        let wait = renewals.into_iter().min().unwrap_or(PROBE_INTERVAL);
+        let _ = tokio::time::timeout(wait, changed).await;
     }
 }
 
@@ -241,9 +274,10 @@ mod tests {
     async fn mock(pcp: bool) -> SocketAddr {
         let socket = UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let address = socket.local_addr().unwrap();
+
         #[allow(clippy::disallowed_methods)]
         tokio::spawn(async move {
-            let mut buffer = [0; MAX_ANSWER];
+            let mut buffer = [0; MAX_ANSWER_BYTES];
             let mut nonce = None;
             while let Ok((length, from)) = socket.recv_from(&mut buffer).await {
                 let request = &buffer[..length];
@@ -286,6 +320,7 @@ mod tests {
         let listen: Multiaddr = "/ip4/192.168.0.5/udp/4001/quic-v1".parse().unwrap();
         let (transport, port) = port_of(&listen).unwrap();
         let router = mock(true).await;
+
         let (external, _) = open(router, transport, port).await.unwrap();
         assert_eq!(
             open(router, transport, port).await.unwrap(),
@@ -296,6 +331,7 @@ mod tests {
             external_address(&listen, external).to_string(),
             "/ip4/198.18.0.9/udp/7001/quic-v1"
         );
+
         assert_eq!(
             open(mock(false).await, Transport::Tcp, 4001).await.unwrap(),
             (
@@ -317,6 +353,7 @@ mod tests {
             &[0; 16],
         ]
         .concat();
+
         assert!(pcp_answer(&answer, &[5; 12]).is_some() && pcp_answer(&answer, &[6; 12]).is_none());
         for length in 0..answer.len() {
             assert!(

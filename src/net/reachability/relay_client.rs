@@ -20,7 +20,7 @@ use crate::base::{Multiaddr, PeerId, time};
 
 /// How long a relay is not asked again after a reservation has ended. Longer than the minute that
 /// libp2p waits for a response, so that a late one arrives within it.
-const BACKOFF: Duration = Duration::from_secs(120);
+const RELAY_COOLDOWN: Duration = Duration::from_secs(120);
 /// A reservation ends at more addresses than this. Each renewal may add some, and none expires
 /// before the end.
 const MAX_ADDRESSES: usize = 128;
@@ -30,6 +30,7 @@ struct Reservation {
     addresses: HashSet<Multiaddr>,
 }
 
+/// libp2p's relay client, and the reservations that this node has requested.
 pub(in crate::net) struct Behaviour {
     inner: client::Behaviour,
     /// Requested and granted reservations, by the listener of their circuits.
@@ -64,7 +65,7 @@ impl Behaviour {
     pub(in crate::net) fn back_off(&mut self, relay: PeerId) {
         let now = time::now();
         self.backoffs.retain(|_, until| now < *until);
-        self.backoffs.insert(relay, now + BACKOFF);
+        self.backoffs.insert(relay, now + RELAY_COOLDOWN);
     }
 
     pub(in crate::net) fn is_backed_off(&self, relay: &PeerId) -> bool {
@@ -98,6 +99,7 @@ impl NetworkBehaviour for Behaviour {
             }
             _ => {}
         }
+
         self.inner.on_swarm_event(event);
     }
 

@@ -22,11 +22,11 @@ use crate::base::{Multiaddr, PeerId};
 
 const CIRCUITS_PER_PEER: usize = 16;
 
-/// Kubo's numbers of reservations and circuits. libp2p counts a peer's circuits only when that peer
+/// Kubo's limits on reservations and circuits. libp2p counts a peer's circuits only when that peer
 /// opens one, so its limits on the rate of new circuits stay.
 pub(in crate::net) fn config() -> relay::Config {
     let default = relay::Config::default();
-    // libp2p allows a peer one more than it is told.
+    // libp2p allows a peer one circuit more than the configured limit.
     relay::Config {
         max_circuits: default.max_reservations * CIRCUITS_PER_PEER,
         max_circuits_per_peer: CIRCUITS_PER_PEER - 1,
@@ -36,7 +36,8 @@ pub(in crate::net) fn config() -> relay::Config {
 
 pub(in crate::net) struct Behaviour {
     inner: relay::Behaviour,
-    /// Taken from `inner` after each event of a handler, to see an expiry before the next event.
+    /// Actions drained from `inner` after each handler event, so that an expiry is seen before the
+    /// next event.
     actions: VecDeque<ToSwarm<Event, THandlerInEvent<Self>>>,
 }
 
@@ -65,7 +66,7 @@ impl Behaviour {
             .on_swarm_event(FromSwarm::ConnectionEstablished(ConnectionEstablished {
                 peer_id,
                 connection_id,
-                // It reads only the ids.
+                // libp2p reads only the ids.
                 endpoint: &ConnectedPoint::Listener {
                     local_addr: Multiaddr::empty(),
                     send_back_addr: Multiaddr::empty(),
@@ -107,8 +108,9 @@ impl NetworkBehaviour for Behaviour {
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<ToSwarm<Event, THandlerInEvent<Self>>> {
-        self.actions
-            .pop_front()
-            .map_or_else(|| self.inner.poll(cx), Poll::Ready)
+        match self.actions.pop_front() {
+            Some(action) => Poll::Ready(action),
+            None => self.inner.poll(cx),
+        }
     }
 }

@@ -26,19 +26,20 @@ use crate::base::{Multiaddr, PeerId, time};
 
 /// Why an inbound connection is denied at the limit per address.
 #[derive(Debug, thiserror::Error)]
-#[error("its IP address has all the connections that it may have")]
+#[error("too many connections from this IP address")]
 pub(in crate::net) struct CrowdedAddress;
 
 /// The `NetworkBehaviour` of raw streams; streams themselves bypass it.
 #[derive(Debug)]
 pub(crate) struct Behaviour {
     shared: Arc<SharedState>,
+    /// Connections that have a handler, but that the swarm has not yet reported as established.
     fresh: HashMap<ConnectionId, Arc<Connection>>,
     pub(in crate::net) protected: super::ProtectedPeers,
     /// The relays that this node has asked for a reservation. Their connections look idle, but are
     /// not trimmed.
     pub(in crate::net) relays: HashSet<PeerId>,
-    /// The most inbound connections of one [`address::origin`].
+    /// The maximum number of inbound connections from one [`address::origin`].
     per_address: usize,
 }
 
@@ -67,31 +68,29 @@ impl Behaviour {
         let table = self.shared.table();
         let staying = table
             .entries()
-            .filter(|(.., conn)| !conn.closing.load(Ordering::Relaxed));
-        let slots: Vec<_> = staying
-            .map(|(peer, id, dialled, conn)| {
-                let (opened, used) = conn.times();
-                TrimCandidate {
-                    id,
-                    protected: self.protected.has(peer) || self.relays.contains(peer),
-                    dialled,
-                    ours: conn.outbound.load(Ordering::Relaxed) > 0,
-                    theirs: conn.inbound.load(Ordering::Relaxed) > 0,
-                    from: conn.from,
-                    opened,
-                    used,
-                }
+            .filter(|(_, entry)| !entry.conn.closing.load(Ordering::Relaxed));
+        let candidates: Vec<_> = staying
+            .map(|(peer, entry)| TrimCandidate {
+                id: entry.id,
+                protected: self.protected.has(peer) || self.relays.contains(peer),
+                dialled: entry.dialled,
+                has_outbound_streams: entry.conn.outbound.load(Ordering::Relaxed) > 0,
+                has_inbound_streams: entry.conn.inbound.load(Ordering::Relaxed) > 0,
+                ip: entry.conn.ip,
+                opened: entry.conn.opened(),
+                last_used: entry.conn.last_used(),
             })
             .collect();
+
         let surplus = trim::surplus(
-            &slots,
+            &candidates,
             fresh,
             TrimTarget::below(connections, low_water),
             time::since_boot(),
         );
-        for (_, id, _, conn) in table.entries() {
-            if surplus.contains(&id) {
-                conn.closing.store(true, Ordering::Relaxed);
+        for (_, entry) in table.entries() {
+            if surplus.contains(&entry.id) {
+                entry.conn.closing.store(true, Ordering::Relaxed);
             }
         }
         surplus
@@ -108,17 +107,17 @@ impl Behaviour {
             .is_some_and(|conn| streams(conn) == 0)
     }
 
-    /// Whether an IP address has all the inbound connections that it may have.
+    /// Whether the IP address of `remote` has reached its limit of inbound connections.
     fn is_crowded(&self, remote: &Multiaddr) -> bool {
         let Some(origin) = address::ip(remote).and_then(address::origin) else {
             return false;
         };
+
         let table = self.shared.table();
-        let inbound = table.entries().filter(|(_, _, dialled, _)| !dialled);
-        inbound
-            .filter(|(.., conn)| conn.from.and_then(address::origin) == Some(origin))
-            .count()
-            >= self.per_address
+        let from_origin = table.entries().filter(|(_, entry)| {
+            !entry.dialled && entry.conn.ip.and_then(address::origin) == Some(origin)
+        });
+        from_origin.count() >= self.per_address
     }
 
     fn handler(
@@ -169,6 +168,7 @@ impl NetworkBehaviour for Behaviour {
                 if let Some(conn) = self.fresh.remove(&event.connection_id) {
                     conn.keep_alive
                         .store(self.protected.has(&event.peer_id), Ordering::Relaxed);
+
                     let dialled = event.endpoint.is_dialer();
                     let relayed = conn.relayed;
                     self.shared.table().insert(

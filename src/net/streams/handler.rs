@@ -131,10 +131,12 @@ impl Handler {
         if let Some(class) = accepted.class {
             self.shared.table().accepted(&self.peer, self.id, class);
         }
+
         let Some(guard) = StreamGuard::inbound(&self.conn, self.shared.max_inbound) else {
             self.shared.refused.inc();
             return;
         };
+
         let stream = Stream::new(io, guard, self.shared.rate(self.peer, accepted.class));
         match accepted.queue.try_send(Inbound {
             peer: self.peer,
@@ -144,7 +146,11 @@ impl Handler {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(_)) => {
                 self.shared.refused.inc();
-                tracing::debug!(peer = %self.peer, protocol = name, "inbound stream refused, the queue is full");
+                tracing::debug!(
+                    peer = %self.peer,
+                    protocol = name,
+                    "refusing an inbound stream: the queue is full"
+                );
             }
             Err(mpsc::error::TrySendError::Closed(_)) => self.shared.remove_closed(),
         }

@@ -42,9 +42,9 @@ use crate::base::{PeerId, time};
 /// The time limit of dialling a second connection; after it the stream uses the first.
 const SECOND_DIAL_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long no second connection is dialled after a failure.
-const SECOND_DIAL_BACKOFF: Duration = Duration::from_secs(30);
-/// How long hole punching has for a new connection through a relay, before streams use it.
-const PUNCHING: Duration = Duration::from_secs(6);
+const SECOND_DIAL_COOLDOWN: Duration = Duration::from_secs(30);
+/// How long streams wait for hole punching before they use a new relayed connection.
+const HOLE_PUNCH_TIMEOUT: Duration = Duration::from_secs(6);
 /// Attempts to open a stream when its connection closes meanwhile.
 const MAX_ATTEMPTS: usize = 3;
 
@@ -70,11 +70,11 @@ impl ProtectedPeers {
     /// Removes a tag; true when it was the peer's last.
     fn remove(&self, peer: &PeerId, tag: &str) -> bool {
         let mut tags = self.tags.lock();
-        let Some(of_peer) = tags.get_mut(peer) else {
+        let Some(peer_tags) = tags.get_mut(peer) else {
             return false;
         };
-        of_peer.remove(tag);
-        of_peer.is_empty() && tags.remove(peer).is_some()
+        peer_tags.remove(tag);
+        peer_tags.is_empty() && tags.remove(peer).is_some()
     }
 }
 
@@ -114,19 +114,18 @@ impl Streams {
             .connections_per_address
             .unwrap_or(Connectivity::PER_ADDRESS);
         let behaviour = Behaviour::new(shared.clone(), protected.clone(), per_address as usize);
-        (
-            Streams {
-                shared,
-                protected,
-                dial_locks: Arc::default(),
-                backoffs: Arc::default(),
-                dialer,
-            },
-            behaviour,
-        )
+
+        let streams = Streams {
+            shared,
+            protected,
+            dial_locks: Arc::default(),
+            backoffs: Arc::default(),
+            dialer,
+        };
+        (streams, behaviour)
     }
 
-    /// Changes how many bytes a second bulk streams carry.
+    /// Changes the bandwidth limits of bulk streams.
     pub fn set_rates(&self, rates: RateLimits) {
         self.shared.rates.set(rates);
     }
@@ -154,20 +153,22 @@ impl Streams {
         protocols: &[&'static str],
         class: Option<Class>,
     ) -> Result<(&'static str, Stream), NetError> {
-        let mut last = NetError::Closed { peer };
+        let mut last_error = NetError::Closed { peer };
         for _ in 0..MAX_ATTEMPTS {
             let mut conn = self.connection(peer, class).await?;
             if conn.relayed && !conn.tunnel && self.becomes_direct(&peer, &conn).await {
                 conn = self.connection(peer, class).await?;
             }
+
             match self.open_at(peer, &conn, protocols, class).await {
-                Err(error @ NetError::Closed { .. }) => last = error,
-                done => return done,
+                Err(error @ NetError::Closed { .. }) => last_error = error,
+                result => return result,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
+    /// Opens a stream on the given connection.
     async fn open_at(
         &self,
         peer: PeerId,
@@ -176,16 +177,17 @@ impl Streams {
         class: Option<Class>,
     ) -> Result<(&'static str, Stream), NetError> {
         let (tx, rx) = oneshot::channel();
-        let asked = async {
+        let negotiation = async {
             conn.requests
                 .send(HandlerCommand::Open(protocols.to_vec(), tx))
                 .await
                 .ok()?;
             rx.await.ok()
         };
+
         // The handler limits the negotiation; this timeout covers the wait in its queue.
         let limit = self.shared.timeout * 2;
-        match tokio::time::timeout(limit, asked).await {
+        match tokio::time::timeout(limit, negotiation).await {
             Ok(Some(Ok((name, io)))) => Ok((
                 name,
                 Stream::new(
@@ -199,7 +201,7 @@ impl Streams {
                 protocols: protocols.join(", "),
             }),
             Ok(Some(Err(OpenError::Io(reason)))) => {
-                tracing::debug!(%peer, reason, "opening a stream failed");
+                tracing::debug!(%peer, reason, "failed to open a stream");
                 Err(NetError::Closed { peer })
             }
             Ok(None) => {
@@ -231,6 +233,8 @@ impl Streams {
         {
             return Ok(conn);
         }
+
+        // Pick again under the lock: another caller may have dialled meanwhile.
         let dial_lock = self.dial_lock(peer, class);
         let _one_dial = dial_lock.lock().await;
         let dialled = match self.pick(&peer, class) {
@@ -243,7 +247,10 @@ impl Streams {
                 {
                     Ok(Ok(())) => Ok(()),
                     failed => {
-                        tracing::debug!(%peer, ?class, ?failed, "no second connection; sharing the first");
+                        tracing::debug!(
+                            %peer, ?class, ?failed,
+                            "no second connection; sharing the first"
+                        );
                         self.back_off(peer);
                         return Ok(conn);
                     }
@@ -251,6 +258,7 @@ impl Streams {
             }
         };
         dialled?;
+
         match self.pick(&peer, class) {
             Pick::Use(conn) | Pick::DialOr(conn) => Ok(conn),
             Pick::Dial => Err(NetError::Closed { peer }),
@@ -260,14 +268,15 @@ impl Streams {
     /// Waits for a direct connection to a peer that is connected through a relay; false when there
     /// is none in time.
     async fn becomes_direct(&self, peer: &PeerId, relayed: &Connection) -> bool {
-        let until = relayed.times().0 + PUNCHING;
+        let until = relayed.opened() + HOLE_PUNCH_TIMEOUT;
         loop {
             let opened = self.shared.opened.notified();
             if self.shared.table().of(peer).any(|conn| !conn.relayed) {
                 return true;
             }
-            let left = until.saturating_sub(time::since_boot());
-            if left.is_zero() || tokio::time::timeout(left, opened).await.is_err() {
+
+            let remaining = until.saturating_sub(time::since_boot());
+            if remaining.is_zero() || tokio::time::timeout(remaining, opened).await.is_err() {
                 return false;
             }
         }
@@ -282,7 +291,7 @@ impl Streams {
         let now = time::now();
         let mut backoffs = self.backoffs.lock();
         backoffs.retain(|_, until| now < *until);
-        backoffs.insert(peer, now + SECOND_DIAL_BACKOFF);
+        backoffs.insert(peer, now + SECOND_DIAL_COOLDOWN);
     }
 
     fn pick(&self, peer: &PeerId, class: Option<Class>) -> Pick<Arc<Connection>> {
@@ -294,6 +303,7 @@ impl Streams {
         if let Some(dial_lock) = dial_locks.get(&(peer, class)).and_then(Weak::upgrade) {
             return dial_lock;
         }
+
         dial_locks.retain(|_, dial_lock| dial_lock.strong_count() > 0);
         let dial_lock = Arc::new(AsyncMutex::new(()));
         dial_locks.insert((peer, class), Arc::downgrade(&dial_lock));
@@ -345,8 +355,8 @@ impl Streams {
         self.shared
             .accepted()
             .iter()
-            .filter(|a| !a.queue.is_closed())
-            .map(|a| a.name)
+            .filter(|protocol| !protocol.queue.is_closed())
+            .map(|protocol| protocol.name)
             .collect()
     }
 

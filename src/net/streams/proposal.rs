@@ -1,8 +1,8 @@
 //! Optimistic protocol negotiation: a stream's first message follows its multistream-select
 //! proposal at once, which saves a round trip.
 //!
-//! libp2p offers that only for all protocols of a swarm, and gossipsub would then take every peer
-//! for one of its own. So the handler asks for the pseudo-protocol [`RAW`], which [`RawStreams`]
+//! libp2p offers that only for all protocols of a swarm, and gossipsub would then assume that every
+//! peer speaks it. So the handler asks for the pseudo-protocol [`RAW`], which [`RawStreams`]
 //! confirms locally without sending a byte, and [`Streams::propose`] writes the real proposal.
 
 use std::{
@@ -82,6 +82,7 @@ impl Stream {
         let Some(protocol) = self.proposed else {
             return Ok(());
         };
+
         self.io.flush().await?;
         // Byte by byte, because a refusal is shorter.
         for expected in proposal(protocol) {
@@ -91,6 +92,7 @@ impl Stream {
                 return Err(io::ErrorKind::Unsupported.into());
             }
         }
+
         self.proposed = None;
         Ok(())
     }
@@ -109,7 +111,7 @@ impl<M: StreamMuxer<Substream: Unpin> + Unpin> StreamMuxer for RawStreams<M> {
     ) -> Poll<Result<Self::Substream, M::Error>> {
         self.0.poll_inbound_unpin(cx).map_ok(|io| Substream {
             io,
-            unused: false,
+            awaits_proposal: false,
             answer: &[],
         })
     }
@@ -120,7 +122,7 @@ impl<M: StreamMuxer<Substream: Unpin> + Unpin> StreamMuxer for RawStreams<M> {
     ) -> Poll<Result<Self::Substream, M::Error>> {
         self.0.poll_outbound_unpin(cx).map_ok(|io| Substream {
             io,
-            unused: true,
+            awaits_proposal: true,
             answer: &[],
         })
     }
@@ -140,8 +142,8 @@ impl<M: StreamMuxer<Substream: Unpin> + Unpin> StreamMuxer for RawStreams<M> {
 /// A stream of [`RawStreams`].
 pub(in crate::net) struct Substream<S> {
     io: S,
-    /// It is outbound, and its next write is its proposal.
-    unused: bool,
+    /// The stream is outbound, and its next write is its proposal.
+    awaits_proposal: bool,
     /// The unread rest of the local confirmation.
     answer: &'static [u8],
 }
@@ -165,7 +167,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Substream<S> {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        if std::mem::take(&mut self.unused) && bytes == RAW_PROPOSAL {
+        if std::mem::take(&mut self.awaits_proposal) && bytes == RAW_PROPOSAL {
             self.answer = RAW_PROPOSAL;
             return Poll::Ready(Ok(bytes.len()));
         }

@@ -1,4 +1,4 @@
-//! Limits of the bytes that bulk streams carry in a second, for the node and for each peer.
+//! Bandwidth limits for bulk streams, for the whole node and for each peer.
 
 use std::{
     collections::HashMap,
@@ -13,12 +13,12 @@ use tokio::time::Sleep;
 
 use crate::base::{PeerId, pace::Pace, time};
 
-/// The most bytes of one read or write under a limit, so that streams share it evenly.
-const PIECE: usize = 16 * 1024;
-/// The longest wait before the limits are looked at again, which may have changed.
-const LONGEST_WAIT: Duration = Duration::from_secs(1);
+/// The maximum size of one read or write under a limit, so that streams share the bandwidth evenly.
+const MAX_CHUNK_BYTES: usize = 16 * 1024;
+/// How often a waiting stream checks whether the limits have changed.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Limits in bytes a second; 0 is none.
+/// Bandwidth limits in bytes per second; 0 means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RateLimits {
     /// Sent to all peers.
@@ -31,7 +31,7 @@ pub struct RateLimits {
     pub peer_download: u64,
 }
 
-/// Upload and download.
+/// The paces of upload and download, indexed by [`Direction`].
 type Paces = [Pace; 2];
 
 /// The limits of a node.
@@ -78,19 +78,17 @@ impl Rates {
         }: RateLimits,
     ) {
         let set = |paces: &Paces, rates: [u64; 2]| {
-            paces
-                .iter()
-                .zip(rates)
-                .for_each(|(pace, rate)| pace.set_rate(rate))
+            for (pace, rate) in paces.iter().zip(rates) {
+                pace.set_rate(rate);
+            }
         };
         set(&self.all, [upload, download]);
+
         let mut peers = self.peers.lock();
         peers.rates = [peer_upload, peer_download];
-        peers
-            .paces
-            .values()
-            .filter_map(Weak::upgrade)
-            .for_each(|paces| set(&paces, peers.rates));
+        for paces in peers.paces.values().filter_map(Weak::upgrade) {
+            set(&paces, peers.rates);
+        }
     }
 
     /// The limits for a new stream of a peer.
@@ -106,6 +104,7 @@ impl Rates {
                 peers.paces.insert(peer, Arc::downgrade(&paces));
                 paces
             });
+
         Box::new(StreamRate {
             all: self.all.clone(),
             peer: paces,
@@ -124,7 +123,7 @@ pub(crate) struct StreamRate {
 
 /// The direction of a read or write.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Way {
+pub(super) enum Direction {
     Upload,
     Download,
 }
@@ -139,45 +138,51 @@ impl super::Streams {
 impl StreamRate {
     /// Waits until some of `bytes` may be downloaded, and counts them; returns how many.
     pub(crate) async fn download(&mut self, bytes: usize) -> usize {
-        let bytes = bytes.min(std::future::poll_fn(|cx| self.poll_ready(Way::Download, cx)).await);
-        self.pass(Way::Download, bytes);
+        let bytes =
+            bytes.min(std::future::poll_fn(|cx| self.poll_ready(Direction::Download, cx)).await);
+        self.pass(Direction::Download, bytes);
         bytes
     }
 
     /// The paces with a limit.
-    fn limits(&self, way: Way) -> impl Iterator<Item = &Pace> {
-        [&self.all[way as usize], &self.peer[way as usize]]
-            .into_iter()
-            .filter(|pace| pace.is_limited())
+    fn limits(&self, direction: Direction) -> impl Iterator<Item = &Pace> {
+        [
+            &self.all[direction as usize],
+            &self.peer[direction as usize],
+        ]
+        .into_iter()
+        .filter(|pace| pace.is_limited())
     }
 
-    pub(super) fn is_limited(&self, way: Way) -> bool {
-        self.limits(way).next().is_some()
+    pub(super) fn is_limited(&self, direction: Direction) -> bool {
+        self.limits(direction).next().is_some()
     }
 
     /// Waits until bytes may pass; returns how many at most.
-    pub(super) fn poll_ready(&mut self, way: Way, cx: &mut Context<'_>) -> Poll<usize> {
+    pub(super) fn poll_ready(&mut self, direction: Direction, cx: &mut Context<'_>) -> Poll<usize> {
         loop {
-            if let Some(wait) = &mut self.waits[way as usize] {
+            if let Some(wait) = &mut self.waits[direction as usize] {
                 ready!(wait.as_mut().poll(cx));
-                self.waits[way as usize] = None;
+                self.waits[direction as usize] = None;
             }
-            let Some(free_at) = self.limits(way).map(Pace::free_at).max() else {
+
+            let Some(free_at) = self.limits(direction).map(Pace::free_at).max() else {
                 return Poll::Ready(usize::MAX);
             };
             let now = time::now();
             if free_at <= now {
-                return Poll::Ready(PIECE);
+                return Poll::Ready(MAX_CHUNK_BYTES);
             }
-            self.waits[way as usize] = Some(Box::pin(tokio::time::sleep(
-                (free_at - now).min(LONGEST_WAIT),
+
+            self.waits[direction as usize] = Some(Box::pin(tokio::time::sleep(
+                (free_at - now).min(RECHECK_INTERVAL),
             )));
         }
     }
 
     /// Counts bytes that have passed.
-    pub(super) fn pass(&self, way: Way, bytes: usize) {
-        self.limits(way)
+    pub(super) fn pass(&self, direction: Direction, bytes: usize) {
+        self.limits(direction)
             .for_each(|pace| pace.pass(bytes, time::now()));
     }
 }

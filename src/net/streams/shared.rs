@@ -22,7 +22,7 @@ use super::{
 };
 use crate::base::{Multiaddr, PeerId, time};
 
-/// The command queue of one connection handler.
+/// The capacity of one connection handler's command queue.
 pub(super) const OPEN_QUEUE: usize = 256;
 
 /// Why a connection could not open a stream.
@@ -57,16 +57,17 @@ pub(super) struct Connection {
     /// Open outbound streams.
     pub(super) outbound: AtomicUsize,
     /// The peer's IP address.
-    pub(super) from: Option<IpAddr>,
-    /// It runs through a relay, which limits its time and bytes.
+    pub(super) ip: Option<IpAddr>,
+    /// The connection runs through a relay, which limits its time and bytes.
     pub(super) relayed: bool,
-    /// It is a [tunnel](crate::net::transport::tunnels): hole punching has been tried before.
+    /// The connection is a [tunnel](crate::net::transport::tunnels), so hole punching has already
+    /// failed.
     pub(super) tunnel: bool,
-    /// It was selected by `trim.rs` and is closing.
+    /// The connection was selected by `trim.rs` and is closing.
     pub(super) closing: AtomicBool,
-    /// When it was opened, and when a stream on it last opened or closed, in milliseconds since
-    /// boot.
+    /// When the connection was opened, in milliseconds since boot.
     opened_ms: u64,
+    /// When a stream last opened or closed, in milliseconds since boot.
     used_ms: AtomicU64,
 }
 
@@ -82,7 +83,7 @@ impl Connection {
             keep_alive: AtomicBool::new(false),
             inbound: AtomicUsize::new(0),
             outbound: AtomicUsize::new(0),
-            from: address::ip(remote),
+            ip: address::ip(remote),
             relayed,
             tunnel: address::is_tunnel(remote),
             closing: AtomicBool::new(false),
@@ -91,12 +92,14 @@ impl Connection {
         }
     }
 
-    /// When it was opened, and when it was last used.
-    pub(super) fn times(&self) -> (Duration, Duration) {
-        (
-            Duration::from_millis(self.opened_ms),
-            Duration::from_millis(self.used_ms.load(Ordering::Relaxed)),
-        )
+    /// When the connection was opened, as time since boot.
+    pub(super) fn opened(&self) -> Duration {
+        Duration::from_millis(self.opened_ms)
+    }
+
+    /// When a stream last opened or closed, as time since boot.
+    pub(super) fn last_used(&self) -> Duration {
+        Duration::from_millis(self.used_ms.load(Ordering::Relaxed))
     }
 }
 
@@ -142,7 +145,7 @@ impl SharedState {
         }
     }
 
-    /// The rate limits of a new stream: none for urgent ones.
+    /// The rate limits of a new stream. Only bulk streams have any.
     pub(super) fn rate(&self, peer: PeerId, class: Option<Class>) -> Option<Box<StreamRate>> {
         (class == Some(Class::Bulk)).then(|| self.rates.stream(peer))
     }
@@ -158,13 +161,13 @@ impl SharedState {
 
     /// Adds accepted protocols, replaces former receivers of the same ones, and wakes all
     /// connection handlers.
-    pub(super) fn accept(&self, more: Vec<AcceptedProtocol>) {
+    pub(super) fn accept(&self, added: Vec<AcceptedProtocol>) {
         {
             let mut accepted = self.accepted.write();
-            let kept = accepted
-                .iter()
-                .filter(|old| !old.queue.is_closed() && !more.iter().any(|n| n.name == old.name));
-            *accepted = kept.cloned().chain(more.iter().cloned()).collect();
+            let kept = accepted.iter().filter(|old| {
+                !old.queue.is_closed() && !added.iter().any(|new| new.name == old.name)
+            });
+            *accepted = kept.cloned().chain(added.iter().cloned()).collect();
         }
         self.refresh_all();
     }
@@ -202,6 +205,7 @@ impl StreamGuard {
             conn.inbound.fetch_sub(1, Ordering::Relaxed);
             return None;
         }
+
         conn.used_ms.store(now_ms(), Ordering::Relaxed);
         Some(StreamGuard {
             conn: conn.clone(),

@@ -10,7 +10,7 @@ use std::{
 use futures::{AsyncRead, AsyncWrite};
 
 use super::{
-    rate::{StreamRate, Way},
+    rate::{Direction, StreamRate},
     shared::StreamGuard,
 };
 use crate::base::PeerId;
@@ -48,14 +48,14 @@ impl Stream {
         }
     }
 
-    /// Exempts the stream from the limits of bandwidth.
+    /// Exempts the stream from the bandwidth limits.
     pub(in crate::net) fn without_rate(self) -> Self {
         Stream { rate: None, ..self }
     }
 
     /// The peer's IP address, unless the connection runs through a relay or was dialled by a name.
     pub(in crate::net) fn direct_ip(&self) -> Option<IpAddr> {
-        self.guard.conn.from.filter(|_| !self.guard.conn.relayed)
+        self.guard.conn.ip.filter(|_| !self.guard.conn.relayed)
     }
 
     /// Lets the connection close as idle while this stream is open.
@@ -66,21 +66,27 @@ impl Stream {
 
 impl Stream {
     /// Waits until the limits let bytes pass; returns how many at most.
-    fn poll_rate(&mut self, way: Way, cx: &mut Context<'_>) -> Poll<usize> {
+    fn poll_rate(&mut self, direction: Direction, cx: &mut Context<'_>) -> Poll<usize> {
+        self.rate.as_mut().map_or(Poll::Ready(usize::MAX), |rate| {
+            rate.poll_ready(direction, cx)
+        })
+    }
+
+    fn is_limited(&self, direction: Direction) -> bool {
         self.rate
-            .as_mut()
-            .map_or(Poll::Ready(usize::MAX), |rate| rate.poll_ready(way, cx))
+            .as_ref()
+            .is_some_and(|rate| rate.is_limited(direction))
     }
 
-    fn is_limited(&self, way: Way) -> bool {
-        self.rate.as_ref().is_some_and(|rate| rate.is_limited(way))
-    }
-
-    fn passed(&self, way: Way, done: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
-        if let (Some(rate), Poll::Ready(Ok(bytes))) = (&self.rate, &done) {
-            rate.pass(way, *bytes);
+    fn count_bytes(
+        &self,
+        direction: Direction,
+        result: Poll<io::Result<usize>>,
+    ) -> Poll<io::Result<usize>> {
+        if let (Some(rate), Poll::Ready(Ok(bytes))) = (&self.rate, &result) {
+            rate.pass(direction, *bytes);
         }
-        done
+        result
     }
 }
 
@@ -90,9 +96,9 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         buf: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        let most = ready!(self.poll_rate(Way::Download, cx)).min(buf.len());
-        let done = Pin::new(&mut self.io).poll_read(cx, &mut buf[..most]);
-        self.passed(Way::Download, done)
+        let limit = ready!(self.poll_rate(Direction::Download, cx)).min(buf.len());
+        let result = Pin::new(&mut self.io).poll_read(cx, &mut buf[..limit]);
+        self.count_bytes(Direction::Download, result)
     }
 
     fn poll_read_vectored(
@@ -100,7 +106,7 @@ impl AsyncRead for Stream {
         cx: &mut Context<'_>,
         bufs: &mut [IoSliceMut<'_>],
     ) -> Poll<io::Result<usize>> {
-        if !self.is_limited(Way::Download) {
+        if !self.is_limited(Direction::Download) {
             return Pin::new(&mut self.io).poll_read_vectored(cx, bufs);
         }
         match bufs.iter_mut().find(|buf| !buf.is_empty()) {
@@ -116,9 +122,9 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let most = ready!(self.poll_rate(Way::Upload, cx)).min(buf.len());
-        let done = Pin::new(&mut self.io).poll_write(cx, &buf[..most]);
-        self.passed(Way::Upload, done)
+        let limit = ready!(self.poll_rate(Direction::Upload, cx)).min(buf.len());
+        let result = Pin::new(&mut self.io).poll_write(cx, &buf[..limit]);
+        self.count_bytes(Direction::Upload, result)
     }
 
     fn poll_write_vectored(
@@ -126,7 +132,7 @@ impl AsyncWrite for Stream {
         cx: &mut Context<'_>,
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if !self.is_limited(Way::Upload) {
+        if !self.is_limited(Direction::Upload) {
             return Pin::new(&mut self.io).poll_write_vectored(cx, bufs);
         }
         match bufs.iter().find(|buf| !buf.is_empty()) {

@@ -12,13 +12,15 @@ use crate::base::PeerId;
 
 /// One connection.
 #[derive(Debug)]
-struct Entry<K, C> {
-    id: K,
+pub(super) struct Entry<K, C> {
+    pub(super) id: K,
     class: Option<Class>,
-    dialled: bool,
+    /// This node opened the connection.
+    pub(super) dialled: bool,
     relayed: bool,
+    /// An inbound stream with a class has arrived on the connection.
     seen_inbound: bool,
-    conn: C,
+    pub(super) conn: C,
 }
 
 /// How to get a connection for a new stream.
@@ -80,6 +82,7 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
         else {
             return;
         };
+
         if entry.class.is_none() || (!entry.dialled && !entry.seen_inbound) {
             entry.class = Some(class);
         }
@@ -94,11 +97,12 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
             return Pick::Dial;
         };
         if entries.iter().all(|entry| entry.relayed) {
-            // No class: what a relay passes on is limited anyway.
+            // Assign no class: a relay limits the traffic anyway.
             return entries
                 .last()
                 .map_or(Pick::Dial, |entry| Pick::Use(entry.conn.clone()));
         }
+
         let direct = |entry: &&Entry<K, C>| !entry.relayed;
         let Some(class) = class else {
             let rank = |entry: &Entry<K, C>| match entry.class {
@@ -112,6 +116,7 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
                 .max_by_key(|e| rank(e))
                 .map_or(Pick::Dial, |entry| Pick::Use(entry.conn.clone()));
         };
+
         if let Some(entry) = entries
             .iter()
             .rev()
@@ -120,6 +125,7 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
         {
             return Pick::Use(entry.conn.clone());
         }
+
         if let Some(entry) = entries
             .iter_mut()
             .rev()
@@ -128,6 +134,7 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
             entry.class = Some(class);
             return Pick::Use(entry.conn.clone());
         }
+
         entries
             .iter()
             .rfind(direct)
@@ -162,13 +169,11 @@ impl<K: Copy + Eq, C: Clone> ConnectionTable<K, C> {
             .map(|entry| &entry.conn)
     }
 
-    /// All connections with their peers and ids, and whether this node opened them.
-    pub(super) fn entries(&self) -> impl Iterator<Item = (&PeerId, K, bool, &C)> {
-        self.peers.iter().flat_map(|(peer, entries)| {
-            entries
-                .iter()
-                .map(move |e| (peer, e.id, e.dialled, &e.conn))
-        })
+    /// All connections, with their peers.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (&PeerId, &Entry<K, C>)> {
+        self.peers
+            .iter()
+            .flat_map(|(peer, entries)| entries.iter().map(move |entry| (peer, entry)))
     }
 
     /// All connections.
@@ -203,6 +208,7 @@ mod tests {
             table.insert(peer, id, false, relayed, id);
             table.accepted(&peer, id, Class::Bulk);
         }
+
         assert_eq!(table.pick(&peer, Some(Class::Bulk)), Pick::Use(2));
         assert_eq!(table.latest(&peer, Class::Bulk), Some((2, &2)));
     }
@@ -212,12 +218,15 @@ mod tests {
         let mut table = ConnectionTable::default();
         let p = peer();
         assert_eq!(table.pick(&p, Some(Class::Bulk)), Pick::Dial);
+
         table.insert(p, 1, true, false, 1);
         assert_eq!(table.pick(&p, Some(Class::Bulk)), Pick::Use(1));
         assert_eq!(table.pick(&p, Some(Class::Control)), Pick::DialOr(1));
+
         table.insert(p, 2, true, false, 2);
         assert_eq!(table.pick(&p, Some(Class::Control)), Pick::Use(2));
         assert_eq!(table.pick(&p, Some(Class::Bulk)), Pick::Use(1));
+
         table.remove(&p, 1);
         assert_eq!(table.pick(&p, Some(Class::Bulk)), Pick::DialOr(2));
         table.remove(&p, 2);
@@ -233,6 +242,7 @@ mod tests {
             (table.pick(&p, Some(Class::Control)), table.pick(&p, None)),
             (Pick::Use(1), Pick::Use(1))
         );
+
         table.insert(p, 2, false, false, 2);
         table.insert(p, 3, true, true, 3);
         assert_eq!(
@@ -249,6 +259,7 @@ mod tests {
         table.insert(p, 1, true, false, 1);
         assert_eq!(table.pick(&p, None), Pick::Use(1));
         assert_eq!(table.classes(&p), vec![None]);
+
         table.accepted(&p, 1, Class::Control);
         table.insert(p, 2, false, false, 2);
         assert_eq!(table.pick(&p, None), Pick::Use(2));
@@ -261,12 +272,15 @@ mod tests {
         let p = peer();
         dialer.insert(p, 1, true, false, 1);
         listener.insert(p, 1, false, false, 1);
+
         assert_eq!(dialer.pick(&p, Some(Class::Control)), Pick::Use(1));
         assert_eq!(listener.pick(&p, Some(Class::Bulk)), Pick::Use(1));
+
         dialer.accepted(&p, 1, Class::Bulk);
         listener.accepted(&p, 1, Class::Control);
         assert_eq!(dialer.classes(&p), listener.classes(&p));
         assert_eq!(dialer.classes(&p), vec![Some(Class::Control)]);
+
         // A later stream of another class, sharing the connection, does not change its class.
         listener.accepted(&p, 1, Class::Bulk);
         assert_eq!(listener.classes(&p), vec![Some(Class::Control)]);

@@ -4,25 +4,24 @@ use std::{collections::HashMap, net::IpAddr, time::Duration};
 
 /// The grace period of new idle connections: they are closed last, so that a new peer can open its
 /// first stream.
-const GRACE: Duration = Duration::from_secs(10);
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
 
 /// An open connection with the properties that decide its value.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct TrimCandidate<K> {
     pub(super) id: K,
-    /// Its peer is protected: it is never trimmed.
+    /// The peer is protected, so the connection is never trimmed.
     pub(super) protected: bool,
-    /// This node opened it.
+    /// This node opened the connection.
     pub(super) dialled: bool,
-    /// This node has streams open on it.
-    pub(super) ours: bool,
-    /// The peer has streams open on it.
-    pub(super) theirs: bool,
+    pub(super) has_outbound_streams: bool,
+    pub(super) has_inbound_streams: bool,
     /// The peer's IP address.
-    pub(super) from: Option<IpAddr>,
-    /// When it was opened, and when a stream on it last opened or closed.
+    pub(super) ip: Option<IpAddr>,
+    /// When the connection was opened.
     pub(super) opened: Duration,
-    pub(super) used: Duration,
+    /// When a stream last opened or closed.
+    pub(super) last_used: Duration,
 }
 
 /// The number of connections to trim to, below the limits so that new ones are accepted.
@@ -60,46 +59,56 @@ pub(super) fn surplus<K: Copy + Eq>(
         .iter()
         .filter(|connection| !connection.dialled)
         .count();
-    let mut inbound = inbound.saturating_sub(target.inbound);
-    let mut all = connections.len().saturating_sub(target.all);
-    if (inbound, all) == (0, 0) {
+    let mut excess_inbound = inbound.saturating_sub(target.inbound);
+    let mut excess_total = connections.len().saturating_sub(target.all);
+    if excess_inbound == 0 && excess_total == 0 {
         return Vec::new();
     }
+
     let mut per_ip: HashMap<IpAddr, usize> = HashMap::new();
-    for from in connections.iter().filter_map(|connection| connection.from) {
-        *per_ip.entry(from).or_default() += 1;
+    for ip in connections.iter().filter_map(|connection| connection.ip) {
+        *per_ip.entry(ip).or_default() += 1;
     }
-    let in_grace = |connection: &TrimCandidate<K>| now.saturating_sub(connection.opened) < GRACE;
+    let in_grace =
+        |connection: &TrimCandidate<K>| now.saturating_sub(connection.opened) < GRACE_PERIOD;
     let value = |connection: &&TrimCandidate<K>| {
-        let same_ip = connection.from.map_or(0, |from| per_ip[&from]);
+        let same_ip = connection.ip.map_or(0, |ip| per_ip[&ip]);
         (
-            connection.ours,
-            connection.theirs,
+            connection.has_outbound_streams,
+            connection.has_inbound_streams,
             in_grace(connection),
             std::cmp::Reverse(same_ip),
             connection.dialled,
-            connection.used,
+            connection.last_used,
         )
     };
+
     let mut candidates: Vec<_> = connections
         .iter()
         .filter(|connection| !connection.protected && connection.id != fresh)
         .collect();
     candidates.sort_by_key(value);
+
     let mut closed = Vec::new();
     for connection in candidates {
         // When only inbound ones exceed their target, closing outbound ones does not help.
         let needed = if connection.dialled {
-            all > inbound
+            excess_total > excess_inbound
         } else {
-            all + inbound > 0
+            excess_total + excess_inbound > 0
         };
-        let idle = !connection.ours && !connection.theirs && !in_grace(connection);
-        if !(needed || idle && connections.len() - closed.len() > target.low) {
+        let idle = !connection.has_outbound_streams
+            && !connection.has_inbound_streams
+            && !in_grace(connection);
+        let above_low_water = connections.len() - closed.len() > target.low;
+        if !(needed || (idle && above_low_water)) {
             continue;
         }
-        all = all.saturating_sub(1);
-        inbound -= usize::from(!connection.dialled && inbound > 0);
+
+        excess_total = excess_total.saturating_sub(1);
+        if !connection.dialled {
+            excess_inbound = excess_inbound.saturating_sub(1);
+        }
         closed.push(connection.id);
     }
     closed
@@ -111,17 +120,15 @@ mod tests {
 
     fn connection(id: u32) -> TrimCandidate<u32> {
         let at = Duration::from_secs(u64::from(id));
-        let (protected, dialled, ours, theirs) = Default::default();
-        let from = Some(IpAddr::from([10, 0, 0, id as u8]));
         TrimCandidate {
             id,
-            protected,
-            dialled,
-            ours,
-            theirs,
-            from,
+            protected: false,
+            dialled: false,
+            has_outbound_streams: false,
+            has_inbound_streams: false,
+            ip: Some(IpAddr::from([10, 0, 0, id as u8])),
             opened: at,
-            used: at,
+            last_used: at,
         }
     }
 
@@ -142,6 +149,7 @@ mod tests {
         assert_eq!(TrimTarget::below(1024, None), target(992, 864));
         let connections: Vec<_> = (0..864).map(connection).collect();
         assert!(surplus(&connections, 863, target(992, 864), later()).is_empty());
+
         for connections in 0..10 {
             let target = TrimTarget::below(connections, None);
             assert!(target.inbound <= target.all && target.all <= connections as usize);
@@ -152,16 +160,18 @@ mod tests {
     fn the_least_valuable_connections_are_trimmed_first() {
         let mut connections: Vec<_> = (0..8).map(connection).collect();
         connections[0].protected = true;
-        connections[1].ours = true;
-        connections[2].theirs = true;
-        connections[3].from = None;
-        connections[4].from = connections[5].from;
+        connections[1].has_outbound_streams = true;
+        connections[2].has_inbound_streams = true;
+        connections[3].ip = None;
+        connections[4].ip = connections[5].ip;
         let order = |connections: &[TrimCandidate<u32>], left| {
             surplus(connections, 7, target(left, left), later())
         };
+
         // Addresses with more connections first, then the least recently used.
         assert_eq!(order(&connections, 7), [4]);
         assert_eq!(order(&connections, 0), [4, 5, 6, 3, 2, 1]);
+
         connections[6].opened = later();
         assert_eq!(order(&connections, 2), [4, 5, 3, 6, 2, 1]);
     }
@@ -181,13 +191,13 @@ mod tests {
                 later(),
             )
         };
+
         assert_eq!(trimmed(&connections, 8, 4), [0; 0]);
         assert_eq!(trimmed(&connections, 7, 4), [0, 1, 2, 3]);
-        (
-            connections[0].ours,
-            connections[1].theirs,
-            connections[2].opened,
-        ) = (true, true, later());
+
+        connections[0].has_outbound_streams = true;
+        connections[1].has_inbound_streams = true;
+        connections[2].opened = later();
         assert_eq!(trimmed(&connections, 7, 1), [3, 4, 5, 6]);
     }
 
@@ -197,6 +207,7 @@ mod tests {
         for connection in &mut connections[..4] {
             connection.dialled = true;
         }
+
         assert_eq!(surplus(&connections, 7, target(8, 2), later()), [4, 5]);
         assert_eq!(surplus(&connections, 7, target(6, 3), later()), [4, 5]);
         assert_eq!(surplus(&connections, 3, target(6, 4), later()).len(), 2);

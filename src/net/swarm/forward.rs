@@ -1,4 +1,4 @@
-//! For a `NetworkBehaviour` that takes its connection handlers from another.
+//! A macro for a `NetworkBehaviour` that takes its connection handlers from another behaviour.
 
 /// Implements both methods for established connections. The first closure picks the other behaviour
 /// from `self` and the peer; a second may wrap its handler.
@@ -11,7 +11,8 @@ macro_rules! forward_connections {
             local: &libp2p::Multiaddr,
             remote: &libp2p::Multiaddr,
         ) -> Result<Self::ConnectionHandler, libp2p::swarm::ConnectionDenied> {
-            let ($this, $peer) = (self, peer);
+            let $this = self;
+            let $peer = peer;
             $inner.handle_established_inbound_connection(id, peer, local, remote)$(.map($wrap))?
         }
 
@@ -23,7 +24,8 @@ macro_rules! forward_connections {
             role: libp2p::core::Endpoint,
             port: libp2p::core::transport::PortUse,
         ) -> Result<Self::ConnectionHandler, libp2p::swarm::ConnectionDenied> {
-            let ($this, $peer) = (self, peer);
+            let $this = self;
+            let $peer = peer;
             $inner.handle_established_outbound_connection(id, peer, remote, role, port)$(.map($wrap))?
         }
     };

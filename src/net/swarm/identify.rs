@@ -23,6 +23,8 @@ use crate::base::{Multiaddr, PeerId};
 /// The bytes of all addresses in a message. libp2p reads none above 4 KiB, and the key and the
 /// protocols need the rest.
 const ADDRESS_BYTES: usize = 2_048;
+/// The protobuf tag and length that precede each address, in bytes.
+const FIELD_OVERHEAD: usize = 3;
 
 type HandlerEvent = THandlerInEvent<identify::Behaviour>;
 
@@ -35,17 +37,19 @@ enum Distance {
 }
 
 impl Distance {
-    /// Of a peer at this address. A DNS name does not show it; it counts as far as the profile
-    /// reaches.
+    /// The distance of a peer at this address. A DNS name does not reveal it, and counts as the
+    /// farthest that the profile reaches.
     fn of_peer(address: &Multiaddr, profile: Profile) -> Distance {
-        match address::ip(address) {
-            _ if address::is_relayed(address) => Distance::Internet,
-            None if !profile.is_public() => Distance::Network,
-            _ => Distance::of_own(address),
+        if address::is_relayed(address) {
+            Distance::Internet
+        } else if address::ip(address).is_none() && !profile.is_public() {
+            Distance::Network
+        } else {
+            Distance::of_own(address)
         }
     }
 
-    /// From how far this address of the node can be dialled.
+    /// The greatest distance from which this address of the node can be dialled.
     fn of_own(address: &Multiaddr) -> Distance {
         match address::ip(address) {
             Some(ip) if ip.is_loopback() => Distance::Host,
@@ -66,13 +70,12 @@ pub(in crate::net) struct Behaviour {
 
 impl Behaviour {
     pub(in crate::net) fn new(config: identify::Config, profile: Profile) -> Self {
-        let (listening, external, connections) = Default::default();
         Behaviour {
             inner: identify::Behaviour::new(config),
             profile,
-            listening,
-            external,
-            connections,
+            listening: ListenAddresses::default(),
+            external: ExternalAddresses::default(),
+            connections: HashMap::new(),
         }
     }
 
@@ -88,19 +91,20 @@ impl Behaviour {
                 *own,
             )
         });
+
         let all = self
             .external
             .iter()
             .chain(listening)
             .filter(|address| Distance::of_own(address) >= peer);
         let fitting = all.scan(ADDRESS_BYTES, |free, address| {
-            // With the tag and the length of its field.
-            *free = free.checked_sub(address.len() + 3)?;
+            *free = free.checked_sub(address.len() + FIELD_OVERHEAD)?;
             Some(address.clone())
         });
         fitting.collect()
     }
 
+    /// Limits a new handler to the addresses that the peer at `remote` may learn.
     fn restrict(&self, mut handler: THandler<Self>, remote: &Multiaddr) -> THandler<Self> {
         handler.on_behaviour_event(HandlerEvent::AddressesChanged(
             self.advertised(Distance::of_peer(remote, self.profile)),
@@ -110,7 +114,7 @@ impl Behaviour {
 }
 
 /// The address of a peer that has dialled this node; through a relay, it is that of the circuit.
-fn of_dialler<'a>(local: &'a Multiaddr, remote: &'a Multiaddr) -> &'a Multiaddr {
+fn dialler_address<'a>(local: &'a Multiaddr, remote: &'a Multiaddr) -> &'a Multiaddr {
     if address::is_relayed(local) {
         local
     } else {
@@ -132,7 +136,7 @@ impl NetworkBehaviour for Behaviour {
         let handler = self
             .inner
             .handle_established_inbound_connection(id, peer, local, remote)?;
-        Ok(self.restrict(handler, of_dialler(local, remote)))
+        Ok(self.restrict(handler, dialler_address(local, remote)))
     }
 
     fn handle_established_outbound_connection(
@@ -152,6 +156,7 @@ impl NetworkBehaviour for Behaviour {
     fn on_swarm_event(&mut self, event: FromSwarm<'_>) {
         self.listening.on_swarm_event(&event);
         self.external.on_swarm_event(&event);
+
         match &event {
             FromSwarm::ConnectionEstablished(event) => {
                 let remote = match event.endpoint {
@@ -159,16 +164,17 @@ impl NetworkBehaviour for Behaviour {
                     ConnectedPoint::Listener {
                         local_addr,
                         send_back_addr,
-                    } => of_dialler(local_addr, send_back_addr),
+                    } => dialler_address(local_addr, send_back_addr),
                 };
                 self.connections
                     .insert(event.connection_id, Distance::of_peer(remote, self.profile));
             }
             FromSwarm::ConnectionClosed(event) => {
-                drop(self.connections.remove(&event.connection_id))
+                self.connections.remove(&event.connection_id);
             }
             _ => {}
         }
+
         self.inner.on_swarm_event(event);
     }
 
@@ -217,6 +223,7 @@ mod tests {
         ];
         let own = own.map(|text| text.parse::<Multiaddr>().unwrap());
         let circuit = format!("/ip4/10.0.0.9/tcp/1/p2p/{}/p2p-circuit", PeerId::random());
+
         for (remote, profile, hidden) in [
             ("/ip6/::1/tcp/2", Profile::Public, 0),
             ("/ip4/192.168.0.2/udp/2/quic-v1", Profile::Public, 1),
@@ -232,6 +239,7 @@ mod tests {
                     addr,
                 }));
             }
+
             let advertised =
                 behaviour.advertised(Distance::of_peer(&remote.parse().unwrap(), profile));
             assert_eq!(

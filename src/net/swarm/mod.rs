@@ -72,10 +72,12 @@ pub(super) fn build(
         // providers.
         .with_max_established_incoming(Some(limits.connections - limits.connections / 8))
         .with_max_established_per_peer(Some(limits.connections_per_peer));
+
     let identify = libp2p::identify::Config::new("ipfs/0.1.0".into(), options.keypair.public())
         .with_agent_version(options.agent_version.clone())
         .with_push_listen_addr_updates(true)
         .with_cache_size(0);
+
     let (transport, relay_client) =
         transport::build(options, connectivity, book, tunnels, bandwidth)?;
     let profile = connectivity.profile;
@@ -107,6 +109,7 @@ pub(super) fn build(
             .into(),
         streams,
     };
+
     let tasks = tasks.clone();
     let config = swarm::Config::with_executor(move |connection| {
         tasks.spawn("connection", connection);

@@ -17,12 +17,13 @@ use libp2p::{
 use super::super::streams::ProtectedPeers;
 use crate::base::PeerId;
 
-/// The interval for protected peers, and for connections made while fewer than [`FEW`] are open.
-const OFTEN: Duration = Duration::from_secs(10);
-/// The interval for the others. A dead one that nothing uses ends by the idle timeout.
-const SELDOM: Duration = Duration::from_secs(120);
-const FEW: usize = 32;
-const TIMEOUT: Duration = Duration::from_secs(15);
+/// The interval for protected peers, and for connections made while fewer than [`MANY_CONNECTIONS`]
+/// are open.
+const SHORT_INTERVAL: Duration = Duration::from_secs(10);
+/// The interval for all other connections. A dead one that nothing uses ends by the idle timeout.
+const LONG_INTERVAL: Duration = Duration::from_secs(120);
+const MANY_CONNECTIONS: usize = 32;
+const PING_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Chooses the interval when a connection is made.
 pub(in crate::net) struct Behaviour {
@@ -42,15 +43,15 @@ impl Behaviour {
     }
 
     fn configured_for(&self, peer: &PeerId) -> ping::Behaviour {
-        let interval = if self.connections < FEW || self.protected.has(peer) {
-            OFTEN
+        let interval = if self.connections < MANY_CONNECTIONS || self.protected.has(peer) {
+            SHORT_INTERVAL
         } else {
-            SELDOM
+            LONG_INTERVAL
         };
         ping::Behaviour::new(
             ping::Config::new()
                 .with_interval(interval)
-                .with_timeout(TIMEOUT),
+                .with_timeout(PING_TIMEOUT),
         )
     }
 }

@@ -17,10 +17,12 @@ async fn a_swarm_key_admits_nodes_with_the_same_key_only() {
         };
         Node::connected(NetOptions::new(Keypair::generate_ed25519()), connectivity).await
     };
+
     let a = node(Some(key("0a"))).await;
     let b = node(Some(key("0a"))).await;
     b.echo(&[ECHO], Class::Bulk, 4);
     a.meet(&b).await;
+
     let mut stream = soon("open", a.net.streams().open(b.id(), &[ECHO], Class::Bulk))
         .await
         .unwrap()
@@ -29,12 +31,14 @@ async fn a_swarm_key_admits_nodes_with_the_same_key_only() {
         soon("ask", ask(&mut stream, b"private")).await.unwrap(),
         b"private"
     );
+
     for other in [node(Some(key("0b"))).await, node(None).await] {
         let to = other.net.peers().connect(a.address());
         let from = a.net.peers().connect(other.address());
         let (to, from) = soon("connect", futures::future::join(to, from)).await;
         assert!(to.is_err() && from.unwrap_err().to_string().contains("swarm key"));
     }
+
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.listen = vec!["/ip4/127.0.0.1/udp/0/quic-v1".parse().unwrap()];
     let connectivity = Connectivity {
@@ -59,6 +63,7 @@ async fn streams_work_over_websocket() {
     let a = Node::new().await;
     let b = Node::with(options, Arc::new(MemoryDhtStore::default())).await;
     b.echo(&[ECHO], Class::Bulk, 4);
+
     a.meet(&b).await;
     assert!(
         a.net.peers().connected()[0]
@@ -66,6 +71,7 @@ async fn streams_work_over_websocket() {
             .to_string()
             .ends_with("/ws")
     );
+
     let mut stream = soon("open", a.net.streams().open(b.id(), &[ECHO], Class::Bulk))
         .await
         .unwrap()
@@ -88,6 +94,7 @@ async fn secure_websocket_needs_a_certificate_that_the_dialler_trusts() {
     };
     let own = made();
     assert!(read(&own, &made()).unwrap_err().contains("cannot be used"));
+
     let connectivity = Connectivity {
         certificate: Some(read(&own, &own).unwrap()),
         ..Connectivity::default()
@@ -100,6 +107,7 @@ async fn secure_websocket_needs_a_certificate_that_the_dialler_trusts() {
     let a = Node::connected(options(), connectivity.clone()).await;
     let b = Node::connected(options(), connectivity).await;
     b.echo(&[ECHO], Class::Bulk, 4);
+
     soon("connect", a.net.peers().connect(by_name(&b)))
         .await
         .unwrap();
@@ -111,6 +119,7 @@ async fn secure_websocket_needs_a_certificate_that_the_dialler_trusts() {
         soon("ask", ask(&mut stream, &[7; 100_000])).await.unwrap(),
         [7; 100_000]
     );
+
     assert!(
         soon(
             "connect",
@@ -119,6 +128,7 @@ async fn secure_websocket_needs_a_certificate_that_the_dialler_trusts() {
         .await
         .is_err()
     );
+
     let without = Net::start(options(), Arc::new(MemoryDhtStore::default()), &a.tasks).await;
     assert!(
         without
@@ -137,6 +147,7 @@ async fn proxy(from: [u8; 4], to: &Node) -> Multiaddr {
         listener.local_addr().unwrap().port(),
         to.id()
     );
+
     let target = to.address();
     let tasks = to.tasks.clone();
     to.tasks.spawn("proxy", async move {
@@ -162,20 +173,20 @@ async fn socket_from(from: [u8; 4], to: &Multiaddr) -> tokio::net::TcpStream {
 #[tokio::test]
 async fn one_address_takes_neither_all_handshakes_nor_all_connections() {
     let mut options = NetOptions::new(Keypair::generate_ed25519());
-    (
-        options.limits.pending_connections,
-        options.limits.dial_timeout,
-    ) = (32, Duration::from_secs(600));
+    options.limits.pending_connections = 32;
+    options.limits.dial_timeout = Duration::from_secs(600);
     let connectivity = Connectivity {
         connections_per_address: Some(2),
         ..Connectivity::default()
     };
     let server = Node::connected(options, connectivity).await;
     server.echo(&[ECHO], Class::Bulk, 4);
+
     let mut stalled = Vec::new();
     for _ in 0..40 {
         stalled.push(socket_from([127, 0, 0, 2], &server.address()).await);
     }
+
     let crowded = proxy([127, 0, 0, 3], &server).await;
     let other = proxy([127, 0, 0, 4], &server).await;
     let mut nodes = Vec::new();
@@ -190,6 +201,7 @@ async fn one_address_takes_neither_all_handshakes_nor_all_connections() {
         if protected {
             server.net.peers().protect(node.id(), "test");
         }
+
         let mut events = node.net.peers().subscribe();
         let connected = soon("connect", node.net.peers().connect(address.clone())).await;
         if served {
@@ -228,6 +240,7 @@ async fn a_connection_from_a_crowded_address_is_denied_before_gossipsub_sees_it(
         has_swarm_key: false,
     };
     let streams = Streams::new(1, limit, &connectivity, dialer).1;
+
     let mut registry = Registry::default();
     let gossip = gossip::build(
         &options.keypair,
@@ -247,6 +260,7 @@ async fn a_connection_from_a_crowded_address_is_denied_before_gossipsub_sees_it(
         &tasks,
     )
     .unwrap();
+
     let id = ConnectionId::new_unchecked(1);
     let from = "/ip4/192.168.1.9/tcp/1".parse().unwrap();
     assert!(
@@ -274,6 +288,7 @@ async fn bulk_streams_keep_to_their_rate() {
     b.echo(&[ECHO], Class::Bulk, 4);
     b.echo(&[URGENT], Class::Control, 4);
     a.meet(&b).await;
+
     let started = crate::base::time::now();
     // Two streams share the limit.
     let sends = [0, 1].map(|_| async {
@@ -292,6 +307,7 @@ async fn bulk_streams_keep_to_their_rate() {
         "{:?}",
         started.elapsed()
     );
+
     let mut stream = soon(
         "open",
         a.net.streams().open(b.id(), &[URGENT], Class::Control),
@@ -300,6 +316,7 @@ async fn bulk_streams_keep_to_their_rate() {
     .unwrap()
     .1;
     soon("ask", ask(&mut stream, &[7; 100_000])).await.unwrap();
+
     // A stream that is open keeps to a new limit too.
     let mut stream = soon("open", b.net.streams().open(a.id(), &[ECHO], Class::Bulk))
         .await
@@ -316,6 +333,7 @@ async fn bulk_streams_keep_to_their_rate() {
         "{:?}",
         started.elapsed()
     );
+
     b.net.streams().set_rates(RateLimits {
         download: 400_000,
         ..RateLimits::default()
@@ -339,10 +357,12 @@ async fn filtered_addresses_are_neither_dialled_nor_accepted() {
     let a = Node::new().await;
     let b = Node::new().await;
     a.meet(&b).await;
+
     let filter: AddressFilter = "/ip4/127.0.0.0/ipcidr/8".parse().unwrap();
     let mut events = b.net.peers().subscribe();
     assert!(b.net.peers().add_filter(filter.clone()));
     until(&mut events, PeerEvent::Disconnected(a.id())).await;
+
     let error = soon("connect", b.net.peers().connect(a.address()))
         .await
         .unwrap_err()
@@ -353,6 +373,7 @@ async fn filtered_addresses_are_neither_dialled_nor_accepted() {
             .await
             .is_err()
     );
+
     assert!(b.net.peers().remove_filter(&filter));
     soon("connect", a.net.peers().connect(b.address()))
         .await
@@ -367,6 +388,7 @@ async fn a_new_filter_closes_connections_that_were_dialled_by_name() {
     soon("connect", b.net.peers().connect(by_name(&a)))
         .await
         .unwrap();
+
     assert!(
         b.net
             .peers()
@@ -404,6 +426,7 @@ async fn filters_and_the_profile_apply_to_what_a_name_resolves_to() {
         },
     )
     .await;
+
     for listen in [
         "/ip4/127.0.0.1/tcp/0",
         "/ip4/127.0.0.1/tcp/0/ws",
@@ -414,10 +437,12 @@ async fn filters_and_the_profile_apply_to_what_a_name_resolves_to() {
             ..options()
         };
         let target = Node::connected(options, Connectivity::default()).await;
+
         let error = soon("connect", filtering.net.peers().connect(by_name(&target)))
             .await
             .unwrap_err();
         assert!(error.to_string().contains("filter"), "{error}");
+
         // As from a DHT response.
         let unasked =
             server
@@ -427,6 +452,7 @@ async fn filters_and_the_profile_apply_to_what_a_name_resolves_to() {
                 .dial(Some(target.id()), vec![by_name(&target)], false);
         let error = soon("dial", unasked).await.unwrap_err();
         assert!(error.to_string().contains("profile"), "{error}");
+
         soon(
             "the operator may",
             server.net.peers().connect(by_name(&target)),
@@ -441,12 +467,14 @@ async fn a_peer_to_stay_connected_to_is_dialled_again() {
     let a = Node::new().await;
     let b = Node::new().await;
     let mut events = b.net.peers().subscribe();
+
     a.net.discovery().add_peering(&b.address()).unwrap();
     for _ in 0..2 {
         until(&mut events, PeerEvent::Connected(a.id())).await;
         b.net.peers().disconnect(a.id());
         until(&mut events, PeerEvent::Disconnected(a.id())).await;
     }
+
     assert_eq!(a.net.discovery().peering().len(), 1);
     assert!(
         a.net.discovery().remove_peering(&b.id()) && !a.net.discovery().remove_peering(&b.id())
@@ -459,11 +487,13 @@ async fn a_peer_that_refuses_after_the_handshake_is_dialled_with_pauses() {
     let b = Node::new().await;
     let mut events = a.net.peers().subscribe();
     let started = crate::base::time::now();
+
     b.net.peers().block(a.id());
     a.net.discovery().add_peering(&b.address()).unwrap();
     for _ in 0..3 {
         until(&mut events, PeerEvent::Connected(b.id())).await;
     }
+
     assert!(
         started.elapsed() > Duration::from_secs(1),
         "{:?}",
@@ -483,6 +513,7 @@ async fn a_peer_that_has_moved_is_found_through_the_dht() {
     let server = Node::new().await;
     let asking = start(client()).await;
     let peering = start(client()).await;
+
     let before = start(moving.clone()).await;
     let old = before.address();
     assert!(before.tasks.shutdown(Duration::from_secs(30)).await);
@@ -490,6 +521,7 @@ async fn a_peer_that_has_moved_is_found_through_the_dht() {
     for node in [&moved, &asking, &peering] {
         node.meet(&server).await;
     }
+
     asking
         .net
         .peers()
@@ -501,6 +533,7 @@ async fn a_peer_that_has_moved_is_found_through_the_dht() {
         found.contains(&moved.net.peers().listen_addrs()[0]),
         "{found:?}"
     );
+
     let mut events = peering.net.peers().subscribe();
     peering.net.discovery().add_peering(&old).unwrap();
     until(&mut events, PeerEvent::Connected(moved.id())).await;
@@ -518,6 +551,7 @@ async fn nodes_with_the_same_meeting_point_find_each_other() {
         options.kad_server = false;
         Node::connected(options, connectivity).await
     };
+
     let a = node("library").await;
     let b = node("library").await;
     let other = node("elsewhere").await;
@@ -526,6 +560,7 @@ async fn nodes_with_the_same_meeting_point_find_each_other() {
     for node in [&a, &b, &other] {
         node.meet(&between).await;
     }
+
     let met = async {
         while !a.net.peers().is_connected(&b.id()) {
             events.recv().await.unwrap();

@@ -28,6 +28,7 @@ impl Outsider {
         let transport = transport
             .authenticate(noise::Config::new(&key).unwrap())
             .multiplex(yamux::Config::default());
+
         config
             .mesh_outbound_min(0)
             .mesh_n_low(0)
@@ -44,12 +45,14 @@ impl Outsider {
             id,
             Config::with_tokio_executor(),
         ));
+
         peer.0
             .listen_on("/ip4/127.0.0.1/tcp/0".parse().unwrap())
             .unwrap();
         let SwarmEvent::NewListenAddr { address, .. } = peer.0.select_next_some().await else {
             panic!("no address")
         };
+
         for node in neighbours {
             peer.during(
                 node.net
@@ -149,6 +152,7 @@ async fn announcements_of_a_busy_topic_fit_the_default_limit_of_other_peers() {
     let author = author_beside(&node).await;
     let mut outsider = Outsider::new(&mut ConfigBuilder::default(), &[&node]).await;
     outsider.refuse(&node).await;
+
     publish(&author, MANY, 1).await;
     let is_message = |event| {
         std::future::ready(matches!(
@@ -168,6 +172,7 @@ async fn long_announcements_of_other_peers_are_followed() {
     let author = Node::new().await;
     let mut outsider = Outsider::new(&mut ConfigBuilder::default(), &[&node, &author]).await;
     outsider.refuse(&node).await;
+
     publish(&author, MANY, 1).await;
     outsider.during(accept(&mut reader, MANY * 3 / 4)).await;
 }
@@ -182,6 +187,7 @@ async fn an_unanswered_request_expires_and_is_repeated() {
     )
     .await;
     silent.refuse(&node).await;
+
     publish(&author, 1, 1).await;
     silent
         .during(eventually(async || metric(&node, "topic_iwant_msgs") > 1))
@@ -193,6 +199,7 @@ async fn messages_of_other_topics_are_not_cached() {
     let (node, reader) = subscriber().await;
     let mut outsider = Outsider::new(&mut ConfigBuilder::default(), &[&node]).await;
     outsider.refuse(&node).await;
+
     // The first message ends the subscription, unless the periodic cleanup has.
     drop(reader);
     for sent in 1..=10 {
@@ -207,6 +214,7 @@ async fn messages_of_other_topics_are_not_cached() {
         )
         .await;
     }
+
     assert!(metric(&node, "topic_msg_recv_counts") <= 1);
 }
 
@@ -219,6 +227,7 @@ async fn messages_arrive_behind_oversized_ones() {
     )
     .await;
     outsider.refuse(&node).await;
+
     // More often than libp2p opens a stream again.
     for round in 0..6 {
         for bytes in [node.net.gossip().limit + (100 << 10), 1] {
@@ -246,12 +255,14 @@ async fn a_stream_is_read_on_after_a_malformed_frame() {
         .open(node.id(), &["/meshsub/1.1.0"], Class::Bulk)
         .await
         .unwrap();
+
     let malformed = b"\x02\xff\xff";
     let subscription = b"\x0a\x0a\x08\x08\x01\x12\x04news";
     stream
         .write_all(&[&malformed[..], subscription].concat())
         .await
         .unwrap();
+
     soon(
         "the subscription",
         eventually(async || node.net.gossip().subscribers(TOPIC).await == [peer.id()]),

@@ -3,6 +3,8 @@
 mod connectivity;
 mod gossip_limits;
 mod proposals;
+mod providers;
+mod pubsub;
 mod relay_client;
 mod relay_server;
 
@@ -128,6 +130,7 @@ async fn peers_connect_identify_and_disconnect() {
     let b = Node::new().await;
     a.echo(&[ECHO], Class::Bulk, 4);
     a.meet(&b).await;
+
     let info = &b.net.peers().connected()[0];
     assert_eq!(
         (info.peer, info.direction, info.connections),
@@ -145,21 +148,26 @@ async fn peers_connect_identify_and_disconnect() {
         );
     }
     assert!(info.protocols.contains(&ECHO.to_owned()));
+
     let info = &a.net.peers().connected()[0];
     assert_eq!(info.direction, Direction::Outbound);
     assert_eq!(info.address, b.net.peers().listen_addrs()[0]);
     assert_eq!(a.net.dht().routing_table_size(), 1);
+
     // Connected already: at once, and still one connection.
     assert_eq!(a.net.peers().connect(b.address()).await.unwrap(), b.id());
     assert_eq!(a.net.peers().connected()[0].connections, 1);
+
     let mut events = b.net.peers().subscribe();
     a.net.peers().disconnect(b.id());
     until(&mut events, PeerEvent::Disconnected(a.id())).await;
     assert!(!b.net.peers().is_connected(&a.id()));
+
     // The addresses of the identify message suffice to reconnect.
     soon("reconnect", b.net.peers().connect_peer(a.id(), vec![]))
         .await
         .unwrap();
+
     let text = {
         let registry = a.net.metrics();
         let mut text = String::new();
@@ -184,6 +192,7 @@ async fn wrong_and_unreachable_addresses_return_specific_errors() {
             .unwrap(),
         b.id()
     );
+
     let wrong = c
         .net
         .peers()
@@ -198,12 +207,14 @@ async fn wrong_and_unreachable_addresses_return_specific_errors() {
         }
         other => panic!("{other:?}"),
     }
+
     let dead = c
         .net
         .peers()
         .connect("/ip4/127.0.0.1/tcp/1".parse().unwrap());
     let error = soon("connect", dead).await.unwrap_err();
     assert!(error.to_string().contains("refused"), "{error}");
+
     assert!(matches!(
         c.net.peers().connect(c.address()).await,
         Err(NetError::OwnAddress)
@@ -213,6 +224,7 @@ async fn wrong_and_unreachable_addresses_return_specific_errors() {
         .peers()
         .connect("/ip4/127.0.0.1/udp/5".parse().unwrap());
     assert!(matches!(useless.await, Err(NetError::BadAddress { .. })));
+
     let unknown = PeerId::random();
     let error = soon("connect", c.net.peers().connect_peer(unknown, vec![]))
         .await
@@ -221,6 +233,7 @@ async fn wrong_and_unreachable_addresses_return_specific_errors() {
         matches!(error, NetError::NoAddress { peer } if peer == unknown),
         "{error:?}"
     );
+
     // A public address named by another peer is not dialled.
     let public = vec!["/ip4/203.0.113.1/tcp/4001".parse().unwrap()];
     let error = soon("connect", c.net.peers().connect_peer(unknown, public))
@@ -234,6 +247,7 @@ async fn a_listen_port_in_use_is_an_error() {
     let a = Node::new().await;
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.listen = a.net.peers().listen_addrs();
+
     let taken = Net::start(options, Arc::new(MemoryDhtStore::default()), &a.tasks).await;
     assert!(matches!(
         taken.map(drop),
@@ -246,11 +260,13 @@ async fn one_port_serves_ipv4_and_ipv6() {
     if !has_ipv6() {
         return eprintln!("this machine has no IPv6");
     }
+
     let node = |listen: Vec<String>| {
         let mut options = NetOptions::new(Keypair::generate_ed25519());
         options.listen = listen.iter().map(|text| text.parse().unwrap()).collect();
         Node::with(options, Arc::new(MemoryDhtStore::default()))
     };
+
     for transport in [
         |port: u16| format!("tcp/{port}"),
         |port: u16| format!("udp/{port}/quic-v1"),
@@ -263,6 +279,7 @@ async fn one_port_serves_ipv4_and_ipv6() {
             .port();
         let both = ["/ip4/127.0.0.1", "/ip6/::"].map(|host| format!("{host}/{}", transport(port)));
         let server = node(both.into()).await;
+
         for host in ["/ip4/127.0.0.1", "/ip6/::1"] {
             let client = node(Vec::new()).await;
             let address: Multiaddr = format!("{host}/{}", transport(port)).parse().unwrap();
@@ -274,6 +291,7 @@ async fn one_port_serves_ipv4_and_ipv6() {
             );
             assert_eq!(client.net.peers().connected()[0].address, address);
         }
+
         let listen = server.net.peers().listen_addrs();
         assert!(
             address::ip(&listen[0]).unwrap().is_ipv4()
@@ -288,6 +306,7 @@ async fn a_blocked_peer_is_refused() {
     let a = Node::new().await;
     let b = Node::new().await;
     a.meet(&b).await;
+
     let mut events = b.net.peers().subscribe();
     b.net.peers().block(a.id());
     until(&mut events, PeerEvent::Disconnected(a.id())).await;
@@ -295,6 +314,7 @@ async fn a_blocked_peer_is_refused() {
         .await
         .unwrap_err();
     assert!(matches!(error, NetError::Refused { .. }), "{error:?}");
+
     b.net.peers().unblock(a.id());
     soon("connect", b.net.peers().connect(a.address()))
         .await
@@ -307,6 +327,7 @@ async fn concurrent_opens_lose_no_stream() {
     let b = Node::new().await;
     b.echo(&[ECHO], Class::Bulk, 64);
     a.net.peers().add_address(b.id(), vec![b.address()]);
+
     for round in 0..8u8 {
         let asks = (0..16u8).map(|i| {
             let streams = a.net.streams().clone();
@@ -320,6 +341,7 @@ async fn concurrent_opens_lose_no_stream() {
         });
         soon("echoes", join_all(asks)).await;
     }
+
     // Sixteen opens without a connection dialled once.
     assert_eq!(a.net.peers().connected()[0].connections, 1);
     assert_eq!(b.net.streams().refused(), 0);
@@ -330,9 +352,11 @@ async fn protocols_are_negotiated_in_order_and_can_be_added_later() {
     let a = Node::new().await;
     let b = Node::new().await;
     a.meet(&b).await;
+
     let open = |names: &'static [&'static str]| a.net.streams().open(b.id(), names, Class::Bulk);
     let error = soon("open", open(&[ECHO, OLD_ECHO])).await.unwrap_err();
     assert!(matches!(error, NetError::Unsupported { .. }), "{error:?}");
+
     // Registered after the connection was made.
     let mut inbound = b.net.streams().accept(&[OLD_ECHO], Class::Bulk, 4);
     assert_eq!(
@@ -341,6 +365,7 @@ async fn protocols_are_negotiated_in_order_and_can_be_added_later() {
     );
     let arrived = soon("inbound", inbound.recv()).await.unwrap();
     assert_eq!((arrived.peer, arrived.protocol), (a.id(), OLD_ECHO));
+
     drop(inbound);
     b.echo(&[ECHO], Class::Bulk, 4);
     assert_eq!(soon("open", open(&[ECHO, OLD_ECHO])).await.unwrap().0, ECHO);
@@ -353,17 +378,20 @@ async fn a_full_queue_resets_inbound_streams() {
     let mut inbound = b.net.streams().accept(&[ECHO], Class::Bulk, 1);
     b.echo(&[URGENT], Class::Bulk, 4);
     a.meet(&b).await;
+
     let open = || a.net.streams().open(b.id(), &[ECHO], Class::Bulk);
     let mut streams = Vec::new();
     for _ in 0..3 {
         streams.push(soon("open", open()).await.unwrap().1);
     }
+
     let mut lost = 0;
     for mut stream in streams.split_off(1) {
         lost += usize::from(soon("a reset", ask(&mut stream, b"anyone?")).await.is_err());
     }
     assert_eq!(lost, 2);
     assert_eq!(b.net.streams().refused(), 2);
+
     // The queued stream and the connection still work.
     let mut kept = soon("inbound", inbound.recv()).await.unwrap().stream;
     streams[0].write_all(b"hello").await.unwrap();
@@ -388,6 +416,7 @@ async fn inbound_streams_of_one_connection_are_bounded() {
     let b = Node::with(options, Arc::new(MemoryDhtStore::default())).await;
     b.echo(&[ECHO], Class::Bulk, 64);
     a.meet(&b).await;
+
     let mut open = Vec::new();
     for _ in 0..3 {
         let mut stream = soon("open", a.net.streams().open(b.id(), &[ECHO], Class::Bulk))
@@ -397,6 +426,7 @@ async fn inbound_streams_of_one_connection_are_bounded() {
         soon("ask", ask(&mut stream, b"x")).await.unwrap();
         open.push(stream);
     }
+
     let mut fourth = soon("open", a.net.streams().open(b.id(), &[ECHO], Class::Bulk))
         .await
         .unwrap()
@@ -414,6 +444,7 @@ async fn each_stream_class_has_its_own_connection() {
         node.echo(&[URGENT], Class::Control, 16);
     }
     a.meet(&b).await;
+
     let mut kept = Vec::new();
     for (from, to) in [(&a, &b), (&b, &a), (&a, &b)] {
         for (name, class) in [(ECHO, Class::Bulk), (URGENT, Class::Control)] {
@@ -425,6 +456,7 @@ async fn each_stream_class_has_its_own_connection() {
             kept.push(stream);
         }
     }
+
     for (from, to) in [(&a, &b), (&b, &a)] {
         let classes = from.net.streams().classes(&to.id());
         assert_eq!(classes, vec![Some(Class::Bulk), Some(Class::Control)]);
@@ -440,6 +472,7 @@ async fn stream_classes_share_a_connection_without_a_dialable_address() {
     let b = Node::new().await;
     a.echo(&[ECHO, URGENT], Class::Bulk, 16);
     a.meet(&b).await;
+
     for (name, class) in [(ECHO, Class::Bulk), (URGENT, Class::Control)] {
         let mut stream = soon("open", b.net.streams().open(a.id(), &[name], class))
             .await
@@ -467,6 +500,7 @@ async fn bare_peer(tasks: &Tasks) -> Multiaddr {
         .unwrap()
         .with_swarm_config(|config| config.with_idle_connection_timeout(Duration::from_secs(3600)))
         .build();
+
     swarm
         .listen_on("/ip4/127.0.0.1/tcp/0".parse().unwrap())
         .unwrap();
@@ -475,6 +509,7 @@ async fn bare_peer(tasks: &Tasks) -> Multiaddr {
             break address.with_p2p(*swarm.local_peer_id()).unwrap();
         }
     };
+
     tasks.spawn("raw peer", async move {
         loop {
             swarm.select_next_some().await;
@@ -492,12 +527,14 @@ async fn an_idle_connection_is_closed_unless_its_peer_is_protected() {
     let kept = bare_peer(&a.tasks).await;
     let other = bare_peer(&a.tasks).await;
     let kept_id = address::split(&kept).1.unwrap();
+
     a.net.peers().protect(kept_id, "test");
     soon("connect", a.net.peers().connect(kept)).await.unwrap();
     // An unprotected one, connected later, shows that the timeout has passed for both.
     let other_id = soon("connect", a.net.peers().connect(other)).await.unwrap();
     until(&mut events, PeerEvent::Disconnected(other_id)).await;
     assert!(a.net.peers().is_connected(&kept_id));
+
     a.net.peers().unprotect(kept_id, "test");
     until(&mut events, PeerEvent::Disconnected(kept_id)).await;
 }
@@ -514,6 +551,7 @@ async fn streams_and_peer_ids_work_over_quic() {
     b.echo(&[ECHO], Class::Bulk, 16);
     b.echo(&[URGENT], Class::Control, 16);
     a.meet(&b).await;
+
     for (name, class) in [(ECHO, Class::Bulk), (URGENT, Class::Control)] {
         let mut stream = soon("open", a.net.streams().open(b.id(), &[name], class))
             .await
@@ -525,11 +563,13 @@ async fn streams_and_peer_ids_work_over_quic() {
             question
         );
     }
+
     assert_eq!(a.net.peers().connected()[0].connections, 2);
     assert_eq!(
         address::split(&b.net.peers().connected()[0].address).0,
         a.net.peers().listen_addrs()[0]
     );
+
     let wrong = b.net.peers().listen_addrs()[0]
         .clone()
         .with_p2p(PeerId::random())
@@ -543,135 +583,12 @@ async fn streams_and_peer_ids_work_over_quic() {
     );
 }
 
-/// Publishes until the subscriber receives a message: the first ones may precede the subscription.
-async fn publish_until(
-    from: &Node,
-    topic: &str,
-    text: &str,
-    reader: &mut mpsc::Receiver<Incoming>,
-) -> Incoming {
-    let mut beat = tokio::time::interval(Duration::from_millis(100));
-    soon("gossip", async {
-        loop {
-            tokio::select! {
-                Some(incoming) = reader.recv() => return incoming,
-                _ = beat.tick() => match from.net.gossip().publish(topic, text.into()).await {
-                    Ok(()) | Err(NetError::NoPeers { .. }) => {}
-                    Err(error) => panic!("{error}"),
-                },
-            }
-        }
-    })
-    .await
-}
-
-#[tokio::test]
-async fn gossip_is_forwarded_only_after_validation() {
-    let a = Node::new().await;
-    let b = Node::new().await;
-    let c = Node::new().await;
-    let mut at_b = b.net.gossip().subscribe("news", 64).await.unwrap();
-    let mut at_c = c.net.gossip().subscribe("news", 64).await.unwrap();
-    let again = b.net.gossip().subscribe("news", 64).await;
-    assert!(matches!(again, Err(NetError::Subscribed { .. })));
-    let alone = a.net.gossip().publish("news", b"x".to_vec()).await;
-    assert!(matches!(alone, Err(NetError::NoPeers { .. })), "{alone:?}");
-    let large = a.net.gossip().publish("news", vec![0; 64 * 1024 + 1]).await;
-    assert!(matches!(large, Err(NetError::TooLarge { .. })));
-    // A reaches C only through B.
-    a.meet(&b).await;
-    b.meet(&c).await;
-    let first = publish_until(&a, "news", "bad", &mut at_b).await;
-    assert_eq!(
-        (first.author, first.via, &first.data[..]),
-        (a.id(), a.id(), b"bad".as_slice())
-    );
-    first.reject();
-    while let Ok(more) = at_b.try_recv() {
-        more.reject();
-    }
-    a.net
-        .gossip()
-        .publish("news", b"dropped".to_vec())
-        .await
-        .unwrap();
-    loop {
-        let next = soon("gossip", at_b.recv()).await.unwrap();
-        if &next.data[..] == b"dropped" {
-            break; // Dropped without a validation result.
-        }
-        next.ignore();
-    }
-    a.net
-        .gossip()
-        .publish("news", b"good".to_vec())
-        .await
-        .unwrap();
-    let good = soon("gossip", at_b.recv()).await.unwrap();
-    assert_eq!(&good.data[..], b"good");
-    good.accept();
-    // The first message that C receives is the accepted one.
-    let heard = soon("gossip", at_c.recv()).await.unwrap();
-    assert_eq!(
-        (heard.author, heard.via, &heard.data[..]),
-        (a.id(), b.id(), b"good".as_slice())
-    );
-    assert_eq!(b.net.gossip().subscribers("news").await, vec![c.id()]);
-}
-
-/// A connection outlives a killed process over QUIC, and over TCP a machine that lost its power.
-#[tokio::test]
-async fn a_peer_that_returns_before_its_former_connection_ends_learns_the_subscriptions() {
-    let subscriber = Node::new().await;
-    let key = Keypair::generate_ed25519();
-    let mut news = subscriber.net.gossip().subscribe("news", 64).await.unwrap();
-    let start = || {
-        Node::with(
-            NetOptions::new(key.clone()),
-            Arc::new(MemoryDhtStore::default()),
-        )
-    };
-    let former = start().await;
-    let restarted = start().await;
-    former.meet(&subscriber).await;
-    publish_until(&former, "news", "before", &mut news).await;
-    restarted.meet(&subscriber).await;
-    drop(former);
-    while publish_until(&restarted, "news", "after", &mut news)
-        .await
-        .data
-        != "after"
-    {}
-}
-
-#[tokio::test]
-async fn gossip_for_a_full_queue_is_ignored_and_counted() {
-    let a = Node::new().await;
-    let b = Node::new().await;
-    let mut at_b = b.net.gossip().subscribe("flood", 1).await.unwrap();
-    a.meet(&b).await;
-    publish_until(&a, "flood", "first", &mut at_b)
-        .await
-        .accept();
-    let before = b.net.gossip().dropped();
-    for i in 0..5u8 {
-        a.net.gossip().publish("flood", vec![i]).await.unwrap();
-    }
-    // A second topic's message comes after the flood on the same stream.
-    let mut marker = b.net.gossip().subscribe("marker", 4).await.unwrap();
-    publish_until(&a, "marker", "done", &mut marker)
-        .await
-        .accept();
-    assert!(b.net.gossip().dropped() >= before + 4);
-    drop(at_b);
-    b.net.gossip().subscribe("flood", 1).await.unwrap();
-}
-
 #[tokio::test]
 async fn inbound_connections_leave_capacity_for_outbound_ones() {
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.limits.connections = 8;
     let node = Node::with(options, Arc::new(MemoryDhtStore::default())).await;
+
     let mut peers = Vec::new();
     for _ in 0..9 {
         let peer = Node::new().await;
@@ -679,116 +596,9 @@ async fn inbound_connections_leave_capacity_for_outbound_ones() {
         let _ = soon("connect", peer.net.peers().connect(node.address())).await;
         peers.push(peer);
     }
+
     let provider = Node::new().await;
     soon("dial", node.net.peers().connect(provider.address()))
         .await
         .unwrap();
-}
-
-#[tokio::test]
-async fn provider_records_name_the_peer_that_returned_them() {
-    let a = Node::new().await;
-    let b = Node::new().await;
-    let c = Node::new().await;
-    let key = b"\x12\x20 a multihash of thirty-two bytes";
-    a.meet(&b).await;
-    c.meet(&b).await;
-    assert_eq!(
-        a.net.dht().provide_counted(b"alone").await.unwrap().min(1),
-        1
-    );
-    soon("provide", a.net.dht().provide(key)).await.unwrap();
-    let mut found = c.net.dht().find_providers(key, 10).await;
-    let record = soon("a provider", found.recv()).await.unwrap();
-    assert_eq!(record.peer, a.id());
-    assert!(record.from == b.id() || record.from == c.id() || record.from == a.id());
-    assert_eq!(record.addrs, a.net.peers().listen_addrs());
-    assert!(soon("the end", found.recv()).await.is_none());
-    // B finds the record in its own store.
-    let own = soon("own", b.net.dht().find_providers(key, 10).await.recv())
-        .await
-        .unwrap();
-    assert_eq!((own.peer, own.from), (a.id(), b.id()));
-    let mut empty = c.net.dht().find_providers(b"nobody has this", 10).await;
-    assert!(soon("the end", empty.recv()).await.is_none());
-    assert!(
-        soon("find", c.net.dht().find_peer(a.id()))
-            .await
-            .unwrap()
-            .contains(&a.net.peers().listen_addrs()[0])
-    );
-    soon("bootstrap", c.net.dht().bootstrap()).await.unwrap();
-    a.net.dht().stop_providing(key).await;
-    assert!(
-        soon("own", a.net.dht().find_providers(key, 1).await.recv())
-            .await
-            .is_none_or(|r| r.from != a.id())
-    );
-}
-
-#[tokio::test]
-async fn a_dht_client_provides_and_finds_but_does_not_serve() {
-    let mut options = NetOptions::new(Keypair::generate_ed25519());
-    options.kad_server = false;
-    let a = Node::with(options.clone(), Arc::new(MemoryDhtStore::default())).await;
-    let b = Node::new().await;
-    let c = Node::with(
-        NetOptions {
-            keypair: Keypair::generate_ed25519(),
-            ..options
-        },
-        Arc::new(MemoryDhtStore::default()),
-    )
-    .await;
-    let lonely = a.net.dht().provide(b"key").await;
-    assert!(matches!(lonely, Err(NetError::NoPeers { .. })));
-    assert!(matches!(
-        a.net.dht().bootstrap().await,
-        Err(NetError::NoPeers { .. })
-    ));
-    a.meet(&b).await;
-    c.meet(&b).await;
-    assert_eq!(
-        soon("provide", a.net.dht().provide_counted(b"key"))
-            .await
-            .unwrap(),
-        1
-    );
-    let record = soon(
-        "a provider",
-        c.net.dht().find_providers(b"key", 1).await.recv(),
-    )
-    .await
-    .unwrap();
-    assert_eq!((record.peer, record.from), (a.id(), b.id()));
-    assert_eq!(b.net.dht().routing_table_size(), 0);
-}
-
-#[tokio::test]
-async fn records_survive_a_restart() {
-    let store = Arc::new(MemoryDhtStore::default());
-    let a = Node::new().await;
-    let b = Node::with(NetOptions::new(Keypair::generate_ed25519()), store.clone()).await;
-    a.meet(&b).await;
-    soon("provide", a.net.dht().provide(b"kept")).await.unwrap();
-    soon("provide", b.net.dht().provide_counted(b"own"))
-        .await
-        .unwrap();
-    assert!(b.tasks.shutdown(Duration::from_secs(30)).await);
-    let again = Node::with(NetOptions::new(Keypair::generate_ed25519()), store).await;
-    let record = soon(
-        "a record",
-        again.net.dht().find_providers(b"kept", 1).await.recv(),
-    )
-    .await
-    .unwrap();
-    assert_eq!((record.peer, record.from), (a.id(), again.id()));
-    assert!(
-        soon(
-            "a record",
-            again.net.dht().find_providers(b"own", 1).await.recv()
-        )
-        .await
-        .is_some()
-    );
 }

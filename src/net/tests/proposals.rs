@@ -24,11 +24,13 @@ async fn a_message_behind_an_accepted_proposal_arrives_once() {
         let mut stream = soon("propose", a.net.streams().propose(b.id(), ECHO, None))
             .await
             .unwrap();
+
         stream.write_all(b"early").await.unwrap();
         soon("confirm", stream.confirm()).await.unwrap();
         soon("confirm again", stream.confirm()).await.unwrap();
         stream.write_all(b", late").await.unwrap();
         stream.close().await.unwrap();
+
         let mut back = String::new();
         soon("echo", stream.read_to_string(&mut back))
             .await
@@ -42,6 +44,7 @@ async fn a_refusal_shows_at_the_confirmation_and_leaves_the_connection_usable() 
     for listen in TRANSPORTS {
         for message in [&b""[..], b"\x02\x08\x01"] {
             let (a, b) = pair(listen).await;
+
             // It would fail here if it waited for the peer.
             let mut stream = soon("propose", a.net.streams().propose(b.id(), OLD_ECHO, None))
                 .await
@@ -51,6 +54,7 @@ async fn a_refusal_shows_at_the_confirmation_and_leaves_the_connection_usable() 
                 stream.confirm().await
             };
             assert!(soon("refusal", sent).await.is_err(), "{listen}");
+
             let (_, mut stream) = soon("open", a.net.streams().open(b.id(), &[ECHO], Class::Bulk))
                 .await
                 .unwrap();

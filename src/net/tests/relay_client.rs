@@ -48,6 +48,7 @@ async fn grant(mut request: Stream, ports: std::ops::Range<u16>) {
         reservation,
         status: OK,
     };
+
     request.read_to_end(&mut Vec::new()).await.unwrap();
     request
         .write_all(&response.encode_length_delimited_to_vec())
@@ -73,6 +74,7 @@ impl Reserving {
                 .net
                 .streams()
                 .accept(&["/libp2p/circuit/relay/0.2.0/hop"], Class::Control, 1);
+
         let (circuits, inner) = relay::client::new(key.public().to_peer_id());
         let transport = circuits
             .or_transport(tcp::tokio::Transport::default())
@@ -88,6 +90,7 @@ impl Reserving {
             key.public().to_peer_id(),
             config,
         );
+
         let listener = client
             .listen_on(relay.address().with(Protocol::P2pCircuit))
             .unwrap();
@@ -141,12 +144,14 @@ async fn a_reservation_that_is_granted_or_renewed_after_its_listener_has_closed_
             test.client.external_addresses().count(),
             usize::from(renewed)
         );
+
         test.client.remove_listener(test.listener);
         test.until("the listener's end", |event| {
             matches!(event, SwarmEvent::ListenerClosed { .. })
         })
         .await;
         grant(late, 1..2).await;
+
         // The connection is idle only after the response has been read.
         test.until("the connection's end", |event| {
             matches!(event, SwarmEvent::ConnectionClosed { .. })
@@ -167,6 +172,7 @@ async fn a_relay_that_adds_addresses_with_each_renewal_is_given_up() {
         100,
         "repeated addresses count once"
     );
+
     grant(renewal, 101..201).await;
     test.until("the connection's end", |event| {
         matches!(event, SwarmEvent::ConnectionClosed { .. })

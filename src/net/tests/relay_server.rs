@@ -57,12 +57,14 @@ async fn reserved(client: &Node, config: relay::Config) -> (Swarm<Behaviour>, Mu
         relay,
         Config::with_tokio_executor(),
     );
+
     server
         .listen_on("/ip4/127.0.0.1/tcp/0".parse().unwrap())
         .unwrap();
     let SwarmEvent::NewListenAddr { address, .. } = server.select_next_some().await else {
         panic!("no address")
     };
+
     let first = async {
         client
             .net
@@ -89,6 +91,7 @@ async fn each_peer_may_open_sixteen_circuits() {
     let (server, address) =
         reserved(&target, crate::net::reachability::relay_server::config()).await;
     target.tasks.spawn("relay", server.count().map(drop));
+
     let connect = [&[44, 8, 1, 18, 40, 10, 38], &target.id().to_bytes()[..]].concat();
     let mut open = Vec::new();
     for source in &sources {
@@ -106,6 +109,7 @@ async fn each_peer_may_open_sixteen_circuits() {
                 stop.write_all(&STOP_OK).await.unwrap();
                 open.push(stop);
             }
+
             let mut status = vec![
                 0;
                 soon("a status", unsigned_varint::aio::read_usize(&mut hop))
@@ -154,6 +158,7 @@ fn only_direct_connections_are_sent_a_new_status() {
             failed_addresses: &[],
             other_established: 0,
         }));
+
         server.set_enabled(true);
         let action = std::future::poll_fn(|cx| server.poll(cx)).now_or_never();
         assert_eq!(

@@ -14,23 +14,23 @@ use std::{
 
 use futures::{AsyncRead, AsyncWrite};
 use libp2p::core::muxing::{StreamMuxer, StreamMuxerEvent, StreamMuxerExt};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 use crate::base::PeerId;
 
 /// Whenever the number of peers reaches a multiple of this, those without a connection are
 /// forgotten.
-const PEERS_STEP: usize = 1024;
-/// A stream's protocol is looked for in so many bytes each way.
+const PRUNE_STEP: usize = 1024;
+/// How many bytes in each direction are searched for a stream's protocol.
 const NEGOTIATION_BYTES: usize = 256;
 
-/// The index of a direction.
+// Indexes of the two directions in `Counters`.
 const RECEIVED: usize = 0;
 const SENT: usize = 1;
 
 type Counters = [AtomicU64; 2];
 
-/// Which streams a figure is about.
+/// Selects the streams whose bytes are reported.
 #[derive(Clone, Debug)]
 pub(crate) enum Traffic {
     All,
@@ -43,7 +43,8 @@ pub(crate) enum Traffic {
 pub(crate) struct Bandwidth {
     total: Counters,
     peers: Mutex<HashMap<PeerId, Arc<Counters>>>,
-    /// Bounded, because this node has named each of them itself.
+    /// Counters by protocol name. Bounded, because this node has proposed or accepted each name
+    /// itself.
     protocols: Mutex<HashMap<Vec<u8>, Arc<Counters>>>,
 }
 
@@ -69,9 +70,10 @@ impl Bandwidth {
     /// Counts the streams of a connection.
     pub(in crate::net) fn count<M>(self: &Arc<Self>, peer: PeerId, muxer: M) -> CountedMuxer<M> {
         let mut peers = self.peers.lock();
-        if peers.len().is_multiple_of(PEERS_STEP) {
+        if peers.len().is_multiple_of(PRUNE_STEP) {
             peers.retain(|_, counters| Arc::strong_count(counters) > 1);
         }
+
         CountedMuxer {
             muxer,
             node: self.clone(),
@@ -92,7 +94,7 @@ impl<M> CountedMuxer<M> {
             io,
             node: self.node.clone(),
             peer: self.peer.clone(),
-            protocol: Protocol::Open(Box::default()),
+            protocol: Protocol::Negotiating(Box::default()),
         }
     }
 }
@@ -131,7 +133,8 @@ impl<M: StreamMuxer<Substream: Unpin> + Unpin> StreamMuxer for CountedMuxer<M> {
     }
 }
 
-/// The beginning of a stream, each way. libp2p tells a muxer nothing of protocols.
+/// The first bytes of a stream in each direction. libp2p does not tell a muxer the protocol, so it
+/// is read from these.
 #[derive(Default)]
 struct Negotiation {
     heads: [Vec<u8>; 2],
@@ -140,12 +143,12 @@ struct Negotiation {
 
 impl Negotiation {
     /// The lines of multistream-select after its header. Names are short, so a length is one byte.
-    fn lines(&self, way: usize) -> impl Iterator<Item = &[u8]> {
-        let mut rest = &self.heads[way][..];
+    fn lines(&self, direction: usize) -> impl Iterator<Item = &[u8]> {
+        let mut rest = &self.heads[direction][..];
         let next = move || {
             let (length, after) = rest.split_first()?;
-            let line;
-            (line, rest) = after.split_at_checked(usize::from(*length))?;
+            let (line, remaining) = after.split_at_checked(usize::from(*length))?;
+            rest = remaining;
             line.strip_suffix(b"\n")
         };
         std::iter::from_fn(next).skip(1)
@@ -160,7 +163,7 @@ impl Negotiation {
 }
 
 enum Protocol {
-    Open(Box<Negotiation>),
+    Negotiating(Box<Negotiation>),
     Agreed(Arc<Counters>),
 }
 
@@ -173,22 +176,24 @@ pub(in crate::net) struct CountedStream<S> {
 
 impl<S> CountedStream<S> {
     /// Counts the first `count` bytes of `data`.
-    fn passed<'a>(
+    fn count_bytes<'a>(
         &mut self,
-        way: usize,
+        direction: usize,
         count: usize,
         data: impl Iterator<Item = &'a u8>,
     ) -> Poll<io::Result<usize>> {
-        self.node.total[way].fetch_add(count as u64, Relaxed);
-        self.peer[way].fetch_add(count as u64, Relaxed);
+        self.node.total[direction].fetch_add(count as u64, Relaxed);
+        self.peer[direction].fetch_add(count as u64, Relaxed);
+
         match &mut self.protocol {
             Protocol::Agreed(counters) => {
-                counters[way].fetch_add(count as u64, Relaxed);
+                counters[direction].fetch_add(count as u64, Relaxed);
             }
-            Protocol::Open(negotiation) => {
-                let head = &mut negotiation.heads[way];
+            Protocol::Negotiating(negotiation) => {
+                let head = &mut negotiation.heads[direction];
                 head.extend(data.take(count.min(NEGOTIATION_BYTES - head.len())));
-                negotiation.bytes[way] += count as u64;
+                negotiation.bytes[direction] += count as u64;
+
                 if let Some(name) = negotiation.agreed() {
                     let counters = self
                         .node
@@ -197,8 +202,8 @@ impl<S> CountedStream<S> {
                         .entry(name.to_vec())
                         .or_default()
                         .clone();
-                    for way in [RECEIVED, SENT] {
-                        counters[way].fetch_add(negotiation.bytes[way], Relaxed);
+                    for direction in [RECEIVED, SENT] {
+                        counters[direction].fetch_add(negotiation.bytes[direction], Relaxed);
                     }
                     self.protocol = Protocol::Agreed(counters);
                 }
@@ -215,7 +220,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountedStream<S> {
         buf: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let count = ready!(Pin::new(&mut self.io).poll_read(cx, buf))?;
-        self.passed(RECEIVED, count, buf.iter())
+        self.count_bytes(RECEIVED, count, buf.iter())
     }
 }
 
@@ -226,7 +231,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CountedStream<S> {
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
         let count = ready!(Pin::new(&mut self.io).poll_write(cx, buf))?;
-        self.passed(SENT, count, buf.iter())
+        self.count_bytes(SENT, count, buf.iter())
     }
 
     fn poll_write_vectored(
@@ -235,7 +240,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for CountedStream<S> {
         bufs: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let count = ready!(Pin::new(&mut self.io).poll_write_vectored(cx, bufs))?;
-        self.passed(SENT, count, bufs.iter().flat_map(|buf| buf.iter()))
+        self.count_bytes(SENT, count, bufs.iter().flat_map(|buf| buf.iter()))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -259,13 +264,15 @@ mod tests {
             let node = Arc::<Bandwidth>::default();
             let peer = PeerId::random();
             let mut stream = node.count(peer, ()).stream(());
-            for (way, bytes) in [(SENT, &sent[..]), (RECEIVED, received)] {
-                assert!(
-                    bytes
-                        .chunks(piece)
-                        .all(|piece| stream.passed(way, piece.len(), piece.iter()).is_ready())
-                );
+
+            for (direction, bytes) in [(SENT, &sent[..]), (RECEIVED, received)] {
+                assert!(bytes.chunks(piece).all(|piece| {
+                    stream
+                        .count_bytes(direction, piece.len(), piece.iter())
+                        .is_ready()
+                }));
             }
+
             for traffic in [
                 Traffic::All,
                 Traffic::Peer(peer),
@@ -286,8 +293,9 @@ mod tests {
         let node = Arc::<Bandwidth>::default();
         let connected = PeerId::random();
         let _connection = node.count(connected, ());
-        (0..3 * PEERS_STEP).for_each(|_| drop(node.count(PeerId::random(), ())));
+        (0..3 * PRUNE_STEP).for_each(|_| drop(node.count(PeerId::random(), ())));
+
         let peers = node.peers.lock();
-        assert!(peers.len() <= PEERS_STEP && peers.contains_key(&connected));
+        assert!(peers.len() <= PRUNE_STEP && peers.contains_key(&connected));
     }
 }

@@ -14,8 +14,9 @@ impl std::panic::UnwindSafe for WebSocketCertificate {}
 impl std::panic::RefUnwindSafe for WebSocketCertificate {}
 
 impl WebSocketCertificate {
-    /// Reads both from PEM. The last certificate of the chain is also trusted in peers, beside the
-    /// public roots, so that nodes with certificates of one private authority reach each other.
+    /// Reads the chain and the key from PEM. The last certificate of the chain is also trusted in
+    /// peers, besides the public roots, so that nodes with certificates of one private authority
+    /// reach each other.
     ///
     /// # Errors
     /// The problem with the chain or the key.
@@ -23,17 +24,21 @@ impl WebSocketCertificate {
         let chain = CertificateDer::pem_slice_iter(chain)
             .map(|der| Ok(tls::Certificate::new(der?.to_vec())));
         let chain: Vec<_> = chain.collect::<Result<_, _>>().map_err(
-            |e: futures_rustls::pki_types::pem::Error| format!("the certificate is no PEM: {e}"),
+            |e: futures_rustls::pki_types::pem::Error| {
+                format!("the certificate is not valid PEM: {e}")
+            },
         )?;
         let last = chain
             .last()
             .cloned()
-            .ok_or("the certificate's file has no PEM section CERTIFICATE")?;
+            .ok_or("the certificate file has no PEM section `CERTIFICATE`")?;
+
         let key = PrivateKeyDer::from_pem_slice(key)
-            .map_err(|e| format!("the key is no private key in PEM: {e}"))?;
-        // libp2p panics over a key whose format its bytes do not show.
+            .map_err(|e| format!("the key is not a PEM private key: {e}"))?;
+        // libp2p panics if it cannot detect the key's format from its bytes.
         PrivateKeyDer::try_from(key.secret_der())
             .map_err(|e| format!("the key cannot be read: {e}"))?;
+
         let mut config = tls::Config::builder();
         config
             .server(tls::PrivateKey::new(key.secret_der().to_vec()), chain)

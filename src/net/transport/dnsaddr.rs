@@ -27,14 +27,15 @@ use parking_lot::{Mutex, MutexGuard};
 use super::{Connections, names::system_settings};
 use crate::base::{Multiaddr, PeerId, id_text};
 
-/// The most DNS lookups for one address; records may name other records, also in a circle.
+/// The maximum number of DNS lookups for one address. Records may refer to other records, even in a
+/// cycle.
 const MAX_LOOKUPS: usize = 16;
-/// The most addresses that are taken from one lookup, and that are dialled in all.
+/// The maximum number of addresses that are taken from one lookup, and that are dialled in total.
 const MAX_ADDRESSES: usize = 16;
 /// The head start of each address before the next is dialled too.
 const HEAD_START: Duration = Duration::from_millis(250);
 
-/// See the module. Other addresses pass through.
+/// A transport that resolves `/dnsaddr` addresses, and passes all others through.
 #[derive(Clone)]
 pub(super) struct Dnsaddr(Arc<Mutex<Connections>>);
 
@@ -57,7 +58,7 @@ impl Dnsaddr {
             Ok(dial) => dial.await.map_err(|error| format!("{address}: {error}")),
             Err(TransportError::Other(error)) => Err(format!("{address}: {error}")),
             Err(TransportError::MultiaddrNotSupported(_)) => {
-                Err(format!("{address}: this node lacks that transport"))
+                Err(format!("{address}: unsupported transport"))
             }
         }
     }
@@ -72,11 +73,10 @@ impl Dnsaddr {
         let mut running = FuturesUnordered::new();
         let mut errors = Vec::new();
         loop {
-            running.extend(
-                waiting
-                    .next()
-                    .map(|address| self.dial_resolved(address, opts)),
-            );
+            if let Some(address) = waiting.next() {
+                running.push(self.dial_resolved(address, opts));
+            }
+
             match tokio::time::timeout(HEAD_START, running.next()).await {
                 Ok(Some(Ok(connection))) => return Ok(connection),
                 Ok(Some(Err(error))) => errors.push(error),
@@ -87,7 +87,7 @@ impl Dnsaddr {
     }
 }
 
-/// The addresses behind a name, at least one. What follows the name, usually a peer id, selects
+/// Resolves a name to at least one address. The suffix after the name, usually a peer id, selects
 /// among the records.
 async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
     let (config, options) = system_settings().map_err(|error| {
@@ -100,6 +100,7 @@ async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
         .with_options(options)
         .build()
         .map_err(io::Error::other)?;
+
     let mut waiting = VecDeque::from([address]);
     let mut found = Vec::new();
     let mut lookups = 0;
@@ -116,6 +117,7 @@ async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
         if lookups > MAX_LOOKUPS {
             continue;
         }
+
         let name = format!("_dnsaddr.{name}");
         let suffix = parts.collect();
         match resolver.txt_lookup(name.as_str()).await {
@@ -131,10 +133,11 @@ async fn resolve(address: Multiaddr) -> io::Result<Vec<Multiaddr>> {
                 );
             }
             Err(error) => {
-                failure = Some(format!("the TXT records of {name} cannot be read: {error}"))
+                failure = Some(format!("failed to read the TXT records of {name}: {error}"))
             }
         }
     }
+
     if found.is_empty() {
         return Err(io::Error::other(
             failure
@@ -149,13 +152,11 @@ fn address_in(record: &RData) -> Option<Multiaddr> {
     let RData::TXT(text) = record else {
         return None;
     };
+
     // A record of more than 255 bytes comes in parts.
-    id_text::decode(
-        str::from_utf8(&text.txt_data.concat())
-            .ok()?
-            .strip_prefix("dnsaddr=")?,
-    )
-    .ok()
+    let bytes = text.txt_data.concat();
+    let address = str::from_utf8(&bytes).ok()?.strip_prefix("dnsaddr=")?;
+    id_text::decode(address).ok()
 }
 
 impl Transport for Dnsaddr {

@@ -10,7 +10,6 @@ use crate::{
     net::address,
 };
 
-/// The most filters.
 const MAX_FILTERS: usize = 10_000;
 
 /// An IP range, written as Kubo does: `/ip4/10.0.0.0/ipcidr/8`.
@@ -22,6 +21,7 @@ pub struct AddressFilter {
     is_v4: bool,
 }
 
+/// The bits of an IP address, left-aligned, and whether it is IPv4.
 fn bits(ip: IpAddr) -> (u128, bool) {
     match ip.to_canonical() {
         IpAddr::V4(ip) => (u128::from(u32::from(ip)) << 96, true),
@@ -32,23 +32,24 @@ fn bits(ip: IpAddr) -> (u128, bool) {
 impl AddressFilter {
     fn new(text: Multiaddr) -> Option<Self> {
         let mut parts = text.iter();
-        let (ip, most) = match parts.next()? {
+        let (ip, max_len) = match parts.next()? {
             Protocol::Ip4(ip) => (IpAddr::from(ip), Ipv4Addr::BITS),
             Protocol::Ip6(ip) => (IpAddr::from(ip), Ipv6Addr::BITS),
             _ => return None,
         };
         let len = match (parts.next(), parts.next()) {
             (Some(Protocol::Ipcidr(len)), None) => u32::from(len),
-            (None, None) => most,
+            (None, None) => max_len,
             _ => return None,
         };
+
         let (network, is_v4) = bits(ip);
         let mask = if len == 0 {
             0
         } else {
             u128::MAX.checked_shl(u128::BITS.checked_sub(len)?)?
         };
-        (len <= most).then_some(AddressFilter {
+        (len <= max_len).then_some(AddressFilter {
             network: network & mask,
             mask,
             is_v4,
@@ -68,7 +69,9 @@ impl std::str::FromStr for AddressFilter {
     fn from_str(text: &str) -> Result<Self, String> {
         let filter = id_text::decode(text).ok().and_then(AddressFilter::new);
         filter.ok_or_else(|| {
-            format!("'{text}' is no address filter: write it as /ip4/10.0.0.0/ipcidr/8")
+            format!(
+                "invalid address filter `{text}`: expected a range like `/ip4/10.0.0.0/ipcidr/8`"
+            )
         })
     }
 }
@@ -111,7 +114,7 @@ impl Filters {
         filters.len() < before
     }
 
-    /// Whether a filter keeps the address out. That of a circuit is its relay's.
+    /// Whether a filter excludes the address. For a circuit, the relay's IP address counts.
     pub(in crate::net) fn deny(&self, address: &Multiaddr) -> bool {
         let Some(ip) = address::ip(address) else {
             return false;
@@ -131,16 +134,19 @@ mod tests {
             "/ip6/fd00::/ipcidr/8".parse().unwrap(),
         ]);
         let denied = |address: &str| filters.deny(&address.parse().unwrap());
+
         assert!(denied("/ip4/10.127.1.1/tcp/1") && denied("/ip6/fdab::1/udp/1/quic-v1"));
         assert!(
             !denied("/ip4/10.128.1.1/tcp/1")
                 && !denied("/ip6/fe80::1/tcp/1")
                 && !denied("/dns4/x/tcp/1")
         );
+
         let all: AddressFilter = "/ip4/0.0.0.0/ipcidr/0".parse().unwrap();
         assert!(filters.add(all.clone()) && filters.add(all.clone()) && filters.list().len() == 3);
         assert!(denied("/ip4/1.2.3.4/tcp/1") && !denied("/ip6/::1/tcp/1"));
         assert!(filters.remove(&all) && !filters.remove(&all) && !denied("/ip4/1.2.3.4/tcp/1"));
+
         for wrong in [
             "10.0.0.0/8",
             "/ip4/10.0.0.0/ipcidr/33",

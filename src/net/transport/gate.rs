@@ -30,34 +30,36 @@ use crate::{
     net::{address, options::Profile, peers::AddressBook},
 };
 
-/// One IP address may have this part of the pending inbound connections, but at least
+/// One IP address may use the limit of pending inbound connections divided by this, but at least
 /// [`MIN_PENDING`].
 const PENDING_SHARE: u32 = 4;
 const MIN_PENDING: u32 = 8;
 
 /// Why an address is dialled.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 struct Purpose {
-    /// The operator or the cluster gave it.
+    /// The operator or the cluster gave the address.
     trusted: bool,
-    /// The AutoNAT server tests what any peer names.
+    /// The dial is a dial-back, to an address that any peer may have chosen.
     autonat: bool,
 }
 
 tokio::task_local! {
-    /// That of the dial which is being polled: the resolver passes nothing else down.
+    /// The purpose of the dial that is being polled. The resolver has no other way to pass it down.
     static PURPOSE: Purpose;
 }
 
+/// Checks whether `address` may be dialled, and records the dial if so.
 fn check(
     book: &AddressBook,
     address: &Multiaddr,
     purpose: Purpose,
 ) -> Result<(), TransportError<io::Error>> {
     let reason = if book.filters.deny(address) {
-        "an address filter excludes it; 'ipfs-kit swarm filters ls' lists them"
+        "an address filter excludes it; run `ipfs-kit swarm filters ls` to list the filters"
     } else if !purpose.trusted && !book.may_dial(address) {
-        "network.profile excludes such addresses when other peers name them; connect to it by its full address to allow it"
+        "`network.profile` excludes such addresses when they come from other peers; connect to \
+         the full address to allow it"
     } else if purpose.autonat && !address::is_public(address) {
         "AutoNAT tests public addresses only"
     } else {
@@ -74,7 +76,8 @@ fn check(
 /// libp2p-dns 0.45 panics over a response whose addresses are outside the answer section.
 async fn catch_panic<T>(pending: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let caught = AssertUnwindSafe(pending).catch_unwind().await;
-    let reason = "a response of the peer or the name server made libp2p panic; the daemon's standard error says where";
+    let reason = "a response from the peer or the name server made libp2p panic; see the \
+     daemon's standard error for details";
     caught.unwrap_or_else(|_| Err(io::Error::other(reason)))
 }
 
@@ -116,9 +119,11 @@ impl Gate {
         let Some(origin) = address::ip(from).and_then(address::origin) else {
             return Some(Arc::default());
         };
+
         if let Some(permit) = self.pending.get(&origin).and_then(Weak::upgrade) {
             return (Arc::strong_count(&permit) <= self.max_pending).then_some(permit);
         }
+
         self.pending.retain(|_, permit| permit.strong_count() > 0);
         let permit = Arc::default();
         self.pending.insert(origin, Arc::downgrade(&permit));
@@ -151,26 +156,30 @@ impl Transport for Gate {
     ) -> Result<Self::Dial, TransportError<io::Error>> {
         if opts.role == Endpoint::Dialer && self.book.is_own(&address) {
             return Err(TransportError::Other(io::Error::other(
-                "this node listens there itself",
+                "this is the node's own listen address",
             )));
         }
-        // Only dials back ask for a new port: of the AutoNAT server, and to a relayed peer.
+
+        // Only dial-backs request a new port: those of the AutoNAT server, and those to a relayed
+        // peer.
         let purpose = Purpose {
             trusted: self.book.is_trusted(&address),
             autonat: opts.port_use == PortUse::New,
         };
         check(&self.book, &address, purpose)?;
+
         // After a restart a node can reset its former QUIC connections only at the listen port. An
         // introduced peer dials that port at the same time; over TCP both would begin the same
         // handshake.
         let reuse = address::is_quic(&address)
-            || self.reuse_port
+            || (self.reuse_port
                 && address::is_public(&address)
-                && !self.book.is_introduced(&address);
+                && !self.book.is_introduced(&address));
         if opts.role == Endpoint::Dialer && !reuse {
             // Reusing the listen port would fail for a second connection to the same address.
             opts.port_use = PortUse::New;
         }
+
         let dial = PURPOSE.sync_scope(purpose, || self.inner.dial(address, opts))?;
         Ok(Box::pin(PURPOSE.scope(purpose, catch_panic(dial))))
     }
@@ -184,6 +193,7 @@ impl Transport for Gate {
             let TransportEvent::Incoming { send_back_addr, .. } = &event else {
                 return Poll::Ready(event);
             };
+
             // Dropping the event closes the connection.
             if let Some(permit) = self.admit(send_back_addr) {
                 return Poll::Ready(event.map_upgrade(|handshake| -> Self::ListenerUpgrade {
@@ -197,7 +207,7 @@ impl Transport for Gate {
     }
 }
 
-/// See the module.
+/// A transport below the DNS resolver that applies the rules of [`Gate`] to resolved addresses.
 pub(super) struct Resolved<O> {
     /// Shared by successive resolvers.
     pub(super) inner: Arc<Mutex<Boxed<O>>>,
@@ -233,14 +243,8 @@ impl<O> Transport for Resolved<O> {
         address: Multiaddr,
         opts: DialOpts,
     ) -> Result<Self::Dial, TransportError<io::Error>> {
-        check(
-            &self.book,
-            &address,
-            PURPOSE.try_get().unwrap_or(Purpose {
-                trusted: false,
-                autonat: false,
-            }),
-        )?;
+        let purpose = PURPOSE.try_get().unwrap_or_default();
+        check(&self.book, &address, purpose)?;
         self.inner().dial(address, opts)
     }
 

@@ -9,8 +9,10 @@ use super::names::system_settings;
 use crate::base::Multiaddr;
 
 const MAX_ADDRESSES: usize = 64;
-/// Time limit of one query, after which the next name server is asked, and of the whole lookup.
-const LIMITS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(4));
+/// The time limit of one query, after which the next name server is asked.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
+/// The time limit of the whole lookup.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The addresses that `address` stands for, sorted; itself if it has no name. Nothing is cached.
 /// IPv6 counts only for a name without IPv4, so that a host with both appears once.
@@ -25,17 +27,19 @@ pub(crate) async fn resolve_host(address: &Multiaddr) -> Result<Vec<Multiaddr>, 
     if crate::net::address::is_websocket(address) {
         return Ok(vec![address.clone()]);
     }
+
     // Without a name server, names in /etc/hosts still resolve.
     let (config, mut options) = system_settings().unwrap_or_default();
-    (options.ip_strategy, options.timeout) = (strategy, LIMITS.0);
+    options.ip_strategy = strategy;
+    options.timeout = QUERY_TIMEOUT;
     let builder =
         TokioResolver::builder_with_config(config, Default::default()).with_options(options);
     let resolver = builder
         .build()
         .map_err(|error| format!("{name}: {error}"))?;
-    let found = match tokio::time::timeout(LIMITS.1, Box::pin(resolver.lookup_ip(name.to_string())))
-        .await
-    {
+
+    let lookup = Box::pin(resolver.lookup_ip(name.to_string()));
+    let found = match tokio::time::timeout(LOOKUP_TIMEOUT, lookup).await {
         Ok(Ok(found)) => found,
         Ok(Err(error)) if error.is_no_records_found() => {
             return Err(format!("{name} has no address"));
@@ -43,6 +47,7 @@ pub(crate) async fn resolve_host(address: &Multiaddr) -> Result<Vec<Multiaddr>, 
         Ok(Err(error)) => return Err(format!("{name}: {error}")),
         Err(_) => return Err(format!("{name}: no name server answers")),
     };
+
     let mut all: Vec<_> = found
         .iter()
         .filter_map(|ip| address.replace(0, |_| Some(ip.into())))

@@ -1,5 +1,5 @@
 //! The transports: TCP, QUIC and WebSocket with DNS names, circuits through relays, and tunnels.
-//! With a swarm key TCP only.
+//! With a swarm key, TCP is the only direct transport.
 
 pub(super) mod bandwidth;
 pub(super) mod certificate;
@@ -17,7 +17,7 @@ mod tls_buffers;
 mod tls_client;
 pub(super) mod tunnels;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures::{AsyncRead, AsyncWrite};
 use libp2p::{
@@ -46,9 +46,13 @@ use self::{
 use super::{Connectivity, NetError, NetOptions, peers::AddressBook, streams::RawStreams};
 use crate::base::PeerId;
 
+/// How long TCP data may stay unacknowledged; the same as QUIC's idle timeout.
+const RETRANSMISSION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A transport whose connections are authenticated and multiplexed.
 pub(super) type Connections = Boxed<(PeerId, StreamMuxerBox)>;
 
-/// Builds the transports, and the client of relays for a node that uses them.
+/// Builds the transports, and the relay client for a node that uses relays.
 pub(super) fn build(
     options: &NetOptions,
     connectivity: &Connectivity,
@@ -60,14 +64,8 @@ pub(super) fn build(
     let inner = match &connectivity.swarm_key {
         Some(key) => {
             let key = key.config();
-            named(
-                &book,
-                encrypted(
-                    tcp().and_then(move |socket, _| key.handshake(socket)),
-                    &security,
-                    bandwidth,
-                ),
-            )
+            let private = tcp().and_then(move |socket, _| key.handshake(socket));
+            named(&book, encrypted(private, &security, bandwidth))
         }
         None => {
             let handshakes =
@@ -85,9 +83,11 @@ pub(super) fn build(
                 )
             });
             let quic = quic.boxed();
+
             let direct = encrypted(tcp(), &security, bandwidth).or_transport(quic);
             let direct = named(&book, direct.map(|either, _| either.into_inner()).boxed());
-            // It takes names itself, which it needs for certificates.
+
+            // WebSocket is layered above DNS, because it needs the name to check a certificate.
             let mut websocket = websocket::Config::new(named(&book, tcp().boxed()));
             if let Some(certificate) = &connectivity.certificate {
                 websocket.set_tls_config(certificate.config());
@@ -96,6 +96,7 @@ pub(super) fn build(
             both.map(|either, _| either.into_inner()).boxed()
         }
     };
+
     let mut inner = Dnsaddr::new(inner).boxed();
     let mut client = None;
     if connectivity.profile.is_public() {
@@ -110,6 +111,7 @@ pub(super) fn build(
         .or_transport(inner)
         .map(|either, _| either.into_inner())
         .boxed();
+
     let gate = Gate::new(
         inner,
         book,
@@ -126,13 +128,14 @@ fn tcp() -> Map<tcp::tokio::Transport, fn(TcpStream, ConnectedPoint) -> TcpStrea
     tcp::tokio::Transport::new(tcp::Config::default().nodelay(true)).map(limit_retransmissions)
 }
 
-/// Makes the kernel end a connection whose data is not acknowledged for ten seconds, as QUIC does.
-/// Its own limit is a quarter of an hour, with pauses that double: a peer with a new address, or
-/// after an outage, would stay out of reach.
+/// Makes the kernel end a connection after [`RETRANSMISSION_TIMEOUT`]. The kernel's default is a
+/// quarter of an hour with doubling pauses, during which a peer with a new address, or after an
+/// outage, would stay out of reach.
 fn limit_retransmissions(socket: TcpStream, _: ConnectedPoint) -> TcpStream {
-    let timeout = std::time::Duration::from_secs(10);
-    if let Err(error) = crate::base::platform::limit_retransmissions((&socket.0).into(), timeout) {
-        tracing::debug!(%error, "a connection has no limit for its retransmissions");
+    if let Err(error) =
+        crate::base::platform::limit_retransmissions((&socket.0).into(), RETRANSMISSION_TIMEOUT)
+    {
+        tracing::debug!(%error, "failed to set the retransmission timeout of a connection");
     }
     socket
 }
@@ -153,6 +156,7 @@ where
         .multiplex_ext(|_, endpoint| Yamux {
             relayed: endpoint.is_relayed(),
         });
+
     let counters = bandwidth.clone();
     upgraded
         .map(move |(peer, muxer), _| {

@@ -32,7 +32,7 @@ use crate::base::time;
 
 /// The stream limit of a connection.
 const MAX_STREAMS: usize = 4032;
-/// By how many bytes the receive windows of a connection may grow in all.
+/// The total number of bytes by which the receive windows of a connection may grow.
 const WINDOW_GROWTH: usize = 16 << 20;
 /// Inbound streams that wait for the swarm; more are reset. A peer opens no more before it gets an
 /// answer.
@@ -45,6 +45,11 @@ const MAX_BODY: u32 = 1024 * 1024;
 
 /// A header: version, type, two bytes of flags, stream, length.
 const HEADER_BYTES: usize = 12;
+/// The offset in a header of the low byte of the flags.
+const FLAGS_OFFSET: usize = 3;
+/// The offset in a header of the length.
+const LENGTH_OFFSET: usize = 8;
+/// The type of a data frame, the only frame with a body.
 const DATA: u8 = 0;
 /// SYN and ACK, which belong to the first piece of a frame; FIN and RST belong to the last.
 const OPENING_FLAGS: u8 = 0b11;
@@ -103,6 +108,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin> Muxer<C> {
                 MAX_STREAMS * DEFAULT_CREDIT as usize + WINDOW_GROWTH,
             ))
             .set_split_send_size(SENT_BODY);
+
         let socket = SplitFrames::new(socket);
         let silence = Silence::new(socket.received.clone());
         Muxer {
@@ -122,12 +128,13 @@ impl<C: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Muxer<C> {
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
     ) -> Poll<Result<Substream, ConnectionError>> {
-        self.inbound.pop_front().map_or(Poll::Pending, |stream| {
-            Poll::Ready(Ok(Substream {
+        match self.inbound.pop_front() {
+            Some(stream) => Poll::Ready(Ok(Substream {
                 stream,
                 relayed: self.relayed,
-            }))
-        })
+            })),
+            None => Poll::Pending,
+        }
     }
 
     fn poll_outbound(
@@ -141,6 +148,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Muxer<C> {
             )
             .into()));
         }
+
         self.connection
             .poll_new_outbound(cx)
             .map_ok(|stream| Substream {
@@ -165,6 +173,7 @@ impl<C: AsyncRead + AsyncWrite + Unpin> StreamMuxer for Muxer<C> {
         if self.inbound.len() < MAX_WAITING {
             self.inbound.push_back(stream);
         }
+
         // The socket may have more.
         cx.waker().wake_by_ref();
         Poll::Pending
@@ -182,7 +191,7 @@ pub(super) struct Substream {
 impl Drop for Substream {
     fn drop(&mut self) {
         if self.relayed {
-            // It only queues a frame. With a full queue the stream is reset.
+            // Closing only queues a frame. With a full queue the stream is reset.
             let _ = Pin::new(&mut self.stream).poll_close(&mut Context::from_waker(Waker::noop()));
         }
     }
@@ -219,11 +228,13 @@ impl AsyncWrite for Substream {
 /// A connection whose inbound data frames have at most [`MAX_BODY`] bytes. It buffers headers only.
 pub(super) struct SplitFrames<C> {
     socket: C,
-    /// The header of the next frame or of the rest of a large one, and how many of its bytes have
-    /// arrived.
-    next: ([u8; HEADER_BYTES], usize),
-    /// The header of the current piece, and the bytes of its body that are still to be read.
+    /// The header of the next frame, or of the rest of a large one.
+    next_header: [u8; HEADER_BYTES],
+    /// How many bytes of `next_header` have arrived.
+    next_header_len: usize,
+    /// The header of the current piece.
     header: io::Cursor<[u8; HEADER_BYTES]>,
+    /// The unread bytes of the current piece's body.
     body: usize,
     /// Set whenever bytes arrive.
     received: Arc<AtomicBool>,
@@ -235,15 +246,18 @@ impl<C> SplitFrames<C> {
         header.set_position(HEADER_BYTES as u64);
         SplitFrames {
             socket,
-            next: Default::default(),
+            next_header: [0; HEADER_BYTES],
+            next_header_len: 0,
             header,
             body: 0,
             received: Arc::default(),
         }
     }
 
+    /// Starts the next piece from a complete `next_header`, which then describes the rest of a
+    /// large frame.
     fn begin_piece(&mut self) {
-        let (next, arrived) = &mut self.next;
+        let next = &mut self.next_header;
         let mut piece = *next;
         let [_, kind, .., a, b, c, d] = piece;
         let length = if kind == DATA {
@@ -251,15 +265,18 @@ impl<C> SplitFrames<C> {
         } else {
             0
         };
+
         if length > MAX_BODY {
-            piece[3] &= OPENING_FLAGS;
-            piece[8..].copy_from_slice(&MAX_BODY.to_be_bytes());
-            next[3] &= !OPENING_FLAGS;
-            next[8..].copy_from_slice(&(length - MAX_BODY).to_be_bytes());
+            piece[FLAGS_OFFSET] &= OPENING_FLAGS;
+            piece[LENGTH_OFFSET..].copy_from_slice(&MAX_BODY.to_be_bytes());
+            next[FLAGS_OFFSET] &= !OPENING_FLAGS;
+            next[LENGTH_OFFSET..].copy_from_slice(&(length - MAX_BODY).to_be_bytes());
         } else {
-            *arrived = 0;
+            self.next_header_len = 0;
         }
-        (self.header, self.body) = (io::Cursor::new(piece), length.min(MAX_BODY) as usize);
+
+        self.header = io::Cursor::new(piece);
+        self.body = length.min(MAX_BODY) as usize;
     }
 }
 
@@ -272,24 +289,25 @@ impl<C: AsyncRead + Unpin> AsyncRead for SplitFrames<C> {
         let this = self.get_mut();
         while this.header.position() == HEADER_BYTES as u64 {
             let socket = Pin::new(&mut this.socket);
-            let (next, arrived) = &mut this.next;
             if this.body > 0 {
-                let most = this.body.min(out.len());
-                let count = ready!(socket.poll_read(cx, &mut out[..most]))?;
+                let limit = this.body.min(out.len());
+                let count = ready!(socket.poll_read(cx, &mut out[..limit]))?;
                 this.body -= count;
                 this.received.store(true, Ordering::Relaxed);
                 return Poll::Ready(Ok(count));
-            } else if *arrived == HEADER_BYTES {
+            } else if this.next_header_len == HEADER_BYTES {
                 this.begin_piece();
                 this.received.store(true, Ordering::Relaxed);
             } else {
-                match ready!(socket.poll_read(cx, &mut next[*arrived..]))? {
-                    0 if *arrived == 0 => return Poll::Ready(Ok(0)),
+                let missing = &mut this.next_header[this.next_header_len..];
+                match ready!(socket.poll_read(cx, missing))? {
+                    0 if this.next_header_len == 0 => return Poll::Ready(Ok(0)),
                     0 => return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into())),
-                    count => *arrived += count,
+                    count => this.next_header_len += count,
                 }
             }
         }
+
         Poll::Ready(io::Read::read(&mut this.header, out))
     }
 }
@@ -347,11 +365,13 @@ mod tests {
             let (near, far) = tokio::io::duplex(1 << 16);
             let mut muxer = Muxer::new(near.compat(), Mode::Client, relayed);
             let mut far = far.compat();
+
             let mut stream = poll_fn(|cx| Pin::new(&mut muxer).poll_outbound(cx))
                 .await
                 .unwrap();
             stream.write_all(b"sync").await.unwrap();
             drop(stream);
+
             let last_flag = async {
                 let mut header = [0; HEADER_BYTES];
                 while header[3] & (FIN | RST) == 0 {
@@ -392,11 +412,13 @@ mod tests {
                 )
             })
         };
+
         far.write_all(&frame(DATA, 0, 1000, &[])).await.unwrap();
         for _ in 0..10 {
             far.write_all(&[0]).await.unwrap();
             assert!(opens_streams().await);
         }
+
         for alive in [true, true, true, false] {
             assert_eq!(opens_streams().await, alive);
         }
@@ -421,6 +443,7 @@ mod tests {
             data(FIN, &body[2 * max..]),
             others,
         ];
+
         for packet in [11, sent.len()] {
             let socket = stream::iter(sent.chunks(packet).map(Ok)).into_async_read();
             let mut read = Vec::new();
@@ -430,6 +453,7 @@ mod tests {
                 .unwrap();
             assert!(read == pieces.concat(), "in packets of {packet} bytes");
         }
+
         assert!(
             SplitFrames::new(&sent[..5])
                 .read_to_end(&mut Vec::new())

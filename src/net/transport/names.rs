@@ -25,23 +25,24 @@ use crate::{
 };
 
 /// The time of the last change and the size of each file with the resolver's settings.
-type Version = [Option<(SystemTime, u64)>; 2];
+type SettingsVersion = [Option<(SystemTime, u64)>; 2];
 
-fn version() -> Version {
+fn version() -> SettingsVersion {
     ["/etc/resolv.conf", "/etc/hosts"].map(|path| {
         let file = std::fs::metadata(path).ok()?;
         Some((file.modified().ok()?, file.len()))
     })
 }
 
+/// A DNS transport that is rebuilt when the system's settings change.
 struct Names<O> {
     below: Arc<Mutex<Boxed<O>>>,
     book: Arc<AddressBook>,
-    version: Version,
+    version: SettingsVersion,
     resolving: Boxed<O>,
 }
 
-/// Adds names to a transport.
+/// Adds DNS resolution to a transport.
 pub(super) fn named<O: 'static>(book: &Arc<AddressBook>, below: Boxed<O>) -> Boxed<O> {
     let below = Arc::new(Mutex::new(below));
     let version = version();
@@ -63,7 +64,8 @@ pub(super) fn system_settings() -> io::Result<(dns::ResolverConfig, dns::Resolve
     Ok((config, options))
 }
 
-/// Without a name server, names in /etc/hosts still resolve.
+/// Wraps `below` in a resolver with the current settings. Without a name server, names in
+/// /etc/hosts still resolve.
 fn resolving<O: 'static>(below: &Arc<Mutex<Boxed<O>>>, book: &Arc<AddressBook>) -> Boxed<O> {
     let below = || {
         Resolved {
@@ -113,12 +115,14 @@ impl<O: 'static> Transport for Names<O> {
         address: Multiaddr,
         opts: DialOpts,
     ) -> Result<Self::Dial, TransportError<io::Error>> {
-        if let Some(version) = address::is_named(&address)
-            .then(version)
-            .filter(|now| *now != self.version)
-        {
-            (self.version, self.resolving) = (version, resolving(&self.below, &self.book));
+        if address::is_named(&address) {
+            let current = version();
+            if current != self.version {
+                self.resolving = resolving(&self.below, &self.book);
+                self.version = current;
+            }
         }
+
         self.resolving.dial(address, opts)
     }
 
@@ -147,12 +151,14 @@ mod tests {
             port_use: PortUse::New,
         };
         let address = "/dns4/localhost/tcp/1".parse().unwrap();
+
         let error = transport
             .dial(address, dial)
             .unwrap()
             .await
             .map(drop)
             .unwrap_err();
+
         // The name was resolved from /etc/hosts; the port is closed.
         assert!(
             format!("{error:?} {error}")

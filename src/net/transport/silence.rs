@@ -15,17 +15,17 @@ use std::{
 
 use tokio::time::Instant;
 
-/// Streams in a row without any received byte that make a connection dead.
-const UNANSWERED: u32 = 5;
-/// A stream counts only this long after the last that did.
-const SPACING: Duration = Duration::from_secs(9);
+/// A connection is dead after this many streams in a row without a received byte.
+const MAX_UNANSWERED: u32 = 5;
+/// The minimum time between two counted streams, so that a burst counts once.
+const COUNT_INTERVAL: Duration = Duration::from_secs(9);
 
 /// Counts the streams that were opened since the last received byte.
 #[derive(Debug)]
 pub(super) struct Silence {
     /// Set by the reader of the socket.
     received: Arc<AtomicBool>,
-    /// Their number, and when the last was opened.
+    /// The number of unanswered streams, and when the last counted one was opened.
     unanswered: Option<(u32, Instant)>,
 }
 
@@ -41,11 +41,11 @@ impl Silence {
     pub(super) fn opening(&mut self, now: Instant) -> bool {
         let received = self.received.swap(false, Ordering::Relaxed);
         let (count, last) = match self.unanswered.filter(|_| !received) {
-            Some((count, last)) if now < last + SPACING => (count, last),
+            Some((count, last)) if now < last + COUNT_INTERVAL => (count, last),
             Some((count, _)) => (count + 1, now),
             None => (1, now),
         };
         self.unanswered = Some((count, last));
-        count >= UNANSWERED
+        count >= MAX_UNANSWERED
     }
 }

@@ -14,8 +14,8 @@ const READ_BYTES: usize = 64 << 10;
 /// Writes up to this size wait for the next write or flush.
 const HELD_BYTES: usize = 32;
 
-/// Below TLS, which reads 4 KiB at a time: reads ahead from a read that fills the caller's buffer
-/// until the socket is empty.
+/// A read buffer below TLS, which reads only 4 KiB at a time. Buffering starts when a read fills
+/// the caller's buffer, and ends when the socket is empty.
 pub(super) struct ReadAhead<C> {
     socket: C,
     /// Empty while reads go to the socket directly.
@@ -51,6 +51,7 @@ impl<C: AsyncRead + Unpin> AsyncRead for ReadAhead<C> {
             }
             return Poll::Ready(Ok(count));
         }
+
         if unread.start == unread.end {
             let Poll::Ready(count) = Pin::new(socket).poll_read(cx, buffer)? else {
                 *buffer = Vec::new();
@@ -58,6 +59,7 @@ impl<C: AsyncRead + Unpin> AsyncRead for ReadAhead<C> {
             };
             *unread = 0..count;
         }
+
         let count = io::Read::read(&mut &buffer[unread.clone()], out)?;
         unread.start += count;
         Poll::Ready(Ok(count))
@@ -90,8 +92,8 @@ impl<C: AsyncWrite + Unpin> AsyncWrite for ReadAhead<C> {
     }
 }
 
-/// Above TLS, which sends each write by itself: sends the header of a Yamux frame with its body,
-/// without a copy of that.
+/// A write buffer above TLS, which sends each write by itself. Holds the header of a Yamux frame to
+/// send it together with the body, without copying the body.
 pub(super) struct HoldHeader<C> {
     tls: C,
     held: Vec<u8>,
@@ -113,9 +115,9 @@ impl<C: AsyncWrite + Unpin> HoldHeader<C> {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
                 count => count,
             };
-            let of_held = self.held.drain(..count.min(self.held.len())).len();
-            if count > of_held {
-                return Poll::Ready(Ok(count - of_held));
+            let held_written = self.held.drain(..count.min(self.held.len())).len();
+            if count > held_written {
+                return Poll::Ready(Ok(count - held_written));
             }
         }
         Poll::Ready(Ok(0))
@@ -142,6 +144,7 @@ impl<C: AsyncWrite + Unpin> AsyncWrite for HoldHeader<C> {
             self.held.extend_from_slice(bytes);
             return Poll::Ready(Ok(bytes.len()));
         }
+
         match ready!(self.poll_held(cx, bytes))? {
             0 => Pin::new(&mut self.tls).poll_write(cx, bytes),
             count => Poll::Ready(Ok(count)),
@@ -173,6 +176,7 @@ mod tests {
             let (near, far) = tokio::io::duplex(capacity);
             let mut writer = HoldHeader::new(near.compat());
             let mut reader = ReadAhead::new(far.compat());
+
             let writing = async {
                 let mut rest = &bytes[..];
                 let mut sizes = [12, 70_000, 12, 12, 3, 12, 40].into_iter().cycle();
@@ -190,6 +194,7 @@ mod tests {
                 }
             };
             tokio::join!(writing, reading);
+
             assert!(read == bytes, "with a buffer of {capacity} bytes");
             assert!(reader.read(&mut [0; 4096]).now_or_never().is_none());
             assert_eq!(reader.buffer.capacity(), 0);

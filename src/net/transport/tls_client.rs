@@ -43,6 +43,7 @@ pub(super) fn config(keypair: &Keypair) -> io::Result<ClientConfig> {
             .cipher_suites
             .sort_by_key(|cipher| cipher.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     }
+
     let verifier = Verifier(
         provider
             .signature_verification_algorithms
@@ -61,10 +62,10 @@ pub(super) fn config(keypair: &Keypair) -> io::Result<ClientConfig> {
 }
 
 /// The peer behind the certificates of a finished handshake.
-pub(super) fn peer(shown: Option<&[CertificateDer<'_>]>) -> io::Result<PeerId> {
-    let Some([only]) = shown else {
+pub(super) fn peer(presented: Option<&[CertificateDer<'_>]>) -> io::Result<PeerId> {
+    let Some([only]) = presented else {
         return Err(io::Error::other(
-            "the peer has not sent exactly one certificate",
+            "expected exactly one certificate from the peer",
         ));
     };
     Ok(certificate::parse(only)
@@ -77,7 +78,7 @@ impl TlsClient {
         Ok(TlsClient(Arc::new(config(keypair)?).into()))
     }
 
-    /// Returns the peer that has proved its key.
+    /// Runs the handshake. Returns the authenticated peer and the encrypted stream.
     pub(super) async fn connect<C: AsyncRead + AsyncWrite + Unpin>(
         &self,
         io: C,
@@ -96,22 +97,22 @@ struct Verifier(Vec<SignatureScheme>);
 impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        Ok(certificate::parse(shown).map(|_| ServerCertVerified::assertion())?)
+        Ok(certificate::parse(presented).map(|_| ServerCertVerified::assertion())?)
     }
 
     fn verify_tls13_signature(
         &self,
         transcript: &[u8],
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let checked = certificate::parse(shown)?.verify_signature(
+        let checked = certificate::parse(presented)?.verify_signature(
             signed.scheme,
             transcript,
             signed.signature(),
@@ -154,8 +155,9 @@ mod tests {
             .key_provider
             .load_private_key(key.clone_key())
             .unwrap();
-        let shown = CertifiedKey::new(chain.iter().copied().cloned().collect(), key);
-        server.cert_resolver = Arc::new(SingleCertAndKey::from(shown));
+        let presented = CertifiedKey::new(chain.iter().copied().cloned().collect(), key);
+        server.cert_resolver = Arc::new(SingleCertAndKey::from(presented));
+
         let client = TlsClient::new(&Keypair::generate_ed25519())?;
         let (near, far) = tokio::io::duplex(1 << 16);
         let accepting = TlsAcceptor::from(Arc::new(server)).accept(far.compat());

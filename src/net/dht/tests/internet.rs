@@ -108,6 +108,7 @@ impl Internet {
                 .map(|(_, peer)| *peer)
                 .collect();
         }
+
         self.closest(position, K + 1)
             .into_iter()
             .filter(|peer| peer != server)
@@ -129,17 +130,20 @@ impl Internet {
                 .into_iter()
                 .for_each(|servers| servers.push(server));
         }
+
         let mut answer = request.clone();
         let position = kad_id(&request.key);
         if !records.is_empty() {
             return Ok(answer);
         }
+
         state.lookups.insert(request.key.clone());
         answer.closer_peers = self
             .named(&server, &position)
             .into_iter()
             .map(|peer| wire::peer(peer, &[]))
             .collect();
+
         if let Some(client) = state
             .client
             .filter(|client| client.to_bytes() == request.key)
@@ -151,6 +155,7 @@ impl Internet {
             };
             answer.closer_peers.push(wire::peer(client, &[address]));
         }
+
         if request.r#type() == MessageType::GetProviders {
             answer.provider_peers.clone_from(&state.providers);
         }
@@ -167,6 +172,7 @@ impl Internet {
             })
             .await;
         }
+
         self.state()
             .last_used
             .extend(is_there.then(|| (peer, time::timer_now())));
@@ -243,6 +249,7 @@ async fn joined(size: usize) -> (Node, StdRng) {
         .map(|peer| (kad_id(&peer.to_bytes()), peer))
         .collect();
     servers.sort_unstable();
+
     let dead = servers[1..]
         .iter()
         .map(|(_, peer)| *peer)
@@ -253,6 +260,7 @@ async fn joined(size: usize) -> (Node, StdRng) {
         own_addresses: vec![current()],
         ..State::default()
     });
+
     let local = peer(&mut rng);
     let bootstrap = servers[0].1;
     let records = Records::new(
@@ -265,7 +273,8 @@ async fn joined(size: usize) -> (Node, StdRng) {
         records,
         false,
     ));
-    node.met(bootstrap);
+
+    node.add_server(bootstrap);
     node.refresh().await;
     node.remote.state().lookups.clear();
     (node, rng)
@@ -280,6 +289,7 @@ async fn departed_providers_hide_no_live_one() {
         let departed = (0..departed).map(|_| wire::peer(peer(&mut rng), &[]));
         node.remote.state().providers = departed.chain([wire::peer(live, &addrs)]).collect();
         node.remote.state().client = Some(live);
+
         let (to, mut found) = mpsc::channel(1);
         let began = time::timer_now();
         find_providers::providers(
@@ -290,6 +300,7 @@ async fn departed_providers_hide_no_live_one() {
             to,
         )
         .await;
+
         let record = found.try_recv().unwrap();
         println!("found after {:?}", began.elapsed());
         assert!(
@@ -315,6 +326,7 @@ async fn records_that_servers_refuse_are_not_sent() {
     let keys = [vec![vec![0; 102]], keys(100, &mut rng)].concat();
     let stored = provide(&node, &keys).await;
     assert!(stored[0] == 0 && !stored[1..].contains(&0), "{stored:?}");
+
     node.remote.state().own_addresses.clear();
     assert_eq!(
         (
@@ -334,6 +346,7 @@ async fn after_a_refresh_no_dead_server_is_named() {
         .state()
         .dead
         .extend(named().into_iter().step_by(3));
+
     sleep(Duration::from_secs(600)).await;
     node.refresh().await;
     assert!(
@@ -353,11 +366,13 @@ async fn sweep(servers: usize, count: u64) -> (usize, Duration) {
     (0..count)
         .step_by(16_384)
         .for_each(|from| order.push(&cids(from..count.min(from + 16_384))).unwrap());
+
     let watched = cids(0..count.min(500));
     node.remote.state().watched = watched
         .iter()
         .map(|cid| (cid.hash().to_bytes().into(), Vec::new()))
         .collect();
+
     let began = time::timer_now();
     while order.next_slice().is_some() {
         let keys: Vec<_> = order
@@ -373,6 +388,7 @@ async fn sweep(servers: usize, count: u64) -> (usize, Duration) {
                 .all(|servers| *servers == K)
         );
     }
+
     let state = node.remote.state();
     let well_placed = |(key, stored): (&Bytes, &Vec<PeerId>)| {
         let live = node
@@ -384,11 +400,13 @@ async fn sweep(servers: usize, count: u64) -> (usize, Duration) {
     };
     let share =
         state.watched.iter().map(well_placed).sum::<usize>() as f64 / (watched.len() * K) as f64;
+
     let lookups = state.lookups.len();
     let dials = state.dials;
     let minutes = began.elapsed().as_secs_f64() / 60.0;
     println!(
-        "{count} keys: {lookups} lookups, {dials} dials, {minutes:.1} min, {share:.3} at the closest live servers"
+        "{count} keys: {lookups} lookups, {dials} dials, {minutes:.1} min, \
+         {share:.3} at the closest live servers"
     );
     assert!(share > 0.9);
     (lookups, began.elapsed())

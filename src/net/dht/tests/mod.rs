@@ -27,11 +27,13 @@ async fn server(answers: Answers) -> (Node, mpsc::Receiver<crate::net::Stream>) 
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.kad_server = false;
     let node = Node::with(options, Arc::new(MemoryDhtStore::default())).await;
+
     let mut inbound = node
         .net
         .streams()
         .accept(&["/ipfs/lan/kad/1.0.0"], Class::Bulk, 256);
     let (silent, unanswered) = mpsc::channel(256);
+
     node.tasks.spawn("dht server", async move {
         while let Some(inbound) = inbound.recv().await {
             let mut stream = inbound.stream;
@@ -77,8 +79,10 @@ async fn responses_of_several_megabytes_are_read() {
     assert!(prost::Message::encoded_len(&answer) > 1 << 20);
     let (server, _unanswered) =
         server([((MessageType::GetProviders, b"key".to_vec()), answer)].into()).await;
+
     let node = Node::new().await;
     node.meet(&server).await;
+
     let record = soon(
         "a provider",
         node.net.dht().find_providers(b"key", 1).await.recv(),
@@ -100,6 +104,7 @@ async fn providers_without_addresses_are_looked_up() {
     let provider = live.id();
     let addrs = live.net.peers().listen_addrs();
     let lost = PeerId::random();
+
     let named = providers([wire::peer(provider, &[]), wire::peer(lost, &[])]);
     let request = |peer: PeerId| (MessageType::FindNode, peer.to_bytes());
     let mut closest = wire::request(MessageType::FindNode, &provider.to_bytes());
@@ -110,9 +115,11 @@ async fn providers_without_addresses_are_looked_up() {
         (request(provider), closest),
         (request(lost), no_providers),
     ];
+
     let (server, _unanswered) = server(answers.into()).await;
     let node = Node::new().await;
     node.meet(&server).await;
+
     let mut found = node.net.dht().find_providers(b"key", 10).await;
     let mut records = HashMap::new();
     while let Some(record) = soon("a provider", found.recv()).await {
@@ -140,11 +147,13 @@ async fn answers_have_the_addresses_that_browsers_need() {
     let peer = Node::with(options, Arc::new(MemoryDhtStore::default())).await;
     let server = Node::new().await;
     peer.meet(&server).await;
+
     let request = wire::request(MessageType::FindNode, b"key");
     let answer = server.net.dht().dhts[0]
         .answer(PeerId::random(), &request)
         .unwrap()
         .unwrap();
+
     let (_, named) = wire::peers(&answer.closer_peers).next().unwrap();
     assert!(
         announce.iter().all(|address| named.contains(address)),
@@ -189,6 +198,7 @@ async fn stalled_searches_do_not_block_others_and_end_with_their_callers() {
     options.kad_server = false;
     let node = Node::with(options, Arc::new(MemoryDhtStore::default())).await;
     node.meet(&server).await;
+
     let dht = node.net.dht();
     let mut hanging = Vec::new();
     for i in 0..40u8 {
@@ -198,6 +208,7 @@ async fn stalled_searches_do_not_block_others_and_end_with_their_callers() {
     while stuck.len() < MAX_SEARCHES {
         stuck.push(soon("a request", unanswered.recv()).await.unwrap());
     }
+
     // Another caller does not wait for these searches.
     {
         let other = dht.separate();
@@ -209,6 +220,7 @@ async fn stalled_searches_do_not_block_others_and_end_with_their_callers() {
             _ = hanging => panic!("it had to wait until a search had ended"),
         }
     }
+
     // A search ends with its caller, long before its time limit.
     drop(hanging);
     for mut stream in stuck {
@@ -230,6 +242,7 @@ fn published_records_are_judged_as_by_others() {
     let Some(folder) = crate::base::vectors::published("ipns") else {
         return;
     };
+
     let mut judged = Vec::new();
     for file in std::fs::read_dir(folder)
         .unwrap()
@@ -250,6 +263,7 @@ fn published_records_are_judged_as_by_others() {
             values::validate(&key, &std::fs::read(file).unwrap(), 1_700_000_000_000).is_ok(),
         ));
     }
+
     judged.sort();
     let judged: Vec<_> = judged
         .iter()
@@ -278,15 +292,18 @@ async fn an_older_value_is_refused_and_costs_no_server_its_place() {
     let server = Node::new().await;
     let author = client().await;
     let other = client().await;
+
     let keypair = Keypair::generate_ed25519();
     let [(key, old), (_, new)] =
         [1, 2].map(|sequence| values::tests::record(&keypair, sequence, "2100-01-01T00:00:00Z"));
     for node in [&author, &other] {
         node.meet(&server).await;
     }
+
     soon("put", author.net.dht().put_value(&key, new))
         .await
         .unwrap();
+
     for node in [&author, &other, &other, &other] {
         let error = soon("put", node.net.dht().put_value(&key, old.clone()))
             .await

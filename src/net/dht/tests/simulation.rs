@@ -68,8 +68,9 @@ impl Remote for Link {
                     limit,
                 });
             };
+
             // As after an identify message.
-            node.met(self.local);
+            node.add_server(self.local);
             let mut last = None;
             for message in &messages {
                 last = node
@@ -144,6 +145,7 @@ impl Network {
             records,
             false,
         ));
+
         self.nodes.write().insert(local, node.clone());
         node
     }
@@ -156,6 +158,7 @@ impl Network {
             .map(|peer| (kad_id(&peer.to_bytes()), peer))
             .collect();
         order.sort_unstable();
+
         for (position, peer) in &order {
             let node = network.node(peer).unwrap();
             for bit in 0..255 {
@@ -168,7 +171,8 @@ impl Network {
                     &bucket[..bucket.partition_point(|(at, _)| common_bits(at, &other) > bit)];
                 bucket
                     .sample(rng, K)
-                    .for_each(|(_, known)| node.met(*known));
+                    .for_each(|(_, known)| node.add_server(*known));
+
                 let neighbours = [from.checked_sub(1), Some(from)].into_iter().flatten();
                 if bucket.is_empty()
                     && neighbours
@@ -190,10 +194,11 @@ impl Network {
         for peer in peers.sample(rng, count).filter(|peer| *peer != stays) {
             self.nodes.write().remove(peer);
         }
+
         for _ in 0..count.min(50) {
             let known = self.any(rng).local;
             let node = self.add(rng);
-            node.met(known);
+            node.add_server(known);
             node.refresh().await;
         }
     }
@@ -231,6 +236,7 @@ async fn every_key_is_found(size: usize) {
     let network = Network::settled(size, rng);
     let provider = network.any(rng);
     network.churn(0.1, &provider.local, rng).await;
+
     let one = keys(20, rng);
     let many = keys(200, rng);
     for key in &one {
@@ -241,6 +247,7 @@ async fn every_key_is_found(size: usize) {
             "of {size}"
         );
     }
+
     many.iter()
         .for_each(|key| provider.records.providers().add_own(key, time::unix_ms()));
     let stored = provide(&provider, &many).await;
@@ -250,6 +257,7 @@ async fn every_key_is_found(size: usize) {
             .all(|servers| *servers >= K.min(size.saturating_sub(1) * 8 / 10)),
         "{stored:?} of {size}"
     );
+
     network.churn(0.2, &provider.local, rng).await;
     for key in one.iter().chain(&many) {
         assert!(
@@ -271,12 +279,14 @@ async fn keys_are_found_between_two_networks_that_share_only_a_hub() {
         network.nodes.write().insert(hub.local, hub.clone());
         network.hubs.write().push(hub.local);
     }
+
     let one = keys(5, rng);
     let many = keys(20, rng);
     for key in &one {
         provide(&provider, std::slice::from_ref(key)).await;
     }
     provide(&provider, &many).await;
+
     for key in one.iter().chain(&many) {
         assert!(finds(&reader, key, provider.local).await);
     }
@@ -294,6 +304,7 @@ async fn a_lookup_that_finds_few_servers_of_a_large_network_does_not_stand_for_a
             .nodes
             .write()
             .retain(|peer, _| peers[..6].contains(peer));
+
         let mut region = provider.region(&key).await;
         provider.widen(&mut region).await;
         assert_eq!(region.bits == 0, is_whole);
@@ -329,6 +340,7 @@ async fn a_vanished_server_that_others_name_delays_few_lookups_and_is_found_when
     let vanished = network.nodes.write().remove(&gone).unwrap();
     // Its connections do not end with it.
     network.connected.write().push(gone);
+
     let mut delayed = 0;
     for n in 0..600 {
         let start = time::timer_now();
@@ -337,6 +349,7 @@ async fn a_vanished_server_that_others_name_delays_few_lookups_and_is_found_when
         tokio::time::advance(Duration::from_secs(1)).await;
     }
     assert!(delayed < 20, "{delayed} of 600 lookups have waited for it");
+
     network.nodes.write().insert(gone, vanished);
     tokio::time::advance(Duration::from_secs(60)).await;
     assert!(node.closest(b"key").await.contains(&gone));
@@ -348,6 +361,7 @@ async fn all_servers_are_asked_at_once_after_an_outage_of_the_own_link() {
     let node = network.node(&network.peers()[0]).unwrap();
     let all = std::mem::take(&mut *network.nodes.write());
     assert_eq!(node.closest(b"key").await, []);
+
     *network.nodes.write() = all;
     assert_eq!(node.closest(b"key").await.len(), 4);
 }
@@ -361,6 +375,7 @@ async fn many_keys_share_their_lookups() {
     let requests = || network.requests.swap(0, Ordering::Relaxed);
     provide(&provider, &keys(1, rng)).await;
     let one = requests();
+
     let count = std::env::var("KEYS").map_or(2_000, |count| count.parse().unwrap());
     assert!(
         provide(&provider, &keys(count, rng))
@@ -381,6 +396,7 @@ async fn the_newest_value_is_found_and_spread() {
     let (key, first) = record(&keypair, 1, "2100-01-01T00:00:00Z");
     let (_, second) = record(&keypair, 2, "2100-01-01T00:00:00Z");
     assert_eq!(network.any(rng).get_value(&key).await.0, None);
+
     assert_eq!(
         network
             .any(rng)
@@ -388,6 +404,7 @@ async fn the_newest_value_is_found_and_spread() {
             .await,
         K
     );
+
     // A node that knows few others has stored the newer one at a few of the closest only.
     let closest = network.any(rng).closest(&key).await;
     for server in &closest[..3] {
@@ -399,8 +416,10 @@ async fn the_newest_value_is_found_and_spread() {
             .put(&key, &second.clone().into(), time::unix_ms())
             .unwrap();
     }
-    let found = network.any(rng).get_value(&key).await.0.unwrap();
-    assert_eq!((found.0.0, &found.1[..]), (2, &second[..]));
+
+    let ((sequence, _), value) = network.any(rng).get_value(&key).await.0.unwrap();
+    assert_eq!((sequence, &value[..]), (2, &second[..]));
+
     // Two lookups may differ in the last of the closest.
     let newest = Some(second.into());
     let has = |server: &PeerId| {

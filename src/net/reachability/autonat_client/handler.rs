@@ -1,6 +1,6 @@
 //! Lets the `ConnectionHandler` of libp2p's AutoNAT client tell a new client that its peer is a
-//! server. It does so only when the peer's protocols change, so this one reports the protocol as
-//! removed and added.
+//! server. libp2p's handler does so only when the peer's protocols change, so this wrapper reports
+//! the protocol as removed and added again.
 
 use std::{
     collections::HashSet,
@@ -14,21 +14,22 @@ use libp2p::swarm::{
 
 const DIAL_REQUEST: StreamProtocol = StreamProtocol::new("/libp2p/autonat/2/dial-request");
 
-/// From the behaviour to its handler.
+/// A command from the behaviour to its handler.
 #[derive(Debug)]
 pub(in crate::net) enum HandlerCommand<T> {
     Inner(T),
+    /// Reports again that the peer is an AutoNAT server, if it is one.
     RepeatSupport,
 }
 
-/// See the module.
+/// libp2p's handler, with support for [`HandlerCommand::RepeatSupport`].
 pub(in crate::net) struct Handler<H> {
     inner: H,
     is_server: bool,
     /// No test is requested through a relay: its dial data, up to 100 kB, would use up the bytes of
     /// the circuit.
     is_relayed: bool,
-    /// The next one is last.
+    /// A stack of pending protocol changes; the last one is reported first.
     reports: Vec<ProtocolSupport>,
 }
 
@@ -91,8 +92,10 @@ impl<H: ConnectionHandler> ConnectionHandler for Handler<H> {
         >,
     ) {
         if let ConnectionEvent::RemoteProtocolsChange(change) = &event {
+            if self.is_relayed {
+                return;
+            }
             match change.clone() {
-                _ if self.is_relayed => return,
                 ProtocolsChange::Added(mut added) => {
                     self.is_server |= added.any(|name| *name == DIAL_REQUEST)
                 }
@@ -101,6 +104,7 @@ impl<H: ConnectionHandler> ConnectionHandler for Handler<H> {
                 }
             }
         }
+
         self.inner.on_connection_event(event);
     }
 }

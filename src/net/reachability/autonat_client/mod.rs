@@ -29,8 +29,8 @@ use crate::base::{Multiaddr, PeerId, time};
 
 /// How often a server is asked to test an address that the round has no result for.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a server may need the connection of a test after its nonce has come.
-const DIAL_BACK_TIME: Duration = Duration::from_secs(3);
+/// How long a dial-back connection stays open for its server after the nonce has arrived.
+const DIAL_BACK_CLOSE_DELAY: Duration = Duration::from_secs(3);
 
 /// The `NetworkBehaviour` of the client.
 pub(in crate::net) struct Behaviour {
@@ -51,13 +51,12 @@ fn new_client() -> client::Behaviour {
 
 impl Default for Behaviour {
     fn default() -> Self {
-        let (connections, dial_backs, events) = Default::default();
         Behaviour {
             inner: new_client(),
             rounds: Rounds::new(time::since_boot()),
-            connections,
-            dial_backs,
-            events,
+            connections: HashMap::new(),
+            dial_backs: HashMap::new(),
+            events: VecDeque::new(),
         }
     }
 }
@@ -68,10 +67,13 @@ impl Behaviour {
         let Some(Round { tested, expired }) = self.rounds.begin(now) else {
             return;
         };
+
         for address in expired {
-            tracing::info!(%address, "others no longer reach this node at an address");
+            tracing::info!(%address, "this node is no longer reachable at an address");
             self.events.push_back(ToSwarm::ExternalAddrExpired(address));
         }
+
+        // Replay the candidate addresses and the open connections to a new client.
         self.inner = new_client();
         for addr in &tested {
             self.inner
@@ -101,10 +103,10 @@ impl Behaviour {
         }
     }
 
-    /// The connections that servers have opened for tests which have ended by now, each once.
+    /// Removes and returns the dial-back connections whose tests have ended.
     pub(in crate::net) fn ended_dial_backs(&mut self, now: Duration) -> Vec<ConnectionId> {
         self.dial_backs
-            .extract_if(|_, at| now >= *at + DIAL_BACK_TIME)
+            .extract_if(|_, at| now >= *at + DIAL_BACK_CLOSE_DELAY)
             .map(|(id, _)| id)
             .collect()
     }
@@ -174,6 +176,7 @@ impl NetworkBehaviour for Behaviour {
             }
             _ => {}
         }
+
         self.inner.on_swarm_event(event);
     }
 
@@ -197,6 +200,7 @@ impl NetworkBehaviour for Behaviour {
         if let Some(event) = self.events.pop_front() {
             return Poll::Ready(event);
         }
+
         let event = ready!(self.inner.poll(cx));
         match &event {
             ToSwarm::ExternalAddrConfirmed(address) => {

@@ -11,28 +11,30 @@ use lru::LruCache;
 
 use crate::base::{Multiaddr, backoff::Backoff};
 
-/// The pauses between rounds, from the last change on. The shortest is longer than a test.
-const PAUSES: Backoff = Backoff {
+/// The interval between rounds, which doubles from the last change on. The shortest is longer than
+/// a test.
+const ROUND_INTERVAL: Backoff = Backoff {
     base: Duration::from_secs(20),
     max: Duration::from_secs(900),
 };
-/// A confirmed address expires after so many rounds in a row that it has not passed, since a server
-/// may be at fault.
+/// A confirmed address expires after failing this many rounds in a row. A single failure may be the
+/// server's fault.
 const MAX_FAILURES: u32 = 3;
-/// The most observed addresses that are remembered, and for how long. Peers and routers repeat
-/// theirs sooner.
+/// The maximum number of observed addresses that are remembered.
 const MAX_OBSERVED: NonZeroUsize = NonZeroUsize::new(32).expect("it is not zero");
-const OBSERVED_FOR: Duration = Duration::from_secs(3600);
+/// How long an observed address is tested. Peers and routers report a valid one again sooner.
+const OBSERVED_TTL: Duration = Duration::from_secs(3600);
 
-/// The beginning of a round.
+/// The addresses to test and to withdraw when a round begins.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Round {
     pub(super) tested: Vec<Multiaddr>,
     pub(super) expired: Vec<Multiaddr>,
 }
 
-/// See the module.
+/// The schedule of test rounds, and the state of each address.
 pub(super) struct Rounds {
+    /// When the next round begins.
     next: Duration,
     /// The rounds since the last change.
     unchanged: u32,
@@ -41,24 +43,22 @@ pub(super) struct Rounds {
     /// The addresses that a test has confirmed, with the rounds since then in which any test had a
     /// result.
     confirmed: BTreeMap<Multiaddr, u32>,
-    /// Whether a test of this round had one. That of a vanished address often has none: it times
-    /// out.
+    /// Whether any test of this round had a result. The test of a vanished address often times out
+    /// without one.
     has_result: bool,
-    /// The external addresses of the operator, UPnP and relays, which no test takes away.
-    given: BTreeSet<Multiaddr>,
+    /// External addresses from the operator, UPnP and relays, which are neither tested nor expired.
+    exempt: BTreeSet<Multiaddr>,
 }
 
 impl Rounds {
     pub(super) fn new(now: Duration) -> Self {
-        let (confirmed, has_result, given) = Default::default();
-        let observed = LruCache::new(MAX_OBSERVED);
         Rounds {
-            next: now + PAUSES.base,
+            next: now + ROUND_INTERVAL.base,
             unchanged: 1,
-            observed,
-            confirmed,
-            has_result,
-            given,
+            observed: LruCache::new(MAX_OBSERVED),
+            confirmed: BTreeMap::new(),
+            has_result: false,
+            exempt: BTreeSet::new(),
         }
     }
 
@@ -67,15 +67,18 @@ impl Rounds {
         if now < self.next {
             return None;
         }
+
         self.unchanged += 1;
-        self.next = now + PAUSES.wait(self.unchanged, 0.0);
+        self.next = now + ROUND_INTERVAL.wait(self.unchanged, 0.0);
         if std::mem::take(&mut self.has_result) {
-            // The first of these rounds is the one that an address has passed.
+            // The count includes the round that the address passed, so a count above one is a
+            // failure.
             self.confirmed.values_mut().for_each(|rounds| *rounds += 1);
             if self.confirmed.values().any(|rounds| *rounds > 1) {
                 self.changed(now);
             }
         }
+
         let expired = self
             .confirmed
             .extract_if(.., |_, rounds| *rounds > MAX_FAILURES);
@@ -83,10 +86,11 @@ impl Rounds {
         for address in &expired {
             self.observed.put(address.clone(), now);
         }
+
         let recent = self
             .observed
             .iter()
-            .filter(|(_, at)| now.saturating_sub(**at) < OBSERVED_FOR);
+            .filter(|(_, at)| now.saturating_sub(**at) < OBSERVED_TTL);
         let tested = self
             .confirmed
             .keys()
@@ -96,30 +100,32 @@ impl Rounds {
         Some(Round { tested, expired })
     }
 
-    /// The network may be another one now.
+    /// Returns to the shortest interval, because the network may have changed.
     pub(super) fn changed(&mut self, now: Duration) {
-        (self.next, self.unchanged) = (self.next.min(now + PAUSES.base), 1);
+        self.next = self.next.min(now + ROUND_INTERVAL.base);
+        self.unchanged = 1;
     }
 
-    /// A peer or the router has named an address; returns whether it is one to test.
+    /// Records an address that a peer or the router reported. Returns whether it needs a test.
     pub(super) fn observed(&mut self, address: &Multiaddr, now: Duration) -> bool {
-        let unknown = !self.given.contains(address) && !self.confirmed.contains_key(address);
+        let unknown = !self.exempt.contains(address) && !self.confirmed.contains_key(address);
         if unknown {
             self.observed.put(address.clone(), now);
         }
         unknown
     }
 
-    /// An address has passed a test. A new one may replace another.
+    /// Records a passed test. A newly confirmed address counts as a change, because it may replace
+    /// another.
     pub(super) fn passed(&mut self, address: &Multiaddr, now: Duration) {
         self.has_result = true;
         self.observed.pop(address);
-        if !self.given.contains(address) && self.confirmed.insert(address.clone(), 0).is_none() {
+        if !self.exempt.contains(address) && self.confirmed.insert(address.clone(), 0).is_none() {
             self.changed(now);
         }
     }
 
-    /// An address has failed a test.
+    /// Records a failed test.
     pub(super) fn failed(&mut self, address: &Multiaddr, now: Duration) {
         self.has_result = true;
         if self.confirmed.contains_key(address) {
@@ -127,17 +133,17 @@ impl Rounds {
         }
     }
 
-    /// The swarm has got an external address.
+    /// Records that the swarm has gained an external address.
     pub(super) fn added(&mut self, address: Multiaddr) {
         if !self.confirmed.contains_key(&address) {
             self.observed.pop(&address);
-            self.given.insert(address);
+            self.exempt.insert(address);
         }
     }
 
-    /// The swarm has lost one.
+    /// Records that the swarm has lost an external address.
     pub(super) fn removed(&mut self, address: &Multiaddr) {
-        self.given.remove(address);
+        self.exempt.remove(address);
         self.confirmed.remove(address);
     }
 }
@@ -178,6 +184,7 @@ mod tests {
     fn a_failed_address_is_tested_ever_more_seldom_while_it_is_observed() {
         let mut rounds = Rounds::new(ZERO);
         assert!(rounds.observed(&address(1), ZERO));
+
         let all = run(&mut rounds, |rounds, now| rounds.failed(&address(1), now));
         let tested = all
             .into_iter()
@@ -195,6 +202,7 @@ mod tests {
             rounds.failed(&address(1), now)
         });
         assert_eq!(expiries(failing), [(80, address(1))]);
+
         let timing_out = run(&mut confirmed(), |rounds, now| {
             rounds.failed(&address(2), now)
         });
@@ -204,6 +212,7 @@ mod tests {
             [],
             "no server answers"
         );
+
         let mut results = [false, false, true].into_iter().cycle();
         let flaky = run(&mut confirmed(), |rounds, now| match results.next() {
             Some(true) => rounds.passed(&address(1), now),
@@ -218,6 +227,7 @@ mod tests {
         rounds.added(address(1));
         assert!(!rounds.observed(&address(1), ZERO));
         rounds.passed(&address(1), ZERO);
+
         let all = run(&mut rounds, |rounds, now| rounds.failed(&address(1), now));
         assert!(
             all.iter()

@@ -41,6 +41,7 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(8);
 const NONCE_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The [`Prober`] that dials over the network.
 pub(super) struct DialBack {
     transport: Mutex<Connections>,
     book: Arc<AddressBook>,
@@ -68,14 +69,15 @@ impl DialBack {
     }
 }
 
-/// Whether it is a public address of one host, with a transport of this node. Names and
-/// certificates may fail for reasons of this node, so addresses with either are not.
+/// Whether the address is the public address of a single host, with a transport that this node has.
+/// Addresses that need DNS or a certificate are excluded: these can fail through this node's fault.
 pub(super) fn is_testable(address: &Multiaddr, has_swarm_key: bool) -> bool {
     let has_transport = match address.iter().collect::<Vec<_>>()[..] {
         [Ip4(_) | Ip6(_), Tcp(1..)] => true,
         [Ip4(_) | Ip6(_), Tcp(1..), Ws(_)] | [Ip4(_) | Ip6(_), Udp(1..), QuicV1] => !has_swarm_key,
         _ => false,
     };
+
     let is_host =
         |ip: IpAddr| !ip.is_unspecified() && !ip.is_multicast() && ip != Ipv4Addr::BROADCAST;
     has_transport && address::is_public(address) && address::ip(address).is_some_and(is_host)
@@ -89,6 +91,7 @@ fn has_route(to: IpAddr) -> bool {
     } else {
         Ipv6Addr::UNSPECIFIED.into()
     };
+
     let from = UdpSocket::bind((any, 0))
         .and_then(|socket| socket.connect((to, 1)).and_then(|()| socket.local_addr()));
     from.is_ok_and(|from| {
@@ -104,12 +107,14 @@ impl Prober for DialBack {
     }
 
     fn dial(&self, peer: PeerId, address: Multiaddr, nonce: Option<u64>) -> BoxFuture<'_, Outcome> {
-        // A router would let the listen port in, because the client has sent to it.
+        // Use a new port: the client's router would let the listen port in, because the client has
+        // sent to it.
         let options = DialOpts {
             role: Endpoint::Dialer,
             port_use: PortUse::New,
         };
         let dial = self.transport.lock().dial(address, options);
+
         Box::pin(async move {
             let Ok(dial) = dial else {
                 return Outcome::Unreachable;
@@ -118,6 +123,7 @@ impl Prober for DialBack {
                 Ok(Ok((reached, muxer))) if reached == peer => muxer,
                 _ => return Outcome::Unreachable,
             };
+
             let delivered = match nonce {
                 Some(nonce) => matches!(
                     timeout(NONCE_TIMEOUT, deliver(&mut muxer, nonce)).await,
@@ -126,6 +132,7 @@ impl Prober for DialBack {
                 None => true,
             };
             let _ = timeout(CLOSE_TIMEOUT, muxer.close()).await;
+
             if delivered {
                 Outcome::Reached
             } else {
@@ -135,12 +142,14 @@ impl Prober for DialBack {
     }
 }
 
+/// Sends the nonce to the client on a new stream.
 async fn deliver(muxer: &mut StreamMuxerBox, nonce: u64) -> io::Result<()> {
     let mut stream = poll_fn(|cx| muxer.poll_outbound_unpin(cx)).await?;
     let send = async {
         let proposal = proposal(v2::DIAL_BACK);
         stream.write_all(&proposal).await?;
         wire::write(&mut stream, &v2::DialBack { nonce }).await?;
+
         // The client confirms the protocol, and answers when it has the nonce. go-libp2p then
         // resets the stream, which may discard both; the client knows by itself whether the nonce
         // has come.
@@ -159,6 +168,7 @@ async fn deliver(muxer: &mut StreamMuxerBox, nonce: u64) -> io::Result<()> {
             Ok(())
         }
     };
+
     let run_connection = async { while poll_fn(|cx| muxer.poll_unpin(cx)).await.is_ok() {} };
     crate::base::alongside(send, Some(run_connection)).await
 }

@@ -18,7 +18,7 @@ use crate::{
 const CLIENT_IP: IpAddr = IpAddr::V4(Ipv4Addr::new(198, 51, 100, 1));
 const CLIENT_ID: [u8; 2] = [0, 0];
 
-/// It reaches TCP addresses only.
+/// A prober that records its dials, and reaches TCP addresses only.
 #[derive(Default)]
 struct Recorder(Mutex<Vec<Multiaddr>>);
 
@@ -38,7 +38,7 @@ impl Prober for Recorder {
     }
 }
 
-/// What the server writes and dials.
+/// Serves one request. Returns the bytes that the server wrote, and the addresses that it dialled.
 fn run(version: u8, input: &[u8]) -> (Vec<u8>, Vec<Multiaddr>) {
     let client = Client {
         peer: PeerId::from_bytes(&CLIENT_ID).expect("the empty identity"),
@@ -46,6 +46,7 @@ fn run(version: u8, input: &[u8]) -> (Vec<u8>, Vec<Multiaddr>) {
     };
     let mut output = Vec::new();
     let prober = Recorder::default();
+
     let io = &mut tokio::io::join(input, &mut output).compat();
     let _ = if version == 1 {
         block_on(answer_v1(io, client, &prober))
@@ -110,8 +111,10 @@ mod tests {
                 .map(|response| (response.status, response.addr_idx, response.dial_status))
                 .unwrap()
         };
+
         assert_eq!(answer(&[WEBRTC, TCP, QUIC]), (v2::OK, 1, v2::OK));
         assert_eq!(answer(&[QUIC, TCP]), (v2::OK, 0, v2::E_DIAL_ERROR));
+
         let browser = format!("{QUIC}/webtransport");
         let relayed = format!("{TCP}/p2p-circuit");
         let others = [
@@ -135,6 +138,7 @@ mod tests {
             ..Default::default()
         }
         .encode_length_delimited_to_vec();
+
         assert_eq!(
             [7, 8].map(
                 |parts| run(2, &[request(&[OTHER_HOST]), data.repeat(parts)].concat())
@@ -167,6 +171,7 @@ mod tests {
                 .response
                 .unwrap()
         };
+
         let reached = answer(&CLIENT_ID, &[QUIC, OTHER_HOST]);
         assert_eq!(
             (reached.status, vec![reached.addr]),

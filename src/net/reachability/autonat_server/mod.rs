@@ -23,13 +23,14 @@ use self::{
 use super::super::{Connectivity, Inbound, Streams, address, peers::AddressBook};
 use crate::base::Tasks;
 
-/// Concurrent tests, in all and for one [`address::origin`]. Further requests are refused.
+/// Concurrent tests. Further requests are refused.
 const MAX_TESTS: usize = 32;
-const MAX_TESTS_OF_ORIGIN: usize = 8;
+/// Concurrent tests for one [`address::origin`].
+const MAX_TESTS_PER_ORIGIN: usize = 8;
 /// Concurrent refusals. Further streams are reset.
 const MAX_REFUSALS: usize = 64;
 /// The time limit of a request, as in go-libp2p.
-const TIMEOUT: Duration = Duration::from_secs(15);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Serves until `tasks` stop.
 pub(in crate::net) fn start(
@@ -42,7 +43,7 @@ pub(in crate::net) fn start(
     tasks.spawn("autonat server", async move {
         match DialBack::new(&connectivity, book) {
             Ok(prober) => serve(inbound, &prober).await,
-            Err(error) => tracing::warn!(%error, "this node tests no addresses for others"),
+            Err(error) => tracing::warn!(%error, "failed to start the AutoNAT server"),
         }
     });
 }
@@ -50,7 +51,8 @@ pub(in crate::net) fn start(
 async fn serve(mut inbound: mpsc::Receiver<Inbound>, prober: &DialBack) {
     let mut tests = FuturesUnordered::new();
     let mut refusals = FuturesUnordered::new();
-    let mut of_origin: HashMap<Option<IpAddr>, usize> = HashMap::new();
+    let mut per_origin: HashMap<Option<IpAddr>, usize> = HashMap::new();
+
     loop {
         tokio::select! {
             request = inbound.recv() => {
@@ -58,23 +60,27 @@ async fn serve(mut inbound: mpsc::Receiver<Inbound>, prober: &DialBack) {
                 // A dial from the client's own network says nothing about dials from outside.
                 let ip = request.stream.direct_ip().filter(|ip| address::is_public(&(*ip).into()));
                 let origin = ip.and_then(address::origin);
-                let has_room = of_origin.get(&origin).is_none_or(|tests| *tests < MAX_TESTS_OF_ORIGIN);
-                if ip.is_some() && has_room && tests.len() < MAX_TESTS {
-                    *of_origin.entry(origin).or_default() += 1;
+                let has_capacity = per_origin
+                    .get(&origin)
+                    .is_none_or(|tests| *tests < MAX_TESTS_PER_ORIGIN);
+
+                if ip.is_some() && has_capacity && tests.len() < MAX_TESTS {
+                    *per_origin.entry(origin).or_default() += 1;
                     tests.push(answer(request, ip, prober).map(move |()| origin));
                 } else if refusals.len() < MAX_REFUSALS {
                     refusals.push(answer(request, None, prober));
                 }
             }
             Some(origin) = tests.next() => {
-                of_origin.entry(origin).and_modify(|tests| *tests -= 1);
-                of_origin.retain(|_, tests| *tests > 0);
+                per_origin.entry(origin).and_modify(|tests| *tests -= 1);
+                per_origin.retain(|_, tests| *tests > 0);
             }
             Some(()) = refusals.next() => {}
         }
     }
 }
 
+/// Answers one request; refuses it if `ip` is `None`.
 async fn answer(
     Inbound {
         peer,
@@ -91,7 +97,8 @@ async fn answer(
         }
         stream.close().await
     };
-    if let Ok(Err(error)) = tokio::time::timeout(TIMEOUT, answered).await {
+
+    if let Ok(Err(error)) = tokio::time::timeout(REQUEST_TIMEOUT, answered).await {
         tracing::debug!(%peer, %error, "an AutoNAT request failed");
     }
 }

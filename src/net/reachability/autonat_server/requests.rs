@@ -1,5 +1,5 @@
-//! Answers one request. An address that this node cannot test is refused: reported as unreachable,
-//! its owner would withdraw it.
+//! Answers one request. An address that this node cannot test is refused rather than reported as
+//! unreachable, which would make its owner withdraw it.
 
 use std::{io, net::IpAddr};
 
@@ -13,11 +13,12 @@ use crate::{
     net::address,
 };
 
-/// The addresses of a request that are looked at, and those that version 1 dials.
+/// The maximum number of addresses that are read from a request.
 const MAX_ADDRESSES: usize = 50;
+/// The maximum number of addresses that version 1 dials.
 const MAX_DIALS: usize = 8;
-/// What a client sends before another IP address than its own is dialled: more than a handshake
-/// sends there.
+/// The bytes that a client must send before an IP address other than its own is dialled. This
+/// exceeds what a handshake sends there, which prevents amplification.
 const DIAL_DATA_BYTES: usize = 30_000;
 
 /// How a dial has ended.
@@ -40,14 +41,14 @@ pub(super) trait Prober: Sync {
 #[derive(Clone, Copy)]
 pub(super) struct Client {
     pub(super) peer: PeerId,
-    /// The address of its connection; `None` when it is not served.
+    /// The remote IP address of the client's connection; `None` if the client is refused.
     pub(super) ip: Option<IpAddr>,
 }
 
 /// The valid addresses with their indexes.
 fn addresses(encoded: Vec<Vec<u8>>) -> Vec<(u32, Multiaddr)> {
     let decode =
-        |(at, bytes): (u32, Vec<u8>)| Some((at, address::split(&bytes.try_into().ok()?).0));
+        |(index, bytes): (u32, Vec<u8>)| Some((index, address::split(&bytes.try_into().ok()?).0));
     (0..)
         .zip(encoded)
         .take(MAX_ADDRESSES)
@@ -65,44 +66,50 @@ pub(super) async fn answer_v2(
         .await?
         .request
         .ok_or(io::ErrorKind::InvalidData)?;
-    let chosen = client.ip.map(|_| {
-        addresses(request.addrs)
-            .into_iter()
-            .find(|(_, address)| prober.can_dial(address))
-    });
-    let response = match chosen {
-        None => v2::DialResponse {
-            status: v2::E_REQUEST_REJECTED,
-            ..Default::default()
-        },
-        Some(None) => v2::DialResponse {
-            status: v2::E_DIAL_REFUSED,
-            ..Default::default()
-        },
-        Some(Some((addr_idx, address))) => {
-            if address::ip(&address) != client.ip {
-                receive_dial_data(io, addr_idx).await?;
-            }
-            let dial_status = match prober.dial(client.peer, address, Some(request.nonce)).await {
-                Outcome::Reached => v2::OK,
-                Outcome::Unreachable => v2::E_DIAL_ERROR,
-                Outcome::NonceNotDelivered => v2::E_DIAL_BACK_ERROR,
-            };
-            v2::DialResponse {
-                status: v2::OK,
-                addr_idx,
-                dial_status,
-            }
-        }
+
+    let response = Some(test_first(io, client, request, prober).await?);
+    let message = v2::Message {
+        response,
+        ..Default::default()
     };
-    wire::write(
-        io,
-        &v2::Message {
-            response: Some(response),
-            ..Default::default()
-        },
-    )
-    .await
+    wire::write(io, &message).await
+}
+
+/// Runs the test for a request of version 2, and returns its result.
+async fn test_first(
+    io: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    client: Client,
+    request: v2::DialRequest,
+    prober: &dyn Prober,
+) -> io::Result<v2::DialResponse> {
+    let refusal = |status| v2::DialResponse {
+        status,
+        ..Default::default()
+    };
+    if client.ip.is_none() {
+        return Ok(refusal(v2::E_REQUEST_REJECTED));
+    }
+    let chosen = addresses(request.addrs)
+        .into_iter()
+        .find(|(_, address)| prober.can_dial(address));
+    let Some((addr_idx, address)) = chosen else {
+        return Ok(refusal(v2::E_DIAL_REFUSED));
+    };
+
+    if address::ip(&address) != client.ip {
+        receive_dial_data(io, addr_idx).await?;
+    }
+
+    let dial_status = match prober.dial(client.peer, address, Some(request.nonce)).await {
+        Outcome::Reached => v2::OK,
+        Outcome::Unreachable => v2::E_DIAL_ERROR,
+        Outcome::NonceNotDelivered => v2::E_DIAL_BACK_ERROR,
+    };
+    Ok(v2::DialResponse {
+        status: v2::OK,
+        addr_idx,
+        dial_status,
+    })
 }
 
 async fn receive_dial_data(
@@ -121,6 +128,7 @@ async fn receive_dial_data(
         },
     )
     .await?;
+
     let mut received = 0;
     while received < DIAL_DATA_BYTES {
         let part = wire::read::<v2::Message>(io)
@@ -139,18 +147,20 @@ pub(super) async fn answer_v1(
     client: Client,
     prober: &dyn Prober,
 ) -> io::Result<()> {
-    let named = wire::read::<v1::Message>(io)
+    let info = wire::read::<v1::Message>(io)
         .await?
         .dial
         .and_then(|dial| dial.peer);
+
     let (status, addr) = match (
-        named.filter(|named| named.id == client.peer.to_bytes()),
+        info.filter(|info| info.id == client.peer.to_bytes()),
         client.ip,
     ) {
         (None, _) => (v1::E_BAD_REQUEST, Vec::new()),
         (_, None) => (v1::E_DIAL_REFUSED, Vec::new()),
-        (Some(named), Some(ip)) => dial_any(client.peer, ip, named.addrs, prober).await,
+        (Some(info), Some(ip)) => dial_any(client.peer, ip, info.addrs, prober).await,
     };
+
     let response = Some(v1::DialResponse {
         status: Some(status),
         addr,
@@ -166,17 +176,19 @@ pub(super) async fn answer_v1(
     .await
 }
 
+/// Dials the ports of the `encoded` addresses at `ip`. Returns the version 1 status, and the
+/// address that was reached.
 async fn dial_any(
     peer: PeerId,
     ip: IpAddr,
     encoded: Vec<Vec<u8>>,
     prober: &dyn Prober,
 ) -> (i32, Vec<u8>) {
-    let mut named = addresses(encoded);
+    let mut candidates = addresses(encoded);
     let mut chosen = Vec::new();
     let mut dials = FuturesUnordered::new();
-    named.sort_by_key(|(_, address)| address::ip(address) != Some(ip));
-    for address in named
+    candidates.sort_by_key(|(_, address)| address::ip(address) != Some(ip));
+    for address in candidates
         .iter()
         .filter_map(|(_, address)| address.replace(0, |_| Some(ip.into())))
     {
@@ -190,17 +202,17 @@ async fn dial_any(
             );
         }
     }
+
     while let Some((outcome, address)) = dials.next().await {
         if outcome == Outcome::Reached {
             return (v1::OK, address.to_vec());
         }
     }
-    (
-        if chosen.is_empty() {
-            v1::E_DIAL_REFUSED
-        } else {
-            v1::E_DIAL_ERROR
-        },
-        Vec::new(),
-    )
+
+    let status = if chosen.is_empty() {
+        v1::E_DIAL_REFUSED
+    } else {
+        v1::E_DIAL_ERROR
+    };
+    (status, Vec::new())
 }

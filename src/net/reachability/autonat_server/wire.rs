@@ -1,5 +1,5 @@
 //! The protobuf messages of AutoNAT (specs/autonat), with the fields that a server uses. Each
-//! follows its length.
+//! is prefixed with its length.
 
 use std::io;
 
@@ -18,6 +18,7 @@ pub(super) async fn read<M: Message + Default>(io: &mut (impl AsyncRead + Unpin)
             "a message of {len} bytes is over the limit of {MAX_BYTES}"
         )));
     }
+
     let mut bytes = vec![0; len];
     io.read_exact(&mut bytes).await?;
     Ok(M::decode(&bytes[..])?)
@@ -76,14 +77,14 @@ pub(super) mod v1 {
 pub(super) mod v2 {
     pub const PROTOCOL: &str = "/libp2p/autonat/2/dial-request";
     pub const DIAL_BACK: &str = "/libp2p/autonat/2/dial-back";
-    /// Of a request, and of a dial.
+    /// Success, both as a response status and as a dial status.
     pub const OK: i32 = 200;
     pub const E_REQUEST_REJECTED: i32 = 100;
     pub const E_DIAL_REFUSED: i32 = 101;
     pub const E_DIAL_ERROR: i32 = 100;
     pub const E_DIAL_BACK_ERROR: i32 = 101;
 
-    /// One of its fields is set.
+    /// The envelope of all messages; exactly one field is set.
     #[derive(prost::Message)]
     pub struct Message {
         #[prost(message, optional, tag = "1")]

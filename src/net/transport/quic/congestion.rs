@@ -26,6 +26,7 @@ impl ControllerFactory for CubicOrRenoFactory {
         cubic.initial_window(INITIAL_WINDOW_BYTES);
         reno.initial_window(INITIAL_WINDOW_BYTES)
             .loss_reduction_factor(KEPT_AFTER_LOSS);
+
         Box::new(CubicOrReno {
             cubic: Cubic::new(cubic.into(), now, mtu),
             reno: NewReno::new(reno.into(), now, mtu),
@@ -99,8 +100,10 @@ mod tests {
         let start = time::now();
         let mut controller = Arc::new(CubicOrRenoFactory).build(start, 1200);
         let [first, second] = [1, 2].map(|seconds| start + Duration::from_secs(seconds));
+
         controller.on_congestion_event(first, first, false, 1200);
         assert_eq!(controller.window(), INITIAL_WINDOW_BYTES * 7 / 10);
+
         controller.on_congestion_event(second, second, true, 1200);
         assert_eq!(controller.window(), 2 * 1200, "after persistent congestion");
     }

@@ -16,16 +16,24 @@ use crate::base::Keypair;
 /// The buffer size that go-libp2p asks for. Linux's default of 208 KiB overflows in a transfer, and
 /// the sender takes that for congestion.
 const BUFFER_BYTES: usize = 7 << 20;
+/// How often the buffer size is halved while the system refuses it.
+const MAX_HALVINGS: u32 = 4;
 
 pub(super) fn bind(address: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(address), Type::DGRAM, None)?;
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
     }
+
     // Linux grants as much as its limit allows; other systems refuse a size above theirs.
     for resize in [Socket::set_recv_buffer_size, Socket::set_send_buffer_size] {
-        (0..5).any(|halved| resize(&socket, BUFFER_BYTES >> halved).is_ok());
+        for halvings in 0..=MAX_HALVINGS {
+            if resize(&socket, BUFFER_BYTES >> halvings).is_ok() {
+                break;
+            }
+        }
     }
+
     socket.bind(&address.into())?;
     Ok(socket.into())
 }
@@ -60,14 +68,16 @@ pub(super) fn listening(
 ) -> io::Result<(Endpoint, SocketAddr)> {
     let socket = bind(address)?;
     let own = socket.local_addr()?;
+
     let mut config = EndpointConfig::default();
     let secret =
         |purpose| keypair.derive_secret(format!("ipfs-kit quic {purpose} {own}").as_bytes());
-    // RSA keys derive none.
+    // No secret can be derived from an RSA key.
     if let (Some(resets), Some(ids)) = (secret("resets"), secret("ids")) {
         let ids = u64::from_be_bytes(std::array::from_fn(|at| ids[at]));
         config.reset_key(Arc::new(hmac::Key::new(hmac::HMAC_SHA256, &resets)));
         config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(ids)));
     }
+
     Ok((start(config, Some(server), socket)?, own))
 }

@@ -19,13 +19,17 @@ use crate::{
     net::transport::tls_client,
 };
 
-const TIMEOUT: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Inbound handshakes beyond which a peer must first prove its address: anybody can forge the
 /// sender of a datagram.
-pub(super) const UNPROVEN: usize = 32;
-/// Connections with a short idle timeout, which soon shows that a peer is gone. Its keep-alives
-/// would be nearly all the work of an idle node with hundreds of peers.
-const FEW: usize = 32;
+pub(super) const MAX_UNVALIDATED: usize = 32;
+/// Up to this many connections get a short idle timeout, which soon shows that a peer is gone. Its
+/// keep-alives would be nearly all the work of an idle node with hundreds of peers.
+const FEW_CONNECTIONS: usize = 32;
+/// The keep-alive interval of the first [`FEW_CONNECTIONS`]. The idle timeout is twice as long.
+const SHORT_KEEP_ALIVE_SECS: u32 = 5;
+/// The keep-alive interval of further connections.
+const LONG_KEEP_ALIVE_SECS: u32 = 15;
 
 pub(super) type Handshake = BoxFuture<'static, io::Result<(PeerId, Muxer)>>;
 
@@ -40,7 +44,9 @@ struct Settings {
 pub(in super::super) struct Handshakes(Arc<Shared>);
 
 struct Shared {
+    /// The settings while few connections are open.
     few: Settings,
+    /// The settings beyond [`FEW_CONNECTIONS`].
     many: Settings,
     max_streams: u32,
     /// Each connection holds a reference.
@@ -74,6 +80,7 @@ impl Handshakes {
         let mut server = tls::make_server_config(keypair).map_err(io::Error::other)?;
         server.send_tls13_tickets = 0;
         let server = QuicServerConfig::try_from(server).map_err(io::Error::other)?;
+
         // Both settings share the key of retry tokens.
         let client = ClientConfig::new(Arc::new(client));
         let mut server = ServerConfig::with_crypto(Arc::new(server));
@@ -83,6 +90,7 @@ impl Handshakes {
         server
             .max_incoming(1024)
             .incoming_buffer_size_total(4 << 20);
+
         let settings = |keep_alive_s| {
             let mut client = client.clone();
             let mut server = server.clone();
@@ -93,13 +101,12 @@ impl Handshakes {
                 server: server.into(),
             }
         };
-        let (open, inbound) = Default::default();
         Ok(Handshakes(Arc::new(Shared {
-            few: settings(5),
-            many: settings(15),
+            few: settings(SHORT_KEEP_ALIVE_SECS),
+            many: settings(LONG_KEEP_ALIVE_SECS),
             max_streams,
-            open,
-            inbound,
+            open: Arc::default(),
+            inbound: Arc::default(),
         })))
     }
 
@@ -108,7 +115,7 @@ impl Handshakes {
     }
 
     fn settings(&self) -> &Settings {
-        if Arc::strong_count(&self.0.open) <= FEW {
+        if Arc::strong_count(&self.0.open) <= FEW_CONNECTIONS {
             &self.0.few
         } else {
             &self.0.many
@@ -128,13 +135,16 @@ impl Handshakes {
         })
     }
 
-    /// `None` when the peer is asked to prove its address. A handshake that the swarm drops
-    /// unpolled costs no key exchange.
+    /// Starts an inbound handshake; `None` if the peer is asked to prove its address first. A
+    /// handshake that the swarm drops unpolled costs no key exchange.
     pub(super) fn accept(&self, incoming: Incoming) -> Option<Handshake> {
-        if Arc::strong_count(&self.0.inbound) > UNPROVEN && !incoming.remote_address_validated() {
+        if Arc::strong_count(&self.0.inbound) > MAX_UNVALIDATED
+            && !incoming.remote_address_validated()
+        {
             let _ = incoming.retry();
             return None;
         }
+
         let this = self.clone();
         let counted = self.0.inbound.clone();
         Some(Box::pin(async move {
@@ -146,13 +156,14 @@ impl Handshakes {
 
     async fn finish(&self, connecting: Connecting) -> io::Result<(PeerId, Muxer)> {
         let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the QUIC handshake timed out");
-        let connection = tokio::time::timeout(TIMEOUT, connecting)
+        let connection = tokio::time::timeout(HANDSHAKE_TIMEOUT, connecting)
             .await
             .map_err(timed_out)??;
-        let shown = connection
+
+        let certificates = connection
             .peer_identity()
-            .and_then(|shown| shown.downcast::<Vec<CertificateDer>>().ok());
-        let peer = tls_client::peer(shown.as_deref().map(Vec::as_slice))?;
+            .and_then(|certificates| certificates.downcast::<Vec<CertificateDer>>().ok());
+        let peer = tls_client::peer(certificates.as_deref().map(Vec::as_slice))?;
         Ok((
             peer,
             Muxer::new(connection, self.0.max_streams, self.0.open.clone()),

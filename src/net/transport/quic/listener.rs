@@ -21,13 +21,14 @@ use super::{
 pub(super) type Event = TransportEvent<Handshake, io::Error>;
 pub(super) type Events = BoxStream<'static, Event>;
 
-/// The events end when the endpoint is closed.
+/// The events of a listener, which end when its endpoint is closed.
 pub(super) fn events(
     listener_id: ListenerId,
     own: SocketAddr,
     endpoint: Endpoint,
     handshakes: Handshakes,
 ) -> io::Result<Events> {
+    // `accepting` is dropped when the endpoint closes, which ends the address events too.
     let (accepting, closed) = oneshot::channel::<()>();
     let inbound = stream::unfold((endpoint, accepting), |state| async {
         Some((state.0.accept().await?, state))
@@ -43,6 +44,7 @@ pub(super) fn events(
             send_back_addr,
         }))
     });
+
     let end = stream::iter([Event::ListenerClosed {
         listener_id,
         reason: Ok(()),
@@ -63,18 +65,19 @@ fn addresses(listener_id: ListenerId, own: SocketAddr) -> io::Result<Events> {
         }])
         .boxed());
     }
-    let at = move |ip| {
+
+    let listen_address = move |ip| {
         let address = SocketAddr::new(ip, own.port());
         (address.is_ipv4() == own.is_ipv4()).then(|| multiaddress(address))
     };
     let event = move |change| match change {
         Ok(IfEvent::Up(net)) => Some(Event::NewAddress {
             listener_id,
-            listen_addr: at(net.addr())?,
+            listen_addr: listen_address(net.addr())?,
         }),
         Ok(IfEvent::Down(net)) => Some(Event::AddressExpired {
             listener_id,
-            listen_addr: at(net.addr())?,
+            listen_addr: listen_address(net.addr())?,
         }),
         Err(error) => Some(Event::ListenerError { listener_id, error }),
     };

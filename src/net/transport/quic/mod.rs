@@ -35,11 +35,17 @@ use self::{
 };
 use crate::base::{Keypair, Multiaddr, PeerId};
 
-/// The transport.
+struct Listener {
+    id: ListenerId,
+    address: SocketAddr,
+    endpoint: Endpoint,
+}
+
+/// The QUIC transport.
 pub(super) struct Quic {
     keypair: Keypair,
     handshakes: Handshakes,
-    listeners: Vec<(ListenerId, SocketAddr, Endpoint)>,
+    listeners: Vec<Listener>,
     events: SelectAll<Events>,
     /// Wakes the swarm when a listener is added.
     waker: Waker,
@@ -70,6 +76,7 @@ impl Quic {
         if port == PortUse::New {
             return endpoint::dialling(any);
         }
+
         let reaches = |own: IpAddr| {
             own == any
                 || (own.is_ipv4() == remote.is_ipv4() && own.is_loopback() == remote.is_loopback())
@@ -77,11 +84,12 @@ impl Quic {
         let listening = self
             .listeners
             .iter()
-            .find(|(_, own, _)| reaches(own.ip()))
-            .map(|(.., endpoint)| endpoint);
+            .find(|listener| reaches(listener.address.ip()))
+            .map(|listener| &listener.endpoint);
         if let Some(endpoint) = listening.or(self.dialers.get(&any)) {
             return Ok(endpoint.clone());
         }
+
         Ok(self
             .dialers
             .entry(any)
@@ -126,21 +134,26 @@ impl Transport for Quic {
             socket_address(&address).ok_or(TransportError::MultiaddrNotSupported(address))?;
         let (endpoint, own) = endpoint::listening(wanted, &self.keypair, self.handshakes.server())
             .map_err(TransportError::Other)?;
+
         let events = listener::events(id, own, endpoint.clone(), self.handshakes.clone());
         self.events.push(events.map_err(TransportError::Other)?);
-        self.listeners.push((id, own, endpoint));
+        self.listeners.push(Listener {
+            id,
+            address: own,
+            endpoint,
+        });
         self.waker.wake_by_ref();
         Ok(())
     }
 
     fn remove_listener(&mut self, id: ListenerId) -> bool {
-        let removed = self
-            .listeners
-            .extract_if(.., |(other, ..)| *other == id)
-            .next();
-        removed
-            .map(|(.., endpoint)| endpoint.close(0u32.into(), &[]))
-            .is_some()
+        let Some(index) = self.listeners.iter().position(|listener| listener.id == id) else {
+            return false;
+        };
+
+        let listener = self.listeners.remove(index);
+        listener.endpoint.close(0u32.into(), &[]);
+        true
     }
 
     fn dial(
@@ -164,6 +177,7 @@ impl Transport for Quic {
             }
             return Poll::Ready(event);
         }
+
         self.waker.clone_from(cx.waker());
         Poll::Pending
     }

@@ -24,19 +24,21 @@ pub(in super::super) struct Muxer {
     pub(super) connection: Connection,
     inbound: Streams,
     outbound: Streams,
+    /// The number of inbound streams so far.
     accepted: u32,
     max_streams: u32,
+    /// Counts this connection as open until it is dropped.
     _counted: Arc<()>,
 }
 
 impl Muxer {
     pub(super) fn new(connection: Connection, max_streams: u32, counted: Arc<()>) -> Self {
-        let inbound = stream::unfold(connection.clone(), |on| async {
-            Some((on.accept_bi().await, on))
+        let inbound = stream::unfold(connection.clone(), |connection| async {
+            Some((connection.accept_bi().await, connection))
         })
         .boxed();
-        let outbound = stream::unfold(connection.clone(), |on| async {
-            Some((on.open_bi().await, on))
+        let outbound = stream::unfold(connection.clone(), |connection| async {
+            Some((connection.open_bi().await, connection))
         })
         .boxed();
         Muxer {
@@ -129,7 +131,7 @@ impl AsyncWrite for Substream {
     }
 
     fn poll_close(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        // It fails only for a stream that is closed already.
+        // Finishing fails only for a stream that is already closed.
         let _ = self.send.finish();
         Poll::Ready(Ok(()))
     }

@@ -10,7 +10,7 @@ use libp2p::core::{
 };
 use socket2::SockRef;
 
-use super::{handshake::UNPROVEN, muxer::FIRST_STREAMS, *};
+use super::{handshake::MAX_UNVALIDATED, muxer::FIRST_STREAMS, *};
 
 const LOOPBACK: &str = "/ip4/127.0.0.1/udp/0/quic-v1";
 const STREAMS: usize = 100;
@@ -73,16 +73,19 @@ async fn it_exchanges_streams_with_libp2ps_transport_in_both_directions() {
         Transport::boxed(theirs.map(|(peer, on), _| (peer, StreamMuxerBox::new(on)))),
     ];
     let mut peers = keys.map(|key| key.public().to_peer_id());
+
     for _ in 0..2 {
         let [dialler, listener] = &mut transports;
         let address = listen(listener, LOOPBACK).await;
         let ((listening, mut near), (dialling, mut far), _) =
             connect(dial(dialler, &address, PortUse::New), listener).await;
         assert_eq!([dialling, listening], peers);
+
         let mut sent = poll_fn(|cx| near.poll_outbound_unpin(cx)).await.unwrap();
         sent.write_all(b"question").await.unwrap();
         sent.close().await.unwrap();
         sent.close().await.unwrap();
+
         let mut received = poll_fn(|cx| far.poll_inbound_unpin(cx)).await.unwrap();
         let mut read = String::new();
         received.read_to_string(&mut read).await.unwrap();
@@ -90,6 +93,7 @@ async fn it_exchanges_streams_with_libp2ps_transport_in_both_directions() {
         drop(received);
         sent.read_to_string(&mut read).await.unwrap();
         assert_eq!(read, "question, answer");
+
         near.close().await.unwrap();
         assert!(poll_fn(|cx| far.poll_inbound_unpin(cx)).await.is_err());
         transports.reverse();
@@ -118,6 +122,7 @@ async fn a_peer_may_open_few_streams_at_first_and_then_as_many_as_the_limit() {
     let address = listen(&mut listener, LOOPBACK).await;
     let ((_, mut near), (_, mut far), _) =
         connect(dial(&mut dialler, &address, PortUse::New), &mut listener).await;
+
     let mut open = Vec::new();
     for limit in [FIRST_STREAMS as usize, STREAMS] {
         while open.len() < limit {
@@ -143,10 +148,12 @@ async fn the_listen_port_is_used_for_dialling_when_asked_and_when_it_reaches_the
     let mut listener = ours();
     let own = listen(&mut dialler, LOOPBACK).await;
     let address = listen(&mut listener, LOOPBACK).await;
+
     for (port, same) in [(PortUse::Reuse, true), (PortUse::New, false)] {
         let (.., seen) = connect(dial(&mut dialler, &address, port), &mut listener).await;
         assert_eq!(seen == own, same);
     }
+
     // Nothing is sent to it.
     let mut source = || {
         dialler
@@ -164,9 +171,10 @@ async fn beyond_a_few_handshakes_a_peer_proves_its_address_first() {
     let mut dialler = ours();
     let mut listener = ours();
     let address = listen(&mut listener, LOOPBACK).await;
+
     let mut stalled = Vec::new();
     let mut retries = Vec::new();
-    for _ in 0..=UNPROVEN {
+    for _ in 0..=MAX_UNVALIDATED {
         // The relay shows whether the listener has answered with a Retry packet.
         let relay = tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap();
         let mut dialled = dial(
@@ -174,6 +182,7 @@ async fn beyond_a_few_handshakes_a_peer_proves_its_address_first() {
             &multiaddress(relay.local_addr().unwrap()),
             PortUse::Reuse,
         );
+
         let target = socket_address(&address).unwrap();
         let mut client = None;
         let mut retried = false;
@@ -192,6 +201,7 @@ async fn beyond_a_few_handshakes_a_peer_proves_its_address_first() {
                     .unwrap();
             }
         };
+
         tokio::select! {
             event = next(&mut listener) => stalled.push(event.into_incoming().unwrap()),
             _ = &mut dialled => panic!("the listener has not answered yet"),
@@ -199,7 +209,11 @@ async fn beyond_a_few_handshakes_a_peer_proves_its_address_first() {
         }
         retries.push(retried);
     }
-    assert_eq!(retries.iter().position(|retried| *retried), Some(UNPROVEN));
+
+    assert_eq!(
+        retries.iter().position(|retried| *retried),
+        Some(MAX_UNVALIDATED)
+    );
     // The second round trip of a proof ends in a connection.
     connect(dial(&mut dialler, &address, PortUse::New), &mut listener).await;
 }
@@ -211,6 +225,7 @@ async fn a_restarted_peer_resets_the_connections_of_its_earlier_run() {
     let (listening, address) = futures::channel::oneshot::channel();
     let (kill, killed) = futures::channel::oneshot::channel::<()>();
     let mut first = with_key(&key);
+
     // Its runtime ends before the connection is dropped, so it says no goodbye.
     let process = std::thread::spawn(move || {
         let runtime = tokio::runtime::Builder::new_current_thread()
@@ -232,6 +247,7 @@ async fn a_restarted_peer_resets_the_connections_of_its_earlier_run() {
         drop(runtime);
         drop(connection);
     });
+
     let address = address.await.unwrap();
     let (_, mut stale) = dial(&mut dialler, &address, PortUse::New).await.unwrap();
     drop(kill);
@@ -260,6 +276,7 @@ async fn a_listener_on_all_interfaces_names_their_addresses_and_ends_when_it_is_
     transport
         .listen_on(id, "/ip4/0.0.0.0/udp/0/quic-v1".parse().unwrap())
         .unwrap();
+
     loop {
         let own = socket_address(&next(&mut transport).await.into_new_address().unwrap()).unwrap();
         assert!(
@@ -270,6 +287,7 @@ async fn a_listener_on_all_interfaces_names_their_addresses_and_ends_when_it_is_
             break;
         }
     }
+
     assert!(transport.remove_listener(id) && !transport.remove_listener(id));
     while !matches!(next(&mut transport).await, Event::ListenerClosed { .. }) {}
     assert!(next(&mut transport).now_or_never().is_none() && transport.events.is_empty());
@@ -281,6 +299,7 @@ async fn only_complete_addresses_of_version_one_are_dialled() {
         "/ip4/127.0.0.1/udp/1/quic-v1/p2p/{}/p2p-circuit",
         PeerId::random()
     );
+
     for address in [
         LOOPBACK,
         "/ip4/0.0.0.0/udp/1/quic-v1",
