@@ -25,7 +25,7 @@ mod swarm;
 mod tests;
 mod transport;
 
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -96,7 +96,8 @@ struct Inner {
     streams: Streams,
     discovery: Discovery,
     bandwidth: Arc<Bandwidth>,
-    registry: Arc<Mutex<Registry>>,
+    /// The standard library's mutex, because [`Net::metrics`] was released with it.
+    registry: Arc<std::sync::Mutex<Registry>>,
     max_connections: u32,
     max_known_peers: usize,
 }
@@ -330,7 +331,7 @@ impl Net {
         );
         tasks.spawn("swarm", service.run());
 
-        let registry = Arc::new(Mutex::new(registry));
+        let registry = Arc::new(std::sync::Mutex::new(registry));
         let inner = Inner {
             local_peer: local,
             peers,
@@ -395,8 +396,16 @@ impl Net {
     }
 
     /// The registry of the network's metrics (libp2p's and this crate's), for `/metrics`.
-    pub fn metrics(&self) -> Arc<Mutex<Registry>> {
+    pub fn metrics(&self) -> Arc<std::sync::Mutex<Registry>> {
         self.inner.registry.clone()
+    }
+
+    /// Locks the registry of [`Net::metrics`].
+    pub(crate) fn lock_metrics(&self) -> std::sync::MutexGuard<'_, Registry> {
+        self.inner
+            .registry
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 }
 

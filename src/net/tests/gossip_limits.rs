@@ -94,7 +94,7 @@ async fn eventually(holds: impl AsyncFn() -> bool) {
 
 fn metric(node: &Node, counter: &str) -> usize {
     let mut text = String::new();
-    prometheus_client::encoding::text::encode(&mut text, &node.net.metrics().lock()).unwrap();
+    prometheus_client::encoding::text::encode(&mut text, &node.net.lock_metrics()).unwrap();
     let name = format!("gossipsub_{counter}_total{{");
     let lines = text.lines().filter(|line| line.contains(&name));
     lines

@@ -171,7 +171,7 @@ async fn peers_connect_identify_and_disconnect() {
     let text = {
         let registry = a.net.metrics();
         let mut text = String::new();
-        prometheus_client::encoding::text::encode(&mut text, &registry.lock()).unwrap();
+        prometheus_client::encoding::text::encode(&mut text, &registry.lock().unwrap()).unwrap();
         text
     };
     assert!(
