@@ -3,6 +3,7 @@
 
 pub(super) mod autonat_client;
 pub(super) mod autonat_server;
+pub(super) mod direct_upnp;
 pub(super) mod observed;
 pub(super) mod port_mapping;
 pub(super) mod relay_client;

@@ -18,6 +18,7 @@ use libp2p::multiaddr::Protocol;
 use tokio::{net::UdpSocket, sync::mpsc};
 
 use crate::base::{Multiaddr, backoff::Backoff, platform, random};
+use crate::net::address::is_relayed;
 
 /// The port on which routers answer.
 const ROUTER_PORT: u16 = 5351;
@@ -70,6 +71,11 @@ impl Transport {
 
 /// The IPv4 transport and port of a listen address.
 fn port_of(address: &Multiaddr) -> Option<(Transport, u16)> {
+    // The port of a relayed address is the relay's choice, and may be that of any local service.
+    if is_relayed(address) {
+        return None;
+    }
+
     let mut parts = address.iter();
     match (parts.next()?, parts.next()?) {
         (Protocol::Ip4(ip), _) if ip.is_loopback() => None,
@@ -268,6 +274,17 @@ pub(in crate::net) fn fuzz(answer: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_port_of_a_relayed_address_is_not_mapped() {
+        let port = |address: &str| port_of(&address.parse().unwrap());
+
+        assert_eq!(port("/ip4/198.18.0.1/tcp/22/p2p-circuit"), None);
+        assert_eq!(
+            port("/ip4/192.168.1.5/tcp/4001"),
+            Some((Transport::Tcp, 4001))
+        );
+    }
 
     /// A router on loopback that speaks both protocols, or the older one only, which answers PCP
     /// with a refusal.

@@ -13,7 +13,6 @@ use libp2p::{
     connection_limits::ConnectionLimits,
     dcutr, swarm,
     swarm::{NetworkBehaviour, behaviour::toggle::Toggle},
-    upnp,
 };
 
 use self::boxed::BoxedHandlers;
@@ -22,6 +21,7 @@ use super::{
     discovery::mdns,
     gossip::FilteredGossipsub,
     peers::AddressBook,
+    reachability::direct_upnp::DirectUpnp,
     reachability::{autonat_client, observed, relay_client, relay_server},
     streams,
     transport::{self, tunnels::Tunnels},
@@ -45,7 +45,7 @@ pub(super) struct Behaviour {
     pub(super) mdns: mdns::Behaviour,
     pub(super) observed: observed::Behaviour,
     pub(super) autonat_client: Toggle<autonat_client::Behaviour>,
-    pub(super) upnp: Toggle<upnp::tokio::Behaviour>,
+    pub(super) upnp: Toggle<DirectUpnp>,
     pub(super) relay_client: Toggle<relay_client::Behaviour>,
     pub(super) relay_server: Toggle<relay_server::Behaviour>,
     pub(super) hole_punching: Toggle<dcutr::Behaviour>,
@@ -96,7 +96,7 @@ pub(super) fn build(
             .into(),
         // A server's ports need no router.
         upnp: (profile.is_public() && profile != Profile::Server)
-            .then(upnp::tokio::Behaviour::default)
+            .then(DirectUpnp::default)
             .into(),
         relay_client: relay_client.map(relay_client::Behaviour::new).into(),
         // `reachability` switches it on.
