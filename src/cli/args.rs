@@ -29,18 +29,18 @@ const FORMAT_VARIABLE: &str = "IPFS_KIT_FORMAT";
 )]
 #[command(after_help = "Examples:
   ipfs-kit demo                      a whole cluster on this machine, explained step by step
-  ipfs-kit daemon                    be a peer; makes ~/.ipfs_kit when it is missing
+  ipfs-kit daemon                    run a peer; creates ~/.ipfs_kit if it is missing
   ipfs-kit add -r photos             add a folder; prints its CID
   ipfs-kit get CID -o photos-copy    fetch it on another machine
-  ipfs-kit ls CID                    its entries
+  ipfs-kit ls CID                    list its entries
   ipfs-kit cluster init              make the running daemon a cluster's first master
   ipfs-kit task submit word-count CID --wait
 
 Help for a command, with examples: ipfs-kit COMMAND --help
 Environment: IPFS_KIT_PATH (--repo), IPFS_KIT_CONFIG (--config), IPFS_KIT_API_URL (--api-url), \
-IPFS_KIT_API_TOKEN, IPFS_KIT_API_TOKEN_FILE (--api-token-file), IPFS_KIT_API_CA_FILE (--api-ca-file), \
-IPFS_KIT_FORMAT (--format), IPFS_KIT_TIMEOUT (--timeout), IPFS_KIT_ROLE (--role), and one for every setting: \
-see 'ipfs-kit config show'.")]
+IPFS_KIT_API_TOKEN, IPFS_KIT_API_TOKEN_FILE (--api-token-file), IPFS_KIT_API_CA_FILE \
+(--api-ca-file), IPFS_KIT_FORMAT (--format), IPFS_KIT_TIMEOUT (--timeout), IPFS_KIT_ROLE \
+(--role), and one for every setting: see `ipfs-kit config show`.")]
 pub struct Cli {
     #[command(flatten)]
     pub common: Common,
@@ -55,14 +55,16 @@ impl Cli {
         if let Ok(cli) = schema::without_help(|| Cli::try_parse_from(words)) {
             return cli;
         }
-        // Again, because the error may be a request for help.
+
+        // Parse again with the help texts, because the error may be a request for help.
         let matches = help::by_subject(Cli::command()).try_get_matches_from(words);
         let strict_error = match matches.and_then(|found| Cli::from_arg_matches(&found)) {
             Ok(cli) => return cli,
             Err(error) => error,
         };
+
         if let Some(ContextValue::String(name)) = strict_error.get(ContextKind::InvalidSubcommand)
-            && let lines = flat_names::meant(words, name)
+            && let lines = flat_names::expansions(words, name)
             && let Some(last) = lines.last()
         {
             return lines
@@ -70,12 +72,14 @@ impl Cli {
                 .find_map(|line| Cli::try_parse_from(line).ok())
                 .unwrap_or_else(|| Cli::read(last));
         }
+
         if !matches!(
             strict_error.kind(),
             ErrorKind::TooManyValues | ErrorKind::UnknownArgument
         ) {
             strict_error.exit()
         }
+
         let again = with_flag_values(Cli::command()).try_get_matches_from(words);
         match again.and_then(|found| Cli::from_arg_matches(&found)) {
             Ok(cli) => cli,
@@ -85,7 +89,7 @@ impl Cli {
     }
 }
 
-/// The same command, whose flags take a value.
+/// Lets every flag of the command and of its subcommands accept `=true` and `=false`.
 fn with_flag_values(command: clap::Command) -> clap::Command {
     let command = command.mut_args(|arg| match arg.get_action() {
         ArgAction::SetTrue => {
@@ -106,8 +110,9 @@ pub struct Common {
     /// The repo's folder [default: $IPFS_KIT_PATH, else ~/.ipfs_kit]
     #[arg(long, global = true, value_name = "DIR", display_order = 900)]
     pub repo: Option<PathBuf>,
-    /// Read only this settings file; /dev/null = none [default: the first that is found]
-    #[arg(long, global = true, value_name = "FILE", env = FILE_VARIABLE, hide_env = true, display_order = 899)]
+    /// Read only this settings file; /dev/null for none [default: the first one found]
+    #[arg(long, global = true, value_name = "FILE")]
+    #[arg(env = FILE_VARIABLE, hide_env = true, display_order = 899)]
     pub config: Option<PathBuf>,
     /// API address of the daemon: HOST:PORT, https://HOST:PORT, unix:PATH or a multiaddress
     /// [default: $IPFS_KIT_API_URL, else the repo's daemon]
@@ -117,11 +122,13 @@ pub struct Common {
     /// $IPFS_KIT_API_TOKEN_FILE]
     #[arg(long, global = true, value_name = "FILE", display_order = 901)]
     pub api_token_file: Option<PathBuf>,
-    /// PEM file with further certificates to trust for --api-url [default: $IPFS_KIT_API_CA_FILE]
+    /// PEM file with additional certificates to trust for --api-url [default:
+    /// $IPFS_KIT_API_CA_FILE]
     #[arg(long, global = true, value_name = "FILE", display_order = 901)]
     pub api_ca_file: Option<PathBuf>,
     /// Output format
-    #[arg(long, global = true, value_enum, default_value_t = Format::Text, env = FORMAT_VARIABLE, hide_env = true, display_order = 902)]
+    #[arg(long, global = true, value_enum, default_value_t = Format::Text)]
+    #[arg(env = FORMAT_VARIABLE, hide_env = true, display_order = 902)]
     pub format: Format,
     /// The multibase of CIDs in results: base32, base36, base58btc, … [default: unchanged]
     #[arg(long, global = true, value_name = "BASE", value_parser = cid_base, display_order = 906)]
@@ -129,15 +136,15 @@ pub struct Common {
     /// Use only blocks in the repo, never the network
     #[arg(long, global = true, display_order = 907)]
     pub offline: bool,
-    /// Time limit for a reply, and for each further piece of it: 500ms, 10s, 2m; 0 = none [default:
-    /// 60s]
+    /// How long to wait for a reply, or for more of its data: 500ms, 10s, 2m; 0 for no limit
+    /// [default: 60s]
     #[arg(long, global = true, value_name = "TIME", value_parser = timeout, display_order = 903)]
     pub timeout: Option<Duration>,
     /// Role to request when joining a cluster, or of the members to list: master, worker, leecher,
     /// gateway, observer or auto [default: the token's role]
     #[arg(long, global = true, value_name = "ROLE", display_order = 908)]
     pub role: Option<RoleChoice>,
-    /// Print no progress and no notes; commands that list CIDs print nothing else
+    /// Hide progress and notes; commands that list CIDs print only the CIDs
     #[arg(
         short,
         long,

@@ -1,9 +1,10 @@
-//! Released names that are deprecated. Each is re-exported where it was.
+//! Deprecated names of earlier releases. Each is re-exported at its original path.
 #![allow(deprecated)]
 
 use super::{cluster, content, network, node, tasks};
 
-/// Programs may match all its variants, so it cannot follow the command line.
+/// The commands of an earlier release. Callers may match on it exhaustively, so it gets no new
+/// variants.
 #[doc(hidden)]
 #[deprecated(note = "it lacks the newer commands; call `cli::main`")]
 #[derive(clap::Subcommand, Debug)]

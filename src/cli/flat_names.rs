@@ -3,8 +3,9 @@
 
 use std::ffi::OsString;
 
-/// The commands that each name may stand for; the first that fits the arguments is meant.
-const NAMES: [(&str, &[&[&str]]); 4] = [
+/// Each alias and the commands that it may stand for. The first command that accepts the arguments
+/// is used.
+const ALIASES: [(&str, &[&[&str]]); 4] = [
     ("cluster-pin", &[&["cluster", "pin", "add"]]),
     ("cluster-add", &[&["add", "--cluster"]]),
     (
@@ -14,16 +15,18 @@ const NAMES: [(&str, &[&[&str]]); 4] = [
     ("cluster-peers", &[&["cluster", "peers"]]),
 ];
 
-/// The command lines that `words` may stand for, if its command `name` is a flat name.
-pub fn meant(words: &[OsString], name: &str) -> Vec<Vec<OsString>> {
-    let known = NAMES.iter().find(|(flat, _)| *flat == name);
-    let (Some((_, commands)), Some(at)) = (known, words.iter().position(|word| word == name))
-    else {
+/// The command lines that `words` may stand for; empty unless its command `name` is an alias.
+pub fn expansions(words: &[OsString], name: &str) -> Vec<Vec<OsString>> {
+    let Some((_, commands)) = ALIASES.iter().find(|(alias, _)| *alias == name) else {
         return Vec::new();
     };
+    let Some(index) = words.iter().position(|word| word == name) else {
+        return Vec::new();
+    };
+
     let line = |command: &&[&str]| {
-        let before = &words[..at];
-        let after = &words[at + 1..];
+        let before = &words[..index];
+        let after = &words[index + 1..];
         before
             .iter()
             .cloned()

@@ -54,7 +54,7 @@ enum Subject {
     Network(Box<network::Command>),
     #[command(flatten)]
     Tasks(Box<tasks::Command>),
-    /// Create a cluster, show its state and make join tokens
+    /// Create a cluster, and manage its members, pins and settings
     Cluster(Box<cluster::ClusterArgs>),
 }
 
@@ -79,6 +79,7 @@ pub fn main() -> ExitCode {
     if let Some(code) = work::run_supervisor() {
         return code;
     }
+
     let words: Vec<_> = std::env::args_os().collect();
     let mut cli = Cli::read(&words);
     if let Subject::Content(command) = &cli.command
@@ -86,28 +87,36 @@ pub fn main() -> ExitCode {
     {
         cli = Cli::read(&content::ipfs::split_commas(words, &args.rest));
     }
+
+    // The demo builds its own, single-threaded runtime.
     if let Subject::Node(command) = &cli.command
         && let node::Command::Demo(demo) = &**command
     {
         return node::demo::run(demo.clone(), &cli.common);
     }
+
     let runtime = match runtime::build() {
         Ok(runtime) => runtime,
         Err(error) => {
-            output::write_stderr(&format!("error: cannot start the async runtime: {error}\n"));
+            output::write_stderr(&format!(
+                "error: failed to start the async runtime: {error}\n"
+            ));
             return ExitCode::FAILURE;
         }
     };
+
     let context = Context::new(cli.common);
     start_log(&cli.command, &context);
     for name in variables::unknown() {
         context.note(&format!("warning: {}", variables::describe_unknown(&name)));
     }
+
     let outcome = runtime.block_on(cli.command.run(&context));
     match &outcome {
         Err(Failure::Stopped) => runtime.shutdown_timeout(CLEANUP_TIMEOUT),
         _ => runtime.shutdown_background(),
     }
+
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
@@ -119,13 +128,15 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Sends warnings to standard error, with `--verbose` debug messages too. The daemon has settings
-/// for its log.
+/// Logs warnings to standard error, and debug messages too with `--verbose`. The daemon sets up its
+/// own log from its settings.
 fn start_log(command: &Subject, context: &Context) {
-    if matches!(command, Subject::Node(command) if matches!(**command, node::Command::Daemon(_) | node::Command::Role(_)))
+    if let Subject::Node(command) = command
+        && matches!(**command, node::Command::Daemon(_) | node::Command::Role(_))
     {
         return;
     }
+
     // fuser warns of every optional call that a file system lacks.
     let filter = if context.common.verbose {
         "warn,ipfs_kit=debug"

@@ -1,5 +1,5 @@
-//! The node that a command calls: the daemon named, the daemon on the repo, or a node opened in
-//! this process.
+//! Finds the node that a command calls: the daemon at `--api-url`, the repo's daemon, or a node
+//! opened in this process.
 
 use std::path::{Path, PathBuf};
 
@@ -25,11 +25,11 @@ pub enum Need {
     Repo,
     /// The network, which only a daemon has.
     Daemon,
-    /// As `Repo`, with the handlers of tasks. A missing repo is created.
+    /// Like `Repo`, with the task handlers loaded. A missing repo is created.
     Handlers,
 }
 
-/// The node that was found.
+/// A client for the node, and the node itself if it runs in this process.
 pub struct NodeAccess {
     client: Client,
     opened: Option<Node>,
@@ -43,7 +43,7 @@ impl NodeAccess {
         &self.client
     }
 
-    /// A daemon, which may fetch from the network.
+    /// Access to a daemon, which may fetch from the network.
     fn remote(client: Client, context: &Context) -> NodeAccess {
         let (client, watch) = Watch::begin(context, with_global_options(client, context));
         NodeAccess {
@@ -73,21 +73,24 @@ pub fn named_api(context: &Context) -> Option<String> {
 
 /// Finds a daemon, or opens the repo in this process.
 pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> {
-    // Reports wrong settings first.
+    // Report invalid settings before any other error.
     context.settings()?;
+
     if let Some(url) = named_api(context) {
         let client = with_credentials(Client::connect(&url)?, context)?;
         tracing::info!(%url, "using the node of --api-url or its variable");
         return Ok(NodeAccess::remote(client, context));
     }
+
     let folder = context.repo()?;
     if let Some(client) = daemon_on(&folder).await? {
         tracing::info!(repo = %folder.display(), "using the daemon of the repo");
         return Ok(NodeAccess::remote(client, context));
     }
+
     if need != Need::Repo && folder == Path::new(service::REPO) {
         return Err(Failure::new(
-            "the service is not running: start it with 'sudo systemctl start ipfs-kit'",
+            "the service is not running; start it with `sudo systemctl start ipfs-kit`",
         ));
     }
     if need == Need::Daemon || !folder.is_dir() {
@@ -95,11 +98,12 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
     }
     if need == Need::Daemon {
         return Err(Failure::new(format!(
-            "no daemon runs on the repo {0}, and this needs one: start it with 'ipfs-kit --repo {0} daemon', \
-             or name another with --api-url",
+            "no daemon is running on the repo {0}; start one with `ipfs-kit --repo {0} daemon`, \
+             or pass `--api-url`",
             folder.display()
         )));
     }
+
     if need == Need::Handlers && !folder.exists() {
         context.note(&format!(
             "note: creating the repo {}, which keeps the results of jobs",
@@ -108,7 +112,17 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
     } else {
         require_repo(&folder)?;
     }
-    tracing::info!(repo = %folder.display(), "no daemon runs; opening the repo in this process");
+    open_in_process(context, need, folder).await
+}
+
+/// Starts an offline node on the repo in `folder`.
+async fn open_in_process(
+    context: &Context,
+    need: Need,
+    folder: PathBuf,
+) -> Result<NodeAccess, Failure> {
+    tracing::info!(repo = %folder.display(), "no daemon is running; opening the repo in this process");
+
     let settings = context.settings()?;
     let config = settings.config(&folder)?;
     let connectivity = settings.connectivity(&config)?;
@@ -125,6 +139,7 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
         .offline()
         .start()
         .await?;
+
     // Without a network there is nothing to wait for.
     Ok(NodeAccess {
         client: with_global_options(Client::in_process(opened.clone()), context),
@@ -145,6 +160,7 @@ fn with_credentials(mut client: Client, context: &Context) -> Result<Client, Fai
     {
         client = client.with_ca_file(file)?;
     }
+
     let file_by_variable = variable(TOKEN_FILE_VARIABLE).map(PathBuf::from);
     let (source, token) = match (
         &context.common.api_token_file,
@@ -160,8 +176,10 @@ fn with_credentials(mut client: Client, context: &Context) -> Result<Client, Fai
         ),
         (None, None, None) => return Ok(client),
     };
-    let token = token
-        .map_err(|error| Failure::new(format!("cannot read the token file {source}: {error}")))?;
+
+    let token = token.map_err(|error| {
+        Failure::new(format!("failed to read the token file {source}: {error}"))
+    })?;
     client
         .with_token(&token)
         .map_err(|error| Failure::new(format!("{source}: {error}")))
@@ -188,6 +206,7 @@ async fn daemon_on(folder: &Path) -> Result<Option<Client>, Failure> {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         Err(e) => return Err(ClientError::file(&file, &e).into()),
     };
+
     let socket = repo::api_socket(folder);
     let client = if socket.exists() {
         Client::connect_socket(&socket)
@@ -198,13 +217,14 @@ async fn daemon_on(folder: &Path) -> Result<Option<Client>, Failure> {
     Ok(client.serves(folder).await.then_some(client))
 }
 
-/// Fails without a folder at this path, where opening the repo would create one.
+/// Fails if the repo's folder does not exist, because opening the repo would create it.
 pub fn require_repo(folder: &Path) -> Result<(), Failure> {
     if folder.is_dir() {
         return Ok(());
     }
     Err(Failure::new(format!(
-        "there is no repo at {0}: make one with 'ipfs-kit --repo {0} init', or name another with --repo",
+        "there is no repo at {0}; create one with `ipfs-kit --repo {0} init`, or pass another \
+         folder with `--repo`",
         folder.display()
     )))
 }

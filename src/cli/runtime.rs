@@ -14,8 +14,8 @@ use crate::base::time;
 /// How often free memory goes back to the system. The allocator does that by itself only on a busy
 /// thread.
 pub(super) const PURGE_INTERVAL: Duration = Duration::from_secs(2);
-/// Blocking threads take turns, so with tokio's ten seconds a few calls a second keep dozens of
-/// them alive.
+/// How long an idle blocking thread lives. Tokio uses these threads in rotation, so with its
+/// default of ten seconds a few calls per second keep dozens alive.
 const BLOCKING_KEEP_ALIVE: Duration = Duration::from_millis(100);
 
 thread_local! {

@@ -6,8 +6,8 @@ use std::{cell::Cell, fmt::Write};
 use schemars::{JsonSchema, generate::SchemaSettings};
 use serde_json::Value;
 
-/// Most characters of a line in `--help`; clap breaks longer ones without their indentation.
-const WIDTH: usize = 108;
+/// Maximum length of a line in `--help`; clap wraps longer ones without their indentation.
+const MAX_LINE_WIDTH: usize = 108;
 
 thread_local! {
     /// Whether [`json_help`] lists the keys.
@@ -27,10 +27,11 @@ pub fn json_help<T: JsonSchema>(text: &str) -> String {
     if !LISTS_KEYS.get() {
         return String::new();
     }
+
     let schema = SchemaSettings::default()
         .for_serialize()
         .with(|settings| settings.inline_subschemas = true);
-    let keys = listed(
+    let keys = format_keys(
         &schema
             .into_generator()
             .into_root_schema_for::<T>()
@@ -48,9 +49,10 @@ pub fn without_help<T>(parse: impl FnOnce() -> T) -> T {
     parsed
 }
 
-fn listed(schema: &Value) -> String {
+fn format_keys(schema: &Value) -> String {
     let mut keys = Vec::new();
     flatten(schema, "", &mut keys);
+
     let width = |of: fn(&Key) -> &String| {
         keys.iter()
             .map(|key| of(key).chars().count())
@@ -59,12 +61,13 @@ fn listed(schema: &Value) -> String {
     };
     let paths = width(|key| &key.path);
     let types = width(|key| &key.types);
+
     let mut out = String::new();
     for key in &keys {
         let mut line = format!("  {:paths$}  {:types$} ", key.path, key.types);
         let indent = line.chars().count();
         for word in key.about.split_whitespace() {
-            if line.chars().count() + word.chars().count() >= WIDTH {
+            if line.chars().count() + word.chars().count() >= MAX_LINE_WIDTH {
                 let _ = writeln!(out, "{line}");
                 line = " ".repeat(indent);
             }
@@ -80,6 +83,7 @@ fn flatten(object: &Value, path: &str, keys: &mut Vec<Key>) {
     let Some(properties) = object["properties"].as_object() else {
         return;
     };
+
     // Properties are sorted; `required` has the order of the fields, and all but those that may be
     // absent.
     let required: Vec<_> = object["required"]
@@ -92,6 +96,7 @@ fn flatten(object: &Value, path: &str, keys: &mut Vec<Key>) {
         .keys()
         .map(String::as_str)
         .filter(|name| !required.contains(name));
+
     for name in required.iter().copied().chain(optional) {
         let value = &properties[name];
         let path = format!("{path}{name}");
@@ -104,8 +109,9 @@ fn flatten(object: &Value, path: &str, keys: &mut Vec<Key>) {
                 about: about.trim_end_matches('.').to_owned(),
             })
         };
+
         match items["properties"].as_object() {
-            // Its objects repeat the keys beside it.
+            // The list's objects repeat the keys of the enclosing object.
             Some(inner)
                 if inner
                     .iter()
@@ -189,6 +195,7 @@ mod tests {
                 _ => panic!("a key has a type and a description: {line:?}"),
             }
         }
+
         Some(format!(
             "| key | type | value |\n|---|---|---|\n{} |\n",
             rows.join(" |\n")
@@ -201,6 +208,7 @@ mod tests {
         let mut all = Vec::new();
         cli.build();
         commands(&cli, "", &mut all);
+
         let mut tables = Vec::<(String, String)>::new();
         let mut without = Vec::new();
         for (name, help) in all {
@@ -212,23 +220,26 @@ mod tests {
                 },
             }
         }
+
         let tables: String = tables
             .iter()
             .map(|(names, table)| format!("\n## {names}\n\n{table}"))
             .collect();
-        let made = format!(
+        let generated = format!(
             "{tables}\n## Commands without JSON\n\n{}\n",
             without.join(", ")
         );
+
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/json.md");
         let page = fs::read_to_string(&path).unwrap();
-        let (head, now) = page.split_once(MARK).expect("the mark is on the page");
+        let (head, current) = page.split_once(MARK).expect("the mark is on the page");
         if std::env::var_os("UPDATE_DOCS").is_some() {
-            return fs::write(&path, format!("{head}{MARK}{made}")).unwrap();
+            return fs::write(&path, format!("{head}{MARK}{generated}")).unwrap();
         }
         assert!(
-            now == made,
-            "docs/reference/json.md differs from the output types: run UPDATE_DOCS=1 cargo test --lib json_page"
+            current == generated,
+            "docs/reference/json.md differs from the output types: run \
+             UPDATE_DOCS=1 cargo test --lib json_page"
         );
     }
 }

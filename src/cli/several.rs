@@ -6,7 +6,7 @@ use clap::Args;
 use super::output::{self, Failure};
 use crate::http::Client;
 
-/// Most arguments that are processed at the same time.
+/// Maximum number of arguments that are processed concurrently.
 pub const MAX_CONCURRENT: usize = 4;
 
 /// `--parallel`, which scripts for other tools use.
@@ -21,7 +21,8 @@ pub struct Parallel {
 #[derive(Args, Debug, Clone, Default)]
 pub struct FastProvide {
     /// Accepted without effect
-    #[arg(long = "fast-provide-root", aliases = ["fast-provide-dag", "fast-provide-wait"], hide = true)]
+    #[arg(long = "fast-provide-root")]
+    #[arg(aliases = ["fast-provide-dag", "fast-provide-wait"], hide = true)]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub fast_provide: Vec<bool>,
 }
@@ -71,6 +72,7 @@ impl Errors {
             self.only = Some(failure);
             return;
         }
+
         match failure.text() {
             // Most messages name the argument.
             Some(text) if text.contains(argument) => {

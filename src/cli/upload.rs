@@ -1,161 +1,34 @@
-//! Which local files a push or a job takes: links are followed, and hidden files are kept or named.
+//! The command line's side of uploads: their options, notes and errors.
 
-use std::{
-    ffi::OsStr,
-    os::unix::ffi::OsStrExt,
-    path::{Path, PathBuf},
-};
-
-use serde_json::{Value, json};
+use std::path::Path;
 
 use super::{Context, Failure, output::printable::printable, reach};
-use crate::{
-    base::spawn_blocking,
-    content::{IgnoreRules, WalkOptions, Walker, local::Scan, root_of},
-    http::{Client, client::incremental::Incremental, rest::uploads::UploadRequest},
-    jobs::name_some,
+pub(crate) use crate::http::client::survey::{cache_folder, is_hidden, walk_options};
+use crate::http::{
+    Client,
+    client::{incremental::Incremental, survey::Survey},
+    rest::uploads::UploadRequest,
 };
 
-/// Hidden files without which a format cannot be read: those of Zarr v2. The Python SDK has the
-/// same list.
-const KEPT_DOT_FILES: [&str; 4] = [".zarray", ".zattrs", ".zgroup", ".zmetadata"];
-
-/// What a walk finds.
-pub struct Survey {
-    pub scan: Scan,
-    /// The hidden files and folders that it leaves out, by their paths below the root.
-    hidden: Vec<Vec<u8>>,
-    /// The canonical paths of the root and of the targets of its links.
-    pub roots: Vec<PathBuf>,
-}
-
-/// Whether a file or folder of this name needs `--hidden`.
-pub fn is_hidden(name: &OsStr) -> bool {
-    name.as_bytes().starts_with(b".") && !KEPT_DOT_FILES.iter().any(|kept| name == *kept)
-}
-
-pub fn walk_options(with_hidden: bool) -> WalkOptions {
-    let mut rules = Vec::new();
-    if !with_hidden {
-        rules.push(".*".to_owned());
-        rules.extend(KEPT_DOT_FILES.map(|name| format!("!{name}")));
-    }
-
-    let (rules, _) = IgnoreRules::parse(rules.iter().map(String::as_str));
-    WalkOptions {
-        recursive: true,
-        hidden: true,
-        dereference: true,
-        rules,
-    }
-}
-
-/// A folder in the user's cache.
-pub fn cache_folder(name: &str) -> Option<PathBuf> {
-    let named = std::env::var_os("XDG_CACHE_HOME")
-        .map(PathBuf::from)
-        .filter(|path| path.is_absolute());
-    let cache = named.or_else(|| Some(std::env::home_dir()?.join(".cache")))?;
-    Some(cache.join("ipfs_kit").join(name))
-}
-
 pub fn incremental(context: &Context, rehash: bool, request: UploadRequest) -> Incremental {
-    Incremental {
-        cache_folder: cache_folder("files"),
-        rehash,
-        is_local: reach::named_api(context).is_none(),
-        request,
-    }
+    Incremental::new(rehash, reach::named_api(context).is_none(), request)
 }
 
 /// Removes the pins of a streamed upload, once something else keeps its content.
 pub async fn end_lease(client: &Client, owner: &str, context: &Context) {
-    let request = json!({"cids": [], "owner": owner, "all": true});
-    if let Err(error) = client
-        .post_json::<Value>("/api/v1/cluster/pins/rm", &request)
+    if let Err(note) = client.end_lease(owner).await {
+        context.note(&printable(&format!("note: {note}")));
+    }
+}
+
+/// As [`Survey::of`], with file names in errors made safe for a terminal.
+pub async fn survey(root: &Path, with_hidden: bool) -> Result<Survey, Failure> {
+    Survey::of(root, with_hidden)
         .await
-    {
-        context.note(&printable(&format!(
-            "note: the pin of the owner {owner} stays for a day: {error}"
-        )));
-    }
+        .map_err(|error| Failure::new(printable(&error.to_string())))
 }
 
-impl Survey {
-    /// Walks `root` for its upload. Fails at a link that cannot be followed.
-    pub async fn of(root: &Path, with_hidden: bool) -> Result<Survey, Failure> {
-        let root = root.to_owned();
-        spawn_blocking(move || Survey::walk(&root, with_hidden))
-            .await
-            .map_err(|_| Failure::Stopped)?
-    }
-
-    pub fn warning(&self) -> Option<String> {
-        let named = name_some(&self.hidden);
-        (!self.hidden.is_empty())
-            .then(|| format!("left out hidden files: {named}; pass `--hidden` to include them"))
-    }
-
-    fn walk(root: &Path, with_hidden: bool) -> Result<Survey, Failure> {
-        let (canonical, name) = root_of(root, true)?;
-        let mut walker = Walker::new(root, &name, walk_options(with_hidden));
-        let mut survey = Survey {
-            scan: Scan::begin(),
-            hidden: Vec::new(),
-            roots: vec![canonical],
-        };
-
-        loop {
-            let has_more = survey.scan.step(&mut walker);
-
-            // Before the walker's error, which says less about a broken link.
-            let notes = walker.take_notes();
-            for link in notes.symlinks {
-                survey
-                    .roots
-                    .push(target(&link, link.parent().unwrap_or(root))?);
-            }
-            for path in notes.left_out {
-                survey.hidden.push(
-                    path.strip_prefix(root)
-                        .unwrap_or(&path)
-                        .as_os_str()
-                        .as_bytes()
-                        .to_vec(),
-                );
-            }
-
-            if !has_more? {
-                break;
-            }
-        }
-
-        survey.hidden.sort();
-        Ok(survey)
-    }
-}
-
-/// The canonical path of a link in `folder`.
-fn target(link: &Path, folder: &Path) -> Result<PathBuf, Failure> {
-    let broken = |why: String| {
-        failure(
-            link,
-            format!("this symbolic link cannot be followed: {why}; repair or remove it"),
-        )
-    };
-
-    let target = link
-        .canonicalize()
-        .map_err(|error| broken(error.to_string()))?;
-    if folder
-        .canonicalize()
-        .is_ok_and(|folder| folder.starts_with(&target))
-    {
-        return Err(broken("it leads to a folder that contains it".into()));
-    }
-    Ok(target)
-}
-
-pub fn failure(path: &Path, why: impl std::fmt::Display) -> Failure {
-    Failure::new(printable(&format!("{}: {why}", path.display())))
+/// An error about a path, made safe for a terminal.
+pub fn failure(path: &Path, reason: impl std::fmt::Display) -> Failure {
+    Failure::new(printable(&format!("{}: {reason}", path.display())))
 }

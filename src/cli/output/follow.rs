@@ -1,4 +1,4 @@
-//! What commands share that print an endless stream: when they end, and one object for each item.
+//! Support for commands that print an endless stream: when to stop, and one object per item.
 
 use std::time::Duration;
 
@@ -9,32 +9,31 @@ use serde::Serialize;
 use super::{Context, Failure};
 use crate::cli::{args::Format, output};
 
-/// The least time limit for opening a stream, however short it is followed.
+/// The minimum time allowed for opening a stream, even with a shorter `--timeout`.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
 pub struct FollowArgs {
-    /// End after so many; fail if --timeout passes first
+    /// Exit after this many items; fail if --timeout elapses first
     #[arg(short = 'n', long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
 }
 
 impl FollowArgs {
-    /// Calls `print_next` on what `open` returns, up to the count or for the time of `--timeout`.
+    /// Opens a stream and calls `print_next` on it, until `--count` is reached or `--timeout`
+    /// elapses.
     pub async fn follow<S>(
         &self,
         context: &Context,
         open: impl Future<Output = Result<S, Failure>>,
         mut print_next: impl AsyncFnMut(&mut S) -> Result<(), Failure>,
     ) -> Result<(), Failure> {
-        let opened = tokio::time::timeout(
-            context
-                .timeout()
-                .map_or(Duration::MAX, |limit| limit.max(OPEN_TIMEOUT)),
-            open,
-        )
-        .await;
-        let mut stream = opened.map_err(|_| Failure::new("the daemon does not answer"))??;
+        let open_timeout = context
+            .timeout()
+            .map_or(Duration::MAX, |limit| limit.max(OPEN_TIMEOUT));
+        let opened = tokio::time::timeout(open_timeout, open).await;
+        let mut stream = opened.map_err(|_| Failure::new("timed out waiting for the daemon"))??;
+
         let mut printed = 0;
         let printing = async {
             while Some(printed) != self.count {
@@ -43,11 +42,12 @@ impl FollowArgs {
             }
             Ok(())
         };
+
         let outcome =
             tokio::time::timeout(context.timeout_or(None).unwrap_or(Duration::MAX), printing).await;
         outcome.unwrap_or_else(|_| match self.count {
             Some(count) => Err(Failure::new(format!(
-                "only {printed} of {count} arrived within --timeout"
+                "only {printed} of {count} arrived within `--timeout`"
             ))),
             None => Ok(()),
         })

@@ -109,8 +109,8 @@ impl Context {
         self.settings()?.config(self.repo()?)
     }
 
-    /// The time limit: the flag's, else the settings'; `None` for 0. [`Context::settings`] reports
-    /// wrong settings.
+    /// The timeout from `--timeout`, else from the settings; `None` means no limit. Invalid
+    /// settings give the default here, and are reported by [`Context::settings`].
     pub fn timeout(&self) -> Option<Duration> {
         let configured = || {
             self.settings()
@@ -123,7 +123,7 @@ impl Context {
         }
     }
 
-    /// The time limit: the flag's, else another default.
+    /// The timeout from `--timeout`, else `default`; `None` means no limit.
     pub fn timeout_or(&self, default: Option<Duration>) -> Option<Duration> {
         match self.common.timeout {
             Some(Duration::ZERO) => None,
@@ -137,9 +137,10 @@ impl Context {
         let Some(base) = &self.common.cid_base else {
             return Ok(cids.to_vec());
         };
+
         let text = CidText::named(base)?;
-        let one = |cid: &String| Ok(text.of(&cid::parse(cid)?));
-        cids.iter().map(one).collect()
+        let convert = |cid: &String| Ok(text.of(&cid::parse(cid)?));
+        cids.iter().map(convert).collect()
     }
 
     /// Converts one CID in place, see [`Context::cids`].
@@ -166,6 +167,7 @@ impl Context {
         if !out.is_empty() && !out.ends_with('\n') {
             out.push('\n');
         }
+
         write(out.as_bytes())?;
         flush()
     }
@@ -191,7 +193,7 @@ impl Context {
 }
 
 /// Bytes of a list that are buffered before they are written.
-const LIST_BYTES: usize = 32 * 1024;
+const LIST_BUFFER_BYTES: usize = 32 * 1024;
 
 /// An item of a [`Listing`].
 pub trait Item: Serialize + JsonSchema {
@@ -204,10 +206,10 @@ pub trait Item: Serialize + JsonSchema {
 pub struct Listing<T> {
     format: Format,
     out: Vec<u8>,
-    any: bool,
+    has_items: bool,
     table: Table,
-    // On a terminal every item is shown as soon as it is found.
-    at_once: bool,
+    /// Whether each item is written as soon as it is found, as on a terminal.
+    is_unbuffered: bool,
     items: PhantomData<fn(T)>,
 }
 
@@ -218,7 +220,10 @@ impl<T: Item> JsonSchema for Listing<T> {
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let items = generator.subschema_for::<T>();
-        json_schema!({"properties": {(T::LIST): {"type": "array", "items": items}}, "required": [T::LIST]})
+        json_schema!({
+            "properties": {(T::LIST): {"type": "array", "items": items}},
+            "required": [T::LIST],
+        })
     }
 }
 
@@ -228,9 +233,9 @@ impl<T: Item> Listing<T> {
         Listing {
             format: context.common.format,
             out: Vec::new(),
-            any: false,
+            has_items: false,
             table: Table::default(),
-            at_once: std::io::stdout().is_terminal(),
+            is_unbuffered: std::io::stdout().is_terminal(),
             items: PhantomData,
         }
     }
@@ -238,7 +243,7 @@ impl<T: Item> Listing<T> {
     /// An empty list of events, each of which is written at once, also into a pipe.
     pub fn live(context: &Context) -> Self {
         Listing {
-            at_once: true,
+            is_unbuffered: true,
             ..Self::new(context)
         }
     }
@@ -247,16 +252,16 @@ impl<T: Item> Listing<T> {
     pub fn item(&mut self, json: &T, text: impl FnOnce() -> String) -> Result<(), Failure> {
         match self.format {
             Format::Json => {
-                let before = if self.any {
+                let prefix = if self.has_items {
                     ",".to_owned()
                 } else {
                     format!("{{\"{}\":[", T::LIST)
                 };
-                self.out.extend_from_slice(before.as_bytes());
+                self.out.extend_from_slice(prefix.as_bytes());
                 serde_json::to_writer(&mut self.out, json).expect("plain data becomes JSON");
             }
             Format::Yaml => {
-                if !self.any {
+                if !self.has_items {
                     self.out
                         .extend_from_slice(format!("{}:\n", T::LIST).as_bytes());
                 }
@@ -274,8 +279,9 @@ impl<T: Item> Listing<T> {
                 self.out.push(b'\n');
             }
         }
-        self.any = true;
-        if self.at_once || self.out.len() > LIST_BYTES {
+        self.has_items = true;
+
+        if self.is_unbuffered || self.out.len() > LIST_BUFFER_BYTES {
             self.write()
         } else {
             Ok(())
@@ -291,7 +297,7 @@ impl<T: Item> Listing<T> {
 
     /// Ends the list and writes the rest of it.
     pub fn end(mut self) -> Result<(), Failure> {
-        let end = match (self.format, self.any) {
+        let end = match (self.format, self.has_items) {
             (Format::Json, true) => "]}\n".to_owned(),
             (Format::Json, false) => format!("{{\"{}\":[]}}\n", T::LIST),
             (Format::Yaml, false) => format!("{}: []\n", T::LIST),
@@ -337,7 +343,7 @@ fn stdout_failed(error: &std::io::Error) -> Failure {
     if error.kind() == std::io::ErrorKind::BrokenPipe {
         return Failure::Silent;
     }
-    Failure::new(format!("standard output: {error}"))
+    Failure::new(format!("failed to write to standard output: {error}"))
 }
 
 /// Copies a reply to standard output while it arrives; `progress` gets the number of bytes so far.
@@ -351,6 +357,11 @@ pub async fn copy(reply: &mut Reply, mut progress: impl FnMut(u64)) -> Result<()
     flush()
 }
 
+/// Formats each item with `line`, and joins the results with newlines.
+pub fn lines<T>(items: &[T], line: impl FnMut(&T) -> String) -> String {
+    items.iter().map(line).collect::<Vec<_>>().join("\n")
+}
+
 /// A number of bytes with a unit, such as `1.2 MiB`.
 pub fn bytes(n: u64) -> String {
     crate::base::units::format_size(n)
@@ -358,12 +369,11 @@ pub fn bytes(n: u64) -> String {
 
 /// The filter in `RUST_LOG`, unless that is unset, empty or invalid.
 pub fn filter_of_environment() -> Option<EnvFilter> {
-    EnvFilter::try_new(
-        std::env::var("RUST_LOG")
-            .ok()
-            .filter(|given| !given.is_empty())?,
-    )
-    .ok()
+    let filter = std::env::var("RUST_LOG").ok()?;
+    if filter.is_empty() {
+        return None;
+    }
+    EnvFilter::try_new(filter).ok()
 }
 
 /// Sends a command's log to standard error; `RUST_LOG` replaces `filter`.

@@ -25,12 +25,12 @@ impl PartFile {
     pub fn new(destination: &Path, mode: u32) -> io::Result<Self> {
         if destination
             .metadata()
-            .is_ok_and(|found| !found.is_file() && !found.is_dir())
+            .is_ok_and(|metadata| !metadata.is_file() && !metadata.is_dir())
         {
-            let reason =
-                "it is a device, pipe or socket, and would be replaced; name an ordinary file";
+            let reason = "refusing to replace a device, pipe or socket; pass a regular file";
             return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
         }
+
         let mut builder = tempfile::Builder::new();
         builder
             .prefix(".ipfs-kit-")
@@ -58,6 +58,7 @@ impl PartFile {
     /// is an error.
     pub fn commit(self, replace: bool) -> io::Result<()> {
         self.file().sync_all()?;
+
         let PartFile { file, destination } = self;
         let renamed = if replace {
             file.persist(&destination)
@@ -65,6 +66,7 @@ impl PartFile {
             file.persist_noclobber(&destination)
         };
         renamed.map_err(|e| e.error)?;
+
         File::open(folder_of(&destination))?.sync_all()
     }
 }

@@ -1,14 +1,14 @@
-//! Texts of other nodes, made safe for a terminal.
+//! Makes text from other nodes safe to print on a terminal.
 
 /// Escapes control characters, with which a text could forge lines or steer the terminal.
 pub fn printable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
-    text.chars().for_each(|c| {
+    for c in text.chars() {
         if c.is_control() {
-            out.extend(c.escape_default())
+            out.extend(c.escape_default());
         } else {
-            out.push(c)
+            out.push(c);
         }
-    });
+    }
     out
 }

@@ -14,8 +14,8 @@ use serde_json::{Value, json};
 use super::{Context, bytes, waiting};
 use crate::{base::time, cli::output, http::Client};
 
-/// Interval of lines and events.
-const EVERY: Duration = Duration::from_millis(500);
+/// The minimum time between two progress lines or JSON events.
+const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 
 /// All progress lines on the terminal.
 pub static SCREEN: LazyLock<MultiProgress> = LazyLock::new(MultiProgress::new);
@@ -29,15 +29,15 @@ pub enum ProgressMode {
     /// Never.
     #[value(name = "false", alias = "0")]
     No,
-    /// As JSON, one object a line.
+    /// As JSON, one object per line.
     Json,
 }
 
 /// The option `--progress`.
 #[derive(Args, Debug, Clone, Copy, Default)]
 pub struct ProgressArg {
-    /// Show progress on standard error; json: one object a line, twice a second [default: if it is
-    /// a terminal]
+    /// Show progress on standard error; json prints one object per line, twice a second [default:
+    /// on a terminal]
     #[arg(
         short,
         long,
@@ -49,6 +49,16 @@ pub struct ProgressArg {
     pub progress: Option<ProgressMode>,
 }
 
+impl ProgressArg {
+    /// Turns progress off if `condition` holds, unless `--progress` was given.
+    pub(crate) fn off_by_default_if(mut self, condition: bool) -> Self {
+        if condition && self.progress.is_none() {
+            self.progress = Some(ProgressMode::No);
+        }
+        self
+    }
+}
+
 /// How progress is shown.
 enum Display {
     Bar(ProgressBar),
@@ -57,13 +67,14 @@ enum Display {
 }
 
 struct State {
-    what: &'static str,
+    verb: &'static str,
     display: Display,
-    began: Instant,
+    started: Instant,
     last_shown: Option<Instant>,
     total: usize,
     completed: usize,
     failed: usize,
+    /// The bytes processed so far, for each item.
     bytes: Vec<u64>,
     total_bytes: Option<u64>,
     blocks: Option<u64>,
@@ -75,23 +86,24 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// The progress of `total` items; `what` is a verb such as `added`. By default it is shown on a
-    /// terminal.
-    pub fn new(context: &Context, flag: ProgressArg, what: &'static str, total: usize) -> Self {
+    /// The progress of `total` items, labelled with a `verb` such as `added`. By default it is
+    /// shown on a terminal.
+    pub fn new(context: &Context, flag: ProgressArg, verb: &'static str, total: usize) -> Self {
         let display = match flag.progress {
             Some(ProgressMode::No) => None,
             Some(ProgressMode::Json) => Some(Display::Json),
             Some(ProgressMode::Yes) | None if context.shows_progress() => {
-                Some(Display::Bar(bar(what)))
+                Some(Display::Bar(bar(verb)))
             }
             Some(ProgressMode::Yes) => Some(Display::Lines),
             None => None,
         };
+
         let state = display.map(|display| {
             Mutex::new(State {
-                what,
+                verb,
                 display,
-                began: time::now(),
+                started: time::now(),
                 last_shown: None,
                 total,
                 completed: 0,
@@ -112,7 +124,7 @@ impl Progress {
     /// The callback for the bytes of one item.
     pub fn of(&self, number: usize) -> impl FnMut(u64) + Send + '_ {
         move |done| {
-            self.change(|state| {
+            self.update(|state| {
                 if let Some(slot) = state.bytes.get_mut(number) {
                     *slot = done;
                 }
@@ -127,7 +139,7 @@ impl Progress {
 
     /// Reports the blocks so far, and their bytes.
     pub fn blocks(&self, blocks: u64, done: u64) {
-        self.change(|state| {
+        self.update(|state| {
             state.blocks = Some(blocks);
             state.bytes[0] = done;
         });
@@ -135,7 +147,7 @@ impl Progress {
 
     /// Reports that an item has succeeded or failed.
     pub fn item_done(&self, ok: bool) {
-        self.change(|state| {
+        self.update(|state| {
             state.completed += 1;
             state.failed += usize::from(!ok);
         });
@@ -143,7 +155,7 @@ impl Progress {
 
     /// Sets the total number of bytes, from which the time left is estimated.
     pub fn expect(&self, total: u64) {
-        self.change(|state| {
+        self.update(|state| {
             state.total_bytes = Some(total);
             if let Display::Bar(bar) = &state.display {
                 bar.set_length(total);
@@ -178,10 +190,10 @@ impl Progress {
         self.state.as_ref().map(|state| state.lock())
     }
 
-    fn change(&self, change: impl FnOnce(&mut State)) {
+    fn update(&self, update: impl FnOnce(&mut State)) {
         if let Some(mut state) = self.state() {
             let before = state.done();
-            change(&mut state);
+            update(&mut state);
             if state.done() > before {
                 waiting::data_arrived();
             }
@@ -215,22 +227,24 @@ impl State {
         (self.blocks.unwrap_or(0), self.bytes.iter().sum())
     }
 
-    fn show(&mut self, now: Instant, last: bool) {
+    fn show(&mut self, now: Instant, is_final: bool) {
         let done: u64 = self.bytes.iter().sum();
         if let Display::Bar(bar) = &self.display {
-            if last {
+            if is_final {
                 return bar.finish_and_clear();
             }
             if let Some(blocks) = self.blocks {
-                bar.set_message(format!("{} {blocks} blocks,", self.what));
+                bar.set_message(format!("{} {blocks} blocks,", self.verb));
             }
             return bar.set_position(done);
         }
-        let since = self.last_shown.unwrap_or(self.began);
-        if !last && now.saturating_duration_since(since) < EVERY {
+
+        let since = self.last_shown.unwrap_or(self.started);
+        if !is_final && now.saturating_duration_since(since) < REPORT_INTERVAL {
             return;
         }
         self.last_shown = Some(now);
+
         let text = match &self.display {
             Display::Json => self.event(now, done).to_string(),
             _ => self.line(now, done),
@@ -251,14 +265,14 @@ impl State {
     }
 
     fn event(&self, now: Instant, done: u64) -> Value {
-        let elapsed = now.saturating_duration_since(self.began).as_secs_f64();
-        let well = self.completed - self.failed;
+        let elapsed = now.saturating_duration_since(self.started).as_secs_f64();
+        let succeeded = self.completed - self.failed;
         json!({
-            "what": self.what,
+            "what": self.verb,
             "total": self.total,
             "completed": self.completed,
             "failed": self.failed,
-            "success_rate": (self.completed > 0).then(|| well as f64 / self.completed as f64),
+            "success_rate": (self.completed > 0).then(|| succeeded as f64 / self.completed as f64),
             "bytes": done,
             "total_bytes": self.total_bytes,
             "blocks": self.blocks,
@@ -268,7 +282,7 @@ impl State {
     }
 
     fn line(&self, now: Instant, done: u64) -> String {
-        let elapsed = now.saturating_duration_since(self.began).as_secs_f64();
+        let elapsed = now.saturating_duration_since(self.started).as_secs_f64();
         let rate = bytes((done as f64 / elapsed.max(0.001)) as u64);
         let of = self
             .total_bytes
@@ -278,7 +292,7 @@ impl State {
             .eta(elapsed, done)
             .map(|left| format!(", {left:.0} s left"))
             .unwrap_or_default();
-        format!("{} {}{of}, {rate}/s{left}", self.what, bytes(done))
+        format!("{} {}{of}, {rate}/s{left}", self.verb, bytes(done))
     }
 }
 
@@ -286,8 +300,8 @@ fn rounded(seconds: f64) -> f64 {
     (seconds * 1000.0).round() / 1000.0
 }
 
-fn bar(what: &'static str) -> ProgressBar {
-    let bar = SCREEN.add(ProgressBar::new_spinner().with_message(what));
+fn bar(verb: &'static str) -> ProgressBar {
+    let bar = SCREEN.add(ProgressBar::new_spinner().with_message(verb));
     bar.set_style(style("{msg} {bytes} ({bytes_per_sec})"));
     bar
 }
@@ -304,9 +318,9 @@ mod tests {
 
     fn state(total: usize) -> State {
         State {
-            what: "added",
+            verb: "added",
             display: Display::Json,
-            began: time::now(),
+            started: time::now(),
             last_shown: None,
             total,
             completed: 0,
@@ -333,17 +347,21 @@ mod tests {
     #[test]
     fn events_count_failed_items_as_completed() {
         let mut state = state(4);
-        let event = state.event(state.began + Duration::from_millis(2500), 0);
+        let event = state.event(state.started + Duration::from_millis(2500), 0);
         assert_eq!(event["success_rate"], Value::Null);
-        (state.completed, state.failed, state.total_bytes) = (3, 1, Some(400));
-        let event = state.event(state.began + Duration::from_millis(2500), 100);
+
+        state.completed = 3;
+        state.failed = 1;
+        state.total_bytes = Some(400);
+        let event = state.event(state.started + Duration::from_millis(2500), 100);
         let expected = json!({
-            "what": "added", "total": 4, "completed": 3, "failed": 1, "success_rate": 2.0 / 3.0, "bytes": 100,
-            "total_bytes": 400, "blocks": null, "elapsed": 2.5, "eta": 7.5,
+            "what": "added", "total": 4, "completed": 3, "failed": 1, "success_rate": 2.0 / 3.0,
+            "bytes": 100, "total_bytes": 400, "blocks": null, "elapsed": 2.5, "eta": 7.5,
         });
+
         assert_eq!(event, expected);
         assert_eq!(
-            state.line(state.began + Duration::from_secs(1), 100),
+            state.line(state.started + Duration::from_secs(1), 100),
             "added 100 bytes of 400 bytes, 100 bytes/s, 3 s left"
         );
     }

@@ -3,12 +3,14 @@
 use serde::Serialize;
 use serde_json::{Map, Value};
 
+use super::printable::printable;
+
 /// Rows that are buffered to compute the widths of columns; wider cells in later rows are not
 /// aligned.
-const ROWS: usize = 1000;
+const BUFFERED_ROWS: usize = 1000;
 
-/// Greatest width of a column, in characters.
-const WIDEST: usize = 200;
+/// Maximum width of a column, in characters.
+const MAX_COLUMN_WIDTH: usize = 200;
 
 /// A value as YAML.
 pub fn yaml<T: Serialize>(value: &T) -> String {
@@ -46,6 +48,7 @@ fn table_of(value: Value) -> String {
     let Some((key, list)) = list else {
         return pairs(&object, |_, _| true);
     };
+
     // Keys that repeat the last object of the list are left out.
     let last = list.last().copied();
     let mut out = pairs(&object, |name, value| {
@@ -54,9 +57,11 @@ fn table_of(value: Value) -> String {
     if !out.is_empty() {
         out.push('\n');
     }
+
     let mut table = Table::default();
-    list.into_iter()
-        .for_each(|row| out.push_str(&table.row(row)));
+    for row in list {
+        out.push_str(&table.row(row));
+    }
     out + &table.end()
 }
 
@@ -66,6 +71,7 @@ fn objects(value: &Value) -> Option<Vec<&Map<String, Value>>> {
     list.iter().map(Value::as_object).collect()
 }
 
+/// Formats the fields that `shown` accepts as two columns, keys and values.
 fn pairs(object: &Map<String, Value>, shown: impl Fn(&String, &Value) -> bool) -> String {
     let object: Vec<_> = object
         .iter()
@@ -76,6 +82,7 @@ fn pairs(object: &Map<String, Value>, shown: impl Fn(&String, &Value) -> bool) -
         .map(|(key, _)| key.chars().count())
         .max()
         .unwrap_or(0);
+
     let mut out = String::new();
     for (key, value) in object {
         for (number, cell) in cells(value).into_iter().enumerate() {
@@ -99,24 +106,16 @@ fn cells(value: &Value) -> Vec<String> {
 fn cell(value: &Value) -> String {
     match value {
         Value::Null => "-".into(),
-        Value::String(text) => text
-            .chars()
-            .flat_map(|c| {
-                if c.is_control() {
-                    c.escape_default().collect()
-                } else {
-                    vec![c]
-                }
-            })
-            .collect(),
+        Value::String(text) => printable(text),
         other => other.to_string(),
     }
 }
 
-/// Aligned rows with the same keys. At most `ROWS` rows are in memory.
+/// Aligned rows with the same keys. At most [`BUFFERED_ROWS`] rows are in memory.
 #[derive(Default)]
 pub struct Table {
     columns: Vec<String>,
+    /// The cells of each buffered row: the text, and whether it is a number or null.
     buffered: Vec<Vec<(String, bool)>>,
     /// Set when the first rows are printed: each column's width, and whether it holds numbers.
     layout: Option<Vec<(usize, bool)>>,
@@ -128,6 +127,7 @@ impl Table {
         if self.columns.is_empty() {
             self.columns = row.keys().cloned().collect();
         }
+
         let none = Value::Null;
         let cells = self
             .columns
@@ -136,11 +136,12 @@ impl Table {
         let cells: Vec<_> = cells
             .map(|value| (cell(value), value.is_number() || value.is_null()))
             .collect();
+
         match &self.layout {
             Some(layout) => line(cells.into_iter().map(|(text, _)| text), layout),
             None => {
                 self.buffered.push(cells);
-                if self.buffered.len() < ROWS {
+                if self.buffered.len() < BUFFERED_ROWS {
                     String::new()
                 } else {
                     self.end()
@@ -154,6 +155,7 @@ impl Table {
         if self.layout.is_some() || self.columns.is_empty() {
             return String::new();
         }
+
         let mut layout: Vec<_> = self
             .columns
             .iter()
@@ -161,10 +163,11 @@ impl Table {
             .collect();
         for row in &self.buffered {
             for ((width, numbers), (text, number)) in layout.iter_mut().zip(row) {
-                *width = text.chars().count().min(WIDEST).max(*width);
+                *width = text.chars().count().min(MAX_COLUMN_WIDTH).max(*width);
                 *numbers &= number;
             }
         }
+
         let mut out = line(
             self.columns.iter().map(|column| column.to_uppercase()),
             &layout,
@@ -178,12 +181,13 @@ impl Table {
 }
 
 fn line(cells: impl Iterator<Item = String>, layout: &[(usize, bool)]) -> String {
-    let cells = cells
-        .zip(layout)
-        .map(|(text, (width, numbers))| match numbers {
-            true => format!("{text:>width$}"),
-            false => format!("{text:width$}"),
-        });
+    let cells = cells.zip(layout).map(|(text, &(width, is_numeric))| {
+        if is_numeric {
+            format!("{text:>width$}")
+        } else {
+            format!("{text:width$}")
+        }
+    });
     let mut out = cells.collect::<Vec<_>>().join("  ").trim_end().to_owned();
     out.push('\n');
     out
@@ -214,11 +218,15 @@ mod tests {
             "2026-01-01",
         ];
         let value = json!({
-            "none": null, "flag": true, "number": u64::MAX, "minus": -1, "half": 0.5, "empty": [], "nothing": {},
-            "list": odd, "objects": [{"a": 1, "b": odd}, {"a": null}], "deep": {"er": {"still": [[1, 2], []]}},
+            "none": null, "flag": true, "number": u64::MAX, "minus": -1, "half": 0.5,
+            "empty": [], "nothing": {}, "list": odd,
+            "objects": [{"a": 1, "b": odd}, {"a": null}],
+            "deep": {"er": {"still": [[1, 2], []]}},
         });
+
         let back: Value = serde_saphyr::from_str(&yaml(&value)).unwrap();
         assert_eq!(back, value);
+
         let items: String = value["objects"]
             .as_array()
             .unwrap()
@@ -231,18 +239,26 @@ mod tests {
 
     #[test]
     fn tables_are_aligned() {
-        let pins = json!({"pins": [{"cid": "Qm1", "name": null, "size": 5}, {"cid": "Qm22", "name": "a\nb", "size": 1234}]});
+        let pins = json!({"pins": [
+            {"cid": "Qm1", "name": null, "size": 5},
+            {"cid": "Qm22", "name": "a\nb", "size": 1234},
+        ]});
         let expected = "CID   NAME  SIZE\nQm1   -        5\nQm22  a\\nb  1234\n";
         assert_eq!(table(&pins), expected);
+
         // Fields that repeat the last item go, others stay.
         let added =
             json!({"cid": "Qm2", "pinned": true, "roots": [{"cid": "Qm1"}, {"cid": "Qm2"}]});
         assert_eq!(table(&added), "pinned  true\n\nCID\nQm1\nQm2\n");
+
         let id =
             json!({"id": "12D3", "addresses": ["/ip4/1", "/ip4/2"], "none": [], "deep": {"a": 1}});
         assert_eq!(
             table(&id),
-            "addresses  /ip4/1\n           /ip4/2\ndeep       {\"a\":1}\nid         12D3\nnone       -\n"
+            "addresses  /ip4/1\n           /ip4/2\n\
+             deep       {\"a\":1}\n\
+             id         12D3\n\
+             none       -\n"
         );
     }
 
@@ -250,11 +266,16 @@ mod tests {
     fn long_tables_are_printed_before_their_end() {
         let mut table = Table::default();
         let row = |n: usize| json!({"n": n}).as_object().unwrap().clone();
-        assert!((1..ROWS).all(|n| table.row(&row(n)).is_empty()));
-        assert_eq!(table.row(&row(ROWS)).lines().count(), ROWS + 1);
+
+        assert!((1..BUFFERED_ROWS).all(|n| table.row(&row(n)).is_empty()));
+        assert_eq!(
+            table.row(&row(BUFFERED_ROWS)).lines().count(),
+            BUFFERED_ROWS + 1
+        );
         assert_eq!(table.row(&row(7)), "   7\n");
         assert_eq!(table.row(&row(123_456)), "123456\n");
         assert_eq!(table.end(), "");
+
         // A cell as wide as a list of a thousand CIDs widens no column by as much.
         table = Table::default();
         table.row(

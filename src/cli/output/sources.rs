@@ -1,5 +1,5 @@
-//! Which repo and which settings a command uses: those that it names, else those of the daemon or
-//! the service.
+//! Selects a command's repo and settings: those given explicitly, else those of the daemon or the
+//! system service.
 
 use std::{
     fs::File,
@@ -18,9 +18,9 @@ use crate::config::{
 /// Where a command's settings come from.
 #[derive(Clone)]
 pub(super) enum Sources {
-    /// Its own options and environment only.
+    /// Only the command's own options and environment.
     Own,
-    /// Also the service's repo and the daemon's file, where it has none of its own.
+    /// Like `Own`, falling back to the service's repo and the daemon's settings file.
     Discovered,
     /// The daemon's file, variables and flags.
     Daemon(Box<Launch>, Search),
@@ -65,7 +65,7 @@ impl Context {
             let search = launch.search()?;
             if let Some(unread) = own.first_existing().filter(|file| !launch.reads(file)) {
                 self.note(&format!(
-                    "note: the daemon does not read {}; --config selects that file",
+                    "note: the daemon does not read {}; pass `--config` to use that file",
                     unread.display()
                 ));
             }
@@ -74,7 +74,7 @@ impl Context {
         Ok(context)
     }
 
-    /// The daemon whose settings [`Context::of_daemon`] has taken.
+    /// The launch record of the daemon whose settings [`Context::of_daemon`] selected.
     pub(crate) fn launch(&self) -> Option<&Launch> {
         match &self.sources {
             Sources::Daemon(launch, _) => Some(launch),
@@ -99,7 +99,7 @@ impl Context {
         )
     }
 
-    fn names_repo(&self) -> bool {
+    fn has_explicit_repo(&self) -> bool {
         repo::folder(
             self.common.repo.clone(),
             std::env::var_os(repo::REPO_VARIABLE),
@@ -110,20 +110,20 @@ impl Context {
 
     fn may_use_service(&self) -> bool {
         !matches!(self.sources, Sources::Own)
-            && !self.names_repo()
+            && !self.has_explicit_repo()
             && service::replaces(self.own_repo().ok().as_deref())
     }
 
-    /// Names the service, if there is one and this command uses another repo by default.
+    /// Points to the system service, if there is one and this command defaults to another repo.
     pub fn note_service(&self) {
         if service::has_run()
-            && !self.names_repo()
+            && !self.has_explicit_repo()
             && !self
                 .repo()
                 .is_ok_and(|repo| repo == Path::new(service::REPO))
         {
             self.note(&format!(
-                "note: for this machine's service, use 'sudo ipfs-kit --repo {} …'",
+                "note: for this machine's service, use `sudo ipfs-kit --repo {} …`",
                 service::REPO
             ));
         }
@@ -164,6 +164,7 @@ impl Context {
             Some(launch) => launch.settings(&self.search())?,
             None => Settings::load(&self.search(), &|name| std::env::var(name).ok())?,
         };
+
         if let Some(limit) = self.common.timeout {
             settings.flag("timeouts.api", "--timeout", Value::Time(limit));
         }
@@ -176,11 +177,9 @@ impl Context {
 
 /// The daemon's `--config` file, if it is readable and the working folder has no settings file.
 fn daemon_file(own: &Search) -> Option<PathBuf> {
-    let file = Launch::load(own.repo.as_ref()?)
-        .ok()??
-        .search()
-        .ok()?
-        .named?;
+    let launch = Launch::load(own.repo.as_ref()?).ok()??;
+    let file = launch.search().ok()?.named?;
+
     let has_own = own
         .first_existing()
         .is_some_and(|found| found.parent() == Some(own.here.as_path()));

@@ -10,18 +10,17 @@ use parking_lot::{Mutex, MutexGuard};
 
 use super::{Context, bytes, progress::SCREEN};
 use crate::{
-    base::{Tasks, random, time},
+    base::{Tasks, random, time, units::plural},
     http::{
         Client, ClientError,
         rest::waits::{WaitReply, WaitsReply},
     },
 };
 
-/// Delay of the first poll, and the interval after that.
-const FIRST: Duration = Duration::from_millis(200);
-const EVERY: Duration = Duration::from_millis(500);
+const FIRST_POLL_DELAY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Shorter waits are not shown.
-const PATIENCE: Duration = Duration::from_secs(2);
+const DISPLAY_DELAY: Duration = Duration::from_secs(2);
 
 /// The lines on the terminal.
 struct Lines {
@@ -41,14 +40,14 @@ fn lines() -> MutexGuard<'static, Lines> {
     LINES.lock()
 }
 
-/// Data has arrived and may be printed next: removes the lines.
+/// Records that data has arrived, and removes the lines because it may be printed next.
 pub fn data_arrived() {
     let mut lines = lines();
     lines.last_data = Some(time::now());
     lines.show(None);
 }
 
-/// Something else is printed next: removes the lines.
+/// Removes the lines before something else is printed.
 pub fn hide() {
     lines().show(None);
 }
@@ -61,6 +60,7 @@ impl Lines {
             }
             return;
         };
+
         match &mut self.shown {
             Some((_, shown)) if *shown == text => {}
             Some((bar, shown)) => {
@@ -84,12 +84,13 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Starts polling if standard error is a terminal, and names the client's requests to see only
-    /// their waits.
+    /// Starts polling if standard error is a terminal. The returned client tags its requests, so
+    /// that only their waits are shown.
     pub fn begin(context: &Context, client: Client) -> (Client, Option<Watch>) {
         if !context.shows_progress() {
             return (client, None);
         }
+
         lines().watched = true;
         let client = client.for_request(&format!("{:016x}", random::u64()));
         let tasks = Tasks::new();
@@ -108,15 +109,18 @@ impl Drop for Watch {
 }
 
 async fn watch(client: Client) {
-    let mut wait = FIRST;
+    let mut delay = FIRST_POLL_DELAY;
     loop {
-        tokio::time::sleep(std::mem::replace(&mut wait, EVERY)).await;
+        tokio::time::sleep(delay).await;
+        delay = POLL_INTERVAL;
+
         let reply = match client.waits().await {
             Ok(reply) => reply,
             Err(ClientError::Timeout { .. }) => continue,
             // An older node has no such route.
             Err(_) => return,
         };
+
         let mut lines = lines();
         let quiet = lines.last_data.map_or(Duration::MAX, |last| last.elapsed());
         lines.show(text(&reply, quiet));
@@ -126,11 +130,16 @@ async fn watch(client: Client) {
 /// The lines to show when no data has arrived for `quiet`.
 fn text(reply: &WaitsReply, quiet: Duration) -> Option<String> {
     let wait = reply.waits.first()?;
-    // Without peers waiting does not help.
-    let patience = if reply.peers == 0 { FIRST } else { PATIENCE };
-    if quiet < patience || reply.peers > 0 && u128::from(wait.waited_ms) < patience.as_millis() {
+    // Without peers, waiting cannot help, so the user is told at once.
+    let is_too_early = if reply.peers == 0 {
+        quiet < FIRST_POLL_DELAY
+    } else {
+        quiet < DISPLAY_DELAY || Duration::from_millis(wait.waited_ms) < DISPLAY_DELAY
+    };
+    if is_too_early {
         return None;
     }
+
     Some(format!(
         "waiting for {}\n  {}\n  --timeout 30s gives up after that time",
         wait.cid,
@@ -147,9 +156,9 @@ fn progress(peers: usize, wait: &WaitReply) -> String {
         providers,
         ..
     } = *wait;
-    let count = |n: usize, what: &str| format!("{n} {what}{}", if n == 1 { "" } else { "s" });
+
     match peers {
-        0 => "no peer is connected; connect one that has it: ipfs-kit connect ADDR".into(),
+        0 => "no peer is connected; connect to one that has it: `ipfs-kit connect ADDR`".into(),
         _ if coming > 0 => format!("receiving it: {} so far", bytes(coming)),
         _ => {
             let without = if refused > 0 {
@@ -157,8 +166,8 @@ fn progress(peers: usize, wait: &WaitReply) -> String {
             } else {
                 String::new()
             };
-            let peers = count(peers, "peer");
-            let providers = count(providers, "provider");
+            let peers = plural(peers, "peer");
+            let providers = plural(providers, "provider");
             format!("{peers} connected, {asked} asked{without}, {providers} found")
         }
     }
@@ -182,6 +191,7 @@ mod tests {
             waits: vec![wait],
         };
         assert_eq!(text(&reply, Duration::MAX), None);
+
         reply.waits[0].waited_ms = 2000;
         let shown = text(&reply, Duration::MAX).unwrap();
         assert!(shown.starts_with(
@@ -192,18 +202,22 @@ mod tests {
             None,
             "other data arrived"
         );
+
         reply.waits[0].coming = 2048;
         assert!(
             text(&reply, Duration::MAX)
                 .unwrap()
                 .contains("receiving it: 2.0 KiB so far")
         );
-        (reply.peers, reply.waits[0].waited_ms) = (0, 200);
+
+        reply.peers = 0;
+        reply.waits[0].waited_ms = 200;
         assert!(
             text(&reply, Duration::MAX)
                 .unwrap()
                 .contains("ipfs-kit connect ADDR")
         );
+
         reply.waits.clear();
         assert_eq!(text(&reply, Duration::MAX), None);
     }
