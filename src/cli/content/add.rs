@@ -14,7 +14,7 @@ use crate::{
         output::{
             bytes,
             printable::printable,
-            progress::{Progress, ProgressArg, ProgressMode},
+            progress::{Progress, ProgressArg},
         },
         reach,
         several::{Errors, FastProvide, MAX_CONCURRENT, Parallel},
@@ -36,12 +36,12 @@ use crate::{
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<AddOutput>("Examples:
   ipfs-kit add notes.txt              one file
-  ipfs-kit add -r photos videos       two folders with all below them
-  ipfs-kit add notes.txt --title Notes --tag draft     found by 'meta query tag=draft'
+  ipfs-kit add -r photos videos       two folders, recursively
+  ipfs-kit add notes.txt --title Notes --tag draft     found by `meta query tag=draft`
   ipfs-kit add -w notes.txt           a folder with the file in it, so that its name is kept
   ipfs-kit add notes.txt --to-files /drafts/     into the files tree (MFS), too
   ipfs-kit add -r --incremental photos     reads only what has changed
-  ipfs-kit add --hidden -r project    files whose names begin with a dot too
+  ipfs-kit add --hidden -r project    include files whose names begin with a dot
   ipfs-kit add -r --ignore '*.log' --ignore-rules-path .gitignore project
   ipfs-kit add -n --profile unixfs-v1-2025 film.mkv     only its CID
   tar c photos | ipfs-kit add         standard input"))]
@@ -52,17 +52,18 @@ pub struct AddArgs {
     /// Add folders with everything in them
     #[arg(short, long)]
     pub recursive: bool,
-    /// Add files whose names begin with a dot too
+    /// Include files whose names begin with a dot
     #[arg(short = 'H', long)]
     pub hidden: bool,
-    /// Leave out files and folders by a gitignore rule, which applies to names, not paths
+    /// Skip files and folders that match a gitignore rule; rules apply to names, not paths
     #[arg(long, value_name = "RULE")]
     pub ignore: Vec<String>,
-    /// A file with such rules, one a line
+    /// Read --ignore rules from this file, one per line
     #[arg(long, value_name = "FILE")]
     pub ignore_rules_path: Option<PathBuf>,
     /// Add empty folders too [default: true]
-    #[arg(short = 'E', long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(short = 'E', long, value_name = "BOOL")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub empty_dirs: Option<bool>,
     /// Follow symbolic links among the PATHs
     #[arg(long)]
@@ -73,10 +74,10 @@ pub struct AddArgs {
     /// File name for standard input
     #[arg(long, value_name = "NAME")]
     pub stdin_name: Option<String>,
-    /// Do not read files again that are unchanged since the last such add; --cluster implies it
+    /// Skip reading files that are unchanged since the last incremental add; implied by --cluster
     #[arg(long)]
     pub incremental: bool,
-    /// Read all files, also those that seem unchanged
+    /// Read all files, even those that seem unchanged
     #[arg(long)]
     pub rehash: bool,
     #[command(flatten)]
@@ -96,9 +97,9 @@ struct AddOutput {
     #[serde(flatten)]
     #[schemars(required)]
     last: Option<Root>,
-    /// Whether it is pinned now
+    /// Whether the content is pinned on this node
     pinned: bool,
-    /// The keys above for each PATH; above they are those of the last one
+    /// One object per PATH, with the keys above; the top-level keys describe the last PATH
     roots: Vec<Root>,
 }
 
@@ -106,12 +107,23 @@ struct AddOutput {
 struct Root {
     /// CID of the file or folder
     cid: String,
-    /// Its name; empty for standard input
+    /// Name of the file or folder; empty for standard input
     name: String,
-    /// Size of all its files in bytes
+    /// Total size of the files in bytes
     size: u64,
-    /// Number of its files and symbolic links
+    /// Number of files and symbolic links
     files: u64,
+}
+
+impl From<Added> for Root {
+    fn from(added: Added) -> Self {
+        Root {
+            cid: added.cid,
+            name: added.name,
+            size: added.size,
+            files: added.files,
+        }
+    }
 }
 
 /// Options for the text form.
@@ -139,28 +151,30 @@ pub struct StoreOptions {
     /// Put everything into one folder and print that folder's CID
     #[arg(short, long)]
     pub wrap_with_directory: bool,
-    /// Pin what is added [default: true]
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    /// Pin the added content [default: true]
+    #[arg(long, value_name = "BOOL")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub pin: Option<bool>,
-    /// Do not pin what is added
+    /// Do not pin the added content
     #[arg(long, conflicts_with_all = ["pin", "pin_name"])]
     pub no_pin: bool,
     /// Name of the pins
     #[arg(long, value_name = "NAME")]
     pub pin_name: Option<String>,
-    /// Pin it in this node's cluster too, or only there with --no-pin; --copies implies it
+    /// Also pin the content in this node's cluster, or only there with --no-pin; implied by
+    /// --copies
     #[arg(long, conflicts_with = "only_hash")]
     pub cluster: bool,
     #[command(flatten)]
     pub copies: cluster::pins::CopyOptions,
-    /// Say in its record, which 'meta query' finds, that it has this tag; may be repeated
+    /// Add a tag to the content's metadata record, for `meta query`; may be repeated
     #[arg(long = "tag", value_name = "TAG", conflicts_with = "only_hash")]
     pub tags: Vec<String>,
-    /// Title in that record
+    /// Set the title in the content's metadata record
     #[arg(long, conflicts_with = "only_hash")]
     pub title: Option<String>,
-    /// Also copy it into the files tree (MFS): to PATH, or into the directory PATH if it ends with
-    /// a slash
+    /// Also copy the content into the files tree (MFS): to PATH, or into the directory PATH if it
+    /// ends with a slash
     #[arg(long, value_name = "PATH", conflicts_with_all = ["only_hash", "wrap_with_directory"])]
     pub to_files: Option<String>,
     /// Record the modes of files and folders
@@ -176,7 +190,8 @@ pub struct StoreOptions {
     #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
     pub mtime: Option<i64>,
     /// Nanoseconds of --mtime
-    #[arg(long, value_name = "NANOSECONDS", requires = "mtime", value_parser = clap::value_parser!(u32).range(0..1_000_000_000))]
+    #[arg(long, value_name = "NANOSECONDS", requires = "mtime")]
+    #[arg(value_parser = clap::value_parser!(u32).range(0..1_000_000_000))]
     pub mtime_nsecs: Option<u32>,
     /// Not supported: this node keeps every block in its own store
     #[arg(long, hide = true)]
@@ -206,13 +221,15 @@ pub struct CidOptions {
     #[arg(long, value_name = "NAME")]
     pub hash: Option<String>,
     /// Store leaves as raw blocks, without UnixFS [default: depends on the CID version]
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, value_name = "BOOL")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub raw_leaves: Option<bool>,
     /// Chunker of files: size-BYTES, rabin-MIN-AVG-MAX or buzhash
     #[arg(short = 's', long, value_name = "CHUNKER")]
     pub chunker: Option<String>,
     /// Use the trickle layout, for sequential reading
-    #[arg(short, long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(short, long, value_name = "BOOL")]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub trickle: Option<bool>,
     /// Maximum number of children of a file's node
     #[arg(long, value_name = "N")]
@@ -236,17 +253,18 @@ fn octal(text: &str) -> Result<u32, String> {
     u32::from_str_radix(digits, 8)
         .ok()
         .filter(|mode| *mode <= 0o7777)
-        .ok_or_else(|| "write it as 0644".into())
+        .ok_or_else(|| "expected an octal mode such as 0644".into())
 }
 
 pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     if args.store.nocopy || args.store.fscache {
-        let why = "this node keeps every block in its own store and has no filestore; leave it out";
-        return Err(Failure::new(format!(
-            "--nocopy and --fscache are not supported: {why}"
-        )));
+        return Err(Failure::new(
+            "`--nocopy` and `--fscache` are not supported: this node has no filestore and keeps \
+             every block in its own store",
+        ));
     }
     args.store.copies.check()?;
+
     let options = options(&args, context)?;
     context.note_stdin(&args.paths);
     let node = reach::node(context, Need::Repo).await?;
@@ -255,50 +273,43 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
         .clone()
         .with_timeout(context.timeout_or(None))
         .without_cid_base();
+
     // One request for all paths when one folder wraps them, else one for each.
     let groups: Vec<&[PathBuf]> = if options.wrap {
         vec![&args.paths]
     } else {
         args.paths.chunks(1).collect()
     };
-    let flag = match args.print.silent && args.print.progress.progress.is_none() {
-        true => ProgressArg {
-            progress: Some(ProgressMode::No),
-        },
-        false => args.print.progress,
-    };
+    let flag = args.print.progress.off_by_default_if(args.print.silent);
     let progress = Progress::new(context, flag, "added", groups.len());
+
     let mut roots = Vec::new();
     let mut errors = Errors::new(groups.len());
+    // Roots that were streamed to the cluster instead of stored here, with their lease owners.
     let mut streamed = Vec::new();
     let mut warnings = Vec::new();
     let incremental = &incremental(&args, context);
-    let at_once = if incremental.is_some() && !are_small(&args.paths) {
+    let concurrent_adds = if incremental.is_some() && !are_small(&args.paths) {
         1
     } else {
         concurrency(&args.paths)
     };
-    let shown = &progress;
-    let sent = &client;
-    let how = &options;
-    let mut coming = stream::iter(groups.into_iter().enumerate())
-        .map(|(number, paths)| async move {
-            (
-                paths,
-                add(sent, paths, how, incremental.as_ref(), shown.of(number)).await,
-            )
+    let mut uploads = stream::iter(groups.into_iter().enumerate())
+        .map(|(number, paths)| {
+            let report = progress.of(number);
+            let upload = add(&client, paths, &options, incremental.as_ref(), report);
+            async move { (paths, upload.await) }
         })
-        .buffered(at_once);
+        .buffered(concurrent_adds);
+
     let adding = async {
-        while let Some((paths, added)) = coming.next().await {
-            shown.item_done(added.is_ok());
+        while let Some((paths, added)) = uploads.next().await {
+            progress.item_done(added.is_ok());
             match added {
                 Ok(uploaded) => {
-                    streamed.extend(
-                        uploaded
-                            .lease_owner
-                            .map(|owner| (uploaded.added.cid.clone(), owner)),
-                    );
+                    if let Some(owner) = uploaded.lease_owner {
+                        streamed.push((uploaded.added.cid.clone(), owner));
+                    }
                     warnings.extend(uploaded.warnings);
                     roots.push(uploaded.added);
                 }
@@ -309,8 +320,9 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
     progress
         .while_counting(adding, client.add_total(&args.paths, &options))
         .await;
-    drop(coming);
+    drop(uploads);
     drop(progress);
+
     if args.store.is_for_cluster() && !roots.is_empty() {
         let cids: Vec<String> = roots.iter().map(|root| root.cid.clone()).collect();
         cluster::pins::add(node.client(), &cids, &args.store.copies).await?;
@@ -323,37 +335,18 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
             ));
         }
     }
-    warnings
-        .iter()
-        .for_each(|warning| context.note(&format!("warning: {}", printable(warning))));
-    if !(args.store.tags.is_empty() && args.store.title.is_none() || roots.is_empty()) {
-        let record = |root: &Added| MetaRecord {
-            cid: root.cid.clone(),
-            name: Some(root.name.clone()).filter(|name| !name.is_empty()),
-            title: args.store.title.clone(),
-            size: Some(root.size),
-            tags: args.store.tags.iter().cloned().collect(),
-            ..MetaRecord::default()
-        };
-        meta::extend(node.client(), roots.iter().map(record).collect()).await?;
+    for warning in &warnings {
+        context.note(&format!("warning: {}", printable(warning)));
     }
+
+    write_metadata(node.client(), &roots, &args.store).await?;
     node.close().await;
+
     if !errors.all_failed() && !args.print.silent {
-        roots
-            .iter_mut()
-            .try_for_each(|root| context.rebase(&mut root.cid))?;
-        let root = |Added {
-                        cid,
-                        name,
-                        size,
-                        files,
-                    }| Root {
-            cid,
-            name,
-            size,
-            files,
-        };
-        let roots: Vec<_> = roots.into_iter().map(root).collect();
+        for root in &mut roots {
+            context.rebase(&mut root.cid)?;
+        }
+        let roots: Vec<_> = roots.into_iter().map(Root::from).collect();
         let pinned = options.pin && !options.only_hash && streamed.is_empty();
         let output = AddOutput {
             last: roots.last().cloned(),
@@ -362,7 +355,30 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
         };
         context.show(&output, || output.text(&args.print))?;
     }
+
     errors.end()
+}
+
+/// Writes `--tag` and `--title`, if either was given, to the metadata record of each root.
+async fn write_metadata(
+    client: &Client,
+    roots: &[Added],
+    store: &StoreOptions,
+) -> Result<(), Failure> {
+    let has_metadata = !store.tags.is_empty() || store.title.is_some();
+    if !has_metadata || roots.is_empty() {
+        return Ok(());
+    }
+
+    let record = |root: &Added| MetaRecord {
+        cid: root.cid.clone(),
+        name: Some(root.name.clone()).filter(|name| !name.is_empty()),
+        title: store.title.clone(),
+        size: Some(root.size),
+        tags: store.tags.iter().cloned().collect(),
+        ..MetaRecord::default()
+    };
+    meta::extend(client, roots.iter().map(record).collect()).await
 }
 
 async fn add(
@@ -373,9 +389,9 @@ async fn add(
     progress: impl FnMut(u64),
 ) -> Result<Uploaded, ClientError> {
     match incremental {
-        Some(how) => {
+        Some(incremental) => {
             client
-                .add_incremental(paths, options, how, None, progress)
+                .add_incremental(paths, options, incremental, None, progress)
                 .await
         }
         None => Ok(client
@@ -385,30 +401,33 @@ async fn add(
     }
 }
 
+/// The settings for an incremental upload, or `None` if the files are sent in full.
 fn incremental(args: &AddArgs, context: &Context) -> Option<Incremental> {
     let store = &args.store;
     // Sending a small file is faster than asking about it.
     let is_implied =
         store.is_for_cluster() && (store.wrap_with_directory || !are_small(&args.paths));
-    let stays_here =
+    let needs_local_copy =
         store.pin == Some(true) || store.pin_name.is_some() || store.to_files.is_some();
 
     let request = UploadRequest {
-        cluster: store.is_for_cluster() && !stays_here,
+        cluster: store.is_for_cluster() && !needs_local_copy,
         copies: store.copies.copies,
         min_copies: store.copies.min_copies,
         max_copies: store.copies.max_copies,
         ..UploadRequest::default()
     };
+
     (args.incremental || is_implied).then(|| upload::incremental(context, args.rehash, request))
 }
 
-/// Adding such files is mostly waiting for syncs, which concurrent requests share.
+/// Whether all paths are small files. Adding those mostly waits for disk syncs, which concurrent
+/// requests share.
 fn are_small(paths: &[PathBuf]) -> bool {
     const SMALL_BYTES: u64 = 1 << 20;
     paths.iter().all(|path| {
         path.metadata()
-            .is_ok_and(|found| found.is_file() && found.len() <= SMALL_BYTES)
+            .is_ok_and(|metadata| metadata.is_file() && metadata.len() <= SMALL_BYTES)
     })
 }
 
@@ -427,14 +446,16 @@ fn concurrency(paths: &[PathBuf]) -> usize {
 
 impl AddOutput {
     fn text(&self, print: &PrintOptions) -> String {
-        let line =
-            |Root {
-                 cid, name, size, ..
-             }: &Root| match (print.quiet || print.quieter, name.is_empty()) {
-                (true, _) => cid.clone(),
-                (false, true) => format!("added {cid} ({})", bytes(*size)),
-                (false, false) => format!("added {cid} {name} ({})", bytes(*size)),
-            };
+        let line = |root: &Root| {
+            if print.quiet || print.quieter {
+                root.cid.clone()
+            } else if root.name.is_empty() {
+                format!("added {} ({})", root.cid, bytes(root.size))
+            } else {
+                format!("added {} {} ({})", root.cid, root.name, bytes(root.size))
+            }
+        };
+
         let from = if print.quieter {
             self.roots.len().saturating_sub(1)
         } else {
@@ -448,7 +469,8 @@ impl AddOutput {
     }
 }
 
-fn options(args: &AddArgs, context: &Context) -> Result<AddOptions, Failure> {
+/// Reads the rules of `--ignore-rules-path` and `--ignore`, and notes those that cannot match.
+fn ignore_rules(args: &AddArgs, context: &Context) -> Result<IgnoreRules, Failure> {
     let mut lines = Vec::new();
     if let Some(path) = &args.ignore_rules_path {
         let text =
@@ -460,18 +482,26 @@ fn options(args: &AddArgs, context: &Context) -> Result<AddOptions, Failure> {
         );
     }
     lines.extend(args.ignore.iter().cloned());
+
     let (rules, unmatched) = IgnoreRules::parse(lines.iter().map(String::as_str));
     for line in unmatched {
         context.note(&format!(
-            "note: the rule '{line}' matches nothing: rules apply to the names of files and folders, not to paths"
+            "note: the rule `{line}` matches nothing: rules apply to the names of files and \
+             folders, not to paths"
         ));
     }
+
+    Ok(rules)
+}
+
+fn options(args: &AddArgs, context: &Context) -> Result<AddOptions, Failure> {
     let walk = WalkOptions {
         recursive: args.recursive,
         hidden: args.hidden,
-        rules,
+        rules: ignore_rules(args, context)?,
         dereference: args.dereference_symlinks,
     };
+
     let store = &args.store;
     let cids = &args.cids;
     Ok(AddOptions {

@@ -6,11 +6,10 @@ use clap::{Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::pin::path_or_stdin;
+use super::pin::{check_paths, path_or_stdin};
 use crate::{
     cli::{Context, Failure, Need, json_help, output, reach, several::BigBlocks},
     http::{client::BlockOptions, model::BlockReply},
-    names::ContentPath,
 };
 
 /// Reads, stores and removes single blocks.
@@ -36,13 +35,13 @@ pub enum BlockCommand {
     Rm(RmArgs),
 }
 
-/// Writes a block's bytes to standard output, whatever --format says; fetches the block if it is
+/// Writes a block's bytes to standard output, regardless of --format; fetches the block if it is
 /// missing.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit block get CID > block")]
 pub struct GetArgs {
-    /// A CID, or a path below one [default: the line of standard input]
+    /// A CID, or a path below one [default: read from standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub path: Option<String>,
 }
@@ -77,7 +76,7 @@ pub struct PutArgs {
 #[command(after_help = json_help::<Block>("Examples:
   ipfs-kit block stat CID"))]
 pub struct StatArgs {
-    /// A CID, or a path below one [default: the line of standard input]
+    /// A CID, or a path below one [default: read from standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub path: Option<String>,
 }
@@ -86,7 +85,7 @@ pub struct StatArgs {
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<RmOutput>("Examples:
   ipfs-kit block rm CID OTHER
-  ipfs-kit block rm --force CID     no error when it is not here"))]
+  ipfs-kit block rm --force CID     succeed even if it is not in the repo"))]
 pub struct RmArgs {
     /// CIDs, or paths below them
     #[arg(value_name = "CID[/PATH]", required = true)]
@@ -105,7 +104,7 @@ struct PutOutput {
 struct Block {
     /// CID of the block
     cid: String,
-    /// Its size in bytes
+    /// Size of the block in bytes
     size: u64,
 }
 
@@ -120,7 +119,7 @@ struct RmOutput {
 struct KeptBlock {
     /// CID of a block that was not removed
     cid: String,
-    /// Why it was not
+    /// Why the block was not removed
     error: String,
 }
 
@@ -154,6 +153,7 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), Failure> {
 async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
     context.note_stdin(&args.files);
     let node = reach::node(context, Need::Repo).await?;
+
     let PutArgs {
         files,
         cid_codec,
@@ -171,16 +171,12 @@ async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
     let client = big.apply(node.client().clone().with_timeout(context.timeout_or(None)));
     let blocks = client.block_put_files(&files, &options).await?;
     node.close().await;
+
     let output = PutOutput {
         blocks: blocks.into_iter().map(Block::from).collect(),
     };
     context.show(&output, || {
-        output
-            .blocks
-            .iter()
-            .map(|block| block.cid.as_str())
-            .collect::<Vec<_>>()
-            .join("\n")
+        output::lines(&output.blocks, |block| block.cid.clone())
     })
 }
 
@@ -189,40 +185,39 @@ async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let block = Block::from(node.client().block_stat(&path).await?);
     node.close().await;
+
     context.show(&block, || {
         format!("Key: {}\nSize: {}", block.cid, block.size)
     })
 }
 
 async fn remove(args: RmArgs, context: &Context) -> Result<(), Failure> {
-    args.paths
-        .iter()
-        .try_for_each(|path| ContentPath::parse(path).map(|_| ()))?;
+    check_paths(&args.paths)?;
+
     let node = reach::node(context, Need::Repo).await?;
-    let answers = node.client().block_rm(&args.paths, args.force).await?;
+    let results = node.client().block_rm(&args.paths, args.force).await?;
     node.close().await;
-    let (removed, kept): (Vec<_>, Vec<_>) = answers
+
+    let (removed, kept): (Vec<_>, Vec<_>) = results
         .into_iter()
-        .partition(|answer| answer.error.is_empty());
+        .partition(|result| result.error.is_empty());
     let output = RmOutput {
-        removed: removed.into_iter().map(|answer| answer.hash).collect(),
+        removed: removed.into_iter().map(|result| result.hash).collect(),
         kept: kept
             .into_iter()
-            .map(|answer| KeptBlock {
-                cid: answer.hash,
-                error: answer.error,
+            .map(|result| KeptBlock {
+                cid: result.hash,
+                error: result.error,
             })
             .collect(),
     };
-    context.show(&output, || match context.common.quiet {
-        true => String::new(),
-        false => output
-            .removed
-            .iter()
-            .map(|cid| format!("removed {cid}"))
-            .collect::<Vec<_>>()
-            .join("\n"),
+    context.show(&output, || {
+        if context.common.quiet {
+            return String::new();
+        }
+        output::lines(&output.removed, |cid| format!("removed {cid}"))
     })?;
+
     for KeptBlock { cid, error } in &output.kept {
         context.note(&format!("cannot remove {cid}: {error}"));
     }

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use crate::{
-    cli::{Context, Failure, json_help},
+    cli::{Context, Failure, json_help, output},
     dag::{
         cids::{BASES, FORMAT_HELP, Rewrite},
         codec::names,
@@ -18,8 +18,8 @@ use crate::{
     },
 };
 
-/// Most bytes of CIDs read from standard input.
-const INPUT_BYTES: u64 = 64 * 1024 * 1024;
+/// Maximum number of bytes to read from standard input.
+const MAX_INPUT_BYTES: u64 = 64 * 1024 * 1024;
 
 /// Converts and inspects CIDs.
 #[derive(Args, Debug)]
@@ -50,14 +50,15 @@ pub enum CidCommand {
 
 /// Converts CIDs to another version, codec, multibase or format.
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<FormatOutput>(&format!("Placeholders in a format string: {FORMAT_HELP}
+#[command(after_help = json_help::<FormatOutput>(&format!("Placeholders in a format string: \
+{FORMAT_HELP}
 
 Examples:
   ipfs-kit cid format --cid-version 1 -b base36 CID
   ipfs-kit cid format -f '%h %d' CID
   ipfs-kit refs CID | ipfs-kit cid format -f %P")))]
 pub struct FormatArgs {
-    /// CIDs [default: those on standard input, one a line]
+    /// CIDs [default: those on standard input, one per line]
     #[arg(value_name = "CID")]
     pub cids: Vec<String>,
     /// Format string
@@ -79,7 +80,7 @@ pub struct FormatArgs {
 #[command(after_help = json_help::<FormatOutput>("Examples:
   ipfs-kit cid base32 CID"))]
 pub struct Base32Args {
-    /// CIDs [default: those on standard input, one a line]
+    /// CIDs [default: those on standard input, one per line]
     #[arg(value_name = "CID")]
     pub cids: Vec<String>,
 }
@@ -102,7 +103,7 @@ pub struct BasesArgs {
     /// Show the prefix character of each multibase
     #[arg(long)]
     pub prefix: bool,
-    /// Show their numbers
+    /// Show numeric codes
     #[arg(long)]
     pub numeric: bool,
 }
@@ -112,7 +113,7 @@ pub struct BasesArgs {
 #[command(after_help = json_help::<CodecsOutput>("Examples:
   ipfs-kit cid codecs --supported"))]
 pub struct CodecsArgs {
-    /// Show their numbers
+    /// Show numeric codes
     #[arg(short, long)]
     pub numeric: bool,
     /// List only codecs that this program can read and write
@@ -125,7 +126,7 @@ pub struct CodecsArgs {
 #[command(after_help = json_help::<HashesOutput>("Examples:
   ipfs-kit cid hashes --numeric"))]
 pub struct HashesArgs {
-    /// Show their numbers
+    /// Show numeric codes
     #[arg(short, long)]
     pub numeric: bool,
 }
@@ -141,7 +142,7 @@ struct FormattedCid {
     given: String,
     /// Converted CID; null when it cannot be converted
     formatted: Option<String>,
-    /// Why it cannot be converted
+    /// Why the CID cannot be converted
     error: Option<String>,
 }
 
@@ -171,7 +172,7 @@ struct Base {
     name: &'static str,
     /// Character that text in this multibase begins with
     prefix: char,
-    /// Unicode number of that character
+    /// Unicode code point of the prefix
     code: u32,
 }
 
@@ -199,25 +200,27 @@ pub fn run(args: CidArgs, context: &Context) -> Result<(), Failure> {
             let rewrite = Rewrite::parse(&args.version, &args.codec, &args.base)?;
             if !args.template.contains('%') {
                 return Err(Failure::new(format!(
-                    "the format string '{}' has no % in it; see --help",
+                    "invalid format string `{}`: expected a `%` placeholder; see `--help`",
                     args.template
                 )));
             }
-            rewritten(args.cids, &rewrite, &args.template, context)
+            convert(args.cids, &rewrite, &args.template, context)
         }
-        CidCommand::Base32(args) => rewritten(
+        CidCommand::Base32(args) => convert(
             args.cids,
             &Rewrite::parse("1", "", "base32")?,
             "%s",
             context,
         ),
-        CidCommand::Inspect(args) => match given(args.cid.into_iter().collect())?.as_slice() {
-            [cid] => inspect(cid, context),
-            several => Err(Failure::new(format!(
-                "inspect takes one CID, not {}",
-                several.len()
-            ))),
-        },
+        CidCommand::Inspect(args) => {
+            match cids_or_stdin(args.cid.into_iter().collect())?.as_slice() {
+                [cid] => inspect(cid, context),
+                several => Err(Failure::new(format!(
+                    "`cid inspect` takes one CID, not {}",
+                    several.len()
+                ))),
+            }
+        }
         CidCommand::Bases(args) => bases(&args, context),
         CidCommand::Codecs(args) => {
             let wanted = names::CODECS
@@ -243,28 +246,30 @@ pub fn run(args: CidArgs, context: &Context) -> Result<(), Failure> {
     }
 }
 
-/// The arguments, else the lines of standard input; unchecked.
-fn given(cids: Vec<String>) -> Result<Vec<String>, Failure> {
+/// The CID arguments or, without any, the lines of standard input. They are not validated.
+fn cids_or_stdin(cids: Vec<String>) -> Result<Vec<String>, Failure> {
     if !cids.is_empty() {
         return Ok(cids);
     }
     if std::io::stdin().is_terminal() {
         return Err(Failure::new(
-            "name at least one CID, or send CIDs on standard input, one a line",
+            "no CID given; pass at least one CID as an argument, or one per line on standard input",
         ));
     }
+
     let mut text = String::new();
     let read = std::io::stdin()
         .lock()
-        .take(INPUT_BYTES + 1)
+        .take(MAX_INPUT_BYTES + 1)
         .read_to_string(&mut text);
     let read = read.map_err(|e| Failure::new(format!("standard input: {e}")))?;
-    if read as u64 > INPUT_BYTES {
-        let most = crate::cli::output::bytes(INPUT_BYTES);
+    if read as u64 > MAX_INPUT_BYTES {
+        let limit = output::bytes(MAX_INPUT_BYTES);
         return Err(Failure::new(format!(
-            "standard input: at most {most} are read; send less at a time, as 'split' does"
+            "standard input is larger than {limit}; divide it into smaller parts with `split`"
         )));
     }
+
     Ok(text
         .lines()
         .map(str::trim)
@@ -273,13 +278,13 @@ fn given(cids: Vec<String>) -> Result<Vec<String>, Failure> {
         .collect())
 }
 
-fn rewritten(
+fn convert(
     cids: Vec<String>,
     rewrite: &Rewrite,
     template: &str,
     context: &Context,
 ) -> Result<(), Failure> {
-    let cids = given(cids)?;
+    let cids = cids_or_stdin(cids)?;
     let converted = |text: &String| {
         let CidFormatted {
             cid_str: given,
@@ -293,6 +298,7 @@ fn rewritten(
             error,
         }
     };
+
     let output = FormatOutput {
         cids: cids.iter().map(converted).collect(),
     };
@@ -304,14 +310,16 @@ fn rewritten(
             .collect::<Vec<_>>()
             .join("\n")
     })?;
-    let bad: Vec<_> = output
+
+    let failed: Vec<_> = output
         .cids
         .iter()
         .filter_map(|cid| Some((&cid.given, cid.error.as_ref()?)))
         .collect();
-    bad.iter()
-        .for_each(|(given, error)| context.note(&format!("{given}: {error}")));
-    if bad.is_empty() {
+    for (given, error) in &failed {
+        context.note(&format!("{given}: {error}"));
+    }
+    if failed.is_empty() {
         Ok(())
     } else {
         Err(Failure::Silent)
@@ -319,18 +327,19 @@ fn rewritten(
 }
 
 fn inspect(text: &str, context: &Context) -> Result<(), Failure> {
-    let found = inspected(text);
-    if !found.error_msg.is_empty() {
-        return Err(Failure::new(found.error_msg));
+    let parts = inspected(text);
+    if !parts.error_msg.is_empty() {
+        return Err(Failure::new(parts.error_msg));
     }
+
     let output = InspectOutput {
-        cid: found.cid,
-        version: found.version,
-        multibase: found.multibase,
-        multicodec: found.multicodec,
-        multihash: found.multihash,
-        cid_v0: Some(found.cid_v0).filter(|text| !text.is_empty()),
-        cid_v1: found.cid_v1,
+        cid: parts.cid,
+        version: parts.version,
+        multibase: parts.multibase,
+        multicodec: parts.multicodec,
+        multihash: parts.multihash,
+        cid_v0: Some(parts.cid_v0).filter(|text| !text.is_empty()),
+        cid_v1: parts.cid_v1,
     };
     context.show(&output, || output.text())
 }
@@ -346,6 +355,7 @@ impl InspectOutput {
             &self.multibase.prefix
         };
         let mark = if implied { ", implicit" } else { "" };
+
         let v0 = match &self.cid_v0 {
             Some(text) => text.clone(),
             None if codec.name != "dag-pb" => {
@@ -362,9 +372,15 @@ impl InspectOutput {
             }
             None => format!("not possible, requires 32-byte digest, got {}", hash.length),
         };
+
         format!(
-            "CID:        {}\nVersion:    {}\nMultibase:  {} ({base})\nMulticodec: {} (0x{:x}{mark})\n\
-             Multihash:  {} (0x{:x}{mark})\n  Length:   {} bytes\n  Digest:   {}\nCIDv0:      {v0}\nCIDv1:      {}",
+            "CID:        {}\n\
+             Version:    {}\n\
+             Multibase:  {} ({base})\n\
+             Multicodec: {} (0x{:x}{mark})\n\
+             Multihash:  {} (0x{:x}{mark})\n  Length:   {} bytes\n  Digest:   {}\n\
+             CIDv0:      {v0}\n\
+             CIDv1:      {}",
             self.cid,
             self.version,
             self.multibase.name,
@@ -388,13 +404,9 @@ fn bases(args: &BasesArgs, context: &Context) -> Result<(), Failure> {
     let output = BasesOutput {
         bases: BASES.iter().map(base).collect(),
     };
+
     context.show(&output, || {
-        output
-            .bases
-            .iter()
-            .map(|base| base.text(args))
-            .collect::<Vec<_>>()
-            .join("\n")
+        output::lines(&output.bases, |base| base.text(args))
     })
 }
 
@@ -411,7 +423,7 @@ impl Base {
     }
 }
 
-fn lines(all: &[Code], numeric: bool) -> String {
+fn lines(codes: &[Code], numeric: bool) -> String {
     let line = |Code { name, code }: &Code| {
         if numeric {
             format!("{code:5}  {name}")
@@ -419,5 +431,5 @@ fn lines(all: &[Code], numeric: bool) -> String {
             name.clone()
         }
     };
-    all.iter().map(line).collect::<Vec<_>>().join("\n")
+    codes.iter().map(line).collect::<Vec<_>>().join("\n")
 }

@@ -13,7 +13,7 @@ use crate::{
         Context, Failure, Need, json_help,
         output::{
             self,
-            progress::{Progress, ProgressArg, ProgressMode, expected},
+            progress::{Progress, ProgressArg, expected},
         },
         reach,
         several::{BigBlocks, FastProvide},
@@ -80,14 +80,14 @@ pub struct PutArgs {
     pub big: BigBlocks,
 }
 
-/// Writes the value at a path to standard output, whatever --format says.
+/// Writes the value at a path to standard output, regardless of --format.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit dag get CID
   ipfs-kit dag get CID/album/0/title
   ipfs-kit dag get CID --output-codec dag-cbor > value.cbor")]
 pub struct GetArgs {
-    /// A CID, or a path below one [default: the line of standard input]
+    /// A CID, or a path below one [default: read from standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub path: Option<String>,
     /// Codec of the output [default: dag-json]
@@ -100,7 +100,7 @@ pub struct GetArgs {
 #[command(after_help = json_help::<ResolveOutput>("Examples:
   ipfs-kit dag resolve CID/album/0/title"))]
 pub struct ResolveArgs {
-    /// A CID, or a path below one [default: the line of standard input]
+    /// A CID, or a path below one [default: read from standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub path: Option<String>,
 }
@@ -110,27 +110,27 @@ pub struct ResolveArgs {
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<StatOutput>("Examples:
   ipfs-kit dag stat CID
-  ipfs-kit dag stat CID OTHER     what they share is counted once"))]
+  ipfs-kit dag stat CID OTHER     shared blocks are counted once"))]
 pub struct StatArgs {
-    /// CIDs, or paths below them [default: the lines of standard input]
+    /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
     #[command(flatten)]
     pub progress: ProgressArg,
 }
 
-/// Writes a DAG to standard output as an archive (CARv1), whatever --format says; fetches missing
+/// Writes a DAG to standard output as an archive (CARv1), regardless of --format; fetches missing
 /// blocks.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit dag export CID > photos.car
-  ipfs-kit dag export CID/2024 > part.car          what a path leads to
-  ipfs-kit dag export --local-only CID > part.car  only what is here")]
+  ipfs-kit dag export CID/2024 > part.car          the DAG at a path
+  ipfs-kit dag export --local-only CID > part.car  only the blocks in the repo")]
 pub struct ExportArgs {
-    /// A CID, or a path below one [default: the line of standard input]
+    /// A CID, or a path below one [default: read from standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub path: Option<String>,
-    /// Leave out missing blocks and all blocks below them
+    /// Skip missing blocks and all blocks below them
     #[arg(long)]
     pub local_only: bool,
     #[command(flatten)]
@@ -149,10 +149,11 @@ pub struct ImportArgs {
     #[arg(value_name = "FILE", default_value = "-")]
     pub files: Vec<PathBuf>,
     /// Pin the roots of the archives
-    #[arg(long, default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true)]
+    #[arg(long, default_value_t = true)]
+    #[arg(default_missing_value = "true", num_args = 0..=1, require_equals = true)]
     #[arg(action = clap::ArgAction::Set, value_name = "BOOL")]
     pub pin_roots: bool,
-    /// Pin nothing, as the archives are incomplete (from 'dag export --local-only')
+    /// Do not pin the roots; for incomplete archives from `dag export --local-only`
     #[arg(long)]
     pub local_only: bool,
     /// Print nothing
@@ -186,13 +187,13 @@ struct ResolveOutput {
 #[derive(Serialize, JsonSchema)]
 struct StatOutput {
     dags: Vec<DagSize>,
-    /// Number of different blocks in all DAGs
+    /// Number of unique blocks in all DAGs
     unique_blocks: u64,
-    /// Their size in bytes
+    /// Size of the unique blocks in bytes
     unique_bytes: u64,
     /// Bytes that are saved because DAGs share blocks
     shared_bytes: u64,
-    /// Bytes of all DAGs divided by bytes of the different blocks
+    /// Total size of all DAGs divided by the size of the unique blocks
     ratio: f64,
 }
 
@@ -200,9 +201,9 @@ struct StatOutput {
 struct DagSize {
     /// CID of the root
     cid: String,
-    /// Size of its blocks in bytes
+    /// Size of the DAG's blocks in bytes
     bytes: u64,
-    /// Number of its blocks
+    /// Number of blocks in the DAG
     blocks: u64,
 }
 
@@ -211,7 +212,7 @@ struct ImportOutput {
     roots: Vec<ImportedRoot>,
     /// Number of blocks read, repeated ones counted each time
     blocks: u64,
-    /// Their size in bytes
+    /// Size of the blocks read, in bytes
     bytes: u64,
 }
 
@@ -219,9 +220,9 @@ struct ImportOutput {
 struct ImportedRoot {
     /// CID of a root that an archive names
     cid: String,
-    /// Whether it is pinned now
+    /// Whether the root is pinned
     pinned: bool,
-    /// Why it cannot be pinned
+    /// Why the root could not be pinned
     error: Option<String>,
 }
 
@@ -239,6 +240,7 @@ pub async fn run(args: DagArgs, context: &Context) -> Result<(), Failure> {
 async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
     context.note_stdin(&args.files);
     let node = reach::node(context, Need::Repo).await?;
+
     let PutArgs {
         files,
         store_codec,
@@ -248,18 +250,15 @@ async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
         big,
     } = args;
     let client = big.apply(node.client().clone().with_timeout(context.timeout_or(None)));
-    let cids = client
-        .dag_put(
-            &files,
-            &PutOptions {
-                input_codec,
-                store_codec,
-                hash,
-                pin,
-            },
-        )
-        .await?;
+    let options = PutOptions {
+        input_codec,
+        store_codec,
+        hash,
+        pin,
+    };
+    let cids = client.dag_put(&files, &options).await?;
     node.close().await;
+
     let output = PutOutput {
         cids: context.cids(&cids)?,
     };
@@ -281,17 +280,18 @@ async fn get(args: GetArgs, context: &Context) -> Result<(), Failure> {
 async fn resolve(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
     let path = path_or_stdin(args.path)?;
     let node = reach::node(context, Need::Repo).await?;
-    let found = node.client().dag_resolve(&path).await?;
+    let resolved = node.client().dag_resolve(&path).await?;
     node.close().await;
-    // Without --cid-base, in the multibase of the argument.
+
+    // Without `--cid-base`, the CID is printed in the multibase of the argument.
     let cid = match &context.common.cid_base {
-        Some(_) => context.cids(&[found.cid.cid])?.remove(0),
-        None if ContentPath::is_named(&path) => found.cid.cid.clone(),
-        None => CidText::like(DagPath::root_text(&path)).of(&cid::parse(&found.cid.cid)?),
+        Some(_) => context.cids(&[resolved.cid.cid])?.remove(0),
+        None if ContentPath::is_named(&path) => resolved.cid.cid.clone(),
+        None => CidText::like(DagPath::root_text(&path)).of(&cid::parse(&resolved.cid.cid)?),
     };
     let output = ResolveOutput {
         cid,
-        rest: found.rem_path,
+        rest: resolved.rem_path,
     };
     context.show(&output, || format!("{}{}", output.cid, output.rest))
 }
@@ -300,12 +300,13 @@ async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let paths = paths_or_stdin(args.paths)?;
     let node = reach::node(context, Need::Repo).await?;
     let mut lines = node.client().dag_stat(&paths).await?;
+
     let progress = Progress::new(context, args.progress, "measured", 1);
-    let mut all = StatSummary::default();
+    let mut summary = StatSummary::default();
     let measuring = async {
         while let Some(line) = lines.next().await? {
-            all = line;
-            progress.bytes(all.dag_stats.iter().map(|dag| dag.size).sum());
+            summary = line;
+            progress.bytes(summary.dag_stats.iter().map(|dag| dag.size).sum());
         }
         Ok::<(), Failure>(())
     };
@@ -314,17 +315,18 @@ async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
         .await?;
     drop(progress);
     node.close().await;
+
     let dag = |dag: DagStatReply| DagSize {
         cid: dag.cid,
         bytes: dag.size,
         blocks: dag.num_blocks,
     };
     let output = StatOutput {
-        dags: all.dag_stats.into_iter().map(dag).collect(),
-        unique_blocks: all.unique_blocks,
-        unique_bytes: all.total_size,
-        shared_bytes: all.shared_size,
-        ratio: all.ratio.into(),
+        dags: summary.dag_stats.into_iter().map(dag).collect(),
+        unique_blocks: summary.unique_blocks,
+        unique_bytes: summary.total_size,
+        shared_bytes: summary.shared_size,
+        ratio: summary.ratio.into(),
     };
     context.show(&output, || output.text())
 }
@@ -344,9 +346,13 @@ impl StatOutput {
             .collect();
         let total = output::bytes(*unique_bytes);
         let shared = output::bytes(*shared_bytes);
+
         format!(
-            "CID\tBlocks\tSize\n{dags}\nSummary\nTotal Size: {unique_bytes} ({total})\nUnique Blocks: {unique_blocks}\n\
-             Shared Size: {shared_bytes} ({shared})\nRatio: {ratio:.6}"
+            "CID\tBlocks\tSize\n{dags}\nSummary\n\
+             Total Size: {unique_bytes} ({total})\n\
+             Unique Blocks: {unique_blocks}\n\
+             Shared Size: {shared_bytes} ({shared})\n\
+             Ratio: {ratio:.6}"
         )
     }
 }
@@ -355,6 +361,7 @@ async fn export(args: ExportArgs, context: &Context) -> Result<(), Failure> {
     let path = path_or_stdin(args.path)?;
     let node = reach::node(context, Need::Repo).await?;
     let mut reply = node.client().dag_export(&path, args.local_only).await?;
+
     let progress = Progress::new(context, args.progress, "exported", 1);
     let paths = [path];
     let exporting = output::copy(&mut reply, |done| progress.bytes(done));
@@ -376,12 +383,8 @@ async fn import(args: ImportArgs, context: &Context) -> Result<(), Failure> {
         pin_roots: args.pin_roots && !args.local_only,
         stats: true,
     };
-    let flag = match args.silent && args.progress.progress.is_none() {
-        true => ProgressArg {
-            progress: Some(ProgressMode::No),
-        },
-        false => args.progress,
-    };
+
+    let flag = args.progress.off_by_default_if(args.silent);
     let progress = Progress::new(context, flag, "read", 1);
     let counting = async {
         args.files
@@ -391,16 +394,18 @@ async fn import(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     let importing = client.dag_import(&args.files, options, |done| progress.bytes(done));
     let mut lines = progress.while_counting(importing, counting).await?;
     drop(progress);
+
     let mut roots = Vec::new();
-    let mut read = ImportStats {
+    let mut totals = ImportStats {
         block_count: 0,
         block_bytes_count: 0,
     };
     while let Some(ImportEvent { root, stats }) = lines.next().await? {
         roots.extend(root);
-        read = stats.unwrap_or(read);
+        totals = stats.unwrap_or(totals);
     }
     node.close().await;
+
     let root = |ImportRoot { cid, pin_error_msg }| {
         let error = Some(pin_error_msg).filter(|text| !text.is_empty());
         ImportedRoot {
@@ -412,12 +417,13 @@ async fn import(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     let roots = roots.into_iter().map(root).collect();
     let output = ImportOutput {
         roots,
-        blocks: read.block_count,
-        bytes: read.block_bytes_count,
+        blocks: totals.block_count,
+        bytes: totals.block_bytes_count,
     };
     if !args.silent {
         context.show(&output, || output.text(args.stats))?;
     }
+
     match output
         .roots
         .iter()
@@ -434,9 +440,12 @@ impl ImportOutput {
         let mut lines: Vec<String> = pinned
             .map(|root| format!("Pinned root\t{}\tsuccess", root.cid))
             .collect();
-        lines.extend(
-            stats.then(|| format!("Imported {} blocks ({} bytes)", self.blocks, self.bytes)),
-        );
+        if stats {
+            lines.push(format!(
+                "Imported {} blocks ({} bytes)",
+                self.blocks, self.bytes
+            ));
+        }
         lines.join("\n")
     }
 }

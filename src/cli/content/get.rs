@@ -14,11 +14,12 @@ use serde::Serialize;
 
 use super::pin::paths_or_stdin;
 use crate::{
+    base::units::plural,
     cli::{
         Context, Failure, Need, json_help,
         node::daemon::Stop,
         output::{
-            bytes,
+            self, bytes,
             part_file::{PartFile, SHARED},
             progress::{Progress, ProgressArg, expected},
         },
@@ -31,6 +32,8 @@ use crate::{
     },
     names::ContentPath,
 };
+
+const DEFAULT_GZIP_LEVEL: u32 = 6;
 
 /// Writes files and folders to disk, never outside the output path; fetches missing blocks.
 #[derive(Args, Debug)]
@@ -45,9 +48,9 @@ Examples:
   ipfs-kit get CID CID2 --output-dir all     several, each under its own name in one folder
   ipfs-kit get -a CID -o photos.tar          as one tar archive
   ipfs-kit get -a -C CID                     compressed, into ./CID.tar.gz
-  ipfs-kit get -C -l 9 CID/notes.txt         a file alone, into ./notes.txt.gz"))]
+  ipfs-kit get -C -l 9 CID/notes.txt         a single file, into ./notes.txt.gz"))]
 pub struct GetArgs {
-    /// CIDs, or paths below them [default: the lines of standard input]
+    /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
     /// Output path; for several CIDs, the folder for all of them [default: the last part of
@@ -64,7 +67,8 @@ pub struct GetArgs {
     #[arg(short = 'C', long)]
     pub compress: bool,
     /// Compression level, 1 to 9
-    #[arg(short = 'l', long, value_name = "LEVEL", value_parser = clap::value_parser!(u32).range(1..=9), requires = "compress")]
+    #[arg(short = 'l', long, value_name = "LEVEL")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=9), requires = "compress")]
     pub compression_level: Option<u32>,
     #[command(flatten)]
     pub progress: ProgressArg,
@@ -83,7 +87,7 @@ struct GetOutput {
     #[serde(flatten)]
     #[schemars(required)]
     last: Option<Written>,
-    /// The keys above for each path; above they are those of the last one
+    /// One object per path, with the keys above; the top-level keys describe the last path
     items: Vec<Written>,
 }
 
@@ -92,9 +96,9 @@ struct GetOutput {
 struct Written {
     /// CID or path as it was given
     cid: String,
-    /// Where it was written
+    /// Output path
     path: String,
-    /// Size of all its files, or of the archive, in bytes
+    /// Total size of the files, or of the archive, in bytes
     size: u64,
     /// Number of files and symbolic links; null for an archive
     files: Option<u64>,
@@ -105,36 +109,38 @@ pub async fn run(args: GetArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let client = node.client();
     let progress = Progress::new(context, args.progress, "written", items.len());
-    let shown = &progress;
-    let args = &args;
-    let mut coming = stream::iter(items.iter().enumerate())
-        .map(
-            |(number, item)| async move { (item, get(client, item, args, shown.of(number)).await) },
-        )
+
+    let mut downloads = stream::iter(items.iter().enumerate())
+        .map(|(number, item)| {
+            let download = get(client, item, &args, progress.of(number));
+            async move { (item, download.await) }
+        })
         .buffered(MAX_CONCURRENT);
     let mut written = Vec::new();
     let mut errors = Errors::new(items.len());
     let getting = async {
-        while let Some((item, got)) = coming.next().await {
-            shown.item_done(got.is_ok());
-            match got {
-                Ok(got) => written.push(got),
+        while let Some((item, result)) = downloads.next().await {
+            progress.item_done(result.is_ok());
+            match result {
+                Ok(output) => written.push(output),
                 Err(error) => errors.add(&item.path, error),
             }
         }
     };
+
     let paths: Vec<_> = items.iter().map(|item| item.path.clone()).collect();
     let mut stop = Stop::listen()?;
-    let whole = tokio::select! {
+    let is_complete = tokio::select! {
         () = progress.while_counting(getting, expected(client, &paths)) => true,
         () = stop.wait() => false,
     };
-    drop(coming);
+    drop(downloads);
     drop(progress);
-    if !whole {
+    if !is_complete {
         return Err(Failure::Stopped);
     }
     node.close().await;
+
     if !errors.all_failed() {
         let output = GetOutput {
             last: written.last().cloned(),
@@ -147,14 +153,13 @@ pub async fn run(args: GetArgs, context: &Context) -> Result<(), Failure> {
 
 impl GetOutput {
     fn text(&self) -> String {
-        let line = |Written {
-                        path, size, files, ..
-                    }: &Written| match (files, bytes(*size)) {
-            (None, size) => format!("{path}: {size}"),
-            (Some(1), size) => format!("{path}: 1 file, {size}"),
-            (Some(files), size) => format!("{path}: {files} files, {size}"),
-        };
-        self.items.iter().map(line).collect::<Vec<_>>().join("\n")
+        output::lines(&self.items, |item| {
+            let size = bytes(item.size);
+            match item.files {
+                None => format!("{}: {size}", item.path),
+                Some(files) => format!("{}: {}, {size}", item.path, plural(files, "file")),
+            }
+        })
     }
 }
 
@@ -167,6 +172,7 @@ fn items(args: &GetArgs) -> Result<Vec<Item>, Failure> {
         _ => None,
     };
     let is_archive = args.archive || args.compress;
+
     let mut outputs = HashSet::new();
     let mut items = Vec::new();
     for path in paths {
@@ -178,15 +184,21 @@ fn items(args: &GetArgs) -> Result<Vec<Item>, Failure> {
             (None, Some(out)) => out.clone(),
             (None, None) => PathBuf::from(name),
         };
-        let out = if is_archive { named(out, args) } else { out };
+        let out = if is_archive {
+            archive_path(out, args)
+        } else {
+            out
+        };
+
         if !outputs.insert(out.clone()) {
             let out = out.display();
             return Err(Failure::new(format!(
-                "two of these would be written to {out}; get them one by one with -o"
+                "two arguments would both be written to {out}; get them one by one with `-o`"
             )));
         }
         items.push(Item { path, out });
     }
+
     if let Some(folder) = folder {
         fs::create_dir_all(folder)
             .map_err(|e| Failure::new(format!("{}: {e}", folder.display())))?;
@@ -206,7 +218,7 @@ fn names_folder(path: &std::path::Path) -> bool {
 }
 
 /// The name of an archive, with the same extensions as in Kubo.
-fn named(out: PathBuf, args: &GetArgs) -> PathBuf {
+fn archive_path(out: PathBuf, args: &GetArgs) -> PathBuf {
     let mut name = out.into_os_string();
     let ends =
         |name: &std::ffi::OsString, end: &str| name.as_encoded_bytes().ends_with(end.as_bytes());
@@ -232,18 +244,21 @@ async fn get(
         size,
         files,
     };
+
     if !args.archive && !args.compress {
-        let got = client.get(&item.path, &out, progress).await?;
-        return Ok(written(got.bytes, Some(got.files + got.symlinks)));
+        let totals = client.get(&item.path, &out, progress).await?;
+        return Ok(written(totals.bytes, Some(totals.files + totals.symlinks)));
     }
+
     let compression = args
         .compress
-        .then(|| args.compression_level.unwrap_or(DEFAULT_LEVEL));
+        .then(|| args.compression_level.unwrap_or(DEFAULT_GZIP_LEVEL));
     let failed = |e| ClientError::file(&out, &e);
     if out.is_dir() {
-        let reason = "there is a folder with this name; choose another path with -o";
+        let reason = "a folder with this name exists; choose another path with `-o`";
         return Err(failed(io::Error::new(io::ErrorKind::IsADirectory, reason)));
     }
+
     let mut reply = client
         .get_archive(
             &item.path,
@@ -253,6 +268,7 @@ async fn get(
             },
         )
         .await?;
+
     let part = PartFile::new(&out, SHARED).map_err(failed)?;
     let mut size = 0;
     while let Some(piece) = reply.next().await? {
@@ -263,6 +279,3 @@ async fn get(
     part.rename().map_err(failed)?;
     Ok(written(size, None))
 }
-
-/// The default gzip level.
-const DEFAULT_LEVEL: u32 = 6;

@@ -7,7 +7,7 @@ use clap::Args;
 
 use crate::names::ContentPath;
 
-/// Runs add, get or pin with comma-separated arguments: 'ipfs add A,B' is 'add A B'.
+/// Runs add, get or pin with comma-separated arguments: `ipfs add A,B` is `add A B`.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Arguments are processed in parallel, with or without --parallel.
@@ -38,6 +38,7 @@ pub fn split_commas(mut all: Vec<OsString>, rest: &[OsString]) -> Vec<OsString> 
     if let Some(at) = all.iter().rposition(|word| word == "ipfs") {
         all.remove(at);
     }
+
     let mut rest = rest.iter();
     let command = rest.next().cloned().unwrap_or_default();
     let mut action = None;
@@ -53,25 +54,29 @@ pub fn split_commas(mut all: Vec<OsString>, rest: &[OsString]) -> Vec<OsString> 
             _ => words.push(word.clone()),
         }
     }
+
     all.push(command);
     all.extend(action);
     all.extend(words);
     all
 }
 
-/// Splits an argument at its commas when every part is an existing file, or a content path.
-fn parts(text: &str, files: bool) -> Vec<OsString> {
-    let is = |part: &str| {
-        if files {
+/// Splits an argument at its commas if every part is valid: an existing file if `are_files`, else a
+/// content path.
+fn parts(text: &str, are_files: bool) -> Vec<OsString> {
+    let is_valid = |part: &str| {
+        if are_files {
             Path::new(part).exists()
         } else {
             ContentPath::parse(part).is_ok()
         }
     };
-    let whole = files && is(text);
-    match !whole && text.split(',').all(is) {
-        true => text.split(',').map(OsString::from).collect(),
-        false => vec![text.into()],
+
+    let is_one_file = are_files && is_valid(text);
+    if !is_one_file && text.split(',').all(is_valid) {
+        text.split(',').map(OsString::from).collect()
+    } else {
+        vec![text.into()]
     }
 }
 
@@ -113,6 +118,7 @@ mod tests {
         );
         assert_eq!(read("x ipfs --quiet add a"), "x --quiet add a");
         assert_eq!(read("x ipfs -- add a"), "x add a");
+
         // A name may have a comma in it.
         assert_eq!(
             read(&format!("x ipfs get {CID}/a,b")),

@@ -4,10 +4,10 @@ use clap::{Args, ValueEnum};
 use schemars::JsonSchema;
 use serde::Serialize;
 
+use super::pin::check_paths;
 use crate::{
     cli::{Context, Failure, Item, Listing, Need, json_help, reach},
     http::{client::PinQuery, model::PinLine},
-    names::ContentPath,
 };
 
 /// Lists pins.
@@ -25,7 +25,7 @@ pub struct ListPinsArgs {
 pub struct Pin {
     /// CID that is pinned
     cid: String,
-    /// `recursive`, `direct`, `indirect`, or for a CID that was asked for `indirect through CID`
+    /// `recursive`, `direct`, `indirect`, or `indirect through CID` for a CID given as an argument
     #[serde(rename = "type")]
     kind: String,
     /// Name of the pin
@@ -39,7 +39,7 @@ impl Item for Pin {
 /// Arguments of `pin ls`.
 #[derive(Args, Debug)]
 pub struct LsArgs {
-    /// List only the pins of these; the exit code is 1 when one is not pinned
+    /// List only the pins of these CIDs; the exit code is 1 if one is not pinned
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
     /// Type of the pins
@@ -48,7 +48,7 @@ pub struct LsArgs {
     /// Show names too
     #[arg(long)]
     pub names: bool,
-    /// List only pins whose name contains this
+    /// List only pins whose name contains this text
     #[arg(short, long)]
     pub name: Option<String>,
     /// Accepted without effect: pins are always printed as they are found
@@ -86,10 +86,9 @@ pub async fn run(args: ListPinsArgs, context: &Context) -> Result<(), Failure> {
 }
 
 pub async fn list(args: LsArgs, context: &Context) -> Result<(), Failure> {
-    args.paths
-        .iter()
-        .try_for_each(|path| ContentPath::parse(path).map(drop))?;
+    check_paths(&args.paths)?;
     let node = reach::node(context, Need::Repo).await?;
+
     let kind = match args.which {
         PinFilter::Roots => "roots",
         PinFilter::Recursive => "recursive",
@@ -104,6 +103,7 @@ pub async fn list(args: LsArgs, context: &Context) -> Result<(), Failure> {
         names: args.names,
         name: args.name,
     };
+
     let mut lines = node.client().pins(&query).await?;
     while let Some(pin) = lines.next::<PinLine>().await? {
         let pin = Pin {
@@ -114,6 +114,7 @@ pub async fn list(args: LsArgs, context: &Context) -> Result<(), Failure> {
         listing.item(&pin, || pin.text(context.common.quiet))?;
     }
     listing.end()?;
+
     node.close().await;
     Ok(())
 }

@@ -13,26 +13,30 @@ use crate::{
     cli::{Context, Failure, Item, Listing, Need, json_help, reach, several::Errors},
     http::{
         client::{ClientError, Listing as Entries},
-        model::LsLink,
+        model::{
+            LsLink,
+            files::{MODE_DIR, MODE_SYMLINK},
+        },
     },
 };
 
-/// Folders that are requested at once: each may take round trips to a peer.
+/// Number of folders requested concurrently: each may take round trips to a peer.
 const CONCURRENT_LISTINGS: usize = 16;
 
 /// Lists the entries of folders, or the parts of large files.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<Listing<Entry>>(
-    "Prints CID, size (- for a folder) and name, in the folder's own order: by name, unless it is sharded.
+    "Prints CID, size (- for a folder) and name, in the folder's own order: by name, unless it is \
+sharded.
 
 Examples:
   ipfs-kit ls CID
   ipfs-kit ls CID CID2             several folders
   ipfs-kit ls -l CID               with modes and times, where they were recorded
-  ipfs-kit ls --quiet CID          CIDs alone
-  ipfs-kit ls --resolve-type=false --size=false CID     at once, without looking at the entries themselves"))]
+  ipfs-kit ls --quiet CID          only CIDs
+  ipfs-kit ls --resolve-type=false --size=false CID     faster: does not read the entries"))]
 pub struct LsArgs {
-    /// CIDs, or paths below them [default: the lines of standard input]
+    /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
     /// Show modes and modification times too
@@ -42,15 +46,18 @@ pub struct LsArgs {
     #[arg(long)]
     pub headers: bool,
     /// Show sizes too
-    #[arg(long, default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true)]
+    #[arg(long, default_value_t = true)]
+    #[arg(default_missing_value = "true", num_args = 0..=1, require_equals = true)]
     #[arg(action = ArgAction::Set, value_name = "BOOL")]
     pub size: bool,
     /// Read the entries themselves to find their types
-    #[arg(long, default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true)]
+    #[arg(long, default_value_t = true)]
+    #[arg(default_missing_value = "true", num_args = 0..=1, require_equals = true)]
     #[arg(action = ArgAction::Set, value_name = "BOOL")]
     pub resolve_type: bool,
     /// Accepted without effect: entries are always printed as they are found
-    #[arg(short, long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+    #[arg(short, long)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
     pub stream: Option<bool>,
 }
 
@@ -62,7 +69,8 @@ struct Entry {
     name: String,
     /// `file`, `directory`, `symlink` or `unknown`
     #[serde(rename = "type")]
-    kind: &'static str,
+    #[schemars(with = "String")]
+    kind: EntryKind,
     /// Size of a file's content in bytes; null for a directory
     size: Option<u64>,
     /// CID of the entry
@@ -75,6 +83,27 @@ struct Entry {
     mtime: Option<String>,
 }
 
+#[derive(Clone, Copy, PartialEq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum EntryKind {
+    Directory,
+    File,
+    Symlink,
+    Unknown,
+}
+
+impl EntryKind {
+    /// Decodes the UnixFS type code in Kubo's reply to `ls`.
+    fn of(link: &LsLink) -> Self {
+        match link.kind {
+            1 => EntryKind::Directory,
+            2 => EntryKind::File,
+            4 => EntryKind::Symlink,
+            _ => EntryKind::Unknown,
+        }
+    }
+}
+
 impl Item for Entry {
     const LIST: &'static str = "entries";
 }
@@ -84,20 +113,21 @@ pub async fn run(args: LsArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let client = node.client();
     let mut errors = Errors::new(paths.len());
-    let mut out = Out {
+    let mut printer = Printer {
         listing: Listing::new(context),
         args: &args,
         quiet: context.common.quiet,
     };
-    let look = args.size || args.resolve_type;
-    // In tasks of their own: a request that is not polled while another reply is printed could time
-    // out.
+    let resolve_entries = args.size || args.resolve_type;
+
+    // Each request runs in its own task: it could time out if it were not polled while another
+    // reply is printed.
     let tasks = Tasks::new();
     let request = |path: String| {
         let client = client.clone();
         let (reply, replied) = oneshot::channel();
         let task = tasks.spawn("ls", async move {
-            drop(reply.send(client.ls(&[path], look).await))
+            drop(reply.send(client.ls(&[path], resolve_entries).await))
         });
         let task = AbortOnDropHandle::new(task);
         replied.inspect(move |_| drop(task))
@@ -105,14 +135,14 @@ pub async fn run(args: LsArgs, context: &Context) -> Result<(), Failure> {
     let mut replies = stream::iter(paths.clone())
         .map(request)
         .buffered(CONCURRENT_LISTINGS);
+
     for (number, path) in paths.iter().enumerate() {
         let reply = replies.next().await.and_then(Result::ok);
-        let listed = match reply
-            .ok_or_else(|| Failure::new(format!("the request for {path} has failed")))?
-        {
+        let reply = reply.ok_or_else(|| Failure::new(format!("failed to list {path}")))?;
+        let listed = match reply {
             Ok(entries) => {
-                out.begin(path, number, paths.len());
-                out.entries(path, entries).await?
+                printer.begin(path, number, paths.len());
+                printer.entries(path, entries).await?
             }
             Err(error) => Err(error),
         };
@@ -122,42 +152,42 @@ pub async fn run(args: LsArgs, context: &Context) -> Result<(), Failure> {
     }
     drop(replies);
     node.close().await;
+
     if !errors.all_failed() {
-        out.listing.end()?;
+        printer.listing.end()?;
     }
     errors.end()
 }
 
-struct Out<'a> {
+struct Printer<'a> {
     listing: Listing<Entry>,
     args: &'a LsArgs,
     quiet: bool,
 }
 
-impl Out<'_> {
+impl Printer<'_> {
     /// Prints the path and the column titles before the entries of a folder.
-    fn begin(&mut self, path: &str, number: usize, all: usize) {
-        if all > 1 && !self.quiet {
+    fn begin(&mut self, path: &str, number: usize, total: usize) {
+        if total > 1 && !self.quiet {
             self.listing
                 .remark(&format!("{}{path}:\n", if number > 0 { "\n" } else { "" }));
         }
+
         if self.args.headers {
             let mut columns = vec!["CID"];
-            columns.extend(self.args.size.then_some("Size"));
-            columns.extend(
-                self.args
-                    .long
-                    .then_some(["Mode", "Modified"])
-                    .into_iter()
-                    .flatten(),
-            );
+            if self.args.size {
+                columns.push("Size");
+            }
+            if self.args.long {
+                columns.extend(["Mode", "Modified"]);
+            }
             columns.push("Name");
             self.listing.remark(&format!("{}\n", columns.join("\t")));
         }
     }
 
-    /// Prints the entries. An error of standard output ends the command, an error of the folder
-    /// only this list.
+    /// Prints the entries of one folder. The outer error (writing to standard output) ends the
+    /// command; the inner one (reading the folder) ends only this folder.
     async fn entries(
         &mut self,
         path: &str,
@@ -169,6 +199,7 @@ impl Out<'_> {
                 Ok(None) => return Ok(Ok(())),
                 Err(error) => return Ok(Err(error)),
             };
+
             let entry = Entry::new(path, link);
             self.listing.item(&entry, || {
                 if self.quiet {
@@ -183,16 +214,11 @@ impl Out<'_> {
 
 impl Entry {
     fn new(path: &str, link: LsLink) -> Self {
-        let kind = match link.kind {
-            1 => "directory",
-            2 => "file",
-            4 => "symlink",
-            _ => "unknown",
-        };
+        let kind = EntryKind::of(&link);
         Entry {
             path: path.to_owned(),
             kind,
-            size: (link.kind != 1).then_some(link.size),
+            size: (kind != EntryKind::Directory).then_some(link.size),
             mode: (link.mode != 0).then(|| format!("{:04o}", link.mode & 0o7777)),
             mtime: link.mtime().map(|_| link.mod_time),
             name: link.name,
@@ -213,21 +239,22 @@ impl Entry {
             let mode = self
                 .mode
                 .as_ref()
-                .map_or_else(|| "-".to_owned(), |mode| shown_mode(mode, self.kind));
+                .map_or_else(|| "-".to_owned(), |mode| format_mode(mode, self.kind));
             out.push_str(&format!(
                 "\t{mode}\t{}",
                 self.mtime.as_deref().unwrap_or("-")
             ));
         }
+
         out.push('\t');
-        out.extend(self.name.chars().flat_map(|c| {
+        for c in self.name.chars() {
             if c.is_control() {
-                c.escape_default().collect()
+                out.extend(c.escape_default());
             } else {
-                vec![c]
+                out.push(c);
             }
-        }));
-        if self.kind == "directory" {
+        }
+        if self.kind == EntryKind::Directory {
             out.push('/');
         }
         out
@@ -235,14 +262,12 @@ impl Entry {
 }
 
 /// A mode as `ls -l` shows it.
-fn shown_mode(octal: &str, kind: &str) -> String {
-    use crate::http::model::files::{MODE_DIR, MODE_SYMLINK};
-    let bits = u32::from_str_radix(octal, 8).unwrap_or(0);
-    mode_letters(
-        bits | match kind {
-            "directory" => MODE_DIR,
-            "symlink" => MODE_SYMLINK,
-            _ => 0,
-        },
-    )
+fn format_mode(octal: &str, kind: EntryKind) -> String {
+    let permissions = u32::from_str_radix(octal, 8).unwrap_or(0);
+    let type_bits = match kind {
+        EntryKind::Directory => MODE_DIR,
+        EntryKind::Symlink => MODE_SYMLINK,
+        EntryKind::File | EntryKind::Unknown => 0,
+    };
+    mode_letters(permissions | type_bits)
 }

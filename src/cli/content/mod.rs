@@ -40,7 +40,7 @@ pub enum Command {
     Stat(stat::StatArgs),
     /// Write files and folders to disk
     Get(get::GetArgs),
-    /// Show a CID, a name or a dataset as a read-only folder
+    /// Mount a CID, a name or a dataset as a read-only folder
     Mount(mount::MountArgs),
     /// Print a link to content at the gateway
     Share(share::ShareArgs),
@@ -50,7 +50,7 @@ pub enum Command {
     Unpin(unpin::UnpinArgs),
     /// List pins
     ListPins(list_pins::ListPinsArgs),
-    /// Show what keeps a CID, until when, and where its copies are
+    /// Show why a CID is stored, until when, and where its copies are
     Why(why::WhyArgs),
     /// Read and change the files tree (MFS), a mutable directory
     Files(files::FilesArgs),
@@ -97,7 +97,7 @@ pub async fn run(command: Command, context: &Context) -> Result<(), Failure> {
         Command::Refs(args) => refs::run(args, context).await,
         Command::Cid(args) => cid::run(args, context),
         Command::Ipfs(_) => Err(Failure::new(
-            "write 'ipfs' only once, before add, get or pin",
+            "`ipfs` must be followed by `add`, `get` or `pin`, and may appear only once",
         )),
     }
 }

@@ -18,8 +18,8 @@ use crate::{
     names::ContentPath,
 };
 
-/// Adds, lists, updates and checks pins, whose content garbage collection keeps. 'pin CID' is 'pin
-/// add CID'.
+/// Adds, lists, updates and checks pins, which protect content from garbage collection. `pin CID`
+/// is short for `pin add CID`.
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
 #[command(after_help = json_help::<PinOutput>("Examples:
@@ -39,17 +39,18 @@ pub struct PinArgs {
 pub enum PinCommand {
     /// Pin CIDs with all blocks below them; fetches missing blocks
     #[command(after_help = json_help::<PinOutput>(
-        "Run an interrupted 'pin add' again to continue it.
+        "Run an interrupted `pin add` again to resume it.
 
 Examples:
   ipfs-kit pin add CID
   ipfs-kit pin add CID CID/notes.txt
   ipfs-kit pin add CID --name holidays
-  ipfs-kit pin add CID --recursive=false      the block alone, nothing below it
-  ipfs-kit pin ls --quiet | ipfs-kit pin add      what standard input names, one a line"))]
+  ipfs-kit pin add CID --recursive=false      only the root block
+  ipfs-kit pin ls --quiet | ipfs-kit pin add      CIDs from standard input"))]
     Add(AddPinArgs),
     /// Remove pins
-    #[command(after_help = json_help::<unpin::UnpinOutput>("Removes all of these pins, or none when one of them does not exist.
+    #[command(after_help = json_help::<unpin::UnpinOutput>("Removes all of these pins, or none \
+when one of them does not exist.
 
 Examples:
   ipfs-kit pin rm CID
@@ -59,10 +60,10 @@ Examples:
     #[command(after_help = json_help::<Listing<list_pins::Pin>>("Examples:
   ipfs-kit pin ls
   ipfs-kit pin ls --type recursive --names
-  ipfs-kit pin ls --name holi      those whose name contains it
+  ipfs-kit pin ls --name holi      pins whose name contains this text
   ipfs-kit pin ls CID              how this one is pinned"))]
     Ls(list_pins::LsArgs),
-    /// Replace a recursive pin by one of another root; fetches only what differs
+    /// Move a recursive pin to another root; fetches only the blocks that differ
     #[command(after_help = json_help::<UpdateOutput>("The new pin keeps the name.
 
 Examples:
@@ -76,20 +77,22 @@ Examples:
         #[arg(value_name = "TO")]
         to: String,
         /// Remove the old pin
-        #[arg(long, default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true)]
+        #[arg(long, default_value_t = true)]
+        #[arg(default_missing_value = "true", num_args = 0..=1, require_equals = true)]
         #[arg(action = ArgAction::Set, value_name = "BOOL")]
         unpin: bool,
     },
-    /// Check that all kept content, or the given DAGs, is complete and undamaged
+    /// Check that all retained content, or each given DAG, is complete and undamaged
     #[command(after_help = json_help::<Listing<VerifiedPin>>(
-        "Reads and hashes every block, archived ones too, without asking peers. The given DAGs need not be pinned.
+        "Reads and hashes every block, archived ones too, without asking peers. The given DAGs \
+need not be pinned.
 The exit code is 1 when something is broken.
 
 Examples:
   ipfs-kit pin verify
-  ipfs-kit pin verify CID --verbose      this one alone, pinned or not
-  ipfs-kit pin verify --verbose      whole pins too
-  ipfs-kit pin verify --quiet        the CIDs of broken pins alone"))]
+  ipfs-kit pin verify CID --verbose      only this DAG, pinned or not
+  ipfs-kit pin verify --verbose      list intact pins too
+  ipfs-kit pin verify --quiet        only the CIDs of broken pins"))]
     Verify {
         /// CIDs, or paths below them [default: recursive pins, versions, pin requests, cluster
         /// copies, results]
@@ -108,11 +111,12 @@ Examples:
 /// Arguments of `pin add`.
 #[derive(Args, Debug)]
 pub struct AddPinArgs {
-    /// CIDs, or paths below them [default: the lines of standard input]
+    /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
     /// Pin all blocks below them too
-    #[arg(short, long, default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true)]
+    #[arg(short, long, default_value_t = true)]
+    #[arg(default_missing_value = "true", num_args = 0..=1, require_equals = true)]
     #[arg(action = ArgAction::Set, value_name = "BOOL")]
     pub recursive: bool,
     /// Pin only the block itself: the same as --recursive=false
@@ -135,7 +139,7 @@ struct PinOutput {
     #[serde(flatten)]
     #[schemars(required)]
     last: Option<Pinned>,
-    /// The keys above for each pin; above they are those of the last one
+    /// One object per pin, with the keys above; the top-level keys describe the last pin
     pins: Vec<Pinned>,
 }
 
@@ -160,7 +164,7 @@ struct UpdateOutput {
 
 #[derive(Serialize, JsonSchema)]
 struct VerifiedPin {
-    /// CID of a pin, or of a root that was named: broken ones, with `--verbose` all
+    /// CID of a pin or of a given root; only broken ones are listed without `--verbose`
     cid: String,
     /// Whether every block below it is in the repo and undamaged
     ok: bool,
@@ -171,7 +175,7 @@ struct VerifiedPin {
 struct BadBlock {
     /// CID of a missing or damaged block
     cid: String,
-    /// The problem
+    /// Why the block could not be read
     error: String,
 }
 
@@ -182,7 +186,7 @@ impl Item for VerifiedPin {
 pub async fn run(args: PinArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         None if args.add.paths.is_empty() => Err(Failure::new(
-            "name a CID to pin: 'ipfs-kit pin CID'; 'ipfs-kit pin --help' lists the other commands",
+            "no CID given; run `ipfs-kit pin CID`, or see `ipfs-kit pin --help` for subcommands",
         )),
         None => add(args.add, context).await,
         Some(PinCommand::Add(args)) => add(args, context).await,
@@ -198,6 +202,7 @@ async fn add(args: AddPinArgs, context: &Context) -> Result<(), Failure> {
     let paths = paths_or_stdin(args.paths)?;
     let recursive = args.recursive && !args.direct;
     let node = reach::node(context, Need::Repo).await?;
+
     let progress = Progress::new(context, args.progress, "fetched", paths.len());
     let client = node.client();
     let fetcher = if args.outside {
@@ -216,11 +221,15 @@ async fn add(args: AddPinArgs, context: &Context) -> Result<(), Failure> {
         }
     };
     let pins = progress.while_counting(pinning, counting).await;
+
     // Either all paths are pinned or none.
-    paths.iter().for_each(|_| progress.item_done(pins.is_ok()));
+    for _ in &paths {
+        progress.item_done(pins.is_ok());
+    }
     drop(progress);
     let pins = pins?;
     node.close().await;
+
     let kind = if recursive { "recursive" } else { "direct" };
     let pins: Vec<_> = pins.into_iter().map(|cid| Pinned { cid, kind }).collect();
     let output = PinOutput {
@@ -240,7 +249,15 @@ impl PinOutput {
     }
 }
 
-/// The paths given, else the lines of standard input; each must be one.
+/// Checks that every argument is a valid content path.
+pub fn check_paths(paths: &[String]) -> Result<(), Failure> {
+    for path in paths {
+        ContentPath::parse(path)?;
+    }
+    Ok(())
+}
+
+/// The path arguments or, without any, the lines of standard input. Each must be a content path.
 pub fn paths_or_stdin(mut paths: Vec<String>) -> Result<Vec<String>, Failure> {
     if paths.is_empty() && !std::io::stdin().is_terminal() {
         let lines = std::io::stdin()
@@ -254,14 +271,13 @@ pub fn paths_or_stdin(mut paths: Vec<String>) -> Result<Vec<String>, Failure> {
             .filter(|line| !line.is_empty())
             .collect();
     }
+
     if paths.is_empty() {
         return Err(Failure::new(
-            "name at least one CID, or send CIDs on standard input, one a line",
+            "no CID given; pass at least one CID as an argument, or one per line on standard input",
         ));
     }
-    paths
-        .iter()
-        .try_for_each(|path| ContentPath::parse(path).map(drop))?;
+    check_paths(&paths)?;
     Ok(paths)
 }
 
@@ -271,7 +287,7 @@ pub fn path_or_stdin(path: Option<String>) -> Result<String, Failure> {
     match paths.len() {
         1 => Ok(paths.remove(0)),
         n => Err(Failure::new(format!(
-            "standard input has {n} CIDs, but this command takes one: try 'xargs -n 1'"
+            "standard input has {n} CIDs, but this command takes one; use `xargs -n 1`"
         ))),
     }
 }
@@ -279,11 +295,13 @@ pub fn path_or_stdin(path: Option<String>) -> Result<String, Failure> {
 async fn update(from: &str, to: &str, unpin: bool, context: &Context) -> Result<(), Failure> {
     ContentPath::parse(from)?;
     ContentPath::parse(to)?;
+
     let node = reach::node(context, Need::Repo).await?;
     // The reply arrives only when everything is fetched.
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let pins = client.pin_update(from, to, unpin).await?;
     node.close().await;
+
     let from = pins.first().map_or(from, String::as_str);
     let to = pins.last().map_or(to, String::as_str);
     let output = UpdateOutput {
@@ -295,11 +313,10 @@ async fn update(from: &str, to: &str, unpin: bool, context: &Context) -> Result<
 }
 
 async fn verify(paths: &[String], context: &Context) -> Result<(), Failure> {
-    paths
-        .iter()
-        .try_for_each(|path| ContentPath::parse(path).map(drop))?;
+    check_paths(paths)?;
+
     let node = reach::node(context, Need::Repo).await?;
-    // Complete pins have no lines.
+    // The node sends nothing for intact pins, so a long silence is not a timeout.
     let client = node.client().clone();
     let client = if context.common.timeout.is_some() {
         client
@@ -307,6 +324,7 @@ async fn verify(paths: &[String], context: &Context) -> Result<(), Failure> {
         client.with_node_timeout()
     };
     let mut lines = client.pin_verify(paths, context.common.verbose).await?;
+
     let mut listing = Listing::new(context);
     let mut broken = 0;
     // Pins that were checked before an error are printed, too.
@@ -316,6 +334,7 @@ async fn verify(paths: &[String], context: &Context) -> Result<(), Failure> {
             Ok(None) => break Ok(()),
             Err(error) => break Err(error),
         };
+
         broken += u64::from(!line.ok);
         let bad = line
             .bad_nodes
@@ -345,31 +364,32 @@ async fn verify(paths: &[String], context: &Context) -> Result<(), Failure> {
         context.note("did not read the blocks below those that are missing or damaged");
     }
 
-    let of = if paths.is_empty() {
+    let checked = if paths.is_empty() {
         "recursive pins"
     } else {
-        "DAGs named"
+        "given DAGs"
     };
     match broken {
         0 => Ok(()),
         n => Err(Failure::new(format!(
-            "{n} of the {of} are broken; 'pin add' fetches what is missing"
+            "{n} of the {checked} are broken; run `ipfs-kit pin add` to fetch the missing blocks"
         ))),
     }
 }
 
 impl VerifiedPin {
     fn text(&self, quiet: bool) -> String {
-        match self.ok {
-            _ if quiet => self.cid.clone(),
-            true => format!("{} ok", self.cid),
-            false => {
-                let bad = self
-                    .bad
-                    .iter()
-                    .map(|block| format!("\n  {}: {}", block.cid, block.error));
-                format!("{} broken{}", self.cid, bad.collect::<String>())
-            }
+        if quiet {
+            return self.cid.clone();
         }
+        if self.ok {
+            return format!("{} ok", self.cid);
+        }
+
+        let mut text = format!("{} broken", self.cid);
+        for block in &self.bad {
+            text += &format!("\n  {}: {}", block.cid, block.error);
+        }
+        text
     }
 }

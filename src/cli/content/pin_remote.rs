@@ -13,7 +13,7 @@ use crate::{
     },
     http::{
         Client,
-        rpc::pin_remote::{PinCount, RemotePin, RemoteService, RemoteServices},
+        rpc::pin_remote::{RemotePin, RemoteService, RemoteServices},
     },
     pinning::wire::STATUSES,
 };
@@ -23,13 +23,14 @@ const MAX_KEY_FILE_BYTES: u64 = 64 * 1024;
 /// The subcommands of `pin remote`.
 #[derive(Subcommand, Debug)]
 pub enum RemoteCommand {
-    /// Ask a service to pin content, and wait until it has
-    #[command(after_help = json_help::<Pin>("The service fetches the content, so a daemon that has it must be running.
+    /// Pin content at a service, and wait until it is pinned
+    #[command(after_help = json_help::<Pin>("The service fetches the content, so a daemon that \
+has it must be running.
 
 Examples:
   ipfs-kit pin remote add --service backup --name photos CID"))]
     Add {
-        /// Root of what is pinned
+        /// The content to pin
         #[arg(value_name = "CID[/PATH]")]
         path: String,
         /// Name of the service
@@ -38,25 +39,26 @@ Examples:
         /// A name for the pin
         #[arg(long)]
         name: Option<String>,
-        /// Do not wait until it is pinned
-        #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "BOOL")]
+        /// Return without waiting until the content is pinned
+        #[arg(long, value_name = "BOOL")]
+        #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         background: Option<bool>,
     },
     /// List the pins at a service, the newest first
     #[command(after_help = json_help::<Listing<Pin>>("Examples:
   ipfs-kit pin remote ls --service backup --status queued,pinning,failed"))]
     Ls(Selection),
-    /// Remove the pins at a service that 'ls' lists with the same options
+    /// Remove the pins at a service that `ls` lists with the same options
     #[command(after_help = json_help::<Listing<Pin>>("Examples:
   ipfs-kit pin remote rm --service backup --name photos"))]
     Rm {
         #[command(flatten)]
         selection: Selection,
-        /// Allow more than one
+        /// Allow removing more than one pin
         #[arg(long)]
         force: bool,
     },
-    /// Add, list and forget services
+    /// Add, list and remove services
     #[command(
         subcommand,
         after_help = "Examples:
@@ -103,20 +105,20 @@ pub enum ServiceCommand {
     Add {
         /// A name for the service
         service: String,
-        /// Its URL, without /pins
+        /// URL of the service, without /pins
         endpoint: String,
-        /// Its access token [default: standard input]
+        /// Access token for the service [default: standard input]
         key: Option<String>,
     },
     /// List the services
     #[command(after_help = json_help::<Listing<Service>>("Examples:
   ipfs-kit pin remote service ls --stat"))]
     Ls {
-        /// Ask each for its numbers of queued/pinning/pinned/failed pins
+        /// Query each service for its numbers of queued/pinning/pinned/failed pins
         #[arg(long)]
         stat: bool,
     },
-    /// Forget a service; its pins stay there
+    /// Remove a service from this node; the service keeps its pins
     #[command(after_help = json_help::<ServiceName>("Examples:
   ipfs-kit pin remote service rm backup"))]
     Rm {
@@ -131,7 +133,7 @@ struct Pin {
     cid: String,
     /// `queued`, `pinning`, `pinned` or `failed`
     status: String,
-    /// Its name, or an empty text
+    /// Name of the pin; empty if it has none
     name: String,
 }
 
@@ -159,36 +161,25 @@ struct ServiceName {
 struct Service {
     /// Name of the service
     service: String,
-    /// Its URL
+    /// URL of the service
     endpoint: String,
-    /// With --stat, its numbers of queued, pinning, pinned and failed pins
+    /// With --stat, the numbers of queued, pinning, pinned and failed pins
     pins: Option<Vec<u64>>,
-    /// With --stat, why it cannot be asked
+    /// With --stat, why the service could not be queried
     error: Option<String>,
 }
 
 impl Service {
-    fn of(
-        RemoteService {
-            service,
-            api_endpoint,
-            stat,
-        }: RemoteService,
-    ) -> Service {
-        let (count, error) = stat
-            .map(|stat| (stat.pin_count, stat.error))
-            .unwrap_or_default();
-        let pins = count.map(
-            |PinCount {
-                 queued,
-                 pinning,
-                 pinned,
-                 failed,
-             }| vec![queued, pinning, pinned, failed],
-        );
+    fn of(remote: RemoteService) -> Service {
+        let (count, error) = match remote.stat {
+            Some(stat) => (stat.pin_count, stat.error),
+            None => (None, None),
+        };
+        let pins = count.map(|count| vec![count.queued, count.pinning, count.pinned, count.failed]);
+
         Service {
-            service,
-            endpoint: api_endpoint,
+            service: remote.service,
+            endpoint: remote.api_endpoint,
             pins,
             error,
         }
@@ -196,12 +187,12 @@ impl Service {
 
     fn text(&self) -> String {
         let mut words = vec![self.service.clone(), self.endpoint.clone()];
-        words.extend(
-            self.pins
-                .iter()
-                .map(|counts| Vec::from_iter(counts.iter().map(u64::to_string)).join("/")),
-        );
-        words.extend(self.error.iter().map(|error| format!("invalid: {error}")));
+        if let Some(counts) = &self.pins {
+            words.push(Vec::from_iter(counts.iter().map(u64::to_string)).join("/"));
+        }
+        if let Some(error) = &self.error {
+            words.push(format!("invalid: {error}"));
+        }
         printable(&words.join(" "))
     }
 }
@@ -212,8 +203,10 @@ impl Item for Service {
 
 pub async fn run(command: RemoteCommand, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    // The node limits each of its calls, and a service may take hours to pin.
+    // No timeout by default: a service may take hours to pin, and the node limits each of its own
+    // calls.
     let client = &node.client().clone().with_timeout(context.timeout_or(None));
+
     let result = match command {
         RemoteCommand::Add {
             path,
@@ -223,13 +216,16 @@ pub async fn run(command: RemoteCommand, context: &Context) -> Result<(), Failur
         } => {
             let mut query = vec![("arg", path.as_str()), ("service", &service)];
             query.extend(name.as_deref().map(|name| ("name", name)));
-            query.extend((background == Some(true)).then_some(("background", "true")));
+            if background == Some(true) {
+                query.push(("background", "true"));
+            }
             add(client, context, &query).await
         }
         RemoteCommand::Ls(selection) => list(client, context, &selection).await,
         RemoteCommand::Rm { selection, force } => remove(client, context, &selection, force).await,
         RemoteCommand::Service(command) => service(client, context, command).await,
     };
+
     node.close().await;
     result
 }
@@ -245,6 +241,7 @@ async fn add(
         client.call_kubo("/api/v0/pin/remote/add", query),
     )
     .await?;
+
     let pin = Pin::of(reply.json().await?);
     let [cid, status, name] = pin.cells();
     context.show(&pin, || {
@@ -257,6 +254,7 @@ async fn list(client: &Client, context: &Context, selection: &Selection) -> Resu
         .call_kubo("/api/v0/pin/remote/ls", &selection.query())
         .await?
         .lines();
+
     let mut listing = Listing::new(context);
     while let Some(pin) = pins.next().await?.map(Pin::of) {
         listing.item(&pin, || pin.cells().join("\t"))?;
@@ -264,7 +262,8 @@ async fn list(client: &Client, context: &Context, selection: &Selection) -> Resu
     listing.end()
 }
 
-/// Kubo's route does not say what it has removed.
+/// Removes the selected pins. They are listed first, because Kubo's route does not report what it
+/// removed.
 async fn remove(
     client: &Client,
     context: &Context,
@@ -280,18 +279,22 @@ async fn remove(
     while let Some(pin) = pins.next().await? {
         removed.push(Pin::of(pin));
     }
+
     if removed.is_empty() {
         context.note(
-            "no pin matches; those that are not pinned yet need --status queued,pinning,failed",
+            "no pin matches; to include unfinished pins, pass `--status queued,pinning,failed`",
         );
     } else {
-        query.extend(force.then_some(("force", "true")));
+        if force {
+            query.push(("force", "true"));
+        }
         client.call_kubo("/api/v0/pin/remote/rm", &query).await?;
     }
+
     let mut listing = Listing::new(context);
-    removed
-        .iter()
-        .try_for_each(|pin| listing.item(pin, || format!("unpinned {}", printable(&pin.cid))))?;
+    for pin in &removed {
+        listing.item(pin, || format!("unpinned {}", printable(&pin.cid)))?;
+    }
     listing.end()
 }
 
@@ -330,14 +333,16 @@ async fn service(
                     &[("stat", &stat.to_string())],
                 )
                 .await?;
-            let all = reply.json::<RemoteServices>().await?.remote_services;
+            let services = reply.json::<RemoteServices>().await?.remote_services;
+
             let mut listing = Listing::new(context);
-            all.into_iter()
-                .map(Service::of)
-                .try_for_each(|service| listing.item(&service, || service.text()))?;
+            for service in services.into_iter().map(Service::of) {
+                listing.item(&service, || service.text())?;
+            }
             return listing.end();
         }
     };
+
     let output = ServiceName { service };
     context.show(&output, || format!("{verb} {}", output.service))
 }
@@ -349,7 +354,9 @@ fn read_key(context: &Context) -> Result<String, Failure> {
         .take(MAX_KEY_FILE_BYTES)
         .read_to_end(&mut bytes);
     read.map_err(|error| {
-        Failure::new(format!("cannot read the key from standard input: {error}"))
+        Failure::new(format!(
+            "failed to read the key from standard input: {error}"
+        ))
     })?;
     Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
 }

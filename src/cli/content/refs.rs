@@ -10,20 +10,21 @@ use crate::{
     http::{client::RefsOptions, model::dag::RefLine},
 };
 
-/// Lists the links of blocks, in depth-first order; fetches missing blocks. 'refs local' lists all
+/// Lists the links of blocks, in depth-first order; fetches missing blocks. `refs local` lists all
 /// blocks in the repo.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<RefsOutput>(
     "Placeholders in a template: <src>, <dst> and <linkname> (in Kubo, the option is --format).
 
 Examples:
-  ipfs-kit refs CID                      what the block itself links to
+  ipfs-kit refs CID                      the block's direct links
   ipfs-kit refs -r -u CID                every block below it, once
   ipfs-kit refs -r --edges CID
   ipfs-kit refs --template '<linkname> <dst>' CID
   ipfs-kit refs local | wc -l"))]
 pub struct RefsArgs {
-    /// CIDs, or paths below them; or the word local [default: the lines of standard input]
+    /// CIDs, or paths below them; or the word local [default: read from standard input, one per
+    /// line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
     /// Print each link as this text with its placeholders replaced
@@ -45,7 +46,7 @@ pub struct RefsArgs {
 
 #[derive(Serialize, JsonSchema)]
 struct RefsOutput {
-    /// A link, written as the options say
+    /// A link, formatted according to the options
     refs: Vec<String>,
     /// Why the links of a root are not complete
     errors: Vec<String>,
@@ -58,51 +59,44 @@ pub async fn run(args: RefsArgs, context: &Context) -> Result<(), Failure> {
     } else {
         paths_or_stdin(args.paths)?
     };
+
     let node = reach::node(context, Need::Repo).await?;
     let mut lines = if local {
         node.client().refs_local().await?
     } else {
-        let RefsArgs {
-            template: format,
-            edges,
-            unique,
-            recursive,
-            max_depth,
-            ..
-        } = args;
-        let max_depth = max_depth.and_then(|depth| u32::try_from(depth).ok());
-        node.client()
-            .refs(
-                &paths,
-                &RefsOptions {
-                    recursive,
-                    unique,
-                    edges,
-                    format,
-                    max_depth,
-                },
-            )
-            .await?
+        let options = RefsOptions {
+            recursive: args.recursive,
+            unique: args.unique,
+            edges: args.edges,
+            format: args.template,
+            max_depth: args.max_depth.and_then(|depth| u32::try_from(depth).ok()),
+        };
+        node.client().refs(&paths, &options).await?
     };
+
     let mut output = RefsOutput {
         refs: Vec::new(),
         errors: Vec::new(),
     };
     while let Some(RefLine { reference, err }) = lines.next().await? {
-        match context.common.format {
-            _ if !err.is_empty() => output.errors.push(err),
-            // Printed while they arrive.
-            Format::Text => output::write(format!("{reference}\n").as_bytes())?,
-            _ => output.refs.push(reference),
+        if !err.is_empty() {
+            output.errors.push(err);
+        } else if context.common.format == Format::Text {
+            // Text is printed as it arrives.
+            output::write(format!("{reference}\n").as_bytes())?;
+        } else {
+            output.refs.push(reference);
         }
     }
     output::flush()?;
     node.close().await;
+
     if context.common.format != Format::Text {
         context.show(&output, String::new)?;
     }
-    match output.errors.is_empty() {
-        true => Ok(()),
-        false => Err(Failure::new(output.errors.join("; "))),
+    if output.errors.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure::new(output.errors.join("; ")))
     }
 }

@@ -14,14 +14,12 @@ use crate::{
             printable::printable,
             progress::{Progress, ProgressArg},
         },
-        reach,
-        upload::{self, Survey, walk_options},
+        reach, upload,
     },
     http::{
         Client,
-        client::{AddOptions, incremental::Uploaded},
-        rest::registry::{RegistryPush, RegistryRemoval, RegistryRemoved, RegistryTag},
-        rest::uploads::UploadRequest,
+        client::{incremental::Uploaded, push::PushFiles},
+        rest::registry::{RegistryRemoval, RegistryRemoved, RegistryTag},
     },
     names::ContentPath,
     registry::{Collection, Diff, Draft, List, Log, ValueChange, Version, check_alias, check_name},
@@ -51,12 +49,12 @@ enum Command {
   ipfs-kit dataset ls
   ipfs-kit model ls"))]
     Ls,
-    /// Show the versions of a name, with metrics, sources and the moves of aliases
+    /// Show the versions of a name, with metrics, sources and alias history
     #[command(after_help = json_help::<Log>("Examples:
   ipfs-kit dataset log pets
   ipfs-kit model log classifier"))]
     Log {
-        /// The name
+        /// Name of the dataset or model
         name: String,
     },
     /// Point an alias to a version
@@ -67,7 +65,7 @@ enum Command {
         /// The version
         #[arg(value_name = "NAME[@VERSION]")]
         reference: String,
-        /// A word such as production
+        /// The alias, such as production
         #[arg(value_parser = check_alias)]
         alias: String,
         /// Remove the alias from the version that has it
@@ -85,13 +83,14 @@ enum Command {
         to: String,
     },
     /// Remove versions and release their files
-    #[command(alias = "remove", after_help = json_help::<RegistryRemoved>("Their numbers are not given again.
+    #[command(alias = "remove", after_help = json_help::<RegistryRemoved>("Version numbers are \
+never reused.
 
 Examples:
   ipfs-kit dataset rm pets@1
   ipfs-kit model rm classifier --all --force"))]
     Rm {
-        /// The version; with --all the name alone
+        /// The version, or only the name with --all
         #[arg(value_name = "NAME[@VERSION]")]
         reference: String,
         /// Remove every version of the name
@@ -104,7 +103,8 @@ Examples:
 }
 
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<Version>("Symbolic links are followed. Unchanged files are neither read nor stored again.
+#[command(after_help = json_help::<Version>("Symbolic links are followed. Unchanged files are \
+neither read nor stored again.
 
 Examples:
   ipfs-kit dataset push pets photos -m 'with the summer pictures'
@@ -115,25 +115,25 @@ struct PushArgs {
     name: String,
     /// A folder, a file, or a CID
     path: PathBuf,
-    /// What has changed
+    /// A description of the changes
     #[arg(short, long)]
     message: Option<String>,
-    /// A measured number; may be repeated
+    /// A metric, such as accuracy=0.93; may be repeated
     #[arg(long, value_name = "NAME=NUMBER", value_parser = metric)]
     metric: Vec<(String, f64)>,
-    /// A setting that it was made with; may be repeated
+    /// A parameter used to produce the version; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = pair)]
     param: Vec<(String, String)>,
-    /// What it was made from: dataset:NAME, model:NAME@3 or a CID; may be repeated
+    /// A source of the version: dataset:NAME, model:NAME@3 or a CID; may be repeated
     #[arg(long, value_name = "SOURCE")]
     from: Vec<String>,
-    /// An alias to move to it; may be repeated
+    /// An alias to point to the new version; may be repeated
     #[arg(long, value_parser = check_alias)]
     alias: Vec<String>,
-    /// Include files whose names begin with a dot; those of Zarr always are
+    /// Include files whose names begin with a dot; Zarr metadata is always included
     #[arg(short = 'H', long)]
     hidden: bool,
-    /// Read all files, also those that seem unchanged since the last push
+    /// Read all files, even those that seem unchanged since the last push
     #[arg(long)]
     rehash: bool,
     /// Return before the cluster has copies of the files
@@ -147,27 +147,23 @@ fn pair(text: &str) -> Result<(String, String), &'static str> {
     let (name, value) = text
         .split_once('=')
         .filter(|(name, _)| !name.is_empty())
-        .ok_or("write it as NAME=VALUE")?;
+        .ok_or("expected NAME=VALUE")?;
     Ok((name.into(), value.into()))
 }
 
 fn metric(text: &str) -> Result<(String, f64), &'static str> {
     let (name, value) = pair(text)?;
-    Ok((
-        name,
-        value
-            .parse::<f64>()
-            .ok()
-            .filter(|value| value.is_finite())
-            .ok_or("write a number such as 0.93")?,
-    ))
+    match value.parse::<f64>() {
+        Ok(number) if number.is_finite() => Ok((name, number)),
+        _ => Err("expected a number such as 0.93"),
+    }
 }
 
 pub async fn run(kind: Collection, args: RegistryArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    let done = Box::pin(call(kind, args.command, node.client(), context)).await;
+    let result = Box::pin(call(kind, args.command, node.client(), context)).await;
     node.close().await;
-    done
+    result
 }
 
 async fn call(
@@ -236,6 +232,7 @@ async fn call(
                 force,
             };
             let reply: RegistryRemoved = client.post_json("/api/v1/registry/rm", &request).await?;
+
             let lines = Vec::from_iter(
                 reply
                     .removed
@@ -263,42 +260,24 @@ async fn upload_files(
     let survey = if is_stdin {
         None
     } else {
-        Some(Survey::of(&args.path, args.hidden).await?)
+        Some(upload::survey(&args.path, args.hidden).await?)
     };
-    let left_out = survey.as_ref().and_then(Survey::warning);
-    let scan = survey.map(|survey| survey.scan);
 
     let progress = Progress::new(context, args.progress, "added", 1);
-    if let Some(scan) = &scan {
-        progress.expect(scan.bytes());
+    if let Some(survey) = &survey {
+        progress.expect(survey.scan.bytes());
     }
 
-    // A folder around a file keeps its name.
-    let wrap = args.path.is_file();
-    let options = AddOptions {
-        walk: walk_options(args.hidden),
-        wrap,
-        pin: false,
-        ..Default::default()
+    let files = PushFiles {
+        path: args.path.clone(),
+        survey,
+        with_hidden: args.hidden,
+        rehash: args.rehash,
+        cache_folder: None,
+        is_local: reach::named_api(context).is_none(),
     };
-    let version_of = Some(format!("{kind}:{}", args.name));
-    let how = upload::incremental(
-        context,
-        args.rehash,
-        UploadRequest {
-            version_of,
-            cluster: true,
-            ..Default::default()
-        },
-    );
-
-    let client = client.clone().for_push();
-    let paths = std::slice::from_ref(&args.path);
-    let mut uploaded = client
-        .add_incremental(paths, &options, &how, scan, progress.of(0))
-        .await?;
-    uploaded.warnings.extend(left_out);
-    Ok(uploaded)
+    let uploading = client.upload_version(kind, &args.name, files, progress.of(0));
+    Ok(uploading.await?)
 }
 
 async fn push(
@@ -311,22 +290,17 @@ async fn push(
         .clone()
         .with_timeout(context.timeout_or(None))
         .without_cid_base();
+
     let stored = args
         .path
         .to_str()
         .filter(|text| !args.path.exists() && ContentPath::parse(text).is_ok());
-    let (content, lease_owner, warnings) = match stored {
-        Some(stored) => (stored.to_owned(), None, Vec::new()),
-        None => {
-            let Uploaded {
-                added,
-                lease_owner,
-                warnings,
-            } = upload_files(kind, &args, &client, context).await?;
-            (added.cid, lease_owner, warnings)
-        }
+    let content = match stored {
+        Some(stored) => Uploaded::already_stored(stored.to_owned()),
+        None => upload_files(kind, &args, &client, context).await?,
     };
-    let version = Draft {
+
+    let draft = Draft {
         name: args.name,
         message: args.message,
         metrics: args.metric.into_iter().collect(),
@@ -335,18 +309,8 @@ async fn push(
         aliases: args.alias.into_iter().collect(),
     };
 
-    let request = RegistryPush {
-        kind,
-        content,
-        version,
-        no_wait: args.no_wait,
-    };
-    let mut version: Version = client.post_json("/api/v1/registry/push", &request).await?;
-    if let Some(owner) = lease_owner {
-        upload::end_lease(&client, &owner, context).await;
-    }
-    version.warnings.extend(warnings);
-    Ok(version)
+    let committing = client.commit_version(kind, content, draft, args.no_wait);
+    Ok(committing.await?)
 }
 
 fn line(found: &Version) -> String {
@@ -367,32 +331,25 @@ fn log_text(log: &Log) -> String {
     let mut lines = Vec::new();
     for version in &log.versions {
         lines.push(line(version));
-        lines.extend(version.message.iter().map(|message| format!("  {message}")));
+        if let Some(message) = &version.message {
+            lines.push(format!("  {message}"));
+        }
         lines.push(format!("  id      {}", version.id));
-        lines.extend(
-            version
-                .metrics
-                .iter()
-                .map(|(name, value)| format!("  metric  {name}={value}")),
-        );
-        lines.extend(
-            version
-                .params
-                .iter()
-                .map(|(name, value)| format!("  param   {name}={value}")),
-        );
-        let sources = version
-            .sources
-            .iter()
-            .map(|source| source.reference.as_ref().unwrap_or(&source.cid));
-        lines.extend(sources.map(|source| format!("  from    {source}")));
-        lines.extend(
-            version
-                .warnings
-                .iter()
-                .map(|warning| format!("  warning {warning}")),
-        );
+        for (name, value) in &version.metrics {
+            lines.push(format!("  metric  {name}={value}"));
+        }
+        for (name, value) in &version.params {
+            lines.push(format!("  param   {name}={value}"));
+        }
+        for source in &version.sources {
+            let source = source.reference.as_ref().unwrap_or(&source.cid);
+            lines.push(format!("  from    {source}"));
+        }
+        for warning in &version.warnings {
+            lines.push(format!("  warning {warning}"));
+        }
     }
+
     for moved in &log.moves {
         let version = log
             .versions
@@ -409,6 +366,7 @@ fn log_text(log: &Log) -> String {
             moved.alias
         ));
     }
+
     Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
 }
 
@@ -422,16 +380,12 @@ fn diff_text(diff: &Diff) -> String {
         };
         lines.push(change_line("file", &sizes));
     }
-    lines.extend(
-        diff.metrics
-            .iter()
-            .map(|change| change_line("metric", change)),
-    );
-    lines.extend(
-        diff.params
-            .iter()
-            .map(|change| change_line("param", change)),
-    );
+    for change in &diff.metrics {
+        lines.push(change_line("metric", change));
+    }
+    for change in &diff.params {
+        lines.push(change_line("param", change));
+    }
 
     if lines.is_empty() {
         return format!(
@@ -442,12 +396,16 @@ fn diff_text(diff: &Diff) -> String {
     Vec::from_iter(lines.iter().map(|line| printable(line))).join("\n")
 }
 
-fn change_line<T: Display>(what: &str, change: &ValueChange<T>) -> String {
+fn change_line<T: Display>(label: &str, change: &ValueChange<T>) -> String {
     let sign = match (&change.from, &change.to) {
         (None, _) => '+',
         (_, None) => '-',
         _ => '~',
     };
     let values = Vec::from_iter(change.from.iter().chain(&change.to).map(T::to_string));
-    format!("{sign} {what:<6}  {}  {}", change.name, values.join(" -> "))
+    format!(
+        "{sign} {label:<6}  {}  {}",
+        change.name,
+        values.join(" -> ")
+    )
 }

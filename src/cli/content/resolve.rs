@@ -16,7 +16,7 @@ use crate::{
   ipfs-kit resolve CID/photos/a.jpg
   ipfs-kit resolve --cid-base base36 /ipfs/CID/photos"))]
 pub struct ResolveArgs {
-    /// A CID or /ipns/NAME, or a path below one [default: the line of standard input]
+    /// A CID or /ipns/NAME, or a path below one [default: read from standard input]
     #[arg(value_name = "CID[/PATH]")]
     pub path: Option<String>,
     /// Accepted without effect: paths are always resolved to their end
@@ -39,7 +39,8 @@ pub async fn cid_of(
     if !argument.contains('/') {
         return Ok(argument);
     }
-    // As the folder links to it: another version of a CID is another pin.
+
+    // Keep the CID as the folder links to it: another version of the CID would be a different pin.
     let client = client.clone().without_cid_base();
     let resolved = with_waiting_line(
         context,

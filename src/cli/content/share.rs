@@ -12,8 +12,8 @@ use crate::{
 
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<SharedLink>(
-    "In a private cluster the link is signed and expires. It opens the file or the whole folder for anyone who has it, at
-the gateway of any member. It does not pin the content.
+    "In a private cluster the link is signed and expires. It opens the file or the whole folder \
+for anyone who has it, at the gateway of any member. It does not pin the content.
 
 Examples:
   ipfs-kit share CID
@@ -29,7 +29,7 @@ pub struct ShareArgs {
 
 fn seconds(text: &str) -> Result<NonZeroU64, &'static str> {
     let seconds = read_duration(text).and_then(|span| NonZeroU64::new(span.as_secs()));
-    seconds.ok_or("write a duration of at least a second, such as 30m or 7d")
+    seconds.ok_or("expected a duration of at least a second, such as 30m or 7d")
 }
 
 pub async fn run(args: ShareArgs, context: &Context) -> Result<(), Failure> {
@@ -52,10 +52,10 @@ pub async fn run(args: ShareArgs, context: &Context) -> Result<(), Failure> {
     }
     match &link.url {
         None => context
-            .note("note: this node has no gateway; put the address of another before the path"),
+            .note("note: this node has no gateway; prefix the path with another gateway's address"),
         Some(url) if url.contains("//127.0.0.1:") || url.contains("//[::1]:") => {
             context.note(
-                "note: for other machines, replace the host by one at which they reach a gateway",
+                "note: for other machines, replace the host with a gateway address they can reach",
             );
         }
         Some(_) => {}

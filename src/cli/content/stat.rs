@@ -19,9 +19,9 @@ use crate::{
 #[command(after_help = json_help::<StatOutput>("Examples:
   ipfs-kit stat CID
   ipfs-kit stat CID CID2/notes.txt
-  ipfs-kit list-pins --quiet | ipfs-kit stat      what standard input names, one a line"))]
+  ipfs-kit list-pins --quiet | ipfs-kit stat      CIDs from standard input"))]
 pub struct StatArgs {
-    /// CIDs, or paths below them [default: the lines of standard input]
+    /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
 }
@@ -31,7 +31,7 @@ struct StatOutput {
     #[serde(flatten)]
     #[schemars(required)]
     last: Option<NodeStatReply>,
-    /// The keys above for each path; above they are those of the last one
+    /// One object per path, with the keys above; the top-level keys describe the last path
     stats: Vec<NodeStatReply>,
 }
 
@@ -39,19 +39,21 @@ pub async fn run(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let paths = paths_or_stdin(args.paths)?;
     let node = reach::node(context, Need::Repo).await?;
     let client = node.client();
+
     let mut stats = Vec::new();
     let mut errors = Errors::new(paths.len());
-    let mut coming = stream::iter(&paths)
+    let mut replies = stream::iter(&paths)
         .map(|path| async move { (path, client.stat(path).await) })
         .buffered(MAX_CONCURRENT);
-    while let Some((path, stat)) = coming.next().await {
+    while let Some((path, stat)) = replies.next().await {
         match stat {
             Ok(stat) => stats.push(stat),
             Err(error) => errors.add(path, error),
         }
     }
-    drop(coming);
+    drop(replies);
     node.close().await;
+
     if !errors.all_failed() {
         let output = StatOutput {
             last: stats.last().cloned(),
@@ -73,11 +75,12 @@ fn text(stat: &NodeStatReply) -> String {
     if let Some(size) = stat.size {
         out.push_str(&format!("Size: {size}\n"));
     }
-    let whole = stat
+
+    let cumulative = stat
         .cumulative_size
         .map_or_else(|| "unknown".into(), |size| size.to_string());
     out.push_str(&format!(
-        "BlockSize: {}\nCumulativeSize: {whole}\nLinks: {}",
+        "BlockSize: {}\nCumulativeSize: {cumulative}\nLinks: {}",
         stat.block_size, stat.links
     ));
     out

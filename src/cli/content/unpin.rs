@@ -5,7 +5,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::pin::paths_or_stdin;
-use crate::cli::{Context, Failure, Need, json_help, reach};
+use crate::cli::{Context, Failure, Need, json_help, output::lines, reach};
 
 /// Removes pins: all of them, or none when one does not exist. The content stays until garbage is
 /// collected.
@@ -14,7 +14,7 @@ use crate::cli::{Context, Failure, Need, json_help, reach};
   ipfs-kit unpin CID
   ipfs-kit unpin CID CID2"))]
 pub struct UnpinArgs {
-    /// CIDs, or paths below them [default: the lines of standard input]
+    /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
 }
@@ -30,11 +30,12 @@ pub struct UnpinOutput {
 /// Arguments of `pin rm`.
 #[derive(Args, Debug)]
 pub struct RmArgs {
-    /// CIDs, or paths below them [default: the lines of standard input]
+    /// CIDs, or paths below them [default: read from standard input, one per line]
     #[arg(value_name = "CID[/PATH]")]
     pub paths: Vec<String>,
-    /// Remove recursive pins too; false: only direct ones
-    #[arg(short, long, default_value_t = true, default_missing_value = "true", num_args = 0..=1, require_equals = true)]
+    /// Remove recursive pins too; with =false, remove only direct pins
+    #[arg(short, long, default_value_t = true)]
+    #[arg(default_missing_value = "true", num_args = 0..=1, require_equals = true)]
     #[arg(action = ArgAction::Set, value_name = "BOOL")]
     pub recursive: bool,
 }
@@ -55,16 +56,12 @@ pub async fn remove(args: RmArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let removed = node.client().unpin(&paths, args.recursive).await?;
     node.close().await;
+
     let output = UnpinOutput {
         cid: removed.last().cloned().unwrap_or_default(),
         pins: removed,
     };
     context.show(&output, || {
-        output
-            .pins
-            .iter()
-            .map(|cid| format!("unpinned {cid}"))
-            .collect::<Vec<_>>()
-            .join("\n")
+        lines(&output.pins, |cid| format!("unpinned {cid}"))
     })
 }

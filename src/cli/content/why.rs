@@ -10,12 +10,14 @@ use crate::{
         reach,
     },
     http::rest::why::{ClusterHold, HeldRoot, OwnerReply, WhyReply},
+    store::pins::OwnerKind,
 };
 
-/// Lists what keeps a CID on this node and in its cluster: each owner, until when, and where the
-/// copies are.
+/// Lists the holds that retain a CID on this node and in its cluster: their owners and expiry, and
+/// where the copies are.
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<WhyReply>("It also finds a CID inside a held folder, version or result. If the lists may be incomplete, it says why and exits with 1.
+#[command(after_help = json_help::<WhyReply>("A CID inside a held folder, version or result is \
+found too. If the lists may be incomplete, the reason is printed and the exit code is 1.
 
 Examples:
   ipfs-kit why CID"))]
@@ -65,8 +67,9 @@ fn text(reply: &WhyReply) -> String {
         lines.push(format!("found nothing that keeps {}", reply.cid));
     }
     if reply.node.is_empty() && reply.stored {
-        lines.push("this node stores it without a hold; 'ipfs-kit repo gc' removes it here".into());
+        lines.push("this node stores it without a hold; `ipfs-kit repo gc` removes it here".into());
     }
+
     lines
         .iter()
         .map(|line| printable(line))
@@ -85,23 +88,21 @@ fn cluster_lines(root: &HeldRoot) -> Vec<String> {
             .map(|hold| format!("  {}", hold_text(hold))),
     );
 
-    let complete = root
-        .copies
-        .iter()
-        .filter(|copy| copy.state == "pinned")
-        .count();
+    let complete = root.copies.iter().filter(|copy| copy.is_pinned()).count();
     let parts = root
         .parts
         .map(|parts| format!(", spread in {parts} parts"))
         .unwrap_or_default();
     lines.push(format!("  {complete} of {} copies{parts}", root.target));
-    for copy in root.copies.iter().filter(|_| root.parts.is_none()) {
-        lines.push(format!(
-            "    {} {}{}",
-            copy.peer,
-            copy.state,
-            copy.remarks()
-        ));
+    if root.parts.is_none() {
+        for copy in &root.copies {
+            lines.push(format!(
+                "    {} {}{}",
+                copy.peer,
+                copy.state,
+                copy.remarks()
+            ));
+        }
     }
     lines.extend(root.risk.notes.iter().map(|note| format!("  {note}")));
     lines
@@ -109,18 +110,19 @@ fn cluster_lines(root: &HeldRoot) -> Vec<String> {
 
 fn hold_text(hold: &ClusterHold) -> String {
     let mut parts = vec![owner_text(&hold.owner)];
-    parts.extend(hold.name.iter().map(|name| format!("named {name}")));
-    parts.extend(hold.copies.map(|copies| {
-        if copies == 1 {
-            "1 copy".into()
-        } else {
-            format!("{copies} copies")
-        }
-    }));
+    if let Some(name) = &hold.name {
+        parts.push(format!("named {name}"));
+    }
+    match hold.copies {
+        Some(1) => parts.push("1 copy".into()),
+        Some(copies) => parts.push(format!("{copies} copies")),
+        None => {}
+    }
+
     parts.push(match (&hold.replaced_by, hold.expires_ms) {
         (Some(successor), _) => format!("until {successor} is copied"),
         (None, Some(end)) => format!("until {}", time::utc(end)),
-        (None, None) if hold.owner.kind == "task_result" => {
+        (None, None) if hold.owner.kind == OwnerKind::TaskResult.as_str() => {
             "until the task's record expires".into()
         }
         (None, None) => "until it is removed".into(),

@@ -54,11 +54,12 @@ struct ChrootOutput {
 
 /// Copies content (`/ipfs/CID…`), or a file or directory of the tree.
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<CopyOutput>("Only references are copied; missing blocks are fetched when they are read.
+#[command(after_help = json_help::<CopyOutput>("Only references are copied; missing blocks are \
+fetched when they are read.
 
 Examples:
   ipfs-kit files cp /ipfs/CID /photos/        into a directory
-  ipfs-kit files cp -p /a/b /backup/today/b   making the directories above"))]
+  ipfs-kit files cp -p /a/b /backup/today/b   create missing parent directories"))]
 pub struct CpArgs {
     /// The source path
     #[arg(value_name = "SOURCE")]
@@ -66,7 +67,7 @@ pub struct CpArgs {
     /// Destination; if it ends with a slash, the directory to copy into
     #[arg(value_name = "DEST")]
     dest: String,
-    /// Create missing directories above the destination
+    /// Create missing parent directories of the destination
     #[arg(short, long)]
     parents: bool,
     /// Replace an existing file
@@ -80,6 +81,7 @@ pub async fn cp(args: CpArgs, flush: bool, context: &Context) -> Result<(), Fail
         .files_cp(&args.source, &args.dest, args.parents, args.force, flush)
         .await?;
     node.close().await;
+
     context.show(
         &CopyOutput {
             source: args.source,
@@ -110,6 +112,7 @@ pub async fn mv(args: MvArgs, flush: bool, context: &Context) -> Result<(), Fail
         .files_mv(&args.source, &args.dest, flush)
         .await?;
     node.close().await;
+
     context.show(
         &CopyOutput {
             source: args.source,
@@ -128,7 +131,7 @@ pub struct MkdirArgs {
     /// The directory
     #[arg(value_name = "PATH")]
     path: String,
-    /// Create missing directories above it too; an existing directory is no error
+    /// Create missing parent directories, and succeed if the directory exists
     #[arg(short, long)]
     parents: bool,
     #[command(flatten)]
@@ -140,7 +143,8 @@ pub struct MkdirArgs {
     #[arg(long, allow_negative_numbers = true, value_name = "SECONDS")]
     mtime: Option<i64>,
     /// Nanoseconds of --mtime
-    #[arg(long, default_value_t = 0, requires = "mtime", value_parser = clap::value_parser!(u32).range(0..1_000_000_000))]
+    #[arg(long, default_value_t = 0, requires = "mtime")]
+    #[arg(value_parser = clap::value_parser!(u32).range(0..1_000_000_000))]
     mtime_nsecs: u32,
 }
 
@@ -150,17 +154,19 @@ pub async fn mkdir(args: MkdirArgs, flush: bool, context: &Context) -> Result<()
         mode: args.mode,
         mtime,
     };
+
     let node = reach::node(context, Need::Repo).await?;
     node.client()
         .files_mkdir(
             &args.path,
             args.parents,
-            &args.style.of(),
+            &args.style.into(),
             &attributes,
             flush,
         )
         .await?;
     node.close().await;
+
     context.show(&PathOutput { path: args.path }, String::new)
 }
 
@@ -186,14 +192,16 @@ pub struct RmArgs {
 pub async fn rm(args: RmArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     if !flush {
         return Err(Failure::new(
-            "files rm is always durable when it returns; leave out --flush=false",
+            "`--flush=false` cannot be used with `files rm`, which is always durable",
         ));
     }
+
     let node = reach::node(context, Need::Repo).await?;
     node.client()
         .files_rm(&args.paths, args.recursive, args.force)
         .await?;
     node.close().await;
+
     context.show(
         &RmOutput {
             removed: args.paths,
@@ -236,9 +244,10 @@ pub struct ChcidArgs {
 pub async fn chcid(args: ChcidArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     node.client()
-        .files_chcid(&args.path, &args.style.of(), flush)
+        .files_chcid(&args.path, &args.style.into(), flush)
         .await?;
     node.close().await;
+
     context.show(&PathOutput { path: args.path }, String::new)
 }
 
@@ -261,6 +270,7 @@ pub async fn chmod(args: ChmodArgs, flush: bool, context: &Context) -> Result<()
         .files_chmod(args.mode, &args.path, flush)
         .await?;
     node.close().await;
+
     context.show(
         &ChmodOutput {
             path: args.path,
@@ -283,7 +293,8 @@ pub struct TouchArgs {
     #[arg(long, allow_negative_numbers = true, value_name = "SECONDS")]
     mtime: Option<i64>,
     /// Nanoseconds of --mtime
-    #[arg(long, default_value_t = 0, requires = "mtime", value_parser = clap::value_parser!(u32).range(0..1_000_000_000))]
+    #[arg(long, default_value_t = 0, requires = "mtime")]
+    #[arg(value_parser = clap::value_parser!(u32).range(0..1_000_000_000))]
     mtime_nsecs: u32,
 }
 
@@ -292,6 +303,7 @@ pub async fn touch(args: TouchArgs, flush: bool, context: &Context) -> Result<()
     let mtime = args.mtime.map(|seconds| (seconds, args.mtime_nsecs));
     node.client().files_touch(&args.path, mtime, flush).await?;
     node.close().await;
+
     context.show(&PathOutput { path: args.path }, String::new)
 }
 
@@ -299,8 +311,8 @@ pub async fn touch(args: TouchArgs, flush: bool, context: &Context) -> Result<()
 /// then remove content of the old root; pin that root first to keep it.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<ChrootOutput>("Examples:
-  ipfs-kit files chroot --confirm           begin anew with nothing in it
-  ipfs-kit files chroot --confirm CID       go back to what it was"))]
+  ipfs-kit files chroot --confirm           start over with an empty tree
+  ipfs-kit files chroot --confirm CID       restore an earlier root"))]
 pub struct ChrootArgs {
     /// The new root [default: an empty directory]
     #[arg(value_name = "CID")]
@@ -313,15 +325,17 @@ pub struct ChrootArgs {
 pub async fn chroot(args: ChrootArgs, context: &Context) -> Result<(), Failure> {
     if !args.confirm {
         return Err(Failure::new(
-            "this replaces the whole files tree; add --confirm to do it",
+            "this command replaces the whole files tree; pass `--confirm` to proceed",
         ));
     }
+
     let node = reach::node(context, Need::Repo).await?;
     let old = node.client().files_chroot(args.cid.as_deref()).await?;
     let new = node.client().files_stat("/", false).await?.hash;
     node.close().await;
+
     let output = ChrootOutput { old, new };
     context.show(&output, || {
-        format!("the root was {}, now it is {}", output.old, output.new)
+        format!("changed the root from {} to {}", output.old, output.new)
     })
 }

@@ -17,15 +17,16 @@ use crate::{
 /// keeps.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Changes are atomic, and durable when the command returns. With --flush=false, a change becomes durable
-by 'files flush' or by the next change without that option; at most 256 changes can wait.
+    after_help = "Changes are atomic, and durable when the command returns. With --flush=false, a \
+change becomes durable with `files flush` or the next change without that option; at most 256 \
+changes can be pending.
 
 Examples:
   ipfs-kit files mkdir -p /photos/2026
   ipfs-kit files cp /ipfs/CID /photos/2026/    content by its CID; only what is read is fetched
   ipfs-kit files write --create /notes.txt < notes.txt
   ipfs-kit files ls -l /
-  ipfs-kit files stat --hash /                 the CID of all of it"
+  ipfs-kit files stat --hash /                 the CID of the whole tree"
 )]
 pub struct FilesArgs {
     #[command(subcommand)]
@@ -33,8 +34,8 @@ pub struct FilesArgs {
     /// Whether the change is durable when the command returns
     #[arg(
         short, long, global = true, default_value_t = true, action = clap::ArgAction::Set,
-        num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "true|false",
-        display_order = 800
+        num_args = 0..=1, default_missing_value = "true", require_equals = true,
+        value_name = "true|false", display_order = 800
     )]
     flush: bool,
 }
@@ -45,7 +46,7 @@ enum FilesCommand {
     Cp(change::CpArgs),
     /// Move files and directories
     Mv(change::MvArgs),
-    /// Make a directory
+    /// Create a directory
     Mkdir(change::MkdirArgs),
     /// Remove files and directories
     Rm(change::RmArgs),
@@ -73,18 +74,19 @@ enum FilesCommand {
 #[derive(Args, Debug)]
 struct Style {
     /// CID version
-    #[arg(long, visible_alias = "cid-ver", value_parser = clap::value_parser!(u8).range(0..=1), value_name = "0|1")]
+    #[arg(long, visible_alias = "cid-ver")]
+    #[arg(value_parser = clap::value_parser!(u8).range(0..=1), value_name = "0|1")]
     cid_version: Option<u8>,
     /// Hash function; any but sha2-256 implies CID version 1
     #[arg(long, value_name = "NAME")]
     hash: Option<String>,
 }
 
-impl Style {
-    fn of(self) -> FilesStyle {
+impl From<Style> for FilesStyle {
+    fn from(style: Style) -> Self {
         FilesStyle {
-            cid_version: self.cid_version,
-            hash: self.hash,
+            cid_version: style.cid_version,
+            hash: style.hash,
         }
     }
 }
@@ -94,7 +96,7 @@ fn octal(text: &str) -> Result<u32, String> {
     u32::from_str_radix(text, 8)
         .ok()
         .filter(|mode| *mode <= 0o7777)
-        .ok_or_else(|| "use octal digits such as 0644".into())
+        .ok_or_else(|| "expected an octal mode such as 0644".into())
 }
 
 pub async fn run(args: FilesArgs, context: &Context) -> Result<(), Failure> {

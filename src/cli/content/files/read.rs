@@ -10,6 +10,9 @@ use crate::{
     http::model::files::{LsEntry, MODE_DIR, MODE_SYMLINK},
 };
 
+/// The type code of a directory in Kubo's reply to `files/ls`.
+const TYPE_DIRECTORY: u8 = 1;
+
 /// Lists a directory.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<LsOutput>("Examples:
@@ -43,28 +46,30 @@ struct Entry {
     size: Option<u64>,
     /// CID of the entry; null without `-l`
     cid: Option<String>,
+    #[serde(skip)]
+    is_directory: bool,
 }
 
 pub async fn ls(args: LsArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let mut entries = node.client().files_ls(&args.path, args.long).await?;
     node.close().await;
+
     if !args.unsorted {
         entries.sort_by(|a, b| a.name.cmp(&b.name));
     }
-    let entry = |LsEntry {
-                     name,
-                     kind,
-                     size,
-                     hash,
-                 }| Entry {
-        name,
-        kind: args
-            .long
-            .then_some(if kind == 1 { "directory" } else { "file" }),
-        size: args.long.then_some(size),
-        cid: args.long.then_some(hash),
+    let entry = |entry: LsEntry| {
+        let is_directory = entry.kind == TYPE_DIRECTORY;
+        let kind = if is_directory { "directory" } else { "file" };
+        Entry {
+            name: entry.name,
+            kind: args.long.then_some(kind),
+            size: args.long.then_some(entry.size),
+            cid: args.long.then_some(entry.hash),
+            is_directory,
+        }
     };
+
     let output = LsOutput {
         entries: entries.into_iter().map(entry).collect(),
     };
@@ -73,11 +78,7 @@ pub async fn ls(args: LsArgs, context: &Context) -> Result<(), Failure> {
 
 impl Entry {
     fn text(&self) -> String {
-        let slash = if self.kind == Some("directory") {
-            "/"
-        } else {
-            ""
-        };
+        let slash = if self.is_directory { "/" } else { "" };
         match (&self.cid, self.size) {
             (Some(cid), Some(size)) => format!("{}{slash}\t{cid}\t{size}\n", self.name),
             _ => format!("{}\n", self.name),
@@ -85,7 +86,7 @@ impl Entry {
     }
 }
 
-const TEMPLATE: &str = "<hash>
+const DEFAULT_TEMPLATE: &str = "<hash>
 Size: <size>
 CumulativeSize: <cumulsize>
 ChildBlocks: <childs>
@@ -96,12 +97,13 @@ Mtime: <mtime>";
 /// Shows a file or directory of the tree, or of other content (`/ipfs/CID…`).
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<StatOutput>(
-    "Placeholders in a template: <hash> <size> <cumulsize> <childs> <type> <mode> <mode-octal> <mtime> <mtime-secs> <mtime-nsecs>
+    "Placeholders in a template: <hash> <size> <cumulsize> <childs> <type> <mode> <mode-octal> \
+<mtime> <mtime-secs> <mtime-nsecs>
 
 Examples:
   ipfs-kit files stat /
   ipfs-kit files stat --hash /photos
-  ipfs-kit files stat --with-local /ipfs/CID          how much of it is here
+  ipfs-kit files stat --with-local /ipfs/CID          how much of it is in the repo
   ipfs-kit files stat --template '<type> <size>' /a"))]
 pub struct StatArgs {
     /// The file or directory
@@ -113,7 +115,7 @@ pub struct StatArgs {
     /// Print only the size of the whole DAG
     #[arg(long, conflicts_with = "template")]
     size: bool,
-    /// Show how much of it is in the repo too
+    /// Also show how much of the DAG is in the repo
     #[arg(long)]
     with_local: bool,
     /// Print this text with its placeholders replaced
@@ -129,7 +131,7 @@ struct StatOutput {
     size: u64,
     /// Size of the whole DAG in bytes
     cumulative_size: u64,
-    /// Number of links in its own block
+    /// Number of links in the root block
     blocks: u64,
     /// `file` or `directory`
     #[serde(rename = "type")]
@@ -156,6 +158,7 @@ pub async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
         .files_stat(&args.path, args.with_local)
         .await?;
     node.close().await;
+
     let mode = u32::from_str_radix(&stat.mode, 8).ok();
     let output = StatOutput {
         cid: stat.hash,
@@ -170,11 +173,13 @@ pub async fn stat(args: StatArgs, context: &Context) -> Result<(), Failure> {
         size_local: stat.with_locality.then_some(stat.size_local),
         go_mode: mode,
     };
-    let template = match (args.hash, args.size, &args.template) {
-        (true, ..) => "<hash>",
-        (_, true, _) => "<cumulsize>",
-        (_, _, Some(template)) => template,
-        _ => TEMPLATE,
+
+    let template = if args.hash {
+        "<hash>"
+    } else if args.size {
+        "<cumulsize>"
+    } else {
+        args.template.as_deref().unwrap_or(DEFAULT_TEMPLATE)
     };
     context.show(&output, || output.text(template))
 }
@@ -184,7 +189,7 @@ impl StatOutput {
         let unset = || "not set".to_owned();
         let mtime = self.mtime.filter(|mtime| *mtime > 0);
         let nsecs = self.mtime_nsecs.filter(|_| mtime.is_some());
-        let pairs = [
+        let placeholders = [
             ("<hash>", self.cid.clone()),
             ("<size>", self.size.to_string()),
             ("<cumulsize>", self.cumulative_size.to_string()),
@@ -192,7 +197,7 @@ impl StatOutput {
             ("<type>", self.kind.clone()),
             ("<mode>", self.go_mode.map_or_else(unset, mode_letters)),
             ("<mode-octal>", self.mode.clone().unwrap_or_else(unset)),
-            ("<mtime>", mtime.map_or_else(unset, shown_time)),
+            ("<mtime>", mtime.map_or_else(unset, format_time)),
             (
                 "<mtime-secs>",
                 mtime.map_or_else(unset, |secs| secs.to_string()),
@@ -202,17 +207,18 @@ impl StatOutput {
                 nsecs.map_or_else(unset, |nsecs| nsecs.to_string()),
             ),
         ];
-        let mut out = pairs
-            .iter()
-            .fold(template.to_owned(), |text, (word, value)| {
-                text.replace(word, value)
-            });
+
+        let mut out = template.to_owned();
+        for (placeholder, value) in &placeholders {
+            out = out.replace(placeholder, value);
+        }
+
         if let Some(local) = self.size_local {
-            let share = 100.0 * local as f64 / self.cumulative_size.max(1) as f64;
+            let percent = 100.0 * local as f64 / self.cumulative_size.max(1) as f64;
             out.push_str(&format!(
-                "\nLocal: {} of {} ({share:.2}%)",
-                decimal(local),
-                decimal(self.cumulative_size)
+                "\nLocal: {} of {} ({percent:.2}%)",
+                format_si_size(local),
+                format_si_size(self.cumulative_size)
             ));
         }
         out
@@ -238,7 +244,7 @@ pub(in crate::cli) fn mode_letters(mode: u32) -> String {
 }
 
 /// Seconds since 1970 as `2 Jan 2006, 15:04:05 UTC`.
-fn shown_time(seconds: i64) -> String {
+fn format_time(seconds: i64) -> String {
     let at = Timestamp::from_second(seconds).unwrap_or(if seconds < 0 {
         Timestamp::MIN
     } else {
@@ -248,17 +254,19 @@ fn shown_time(seconds: i64) -> String {
 }
 
 /// A number of bytes in powers of 1000, as Kubo shows it.
-fn decimal(bytes: u64) -> String {
+fn format_si_size(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     if bytes < 10 {
         return format!("{bytes} B");
     }
+
     let mut value = bytes as f64;
     let mut unit = 0;
     while value >= 1000.0 && unit + 1 < UNITS.len() {
         value /= 1000.0;
         unit += 1;
     }
+
     let value = (value * 10.0 + 0.5).floor() / 10.0;
     if value < 10.0 {
         format!("{value:.1} {}", UNITS[unit])
@@ -267,7 +275,7 @@ fn decimal(bytes: u64) -> String {
     }
 }
 
-/// Writes a file's bytes to standard output, whatever --format says.
+/// Writes a file's bytes to standard output, regardless of --format.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit files read /notes.txt
@@ -307,14 +315,16 @@ mod tests {
             (1_709_210_096, "29 Feb 2024, 12:34:56 UTC"),
             (4_102_444_799, "31 Dec 2099, 23:59:59 UTC"),
         ] {
-            assert_eq!(shown_time(seconds), shown);
+            assert_eq!(format_time(seconds), shown);
         }
+
         assert_eq!(mode_letters(MODE_DIR | 0o755), "drwxr-xr-x");
         assert_eq!(mode_letters(MODE_SYMLINK | 0o777), "lrwxrwxrwx");
         assert_eq!(
             (mode_letters(0o604), octal(0o604)),
             ("-rw----r--".into(), "0604".into())
         );
+
         for (bytes, shown) in [
             (0, "0 B"),
             (9, "9 B"),
@@ -323,7 +333,7 @@ mod tests {
             (82_854, "83 kB"),
             (1 << 30, "1.1 GB"),
         ] {
-            assert_eq!(decimal(bytes), shown);
+            assert_eq!(format_si_size(bytes), shown);
         }
     }
 }

@@ -16,7 +16,7 @@ use crate::{
 #[command(after_help = json_help::<PathOutput>("Examples:
   ipfs-kit files write --create --parents /notes/today.txt today.txt
   date | ipfs-kit files write --truncate /notes/now.txt
-  ipfs-kit files write --offset 100 /data.bin patch.bin      over what is there"))]
+  ipfs-kit files write --offset 100 /data.bin patch.bin      overwrite part of a file"))]
 pub struct WriteArgs {
     /// The file of the tree
     #[arg(value_name = "PATH")]
@@ -33,14 +33,15 @@ pub struct WriteArgs {
     /// Create the file if it is missing
     #[arg(short = 'e', long)]
     create: bool,
-    /// Create missing directories above it
+    /// Create missing parent directories
     #[arg(short, long)]
     parents: bool,
     /// Empty the file first
     #[arg(short, long)]
     truncate: bool,
     /// Store leaves as raw blocks, without UnixFS [default: if the file's CID has version 1]
-    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true, value_name = "true|false")]
+    #[arg(long, value_name = "true|false")]
+    #[arg(num_args = 0..=1, default_missing_value = "true", require_equals = true)]
     raw_leaves: Option<bool>,
     #[command(flatten)]
     style: Style,
@@ -49,6 +50,7 @@ pub struct WriteArgs {
 pub async fn write(args: WriteArgs, flush: bool, context: &Context) -> Result<(), Failure> {
     context.note_stdin(std::slice::from_ref(&args.data));
     let node = reach::node(context, Need::Repo).await?;
+
     let options = FilesWrite {
         offset: args.offset,
         count: args.count,
@@ -56,12 +58,13 @@ pub async fn write(args: WriteArgs, flush: bool, context: &Context) -> Result<()
         parents: args.parents,
         truncate: args.truncate,
         raw_leaves: args.raw_leaves,
-        style: args.style.of(),
+        style: args.style.into(),
         attributes: FilesAttributes::default(),
     };
     node.client()
         .files_write(&args.path, &args.data, &options, flush)
         .await?;
     node.close().await;
+
     context.show(&PathOutput { path: args.path }, String::new)
 }

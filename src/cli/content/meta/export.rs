@@ -18,7 +18,7 @@ pub struct ExportArgs {
     /// Write a table for spreadsheets, with a column for each property
     #[arg(long)]
     csv: bool,
-    /// Write a Parquet file with typed columns; needs a build with the feature 'parquet'
+    /// Write a Parquet file with typed columns; needs a build with the `parquet` feature
     #[arg(long, conflicts_with = "csv")]
     parquet: bool,
 }
@@ -29,14 +29,15 @@ pub async fn run(args: ExportArgs, client: &Client) -> Result<(), Failure> {
         ExportArgs { parquet: true, .. } => super::parquet_file::export(client).await,
         #[cfg(not(feature = "parquet"))]
         ExportArgs { parquet: true, .. } => Err(Failure::new(
-            "this build writes no Parquet; install with 'cargo install --features parquet', or use --csv",
+            "this build does not support Parquet; use `--csv`, or reinstall with \
+             `cargo install --features parquet`",
         )),
         ExportArgs { csv: true, .. } => table(client).await,
         ExportArgs { .. } => json_lines(client).await,
     }
 }
 
-/// Calls `each` for every page of all records.
+/// Reads all records page by page, and calls `each` with every page.
 pub async fn pages(
     client: &Client,
     mut each: impl FnMut(Vec<MetaRecord>) -> Result<(), Failure>,
@@ -49,6 +50,7 @@ pub async fn pages(
             .collect::<Vec<_>>();
         let page: MetaPage = client.get_json("/api/v1/meta/all", &query).await?;
         each(page.records)?;
+
         match page.next {
             Some(next) => after = Some(next),
             None => return Ok(()),
@@ -57,7 +59,7 @@ pub async fn pages(
 }
 
 async fn json_lines(client: &Client) -> Result<(), Failure> {
-    let lines = |records: Vec<MetaRecord>| {
+    let write_lines = |records: Vec<MetaRecord>| {
         let mut out = Vec::new();
         for record in &records {
             serde_json::to_writer(&mut out, record).expect("plain data becomes JSON");
@@ -65,12 +67,13 @@ async fn json_lines(client: &Client) -> Result<(), Failure> {
         }
         output::write(&out)
     };
-    pages(client, lines).await
+    pages(client, write_lines).await
 }
 
 async fn table(client: &Client) -> Result<(), Failure> {
+    // The header needs the names of all properties, so the records are read twice.
     let mut properties = BTreeSet::new();
-    let names = |records: Vec<MetaRecord>| {
+    let collect_names = |records: Vec<MetaRecord>| {
         properties.extend(
             records
                 .into_iter()
@@ -78,10 +81,12 @@ async fn table(client: &Client) -> Result<(), Failure> {
         );
         Ok(())
     };
-    pages(client, names).await?;
+    pages(client, collect_names).await?;
+
     let writer = TableWriter::new(properties);
     output::write(&writer.header())?;
-    let lines = |records: Vec<MetaRecord>| {
+
+    let write_lines = |records: Vec<MetaRecord>| {
         let mut out = Vec::new();
         for mut record in records {
             let author = record.author.take().unwrap_or_default();
@@ -93,5 +98,5 @@ async fn table(client: &Client) -> Result<(), Failure> {
         }
         output::write(&out)
     };
-    pages(client, lines).await
+    pages(client, write_lines).await
 }

@@ -11,7 +11,7 @@ use futures::{StreamExt, stream::FuturesOrdered};
 use jiff::{Timestamp, tz::TimeZone};
 
 use crate::{
-    base::time,
+    base::{time, units::plural},
     cli::{Context, Failure, output::printable::printable},
     http::{
         Client,
@@ -21,23 +21,23 @@ use crate::{
     metadata::files::{Import, Options},
 };
 
-/// Bytes of records in one request; a request may have 256 KiB.
+/// Maximum size of the records in one request, below the API's limit of 256 KiB per request.
 pub const REQUEST_BYTES: usize = 192 * 1024;
-/// Requests at once, which keep both ends busy.
-const PARALLEL: usize = 4;
+/// Number of concurrent requests, enough to keep both the client and the node busy.
+const CONCURRENT_REQUESTS: usize = 4;
 
 #[derive(Args, Debug)]
 pub struct ImportArgs {
     /// The file; - is standard input
     #[arg(default_value = "-")]
     file: PathBuf,
-    /// Read a table, whatever the file's name and beginning
+    /// Read the file as a table, regardless of its name and first bytes
     #[arg(long)]
     csv: bool,
-    /// How to read 3/4/2026 [default: as the other dates of its column]
+    /// How to read a date such as 3/4/2026 [default: inferred from its column]
     #[arg(long, value_name = "ORDER")]
     dates: Option<DateOrder>,
-    /// The decimal mark, for numbers like 1,234 [default: as in the other numbers]
+    /// The decimal mark, for numbers such as 1,234 [default: inferred from the other numbers]
     #[arg(long, value_name = "MARK")]
     decimal: Option<DecimalMark>,
 }
@@ -56,18 +56,14 @@ enum DecimalMark {
 
 impl ImportArgs {
     fn options(&self) -> Options {
-        let table = match self
-            .file
-            .extension()
-            .unwrap_or_default()
-            .to_ascii_lowercase()
-            .to_str()
-        {
+        let extension = self.file.extension().unwrap_or_default();
+        let table = match extension.to_ascii_lowercase().to_str() {
             _ if self.csv => Some(true),
             Some("csv" | "tsv") => Some(true),
             Some("json" | "jsonl" | "ndjson") => Some(false),
             _ => None,
         };
+
         let now = Timestamp::from_millisecond(time::unix_ms().cast_signed()).unwrap_or_default();
         Options {
             table,
@@ -80,33 +76,37 @@ impl ImportArgs {
 
 pub async fn run(args: ImportArgs, client: &Client, context: &Context) -> Result<(), Failure> {
     context.note_stdin(std::slice::from_ref(&args.file));
-    let in_file = |why: String| format!("{}: {}", args.file.display(), printable(&why));
+    let in_file = |reason: String| format!("{}: {}", args.file.display(), printable(&reason));
     let file = seekable(&args.file).map_err(|error| Failure::new(in_file(error.to_string())))?;
     let mut import = Import::open(BufReader::new(file), args.options())
-        .map_err(|why| Failure::new(in_file(why)))?;
+        .map_err(|reason| Failure::new(in_file(reason)))?;
+
     let records = import.by_ref().map(|read| {
         read.map(|(cid, record)| MetaRecord::of(cid, record))
             .map_err(in_file)
     });
     let stored = store(records, client).await;
-    import
-        .notes()
-        .iter()
-        .for_each(|note| context.note(&format!("note: {}", printable(note))));
+    for note in import.notes().iter() {
+        context.note(&format!("note: {}", printable(note)));
+    }
+
     let output = stored?;
     context.show(&output, || format!("{} records imported", output.imported))
 }
 
 /// The file, or a temporary copy of a pipe: an import reads its input twice.
 fn seekable(path: &Path) -> io::Result<File> {
-    let mut pipe: Box<dyn Read> = match path {
-        _ if path.as_os_str() == "-" => Box::new(io::stdin()),
-        _ if path.is_file() => return File::open(path),
-        _ => Box::new(File::open(path)?),
+    let mut pipe: Box<dyn Read> = if path.as_os_str() == "-" {
+        Box::new(io::stdin())
+    } else if path.is_file() {
+        return File::open(path);
+    } else {
+        Box::new(File::open(path)?)
     };
+
     let no_copy = |error| {
         io::Error::other(format!(
-            "no temporary copy can be made ({error}); set TMPDIR, or name a file"
+            "failed to create a temporary copy: {error}; set TMPDIR, or pass a regular file"
         ))
     };
     let mut copy = tempfile::tempfile().map_err(no_copy)?;
@@ -121,41 +121,52 @@ async fn send(client: &Client, records: Vec<MetaRecord>) -> Result<MetaImported,
         .await
 }
 
-/// Stores the records before the first error, in requests that fit and may overtake each other.
+/// Stores the records up to the first invalid one. They are sent in concurrent batches, which may
+/// be applied in any order.
 pub async fn store(
     records: impl Iterator<Item = Result<MetaRecord, String>>,
     client: &Client,
 ) -> Result<MetaImported, Failure> {
-    let mut sent = FuturesOrdered::new();
+    let mut in_flight = FuturesOrdered::new();
     let mut total = 0;
-    let mut waiting = Vec::new();
-    let mut size = 0;
-    let mut wrong = None;
-    for record in records.map_while(|record| record.map_err(|why| wrong = Some(why)).ok()) {
+    let mut batch = Vec::new();
+    let mut batch_bytes = 0;
+    let mut read_error = None;
+
+    for record in records {
+        let record = match record {
+            Ok(record) => record,
+            Err(reason) => {
+                read_error = Some(reason);
+                break;
+            }
+        };
+
         let bytes = serde_json::to_vec(&record).map_or(0, |json| json.len());
-        if size + bytes > REQUEST_BYTES {
-            sent.push_back(send(client, std::mem::take(&mut waiting)));
-            size = 0;
+        if batch_bytes + bytes > REQUEST_BYTES {
+            in_flight.push_back(send(client, std::mem::take(&mut batch)));
+            batch_bytes = 0;
         }
-        if sent.len() == PARALLEL {
-            total += sent
-                .next()
-                .await
-                .transpose()?
-                .map_or(0, |part| part.imported);
+        if in_flight.len() == CONCURRENT_REQUESTS
+            && let Some(stored) = in_flight.next().await
+        {
+            total += stored?.imported;
         }
-        size += bytes;
-        waiting.push(record);
+        batch_bytes += bytes;
+        batch.push(record);
     }
-    if !waiting.is_empty() {
-        sent.push_back(send(client, waiting));
+
+    if !batch.is_empty() {
+        in_flight.push_back(send(client, batch));
     }
-    while let Some(stored) = sent.next().await {
+    while let Some(stored) = in_flight.next().await {
         total += stored?.imported;
     }
-    match wrong {
-        Some(why) => Err(Failure::new(format!(
-            "{why}; the {total} records before it are imported"
+
+    match read_error {
+        Some(reason) => Err(Failure::new(format!(
+            "{reason}; imported the {} before it",
+            plural(total, "record")
         ))),
         None => Ok(MetaImported { imported: total }),
     }

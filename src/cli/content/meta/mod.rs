@@ -12,11 +12,16 @@ use serde_json::json;
 
 pub use self::write::extend;
 use self::{
-    show::{line, lines, rebase, whole},
+    show::{details, line, rebase},
     write::{PutArgs, RemoveOutput},
 };
 use crate::{
-    cli::{Context, Failure, Need, json_help, output::printable::printable, reach},
+    base::units::plural,
+    cli::{
+        Context, Failure, Need, json_help,
+        output::{lines, printable::printable},
+        reach,
+    },
     http::{
         Client,
         model::{
@@ -38,7 +43,8 @@ pub struct MetaArgs {
 #[derive(Subcommand, Debug)]
 enum MetaCommand {
     /// Write this node's record about a CID, replacing its earlier one
-    #[command(after_help = json_help::<MetaRecord>("Type and size are found out if this node has the content.
+    #[command(after_help = json_help::<MetaRecord>("The type and size are detected if this node \
+has the content.
 
 Examples:
   ipfs-kit meta put CID --title \"Annual report\" --tag report --tag finance
@@ -60,10 +66,13 @@ Examples:
         #[arg(value_name = "CID", required = true)]
         cids: Vec<String>,
     },
-    /// Find CIDs by what they are
-    #[command(after_help = json_help::<MetaFound>("A condition is FIELD=VALUE, also with != ~ < <= > >=, where ~ finds words; a word alone is looked for in name, title, description, creator and tags.
-Fields: name, title, description, creator, type, size, tag, time, author, cid, and properties by their names. A * in a value stands for any text.
-'and' may be left out; 'or', 'not' and parentheses are known.
+    /// Search for CIDs by their metadata
+    #[command(after_help = json_help::<MetaFound>("A condition is FIELD=VALUE; other operators \
+are != < <= > >= and ~, which matches words. A bare word is searched for in name, title, \
+description, creator and tags.
+Fields: name, title, description, creator, type, size, tag, time, author, cid, and properties by \
+their names. A * in a value stands for any text.
+Combine conditions with `and` (the default), `or`, `not` and parentheses.
 
 Examples:
   ipfs-kit meta query report
@@ -73,13 +82,13 @@ Examples:
         /// The conditions; without any, all records match
         #[arg(value_name = "CONDITION")]
         conditions: Vec<String>,
-        /// newest, oldest, name or largest first
+        /// Sort order: newest, oldest, name or largest
         #[arg(long, default_value = "newest")]
         order: String,
-        /// Most records, at most 10000
+        /// Maximum number of records, up to 10000
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
-        /// Say how the records were found
+        /// Show which index was used and how many records were compared
         #[arg(long)]
         explain: bool,
     },
@@ -95,18 +104,19 @@ Examples:
         #[arg(value_name = "CID")]
         cid: String,
     },
-    /// Compare the records with those of other members now, not within the next seconds; needs the
-    /// daemon
+    /// Synchronize the records with other members immediately; needs the daemon
     #[command(after_help = json_help::<MetaSynced>("Examples:
   ipfs-kit meta sync"))]
     Sync,
-    /// Write all records to standard output, as a JSON value a line or as a table
+    /// Write all records to standard output, as JSON Lines or as a table
     #[command(after_help = "Examples:
   ipfs-kit meta export > records.jsonl
   ipfs-kit meta export --csv > records.csv")]
     Export(export::ExportArgs),
-    /// Import records from such a file, as this node's own
-    #[command(after_help = json_help::<MetaImported>("Reads JSON lines, a JSON array, or a table with commas, semicolons or tabs between its cells. Only 'cid' is needed; unknown columns become properties. Rows about the same CID are merged. Notes on standard error say what was assumed.
+    /// Import records from JSON or a table, as this node's own
+    #[command(after_help = json_help::<MetaImported>("Reads JSON lines, a JSON array, or a table \
+with commas, semicolons or tabs between its cells. Only `cid` is required; unknown columns become \
+properties. Rows about the same CID are merged. Notes on standard error say what was assumed.
 
 Examples:
   ipfs-kit meta export | ipfs-kit --api-url OTHER meta import"))]
@@ -119,9 +129,9 @@ pub async fn run(args: MetaArgs, context: &Context) -> Result<(), Failure> {
         MetaCommand::Locations { .. } | MetaCommand::Sync
     );
     let node = reach::node(context, if online { Need::Daemon } else { Need::Repo }).await?;
-    let done = run_on(args.command, node.client(), context).await;
+    let result = run_on(args.command, node.client(), context).await;
     node.close().await;
-    done
+    result
 }
 
 async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Result<(), Failure> {
@@ -132,10 +142,10 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
             rebase(&mut output.records, context)?;
             if output.records.is_empty() {
                 return Err(Failure::new(format!(
-                    "this node has no record about {cid}; 'ipfs-kit meta put' writes one"
+                    "this node has no record about {cid}; create one with `ipfs-kit meta put`"
                 )));
             }
-            context.show(&output, || lines(&output.records, whole))
+            context.show(&output, || lines(&output.records, details))
         }
         MetaCommand::Rm { cids } => write::rm(cids, client, context).await,
         MetaCommand::Query {
@@ -149,25 +159,23 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
             let query = [("q", text.as_str()), ("order", &order), ("limit", &limit)];
             let mut output: MetaFound = client.get_json("/api/v1/meta/query", &query).await?;
             rebase(&mut output.records, context)?;
-            output
-                .hints
-                .iter()
-                .for_each(|hint| context.note(&format!("hint: {}", printable(hint))));
+
+            for hint in &output.hints {
+                context.note(&format!("hint: {}", printable(hint)));
+            }
             if explain {
                 context.note(&format!(
                     "index: {}; {} records compared",
                     output.index, output.compared
                 ));
             }
+
             context.show(&output, || {
-                lines(
-                    &output.records,
-                    if context.common.quiet {
-                        |record| record.cid.clone()
-                    } else {
-                        line
-                    },
-                )
+                if context.common.quiet {
+                    lines(&output.records, |record| record.cid.clone())
+                } else {
+                    lines(&output.records, line)
+                }
             })
         }
         MetaCommand::Stats => {
@@ -184,26 +192,24 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
                 .get_json("/api/v1/meta/locations", &[("arg", &cid)])
                 .await?;
             if output.locations.is_empty() {
-                return Err(Failure::new(format!(
-                    "no node is known that has a copy of {cid}"
-                )));
+                return Err(Failure::new(format!("no known node has a copy of {cid}")));
             }
-            let lines = || {
-                output
-                    .locations
-                    .iter()
-                    .map(|at| format!("{} ({})", printable(&at.peer), at.source))
-            };
-            context.show(&output, || lines().collect::<Vec<_>>().join("\n"))
+
+            context.show(&output, || {
+                lines(&output.locations, |location| {
+                    format!("{} ({})", printable(&location.peer), location.source)
+                })
+            })
         }
         MetaCommand::Sync => {
-            // The reply arrives only when all records have.
+            // The node replies only after it has received all records.
             let client = client.clone().with_timeout(context.timeout_or(None));
             let output: MetaSynced = client.post_json("/api/v1/meta/sync", &json!({})).await?;
             context.show(&output, || {
                 format!(
-                    "{} new records, by comparing with {} members",
-                    output.new, output.members
+                    "{} from {}",
+                    plural(output.new, "new record"),
+                    plural(output.members, "member")
                 )
             })
         }

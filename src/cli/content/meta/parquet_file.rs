@@ -32,8 +32,8 @@ const SCHEMA: &str = "message records {
     optional binary author (UTF8);
     optional int64 time (TIMESTAMP(MILLIS, true));
 }";
-/// Records of a row group, which is held in memory.
-const GROUP: usize = 20_000;
+/// Number of records in a row group, which is held in memory.
+const ROW_GROUP_RECORDS: usize = 20_000;
 
 /// The type of each property: text, unless all its values are numbers or all are flags.
 type Properties = BTreeMap<String, Physical>;
@@ -48,7 +48,9 @@ fn physical(value: &Property) -> Physical {
 
 pub async fn export(client: &Client) -> Result<(), Failure> {
     let failed =
-        |error: ParquetError| Failure::new(format!("the Parquet file cannot be written: {error}"));
+        |error: ParquetError| Failure::new(format!("failed to write the Parquet file: {error}"));
+
+    // The schema needs the types of all properties, so the records are read twice.
     let mut properties = Properties::new();
     let types = |records: Vec<MetaRecord>| {
         for (name, value) in records.into_iter().flat_map(|record| record.properties) {
@@ -60,33 +62,36 @@ pub async fn export(client: &Client) -> Result<(), Failure> {
         Ok(())
     };
     pages(client, types).await?;
-    let mut file = begin(&properties).map_err(failed)?;
+
+    let mut file = new_writer(&properties).map_err(failed)?;
     let mut group = Vec::new();
     let write = |records| {
         group.extend(records);
-        if group.len() >= GROUP {
+        if group.len() >= ROW_GROUP_RECORDS {
             write_group(&mut file, &std::mem::take(&mut group), &properties).map_err(failed)?;
         }
         output::write(&std::mem::take(file.inner_mut()))
     };
     pages(client, write).await?;
+
     write_group(&mut file, &group, &properties).map_err(failed)?;
     output::write(&file.into_inner().map_err(failed)?)
 }
 
-fn begin(properties: &Properties) -> Result<SerializedFileWriter<Vec<u8>>, ParquetError> {
+fn new_writer(properties: &Properties) -> Result<SerializedFileWriter<Vec<u8>>, ParquetError> {
     let mut fields = parse_message_type(SCHEMA)?.get_fields().to_vec();
     for (name, physical) in properties {
         let name = column_name(name);
-        let meaning = if *physical == Physical::BYTE_ARRAY {
+        let converted_type = if *physical == Physical::BYTE_ARRAY {
             ConvertedType::UTF8
         } else {
             ConvertedType::NONE
         };
         let field =
             Type::primitive_type_builder(&name, *physical).with_repetition(Repetition::OPTIONAL);
-        fields.push(Arc::new(field.with_converted_type(meaning).build()?));
+        fields.push(Arc::new(field.with_converted_type(converted_type).build()?));
     }
+
     let schema = Type::group_type_builder("records")
         .with_fields(fields)
         .build()?;
@@ -105,7 +110,8 @@ fn write_group(
     if records.is_empty() {
         return Ok(());
     }
-    let mut group = Group {
+
+    let mut group = RowGroup {
         writer: file.next_row_group()?,
         records,
     };
@@ -122,6 +128,7 @@ fn write_group(
     group.column::<ByteArrayType>(&|record| texts(&record.author))?;
     let ms = |time: &String| time.parse().ok().map(jiff::Timestamp::as_millisecond);
     group.column::<Int64Type>(&|record| record.time.iter().filter_map(ms).collect())?;
+
     for (name, physical) in properties {
         let text = |record: &MetaRecord| record.properties.get(name).map(Property::to_string);
         match physical {
@@ -134,37 +141,41 @@ fn write_group(
             _ => group.column::<ByteArrayType>(&|record| texts(&text(record))),
         }?;
     }
+
     group.writer.close().map(drop)
 }
 
-struct Group<'a> {
+struct RowGroup<'a> {
     writer: SerializedRowGroupWriter<'a, Vec<u8>>,
     records: &'a [MetaRecord],
 }
 
-impl Group<'_> {
+impl RowGroup<'_> {
     /// Writes the next column. A cell without values is null, or an empty list.
     fn column<T: DataType>(
         &mut self,
         cell: &dyn Fn(&MetaRecord) -> Vec<T::T>,
     ) -> Result<(), ParquetError> {
         let mut values = Vec::new();
-        let mut defined = Vec::new();
-        let mut repeated = Vec::new();
+        let mut definition_levels = Vec::new();
+        let mut repetition_levels = Vec::new();
         for cell in self.records.iter().map(cell) {
             for position in 0..cell.len().max(1) {
-                defined.push(i16::from(!cell.is_empty()));
-                repeated.push(i16::from(position > 0));
+                definition_levels.push(i16::from(!cell.is_empty()));
+                repetition_levels.push(i16::from(position > 0));
             }
             values.extend(cell);
         }
+
         let mut column = self
             .writer
             .next_column()?
             .expect("the schema has every column that is written");
-        column
-            .typed::<T>()
-            .write_batch(&values, Some(&defined), Some(&repeated))?;
+        column.typed::<T>().write_batch(
+            &values,
+            Some(&definition_levels),
+            Some(&repetition_levels),
+        )?;
         column.close()
     }
 }

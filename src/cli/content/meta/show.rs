@@ -1,4 +1,4 @@
-//! Records as text.
+//! Formats metadata records as text.
 
 use crate::{
     cli::{
@@ -22,6 +22,7 @@ pub fn line(record: &MetaRecord) -> String {
     for text in record.name.iter().chain(&record.title) {
         out.push_str(&format!("  {text}"));
     }
+
     let size = record.size.map(bytes);
     let about: Vec<_> = record
         .media_type
@@ -32,6 +33,7 @@ pub fn line(record: &MetaRecord) -> String {
     if !about.is_empty() {
         out.push_str(&format!("  ({})", about.join(", ")));
     }
+
     if !record.tags.is_empty() {
         let tags: Vec<_> = record.tags.iter().map(String::as_str).collect();
         out.push_str(&format!("  [{}]", tags.join(", ")));
@@ -39,34 +41,33 @@ pub fn line(record: &MetaRecord) -> String {
     printable(&out)
 }
 
-/// A record with everything in it.
-pub fn whole(record: &MetaRecord) -> String {
+/// A record with all its fields, on several lines.
+pub fn details(record: &MetaRecord) -> String {
     let mut out = line(record);
     let properties: Vec<_> = record
         .properties
         .iter()
         .map(|(name, value)| format!("{name}={value}"))
         .collect();
-    let said = record
-        .author
-        .iter()
-        .zip(&record.time)
-        .map(|(author, time)| format!("{author} at {time}"));
-    let said: Vec<_> = said.collect();
-    for (name, text) in [
+    let origin = match (&record.author, &record.time) {
+        (Some(author), Some(time)) => format!("{author} at {time}"),
+        _ => String::new(),
+    };
+
+    for (label, text) in [
         ("", record.description.clone().unwrap_or_default()),
         ("", properties.join(", ")),
         ("created by ", record.creator.clone().unwrap_or_default()),
-        ("made from ", record.derived_from.join(", ")),
+        ("derived from ", record.derived_from.join(", ")),
         (
             "copies at ",
             Vec::from_iter(record.locations.iter().map(String::as_str)).join(", "),
         ),
-        ("said by ", said.join("")),
+        ("recorded by ", origin),
     ] {
         if !text.is_empty() {
             out.push_str(&format!(
-                "\n  {name}{}",
+                "\n  {label}{}",
                 text.lines()
                     .map(printable)
                     .collect::<Vec<_>>()
@@ -75,8 +76,4 @@ pub fn whole(record: &MetaRecord) -> String {
         }
     }
     out
-}
-
-pub fn lines(records: &[MetaRecord], text: fn(&MetaRecord) -> String) -> String {
-    records.iter().map(text).collect::<Vec<_>>().join("\n")
 }

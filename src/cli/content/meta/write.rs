@@ -7,10 +7,10 @@ use serde_json::json;
 
 use super::{
     import::{REQUEST_BYTES, store},
-    show::{rebase, whole},
+    show::{details, rebase},
 };
 use crate::{
-    cli::{Context, Failure},
+    cli::{Context, Failure, output::lines},
     http::{
         Client,
         model::{MetaRecord, MetaRecords},
@@ -32,7 +32,7 @@ pub struct PutArgs {
     /// Description
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
-    /// Person, organisation or program that made it
+    /// Person, organisation or program that created the content
     #[arg(long, value_name = "NAME")]
     creator: Option<String>,
     /// Media type, such as application/pdf
@@ -44,14 +44,14 @@ pub struct PutArgs {
     /// Tag; may be repeated
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
-    /// The CIDs of its sources; may be repeated
+    /// CID that the content was derived from; may be repeated
     #[arg(long, value_name = "CID")]
     derived_from: Vec<String>,
     /// Where a copy is, as a peer ID or a URL; may be repeated [default: this node, if it pins the
     /// CID]
     #[arg(long = "location", value_name = "WHERE")]
     locations: Vec<String>,
-    /// Anything else, such as pages=12; may be repeated
+    /// A custom property, such as pages=12; may be repeated
     #[arg(long = "property", value_name = "NAME=VALUE", value_parser = property)]
     properties: Vec<(String, Property)>,
 }
@@ -63,60 +63,41 @@ pub struct RemoveOutput {
 }
 
 fn property(text: &str) -> Result<(String, Property), String> {
-    let (name, value) = text.split_once('=').ok_or("write it as NAME=VALUE")?;
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE")?;
     let value = files::property(value);
     Ok((name.to_owned(), value))
 }
 
 pub async fn put(args: PutArgs, client: &Client, context: &Context) -> Result<(), Failure> {
-    let PutArgs {
-        cid,
-        name,
-        title,
-        description,
-        creator,
-        media_type,
-        size,
-        tags,
-        derived_from,
-        locations,
-        properties,
-    } = args;
-    let tags = tags.into_iter().collect();
-    let properties = properties.into_iter().collect();
-    let author = None;
-    let time = None;
     let record = MetaRecord {
-        cid,
-        name,
-        title,
-        description,
-        creator,
-        media_type,
-        size,
-        tags,
-        derived_from,
-        locations: locations.into_iter().collect(),
-        properties,
-        author,
-        time,
+        cid: args.cid,
+        name: args.name,
+        title: args.title,
+        description: args.description,
+        creator: args.creator,
+        media_type: args.media_type,
+        size: args.size,
+        tags: args.tags.into_iter().collect(),
+        derived_from: args.derived_from,
+        locations: args.locations.into_iter().collect(),
+        properties: args.properties.into_iter().collect(),
+        author: None,
+        time: None,
     };
-    let mut stored: MetaRecords = client
-        .post_json(
-            "/api/v1/meta",
-            &MetaRecords {
-                records: vec![record],
-            },
-        )
-        .await?;
+    let request = MetaRecords {
+        records: vec![record],
+    };
+    let mut stored: MetaRecords = client.post_json("/api/v1/meta", &request).await?;
+
     rebase(&mut stored.records, context)?;
     let output = stored.records.pop().unwrap_or_default();
-    context.show(&output, || whole(&output))
+    context.show(&output, || details(&output))
 }
 
 /// Adds the name, title, size and tags of each record to this node's record about its CID.
 pub async fn extend(client: &Client, additions: Vec<MetaRecord>) -> Result<(), Failure> {
-    let me = Some(client.id().await?.id);
+    let own_id = Some(client.id().await?.id);
+
     let mut records = Vec::new();
     for MetaRecord {
         cid,
@@ -131,8 +112,9 @@ pub async fn extend(client: &Client, additions: Vec<MetaRecord>) -> Result<(), F
         let mut own = known
             .records
             .into_iter()
-            .find(|record| record.author == me)
+            .find(|record| record.author == own_id)
             .unwrap_or_default();
+
         own.tags.extend(tags);
         records.push(MetaRecord {
             cid,
@@ -142,6 +124,7 @@ pub async fn extend(client: &Client, additions: Vec<MetaRecord>) -> Result<(), F
             ..own
         });
     }
+
     store(records.into_iter().map(Ok), client).await.map(drop)
 }
 
@@ -149,36 +132,32 @@ pub async fn rm(cids: Vec<String>, client: &Client, context: &Context) -> Result
     remove(client, &cids).await?;
     let output = RemoveOutput { removed: cids };
     context.show(&output, || {
-        output
-            .removed
-            .iter()
-            .map(|cid| format!("removed {cid}"))
-            .collect::<Vec<_>>()
-            .join("\n")
+        lines(&output.removed, |cid| format!("removed {cid}"))
     })
 }
 
-/// Removes this node's records, in requests that fit. Each request removes all of its records or
-/// none.
+/// Removes this node's records, in batches of at most [`REQUEST_BYTES`]. Each batch is atomic.
 async fn remove(client: &Client, cids: &[String]) -> Result<(), Failure> {
     let longest = cids
         .iter()
         .map(|cid| cid.len() + "\"\",".len())
         .max()
         .unwrap_or(1);
-    let at_once = (REQUEST_BYTES / longest).max(1);
-    for (number, part) in cids.chunks(at_once).enumerate() {
+    let batch_size = (REQUEST_BYTES / longest).max(1);
+
+    for (number, batch) in cids.chunks(batch_size).enumerate() {
         match client
-            .post_json::<serde_json::Value>("/api/v1/meta/rm", &json!({"cids": part}))
+            .post_json::<serde_json::Value>("/api/v1/meta/rm", &json!({"cids": batch}))
             .await
         {
             Err(error) if number > 0 => {
                 return Err(Failure::new(format!(
-                    "{error}; the first {} records are removed",
-                    number * at_once
+                    "{error}; the first {} records were removed",
+                    number * batch_size
                 )));
             }
-            removed => drop(removed?),
+            Err(error) => return Err(error.into()),
+            Ok(_) => {}
         }
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! Answers the kernel. A request that waits for the node becomes a task, so that it delays no
-//! other.
+//! Handles the kernel's FUSE requests. A request that waits for the node runs in its own task, so
+//! that it does not delay others.
 
 use std::{
     collections::HashMap,
@@ -20,7 +20,7 @@ use fuser::{
     ReplyOpen, ReplyStatfs, Request, RequestId,
 };
 use futures::FutureExt;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -34,18 +34,21 @@ use crate::{
     http::rest::entries::{EntryReply, EntrySelection, escape, unescape},
 };
 
-/// How long the kernel may keep an answer. None ever changes.
+/// How long the kernel may cache a reply. The mounted content is immutable.
 const TTL: Duration = Duration::from_secs(365 * 24 * 3600);
-/// Most reads of the kernel's own read-ahead at a time. Those that wait for a missing block must
-/// not take all.
+/// Maximum number of concurrent read-ahead requests from the kernel. It is high so that reads
+/// waiting for a missing block do not use up all slots.
 const MAX_BACKGROUND: u16 = 128;
-/// Most pieces of a reply that are written without joining them.
+/// A reply with more pieces than this is concatenated instead of written with vectored I/O.
 const MAX_PIECES: usize = 64;
 const BLOCK_BYTES: u32 = 4096;
 const MAX_NAME_BYTES: u32 = 255;
+/// Number of entries that precede a folder's own: `.` and `..`.
+const DOT_ENTRIES: u64 = 2;
 
 type Listing = Arc<Vec<EntryReply>>;
 
+/// The mounted file system.
 pub struct Mounted {
     shared: Arc<Shared>,
     runtime: Handle,
@@ -55,13 +58,14 @@ pub struct Mounted {
     bytes: u64,
 }
 
+/// The state that the FUSE thread shares with the tasks of pending requests.
 struct Shared {
     remote: Remote,
     reader: Reader,
     inodes: Mutex<Inodes>,
-    /// By the handles of open folders.
+    /// The entries of each open folder, by file handle.
     listings: Mutex<HashMap<u64, Listing>>,
-    /// The requests that wait, each with the thread that made it.
+    /// Pending requests, each with the ID of the calling thread and a token that interrupts it.
     waiting: Mutex<HashMap<RequestId, (u32, CancellationToken)>>,
 }
 
@@ -70,6 +74,7 @@ impl Shared {
         self.inodes.lock().get(number)
     }
 
+    /// Looks up a name in a folder. Returns the folder, and the entry if it exists.
     async fn find(
         self: Arc<Self>,
         parent: INodeNo,
@@ -87,14 +92,15 @@ impl Shared {
         Ok((parent, entry))
     }
 
+    /// Returns a folder and its entries, which are fetched once per handle.
     async fn list(
         self: Arc<Self>,
         folder: INodeNo,
         handle: u64,
     ) -> Result<(Arc<Inode>, Listing), Errno> {
         let folder = self.inode(folder)?;
-        let known = self.listings.lock().get(&handle).cloned();
-        let listing = match (known, folder.only_entry.as_deref()) {
+        let cached = self.listings.lock().get(&handle).cloned();
+        let listing = match (cached, folder.only_entry.as_deref()) {
             (Some(listing), _) => listing,
             (None, Some(entry)) => Arc::new(vec![entry.clone()]),
             (None, None) => Arc::new(
@@ -129,8 +135,10 @@ impl Shared {
         offset: u64,
     ) {
         let mut inodes = self.inodes.lock();
-        for position in offset..listing.len() as u64 + 2 {
-            let entry = position.checked_sub(2).map(|at| &listing[at as usize]);
+        for position in offset..listing.len() as u64 + DOT_ENTRIES {
+            let entry = position
+                .checked_sub(DOT_ENTRIES)
+                .map(|index| &listing[index as usize]);
             let (name, attributes) = match entry {
                 Some(entry) => (unescape(&entry.name), inodes.remember(folder, entry)),
                 None if position == 0 => (
@@ -187,9 +195,9 @@ impl Mounted {
         FileHandle(self.next_handle.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Calls `reply` with the result of `work`. It begins on this thread, so the reader sees reads
-    /// in their order.
-    fn answer<T: Send + 'static>(
+    /// Calls `reply` with the result of `work`. The first poll happens on this thread, so the
+    /// reader sees reads in order.
+    fn respond<T: Send + 'static>(
         &self,
         request: &Request,
         work: impl Future<Output = Result<T, Errno>> + Send + 'static,
@@ -222,16 +230,16 @@ impl Mounted {
 
 impl Filesystem for Mounted {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
-        // It works without these two.
+        // These two are optimizations, so the mount continues if the kernel refuses them.
         let _ = config.add_capabilities(InitFlags::FUSE_PARALLEL_DIROPS);
         let _ = config.set_max_background(MAX_BACKGROUND);
 
         let added = config.add_capabilities(InitFlags::FUSE_DO_READDIRPLUS);
-        added.map_err(|_| io::Error::other("the kernel's FUSE lacks READDIRPLUS"))
+        added.map_err(|_| io::Error::other("the kernel's FUSE does not support READDIRPLUS"))
     }
 
-    /// Programs do not expect a timer or a child to interrupt a file operation, so only a signal to
-    /// end does.
+    /// Interrupts a request only for a terminating signal: programs do not expect a timer or an
+    /// exiting child to interrupt a file operation.
     fn interrupt(&self, _: &Request, id: RequestId) -> Result<(), Errno> {
         let waiting = self.shared.waiting.lock().get(&id).cloned();
         // After `EAGAIN`, fuser asks again.
@@ -243,7 +251,7 @@ impl Filesystem for Mounted {
     }
 
     fn lookup(&self, request: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        self.answer(
+        self.respond(
             request,
             self.shared.clone().find(parent, escape(name.as_bytes())),
             move |shared, found| {
@@ -301,7 +309,7 @@ impl Filesystem for Mounted {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        self.answer(
+        self.respond(
             request,
             self.shared.clone().read(file, handle.0, offset, size),
             move |_, read| match read {
@@ -343,7 +351,7 @@ impl Filesystem for Mounted {
         offset: u64,
         reply: ReplyDirectoryPlus,
     ) {
-        self.answer(
+        self.respond(
             request,
             self.shared.clone().list(folder, handle.0),
             move |shared, listed| match listed {

@@ -1,4 +1,4 @@
-//! The nodes that the kernel knows, until it forgets them.
+//! The inode table: the files and folders to which the kernel holds references.
 
 use std::{
     collections::HashMap,
@@ -18,22 +18,25 @@ use crate::{
 const ROOT: u64 = 1;
 /// The size of reads that programs are advised to make.
 const READ_BYTES: u32 = 128 * 1024;
+/// The unit of `st_blocks`.
+const SECTOR_BYTES: u64 = 512;
 
 pub struct Inode {
     pub number: u64,
     pub parent: u64,
-    /// Its name in requests to the API.
+    /// The CID or path that identifies the node in API requests.
     pub address: String,
     pub node: EntryReply,
-    /// Set for the folder that is made up around a mounted file, whose address it has.
+    /// The mounted file, if this inode is the synthetic root folder around a single file. `address`
+    /// is then that of the file.
     pub only_entry: Option<Box<EntryReply>>,
 }
 
 pub struct Inodes {
-    /// Each with the number of the kernel's references.
+    /// Each inode and the kernel's reference count, by inode number.
     known: HashMap<u64, (Arc<Inode>, u64)>,
-    /// For nodes without a time. With a constant, rsync and caches would take two versions of a
-    /// file for one.
+    /// The modification time of nodes that record none. With a constant, rsync and caches would
+    /// mistake two versions of a file for the same one.
     mounted_at: SystemTime,
     user: u32,
     group: u32,
@@ -78,8 +81,8 @@ impl Inodes {
             .ok_or(Errno::ESTALE)
     }
 
-    /// Counts a reference to an entry. Its number is a hash of its path, so it is the same after it
-    /// was forgotten.
+    /// Counts a reference to an entry. The inode number is a hash of the path, so it stays the same
+    /// after the kernel forgets the entry.
     pub fn remember(&mut self, parent: &Inode, node: &EntryReply) -> FileAttr {
         let mut hasher = DefaultHasher::new();
         (parent.number, &node.name).hash(&mut hasher);
@@ -113,6 +116,7 @@ impl Inodes {
         self.attributes(number, node)
     }
 
+    /// Releases `count` references, and removes the inode when none are left.
     pub fn forget(&mut self, number: INodeNo, count: u64) {
         let Some((_, references)) = self.known.get_mut(&number.0) else {
             return;
@@ -123,7 +127,7 @@ impl Inodes {
         }
     }
 
-    /// With the modes that `get` would write.
+    /// The attributes of a node, with the same modes that `get` would write.
     pub fn attributes(&self, number: u64, node: &EntryReply) -> FileAttr {
         let recorded = node
             .mode
@@ -141,7 +145,7 @@ impl Inodes {
         FileAttr {
             ino: INodeNo(number),
             size: node.size,
-            blocks: node.size.div_ceil(512),
+            blocks: node.size.div_ceil(SECTOR_BYTES),
             atime: time,
             mtime: time,
             ctime: self.mounted_at,

@@ -24,8 +24,9 @@ pub use session::run;
 /// Runs until Ctrl-C, or until the folder is unmounted.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The reference is resolved once. Data is fetched as it is read; what does not arrive within
---timeout (60 s) is an I/O error. It needs Linux and a daemon, here or at --api-url.
+    after_help = "The reference is resolved once. Data is fetched as it is read; data that does \
+not arrive within --timeout (60 s) is an I/O error. It needs Linux and a daemon, here or at \
+--api-url.
 
 Examples:
   ipfs-kit mount dataset:pets@1 pets

@@ -1,6 +1,7 @@
-//! Reads files in segments, one request each. A read that continues a segment starts a larger one,
-//! and the next ahead of it; any other fetches only its own bytes. The kernel caches what was read,
-//! so a passed segment is dropped.
+//! Reads files in segments, with one API request per segment.
+//!
+//! A sequential read starts a larger segment and prefetches the one after it; a random read fetches
+//! only its own bytes. The kernel caches the data, so a segment is dropped once it has been read.
 
 use std::{
     ops::Range,
@@ -17,32 +18,35 @@ use tokio_util::task::AbortOnDropHandle;
 use super::{inodes::Inode, remote::Remote};
 use crate::base::{Tasks, time};
 
-/// Most bytes in the segments of all files.
+/// Maximum total size of the segments of all files.
 const MAX_BYTES: u64 = 96 << 20;
 const MAX_SEGMENTS: usize = 96;
 const MAX_SEGMENT_BYTES: u64 = 8 << 20;
 /// How many times larger a segment is than the one before it.
 const GROWTH: u64 = 4;
-/// A segment that was not read for this long gives way to another's read-ahead.
-const IDLE_TIME: Duration = Duration::from_secs(2);
-/// The kernel repeats a failed read at once, which should not wait for the timeout again.
-const FAILURE_TIME: Duration = Duration::from_secs(1);
+/// A segment that was not read for this long may be evicted for another reader's read-ahead.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a failure is cached. The kernel repeats a failed read at once, and that read should not
+/// wait for the timeout again.
+const FAILURE_TTL: Duration = Duration::from_secs(1);
 
 /// The part of a segment that has arrived.
-struct Arrived {
-    /// Each with its offset in the file.
+struct Received {
+    /// The pieces of data, each with its offset in the file.
     pieces: Vec<(u64, Bytes)>,
     end: u64,
     failed_at: Option<Instant>,
 }
 
+/// A range of an open file that is being downloaded or has been. Dropping the last clone aborts the
+/// download.
 #[derive(Clone)]
 struct Segment {
     handle: u64,
     range: Range<u64>,
     is_sequential: bool,
     used_at: Instant,
-    arrived: watch::Receiver<Arrived>,
+    received: watch::Receiver<Received>,
     _download: Arc<AbortOnDropHandle<()>>,
 }
 
@@ -57,16 +61,18 @@ impl Segment {
         self.range.end - self.range.start
     }
 
-    /// A failed segment says nothing about the bytes after the first missing one.
-    fn answers(&self, handle: u64, offset: u64) -> bool {
+    /// Whether this segment decides the result of a read at `offset`. A failed segment says nothing
+    /// about the bytes after the first missing one.
+    fn covers(&self, handle: u64, offset: u64) -> bool {
         if self.handle != handle || !self.range.contains(&offset) {
             return false;
         }
-        let arrived = self.arrived.borrow();
-        offset < arrived.end
-            || arrived
+
+        let received = self.received.borrow();
+        offset < received.end
+            || received
                 .failed_at
-                .is_none_or(|at| offset == arrived.end && at.elapsed() < FAILURE_TIME)
+                .is_none_or(|at| offset == received.end && at.elapsed() < FAILURE_TTL)
     }
 }
 
@@ -90,24 +96,24 @@ impl Reader {
         while !range.is_empty() {
             let mut segment = self.segment(handle, file, &range);
             let end = range.end.min(segment.range.end);
-            let arrived = segment
-                .arrived
-                .wait_for(|arrived| arrived.end >= end || arrived.failed_at.is_some())
+            let received = segment
+                .received
+                .wait_for(|received| received.end >= end || received.failed_at.is_some())
                 .await;
-            let arrived = arrived.map_err(|_| Errno::EIO)?;
+            let received = received.map_err(|_| Errno::EIO)?;
 
-            if arrived.end < range.start {
+            if received.end < range.start {
                 continue;
             }
-            if arrived.end < end {
+            if received.end < end {
                 return Err(Errno::EIO);
             }
 
-            let first = arrived
+            let first = received
                 .pieces
                 .partition_point(|(offset, _)| *offset <= range.start)
                 - 1;
-            for (offset, piece) in arrived.pieces[first..]
+            for (offset, piece) in received.pieces[first..]
                 .iter()
                 .take_while(|(offset, _)| *offset < end)
             {
@@ -130,22 +136,22 @@ impl Reader {
     /// Finds or starts the segment with the first byte of `wanted`, and the one after it.
     fn segment(&self, handle: u64, file: &Inode, wanted: &Range<u64>) -> Segment {
         let mut segments = self.segments();
-        let passed = segments
+        let previous = segments
             .iter()
             .position(|segment| segment.handle == handle && segment.range.end == wanted.start);
-        let passed = passed.map(|at| segments.swap_remove(at).bytes());
+        let previous = previous.map(|at| segments.swap_remove(at).bytes());
 
         let current = match touch(&mut segments, handle, wanted.start) {
             Some(segment) => segment,
             None => {
-                let grown = passed.map_or(0, |bytes| next_bytes(&mut segments, bytes));
+                let grown = previous.map_or(0, |bytes| next_bytes(&mut segments, bytes));
                 let end = wanted.end.max(wanted.start.saturating_add(grown));
                 self.start(
                     &mut segments,
                     handle,
                     file,
                     wanted.start..end,
-                    passed.is_some(),
+                    previous.is_some(),
                 )
             }
         };
@@ -169,6 +175,7 @@ impl Reader {
         current
     }
 
+    /// Starts downloading a segment, and evicts the least recently used ones beyond the limits.
     fn start(
         &self,
         segments: &mut Vec<Segment>,
@@ -178,7 +185,7 @@ impl Reader {
         is_sequential: bool,
     ) -> Segment {
         range.end = range.end.min(file.node.size);
-        let (sender, arrived) = watch::channel(Arrived {
+        let (sender, received) = watch::channel(Received {
             pieces: Vec::new(),
             end: range.start,
             failed_at: None,
@@ -192,12 +199,13 @@ impl Reader {
         let _download = Arc::new(AbortOnDropHandle::new(
             self.tasks.spawn("segment", downloading),
         ));
+
         let segment = Segment {
             handle,
             range,
             is_sequential,
             used_at: time::now(),
-            arrived,
+            received,
             _download,
         };
 
@@ -214,26 +222,26 @@ async fn download(
     remote: Remote,
     address: String,
     range: Range<u64>,
-    sender: watch::Sender<Arrived>,
+    sender: watch::Sender<Received>,
 ) {
-    let take = |piece: Bytes| {
-        sender.send_modify(|arrived| {
-            let offset = arrived.end;
-            arrived.end += piece.len() as u64;
-            arrived.pieces.push((offset, piece));
+    let on_data = |piece: Bytes| {
+        sender.send_modify(|received| {
+            let offset = received.end;
+            received.end += piece.len() as u64;
+            received.pieces.push((offset, piece));
         });
     };
 
-    if remote.read(&address, range, take).await.is_err() {
-        sender.send_modify(|arrived| arrived.failed_at = Some(time::now()));
+    if remote.read(&address, range, on_data).await.is_err() {
+        sender.send_modify(|received| received.failed_at = Some(time::now()));
     }
 }
 
-/// The segment that answers for an offset, marked as used.
+/// Finds the segment that covers an offset, and marks it as used.
 fn touch(segments: &mut [Segment], handle: u64, offset: u64) -> Option<Segment> {
     let segment = segments
         .iter_mut()
-        .find(|segment| segment.answers(handle, offset))?;
+        .find(|segment| segment.covers(handle, offset))?;
     segment.used_at = time::now();
     Some(segment.clone())
 }
@@ -242,7 +250,7 @@ fn touch(segments: &mut [Segment], handle: u64, offset: u64) -> Option<Segment> 
 /// most, so that many readers get small segments and do not evict each other's.
 fn next_bytes(segments: &mut Vec<Segment>, previous: u64) -> u64 {
     if total_bytes(segments) > MAX_BYTES / 2 {
-        segments.retain(|segment| segment.used_at.elapsed() < IDLE_TIME);
+        segments.retain(|segment| segment.used_at.elapsed() < IDLE_TIMEOUT);
     }
     (previous * GROWTH)
         .min(MAX_SEGMENT_BYTES)

@@ -1,4 +1,4 @@
-//! The calls of a mount to the API, which are repeated while the daemon restarts.
+//! A mount's API calls, which are retried while the daemon restarts.
 
 use std::{
     ops::Range,
@@ -9,15 +9,17 @@ use bytes::Bytes;
 use fuser::Errno;
 
 use crate::{
-    base::{HasKind, Kind, time},
+    base::{
+        HasKind, Kind,
+        retry::{self, Retry},
+        time,
+    },
     cli::output::printable::printable,
     http::{
         Client, ClientError,
         rest::entries::{EntryReply, EntrySelection},
     },
 };
-
-const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Clone)]
 pub struct Remote {
@@ -31,23 +33,30 @@ impl Remote {
         address: &str,
         select: EntrySelection,
     ) -> Result<Vec<EntryReply>, Errno> {
-        let began = time::now();
+        let started = time::now();
+        let mut retry = Retry::new(retry::CONNECT);
+
         loop {
             match self.client.entries(address, select.clone()).await {
                 Ok(entries) => return Ok(entries),
-                Err(error) => self.wait_for_retry(address, error, began).await?,
+                Err(error) => {
+                    self.check_retry(address, &error, started)?;
+                    retry.wait().await;
+                }
             }
         }
     }
 
-    /// Passes on exactly this range of a file, or fails.
+    /// Passes exactly this range of a file to `on_data`, or fails.
     pub async fn read(
         &self,
         address: &str,
         mut range: Range<u64>,
-        mut take: impl FnMut(Bytes),
+        mut on_data: impl FnMut(Bytes),
     ) -> Result<(), Errno> {
         let mut last_progress = time::now();
+        let mut retry = Retry::new(retry::CONNECT);
+
         while !range.is_empty() {
             let attempt = async {
                 let mut reply = self
@@ -58,32 +67,30 @@ impl Remote {
                     piece.truncate((range.end - range.start) as usize);
                     range.start += piece.len() as u64;
                     last_progress = time::now();
-                    take(piece);
+                    on_data(piece);
                 }
 
-                match range.is_empty() {
-                    true => Ok(()),
-                    false => Err(ClientError::Broken {
+                if range.is_empty() {
+                    Ok(())
+                } else {
+                    Err(ClientError::Broken {
                         reason: "the file ended early".into(),
-                    }),
+                    })
                 }
             };
 
             if let Err(error) = attempt.await {
-                self.wait_for_retry(address, error, last_progress).await?;
+                self.check_retry(address, &error, last_progress)?;
+                retry.wait().await;
             }
         }
         Ok(())
     }
 
-    /// Logs the error when it gives up: the reading program learns only that there was one.
-    async fn wait_for_retry(
-        &self,
-        address: &str,
-        error: ClientError,
-        since: Instant,
-    ) -> Result<(), Errno> {
-        let patience = match error.kind() {
+    /// Fails unless a call that has made no progress since `since` should be retried. The cause is
+    /// logged, because the reading program sees only `EIO`.
+    fn check_retry(&self, address: &str, error: &ClientError, since: Instant) -> Result<(), Errno> {
+        let retry_timeout = match error.kind() {
             Kind::Offline | Kind::Busy => self.timeout,
             // An error within a stream has no kind. A stopping daemon sends it at once, a missing
             // block after the timeout.
@@ -91,11 +98,13 @@ impl Remote {
             _ => Duration::ZERO,
         };
 
-        if since.elapsed() >= patience {
-            tracing::warn!("{}", printable(&format!("cannot read {address}: {error}")));
+        if since.elapsed() >= retry_timeout {
+            tracing::warn!(
+                "{}",
+                printable(&format!("failed to read {address}: {error}"))
+            );
             return Err(Errno::EIO);
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
         Ok(())
     }
 }

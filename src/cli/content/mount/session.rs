@@ -19,7 +19,7 @@ pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
     let MountArgs { reference, dir } = args;
     let timeout = context.timeout();
     let timeout = timeout.ok_or_else(|| {
-        Failure::new("a mount needs a `--timeout` above 0, or its readers could hang")
+        Failure::new("`mount` needs a `--timeout` above 0, because reads could otherwise hang")
     })?;
 
     let node = reach::node(context, Need::Daemon).await?;
@@ -56,7 +56,10 @@ pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
     let mut session = Session::new(mounted, &dir, &config).map_err(|error| {
         failure(
             &dir,
-            format!("cannot mount: {error}; this needs /dev/fuse, and root or the package fuse3"),
+            format!(
+                "failed to mount: {error}; mounting needs /dev/fuse, and either root or the \
+                 fuse3 package"
+            ),
         )
     })?;
 
@@ -67,13 +70,15 @@ pub async fn run(args: MountArgs, context: &Context) -> Result<(), Failure> {
         dir.display()
     ));
 
-    let ended = tokio::select! {
-        ended = serving => ended.unwrap_or_else(|error| Err(io::Error::other(error))),
+    let result = tokio::select! {
+        result = serving => result.unwrap_or_else(|error| Err(io::Error::other(error))),
         () = stop.wait() => unmounter.unmount(),
     };
-    ended.map_err(|error| failure(&dir, error))
+    result.map_err(|error| failure(&dir, error))
 }
 
+/// Resolves `dataset:NAME` and `model:NAME` to a CID; validates any other reference as a content
+/// path.
 async fn content_path(
     client: &Client,
     reference: &str,
@@ -86,7 +91,7 @@ async fn content_path(
         return match ContentPath::parse(reference) {
             Ok(_) => Ok(reference.into()),
             Err(error) => Err(Failure::new(format!(
-                "{error}; a version is written dataset:NAME or model:NAME"
+                "{error}; for a dataset or a model, use `dataset:NAME` or `model:NAME`"
             ))),
         };
     };
@@ -107,7 +112,7 @@ fn prepare(dir: &Path) -> Result<(), Failure> {
             io::ErrorKind::NotFound => fs::create_dir(dir).map_err(|error| failure(dir, error)),
             io::ErrorKind::NotConnected => Err(failure(
                 dir,
-                "a killed mount is left here; remove it with `fusermount3 -u` or `umount`",
+                "a stale mount exists here; remove it with `fusermount3 -u` or `umount`",
             )),
             _ => Err(failure(dir, error)),
         },

@@ -21,8 +21,8 @@ use crate::{
     },
 };
 
-/// Whether a file of the item's size has its bytes. The node is asked only if hashing does not
-/// prove it.
+/// Whether `file`, which has the item's size, also has its content. The content is downloaded for
+/// comparison only if hashing the file does not give the item's CID.
 pub async fn has_content(
     client: &Client,
     address: &str,
@@ -60,23 +60,22 @@ async fn hash(
     let step = params.chunker.max_bytes();
     if size <= step as u64 {
         tokio::task::yield_now().await;
-        return Some(
-            leaf_with(params, read(file, 0, size)?, attributes)
-                .ok()?
-                .1
-                .cid,
-        );
+        let (_, root) = leaf_with(params, read(file, 0, size)?, attributes).ok()?;
+        return Some(root.cid);
     }
 
     let mut tree = TreeBuilder::new(params.clone()).ok()?;
     for offset in (0..size).step_by(step) {
         let chunk = read(file, offset, (size - offset).min(step as u64))?;
-        tree.push(leaf(params, chunk).ok()?.1).ok()?;
+        let (_, link) = leaf(params, chunk).ok()?;
+        tree.push(link).ok()?;
 
-        // A signal ends the command here.
+        // Yield, so that a signal can stop the command.
         tokio::task::yield_now().await;
     }
-    Some(tree.finish(attributes).ok()?.1.cid)
+
+    let (_, root) = tree.finish(attributes).ok()?;
+    Some(root.cid)
 }
 
 fn read(file: &File, offset: u64, length: u64) -> Option<Bytes> {
@@ -90,6 +89,7 @@ fn local_chunk(file: &File, offset: u64, chunk: &EntryReply) -> Option<Bytes> {
     if chunk.size > MAX_BLOCK_BYTES as u64 {
         return None;
     }
+
     let bytes = read(file, offset, chunk.size)?;
     let cid = cid::parse(&chunk.cid).ok()?;
     let hash = cid::admit(&cid).ok()?;
@@ -105,7 +105,7 @@ fn local_chunk(file: &File, offset: u64, chunk: &EntryReply) -> Option<Bytes> {
                 cid_version: 1,
                 ..ImportParams::default()
             };
-            leaf(&params, bytes.clone()).is_ok_and(|(_, made)| made.cid.hash() == cid.hash())
+            leaf(&params, bytes.clone()).is_ok_and(|(_, link)| link.cid.hash() == cid.hash())
         });
     is_equal.then_some(bytes)
 }
@@ -123,13 +123,14 @@ pub struct Download<'a> {
     pub progress: &'a Progress,
     pub totals: &'a Totals,
     pub address: String,
-    /// Its final path, for messages.
+    /// The file's final path, for error messages.
     pub path: PathBuf,
     pub file: File,
 }
 
 impl Download<'_> {
-    /// Chunks that `base` has at the same offset are copied from it.
+    /// Writes and syncs the file. Chunks that `base` has at the same offset are copied instead of
+    /// fetched.
     pub async fn run(self, item: &Item, base: Option<File>) -> Result<(), Failure> {
         let mut done = 0;
         if let Some(base) = base {
@@ -158,7 +159,8 @@ impl Download<'_> {
         .await
     }
 
-    /// Read at once, because the node ends a reply that waits too long.
+    /// Lists the file's chunks. The list is read in full first, because the node closes a reply
+    /// that is read too slowly.
     async fn chunks(&self) -> Result<Vec<EntryReply>, Failure> {
         /// Further chunks of a file are always fetched.
         const MAX_CHUNKS: usize = 1_000_000;

@@ -24,25 +24,26 @@ use crate::{
     store::remove_tree,
 };
 
-/// Has the new files until all are complete. It is inside the folder, which may be a file system of
-/// its own.
+/// The staging folder, which holds the new files until all are complete. It is inside the target
+/// folder, because that may be a mount point.
 pub const STAGING: &[u8] = b".ipfs-kit-update.part";
 const NO_LINK: OFlags = OFlags::NOFOLLOW
     .union(OFlags::CLOEXEC)
     .union(OFlags::NONBLOCK);
 
-/// What is at a path.
+/// The kind of entry that a scan found at a path.
 #[derive(PartialEq, Eq)]
-pub enum Found {
+pub enum DiskEntry {
     File(Stamp),
     Folder,
     Link(Vec<u8>),
     Other,
 }
 
-pub type Scan = BTreeMap<Bytes, Found>;
+/// The entries on disk, by path relative to the folder.
+pub type Scan = BTreeMap<Bytes, DiskEntry>;
 
-/// Locked against other updates. Dropping it removes the staging folder.
+/// The target folder, locked against other updates. Dropping it removes the staging folder.
 pub struct Folder {
     path: PathBuf,
     root: File,
@@ -54,7 +55,7 @@ impl Folder {
         let root = rfs::open(path, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty());
         let root = File::from(root.map_err(|error| failure(path, error))?);
 
-        // NFS cannot lock folders.
+        // Other errors are ignored, because NFS cannot lock folders.
         if let Err(TryLockError::WouldBlock) = root.try_lock() {
             return Err(failure(path, "another pull is updating this folder"));
         }
@@ -65,26 +66,26 @@ impl Folder {
         })
     }
 
-    pub fn whole(&self, path: &[u8]) -> PathBuf {
+    pub fn full_path(&self, path: &[u8]) -> PathBuf {
         self.path.join(OsStr::from_bytes(path))
     }
 
     /// The entries of the folder, and of the subfolders that `enters` accepts.
     pub fn scan(&self, enters: &dyn Fn(&Bytes) -> bool) -> Result<Scan, Failure> {
-        let mut scan = Scan::from([(Bytes::new(), Found::Folder)]);
+        let mut scan = Scan::from([(Bytes::new(), DiskEntry::Folder)]);
         let mut folders = vec![Bytes::new()];
 
         while let Some(folder) = folders.pop() {
-            let whole = self.whole(&folder);
-            for entry in fs::read_dir(&whole).map_err(|error| failure(&whole, error))? {
-                let entry = entry.map_err(|error| failure(&whole, error))?;
+            let full_path = self.full_path(&folder);
+            for entry in fs::read_dir(&full_path).map_err(|error| failure(&full_path, error))? {
+                let entry = entry.map_err(|error| failure(&full_path, error))?;
                 let path = join(&folder, entry.file_name().as_bytes());
-                let found = match look_at(&entry) {
+                let found = match inspect(&entry) {
                     Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
                     found => found.map_err(|error| failure(&entry.path(), error))?,
                 };
 
-                if found == Found::Folder && enters(&path) {
+                if found == DiskEntry::Folder && enters(&path) {
                     folders.push(path.clone());
                 }
                 scan.insert(path, found);
@@ -95,7 +96,7 @@ impl Folder {
         Ok(scan)
     }
 
-    /// Removes what a killed update left, and makes a new staging folder if one is needed.
+    /// Removes the leftovers of a killed update, and creates a new staging folder if one is needed.
     pub fn begin_staging(&mut self, is_needed: bool) -> Result<(), Failure> {
         self.remove_staging()?;
         self.is_staging = is_needed;
@@ -107,36 +108,37 @@ impl Folder {
     }
 
     pub fn remove_staging(&self) -> Result<(), Failure> {
-        let whole = self.whole(STAGING);
-        if whole.symlink_metadata().is_err() {
+        let full_path = self.full_path(STAGING);
+        if full_path.symlink_metadata().is_err() {
             return Ok(());
         }
-        self.at(STAGING, |_, _| {
-            remove_tree(&whole).map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
+        self.in_parent(STAGING, |_, _| {
+            remove_tree(&full_path)
+                .map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::IO))
         })
     }
 
     pub fn open(&self, path: &[u8]) -> Result<File, Failure> {
         self.descend(path)
-            .map_err(|error| failure(&self.whole(path), error))
+            .map_err(|error| failure(&self.full_path(path), error))
     }
 
     pub fn create(&self, path: &[u8]) -> Result<File, Failure> {
         let flags = NO_LINK | OFlags::CREATE | OFlags::EXCL | OFlags::WRONLY;
-        self.at(path, |parent, name| {
+        self.in_parent(path, |parent, name| {
             rfs::openat(parent, name, flags, Mode::from_raw_mode(0o666))
         })
         .map(File::from)
     }
 
     pub fn make_folder(&self, path: &[u8]) -> Result<(), Failure> {
-        self.at(path, |parent, name| {
+        self.in_parent(path, |parent, name| {
             rfs::mkdirat(parent, name, Mode::from_raw_mode(0o777))
         })
     }
 
     pub fn make_link(&self, path: &[u8], item: &Item) -> Result<(), Failure> {
-        self.at(path, |parent, name| {
+        self.in_parent(path, |parent, name| {
             rfs::symlinkat(unescape(&item.node.target), parent, name)?;
             let Some(mtime) = item.node.mtime else {
                 return Ok(());
@@ -146,20 +148,20 @@ impl Folder {
     }
 
     /// Removes a file, a link or an empty folder.
-    pub fn remove(&self, path: &[u8], found: &Found) -> Result<(), Failure> {
-        let flags = if *found == Found::Folder {
+    pub fn remove(&self, path: &[u8], found: &DiskEntry) -> Result<(), Failure> {
+        let flags = if *found == DiskEntry::Folder {
             AtFlags::REMOVEDIR
         } else {
             AtFlags::empty()
         };
-        self.at(path, |parent, name| rfs::unlinkat(parent, name, flags))
+        self.in_parent(path, |parent, name| rfs::unlinkat(parent, name, flags))
     }
 
     /// Moves a staged file or link to its path, and returns its stamp there.
     pub fn place(&self, staged: &[u8], path: &[u8], replaces: bool) -> Result<Stamp, Failure> {
         let staging = self.open(STAGING)?;
-        self.at(path, |parent, name| {
-            // A file system that ignores case may have it under another spelling.
+        self.in_parent(path, |parent, name| {
+            // On a case-insensitive file system, the name may exist in another case.
             if !replaces && rfs::statat(parent, name, AtFlags::SYMLINK_NOFOLLOW).is_ok() {
                 return Err(Errno::EXIST);
             }
@@ -169,11 +171,11 @@ impl Folder {
     }
 
     pub fn stamp(&self, path: &[u8]) -> Result<Stamp, Failure> {
-        let whole = self.whole(path);
+        let full_path = self.full_path(path);
         Ok(Stamp::of(
-            &whole
+            &full_path
                 .symlink_metadata()
-                .map_err(|error| failure(&whole, error))?,
+                .map_err(|error| failure(&full_path, error))?,
         ))
     }
 
@@ -181,26 +183,27 @@ impl Folder {
     pub fn complete(&self, path: &[u8], item: &Item) -> Result<(), Failure> {
         let folder = self.open(path)?;
         set_attributes(&folder, &item.attributes())
-            .map_err(|error| failure(&self.whole(path), error))?;
+            .map_err(|error| failure(&self.full_path(path), error))?;
         folder
             .sync_all()
-            .map_err(|error| failure(&self.whole(path), error))
+            .map_err(|error| failure(&self.full_path(path), error))
     }
 
+    /// Opens a path one component at a time, without following symbolic links.
     fn descend(&self, path: &[u8]) -> io::Result<File> {
-        let mut at = self.root.try_clone()?;
+        let mut current = self.root.try_clone()?;
         for name in path
             .split(|byte| *byte == b'/')
             .filter(|name| !name.is_empty())
         {
-            at = rfs::openat(&at, name, NO_LINK, Mode::empty())?.into();
+            current = rfs::openat(&current, name, NO_LINK, Mode::empty())?.into();
         }
-        Ok(at)
+        Ok(current)
     }
 
     /// Calls `change` with the parent and the name of a path. A read-only parent is writable
     /// meanwhile, as the version may have given it that mode.
-    fn at<T>(
+    fn in_parent<T>(
         &self,
         path: &[u8],
         change: impl Fn(&File, &[u8]) -> Result<T, Errno>,
@@ -208,16 +211,16 @@ impl Folder {
         let (parent, name) = split(path);
         let parent = self.open(parent)?;
 
-        let done = change(&parent, name).or_else(|error| {
+        let result = change(&parent, name).or_else(|error| {
             let mode = Mode::from_raw_mode(rfs::fstat(&parent)?.st_mode);
             if error != Errno::ACCESS || rfs::fchmod(&parent, mode | Mode::WUSR).is_err() {
                 return Err(error);
             }
 
-            let done = change(&parent, name);
-            rfs::fchmod(&parent, mode).and(done)
+            let result = change(&parent, name);
+            rfs::fchmod(&parent, mode).and(result)
         });
-        done.map_err(|error| failure(&self.whole(path), error))
+        result.map_err(|error| failure(&self.full_path(path), error))
     }
 }
 
@@ -229,13 +232,13 @@ impl Drop for Folder {
     }
 }
 
-fn look_at(entry: &fs::DirEntry) -> io::Result<Found> {
+fn inspect(entry: &fs::DirEntry) -> io::Result<DiskEntry> {
     Ok(match entry.file_type()? {
-        kind if kind.is_file() => Found::File(Stamp::of(&entry.metadata()?)),
-        kind if kind.is_dir() => Found::Folder,
+        kind if kind.is_file() => DiskEntry::File(Stamp::of(&entry.metadata()?)),
+        kind if kind.is_dir() => DiskEntry::Folder,
         kind if kind.is_symlink() => {
-            Found::Link(fs::read_link(entry.path())?.into_os_string().into_vec())
+            DiskEntry::Link(fs::read_link(entry.path())?.into_os_string().into_vec())
         }
-        _ => Found::Other,
+        _ => DiskEntry::Other,
     })
 }

@@ -24,7 +24,8 @@ pub async fn read(client: &Client, root: &str, known: &Items) -> Result<Items, F
     let top = client.entry(root).await?;
     if top.kind != EntryType::Directory {
         return Err(Failure::new(
-            "this version is a file without a folder, so pull it without `--update`",
+            "`--update` needs a folder, but this version is a single file; pull it without \
+             `--update`",
         ));
     }
 
@@ -48,7 +49,8 @@ pub async fn read(client: &Client, root: &str, known: &Items) -> Result<Items, F
     )))
 }
 
-/// Returns the folders that are still to be listed.
+/// Adds `nodes` to `items`, copying unchanged subtrees from `known`. Returns the folders that still
+/// need to be listed.
 fn insert(items: &mut Items, nodes: Nodes, known: &Items) -> Result<Nodes, Failure> {
     let mut changed = Vec::new();
     for (path, node) in nodes {
@@ -78,6 +80,7 @@ fn insert(items: &mut Items, nodes: Nodes, known: &Items) -> Result<Nodes, Failu
     Ok(changed)
 }
 
+/// Lists one folder, and requests details only for the entries that differ from `known`.
 async fn entries(
     client: &Client,
     root: &str,

@@ -35,15 +35,16 @@ use crate::{
         },
     },
     dag::unixfs::Attributes,
-    http::Client,
+    http::{Client, client::survey::is_missing_or_empty},
     registry::{Collection, Version},
 };
 
-/// Requests that wait for the node at a time.
+/// Maximum number of concurrent requests to the node.
 const CONCURRENT_REQUESTS: usize = 16;
 
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<Pulled>("An update stops at local changes, and removes only what a pull wrote.
+#[command(after_help = json_help::<Pulled>("An update stops at local changes, and removes only \
+what a pull wrote.
 
 Examples:
   ipfs-kit dataset pull pets@1
@@ -52,10 +53,10 @@ pub struct PullArgs {
     /// The version
     #[arg(value_name = "NAME[@VERSION]")]
     reference: String,
-    /// A folder, new or empty without --update; by default NAME@NUMBER
+    /// Target folder; must be new or empty unless --update is given [default: NAME@NUMBER]
     #[arg(short, long, value_name = "PATH")]
     output: Option<PathBuf>,
-    /// Bring the folder to this version by writing only the differences
+    /// Update the folder to this version by writing only the differences
     #[arg(long, requires = "output")]
     update: bool,
     #[command(flatten)]
@@ -66,13 +67,13 @@ pub struct PullArgs {
 struct Pulled {
     /// The version, as `model:NAME@3`
     reference: String,
-    /// CID of its files
+    /// CID of the version's files
     cid: String,
-    /// Where they were written
+    /// Output path
     path: String,
-    /// Their size in bytes
+    /// Total size of the files in bytes
     size: u64,
-    /// Whether the leader could not be asked, so that the reference may mean another version by now
+    /// Whether the leader was unreachable, so that the reference may now point to another version
     stale: bool,
     /// Number of files and links that were written
     written: u64,
@@ -80,7 +81,7 @@ struct Pulled {
     removed: u64,
     /// Bytes of the written files that came from the node
     fetched: u64,
-    /// Such as files in the folder that the version does not have
+    /// Warnings, such as about files in the folder that are not in the version
     warnings: Vec<String>,
 }
 
@@ -108,9 +109,9 @@ pub async fn run(
         .output
         .unwrap_or_else(|| format!("{name}@{}", version.version).into());
     let path = out.display().to_string();
-    if !args.update && !is_free(&out) {
+    if !args.update && !is_missing_or_empty(&out) {
         return Err(Failure::new(format!(
-            "{path} exists, and versions must not mix; pass `--update`, or choose another folder with -o"
+            "{path} exists and is not empty; pass `--update`, or choose another folder with `-o`"
         )));
     }
 
@@ -161,14 +162,7 @@ pub async fn run(
     )
 }
 
-fn is_free(path: &Path) -> bool {
-    !path.exists()
-        || path
-            .read_dir()
-            .is_ok_and(|mut entries| entries.next().is_none())
-}
-
-/// The first pull: one stream, as for `get`.
+/// Writes a version into a new or empty folder, in one stream as `get` does.
 async fn write_all(
     client: &Client,
     version: &Version,
@@ -176,9 +170,9 @@ async fn write_all(
     progress: &Progress,
 ) -> Result<Outcome, Failure> {
     let files = Arc::new(Mutex::new(Items::new()));
-    let noted = files.clone();
-    let note = move |path: &[Vec<u8>], attributes: Attributes, metadata: &Metadata| {
-        let mut files = noted.lock();
+    let observed_files = files.clone();
+    let on_file = move |path: &[Vec<u8>], attributes: Attributes, metadata: &Metadata| {
+        let mut files = observed_files.lock();
         if files.len() <= MAX_ITEMS {
             files.insert(
                 path.join(&b'/').into(),
@@ -187,26 +181,26 @@ async fn write_all(
         }
     };
 
-    let getting = client.get_observed(&version.cid, out, progress.of(0), Some(Box::new(note)));
-    let done = progress
+    let getting = client.get_observed(&version.cid, out, progress.of(0), Some(Box::new(on_file)));
+    let totals = progress
         .while_counting(getting, std::future::ready(version.size))
         .await?;
     let files = std::mem::take(&mut *files.lock());
 
     let mut warnings = Vec::new();
-    if done.directories > 0
+    if totals.directories > 0
         && let Err(failure) = save_record(client, &version.cid, out, files).await
     {
-        let why = failure.text().unwrap_or_default();
+        let reason = failure.text().unwrap_or_default();
         warnings.push(format!(
-            "the files are complete, but `--update` will not know that a pull wrote them: {why}"
+            "the files are complete, but `--update` will not know that a pull wrote them: {reason}"
         ));
     }
     Ok(Outcome {
-        size: done.bytes,
-        written: done.files + done.symlinks,
+        size: totals.bytes,
+        written: totals.files + totals.symlinks,
         removed: 0,
-        fetched: done.bytes,
+        fetched: totals.bytes,
         warnings,
     })
 }

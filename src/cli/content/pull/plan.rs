@@ -1,4 +1,5 @@
-//! Compares the record, the disk and the version, and changes none of the folder.
+//! Plans an update by comparing the record, the disk and the version. Nothing here changes the
+//! folder.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use bytes::Bytes;
 
 use super::{
     files::has_content,
-    folder::{Folder, Found, Scan},
+    folder::{DiskEntry, Folder, Scan},
     record::{Item, Items, Record, split},
 };
 use crate::{
@@ -17,20 +18,20 @@ use crate::{
     },
 };
 
-/// Paths, each list with a folder's entries before the folder.
+/// The paths that an update affects. In each list, a folder's entries come before the folder.
 #[derive(Default)]
 pub struct Plan {
     pub remove: Vec<Bytes>,
     pub write: Vec<Bytes>,
     /// Local changes, which stop the update.
     pub conflicts: Vec<Bytes>,
-    /// Not in the version, and not written by a pull.
+    /// Paths that are left alone: they are not in the version, and no pull wrote them.
     pub kept: Vec<Bytes>,
-    /// Pulled, then deleted, and now written again.
+    /// Paths that the user deleted after a pull, and that are written again.
     pub restored: Vec<Bytes>,
 }
 
-/// Enters into the record what an interrupted update had put in place.
+/// Adds the items that an interrupted update had already put in place to the record.
 pub fn recover(record: &mut Record, folder: &Folder) -> Result<(), Failure> {
     let pending = std::mem::take(&mut record.pending);
     if pending.is_empty() {
@@ -41,7 +42,9 @@ pub fn recover(record: &mut Record, folder: &Folder) -> Result<(), Failure> {
         folder.scan(&|path| pending.contains_key(path) || record.items.contains_key(path))?;
     for (path, item) in pending {
         let is_placed = match scan.get(&path) {
-            Some(Found::File(found)) => item.stamp.is_some_and(|stamp| stamp.inode == found.inode),
+            Some(DiskEntry::File(found)) => {
+                item.stamp.is_some_and(|stamp| stamp.inode == found.inode)
+            }
             Some(found) => is_untouched(found, &item),
             None => false,
         };
@@ -66,17 +69,20 @@ pub struct Planner<'a> {
 }
 
 impl Planner<'_> {
-    /// Also completes those of the `wanted` items that are already in place.
+    /// Plans the update, and fills in `stamp` and `is_written` of the `wanted` items that are
+    /// already in place.
     pub async fn plan(&self, wanted: &mut Items) -> Result<Plan, Failure> {
         let mut plan = Plan::default();
-        // Folders in which something stays.
+        // Folders that cannot be removed, because one of their entries is kept.
         let mut occupied = BTreeSet::new();
         let paths: BTreeSet<Bytes> = self.scan.keys().chain(wanted.keys()).cloned().collect();
 
         for path in paths.into_iter().rev() {
             let old = self.pulled.get(&path);
             let Some(found) = self.scan.get(&path) else {
-                plan.restored.extend(old.map(|_| path.clone()));
+                if old.is_some() {
+                    plan.restored.push(path.clone());
+                }
                 plan.write.push(path);
                 continue;
             };
@@ -100,7 +106,7 @@ impl Planner<'_> {
                 .await?
             {
                 new.is_written = is_written;
-                new.stamp = if let Found::File(stamp) = found {
+                new.stamp = if let DiskEntry::File(stamp) = found {
                     Some(*stamp)
                 } else {
                     None
@@ -108,8 +114,8 @@ impl Planner<'_> {
             } else if !is_clean || occupied.contains(&path) {
                 plan.conflicts.push(path);
             } else {
-                // Otherwise the rename replaces it.
-                if *found == Found::Folder || new.is_folder() {
+                // A rename replaces a file by a file, but cannot replace or create a folder.
+                if *found == DiskEntry::Folder || new.is_folder() {
                     plan.remove.push(path.clone());
                 }
                 plan.write.push(path);
@@ -118,11 +124,11 @@ impl Planner<'_> {
         Ok(plan)
     }
 
-    /// Whether it is as the last pull left it.
+    /// Whether the entry on disk is unchanged since the last pull.
     async fn is_clean(
         &self,
         path: &[u8],
-        found: &Found,
+        found: &DiskEntry,
         old: Option<&Item>,
     ) -> Result<bool, Failure> {
         let Some(old) = old else { return Ok(false) };
@@ -142,11 +148,12 @@ impl Planner<'_> {
         )
     }
 
-    /// Whether it is as the version has it. `clean` is what it is known to be.
+    /// Whether the entry on disk already matches the version's item `new`. `clean` is the recorded
+    /// item, if the entry is known to match it.
     async fn is_current(
         &self,
         path: &[u8],
-        found: &Found,
+        found: &DiskEntry,
         clean: Option<&Item>,
         new: &Item,
     ) -> Result<bool, Failure> {
@@ -166,17 +173,17 @@ impl Planner<'_> {
     }
 }
 
-/// Whether it is the item, as far as that shows without reading a file.
-fn is_untouched(found: &Found, item: &Item) -> bool {
+/// Whether the entry on disk matches the item, judged without reading file content.
+fn is_untouched(found: &DiskEntry, item: &Item) -> bool {
     match (found, item.node.kind) {
-        (Found::File(stamp), EntryType::File) => item.stamp == Some(*stamp),
-        (Found::Link(target), EntryType::Symlink) => *target == unescape(&item.node.target),
-        (Found::Folder, EntryType::Directory) => true,
+        (DiskEntry::File(stamp), EntryType::File) => item.stamp == Some(*stamp),
+        (DiskEntry::Link(target), EntryType::Symlink) => *target == unescape(&item.node.target),
+        (DiskEntry::Folder, EntryType::Directory) => true,
         _ => false,
     }
 }
 
-fn has_size(found: &Found, item: &Item) -> bool {
+fn has_size(found: &DiskEntry, item: &Item) -> bool {
     item.node.kind == EntryType::File
-        && matches!(found, Found::File(stamp) if stamp.size == item.node.size)
+        && matches!(found, DiskEntry::File(stamp) if stamp.size == item.node.size)
 }

@@ -1,5 +1,5 @@
-//! What pulls have put into a folder. The record is in the user's cache, so that the folder has
-//! only the version.
+//! The record of what pulls have written into a folder. It is stored in the user's cache, so that
+//! the folder contains only the version's files.
 
 use std::{
     collections::BTreeMap,
@@ -26,28 +26,31 @@ use crate::{
     http::rest::entries::{EntryReply, EntryType},
 };
 
-/// Most files, links and folders of a version that can be updated: all are in memory.
+/// Maximum number of files, links and folders in a version that can be updated: all are held in
+/// memory.
 pub const MAX_ITEMS: usize = 2_000_000;
-/// The longest tick of the kernel's clock for files.
+/// The coarsest resolution of the kernel's clock for file timestamps.
 const CLOCK_TICK: Duration = Duration::from_millis(10);
-/// The same on file systems that keep no fractions of seconds.
+/// The timestamp resolution of file systems that store whole seconds.
 const COARSE_TICK_SECONDS: i64 = 2;
 /// The age at which the record of a missing folder is removed. Its disk may only be unplugged.
 const ORPHAN_SECONDS: i64 = 90 * 24 * 3600;
 
-/// By the path below the folder, which has the empty one. A folder sorts before its entries.
+/// Items by path relative to the folder, whose own path is empty. A folder sorts before its
+/// entries.
 pub type Items = BTreeMap<Bytes, Item>;
 
+/// A file, link or folder of a version.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct Item {
     pub node: EntryReply,
-    /// Of a file, when it last had this content.
+    /// The stamp that the file had when it was last known to have this content.
     pub stamp: Option<Stamp>,
-    /// False if a pull found it already there.
+    /// Whether a pull wrote the item, rather than finding it already there.
     pub is_written: bool,
 }
 
-/// Changes with every write to a file.
+/// File metadata that changes with every write. Times are seconds and nanoseconds.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     pub size: u64,
@@ -56,12 +59,13 @@ pub struct Stamp {
     ctime: (i64, i64),
 }
 
-/// Stored as two CBOR values: the folder's path, then `items` and `pending`.
+/// The record of one folder, stored as two CBOR values: the folder's path, then `items` and
+/// `pending`.
 pub struct Record {
     file: PathBuf,
     folder: PathBuf,
     pub items: Items,
-    /// What an update is about to put in place.
+    /// The items that an update is about to put in place.
     pub pending: Items,
 }
 
@@ -74,7 +78,7 @@ impl Item {
         }
     }
 
-    /// A file of a tar stream, which does not tell its CID.
+    /// An item for a file from a tar stream, which does not include CIDs.
     pub fn streamed(attributes: Attributes, metadata: &Metadata) -> Item {
         let node = EntryReply {
             name: String::new(),
@@ -118,8 +122,9 @@ impl Stamp {
 impl Record {
     /// An empty record of an existing folder.
     pub fn new(folder: &Path) -> Result<Record, Failure> {
-        let cache = cache_folder("pulls")
-            .ok_or_else(|| Failure::new("the record of a pull needs HOME or XDG_CACHE_HOME"))?;
+        let cache = cache_folder("pulls").ok_or_else(|| {
+            Failure::new("failed to locate the record of pulls: set HOME or XDG_CACHE_HOME")
+        })?;
 
         let folder = folder
             .canonicalize()
@@ -133,7 +138,8 @@ impl Record {
         })
     }
 
-    /// A damaged record counts as none, with which an update replaces and removes nothing.
+    /// Loads the folder's record. A damaged record counts as empty, so an update then replaces and
+    /// removes nothing.
     pub fn load(folder: &Path) -> Result<Record, Failure> {
         let mut record = Record::new(folder)?;
         let mut reader = match File::open(&record.file) {
@@ -152,8 +158,8 @@ impl Record {
     pub fn save(&self) -> Result<(), Failure> {
         self.write().map_err(|error| {
             failure(
-                self.records(),
-                format!("cannot record the pull: {error}; XDG_CACHE_HOME names another place"),
+                self.records_folder(),
+                format!("failed to record the pull: {error}; set XDG_CACHE_HOME to another folder"),
             )
         })
     }
@@ -163,8 +169,11 @@ impl Record {
         let tick = tokio::time::sleep(CLOCK_TICK);
         let now = (time::unix_ms() / 1000) as i64;
         for item in self.items.values_mut() {
-            item.stamp
-                .take_if(|stamp| stamp.ctime.1 == 0 && stamp.ctime.0 >= now - COARSE_TICK_SECONDS);
+            // With whole-second timestamps, an edit within the same tick would keep the stamp.
+            item.stamp.take_if(|stamp| {
+                let (seconds, nanos) = stamp.ctime;
+                nanos == 0 && seconds >= now - COARSE_TICK_SECONDS
+            });
         }
 
         self.pending.clear();
@@ -174,13 +183,13 @@ impl Record {
         Ok(())
     }
 
-    fn records(&self) -> &Path {
+    fn records_folder(&self) -> &Path {
         self.file.parent().expect("a record is in a folder")
     }
 
     fn write(&self) -> io::Result<()> {
-        fs::create_dir_all(self.records())?;
-        let temporary = tempfile::NamedTempFile::new_in(self.records())?;
+        fs::create_dir_all(self.records_folder())?;
+        let temporary = tempfile::NamedTempFile::new_in(self.records_folder())?;
 
         let mut writer = BufWriter::new(temporary.as_file());
         let folder = Bytes::copy_from_slice(self.folder.as_os_str().as_bytes());
@@ -190,20 +199,25 @@ impl Record {
         writer.flush()?;
         drop(writer);
 
-        // A first pull syncs no file either.
+        // A first pull does not sync its files, so it does not sync its record either.
         let is_durable = self.file.exists() || !self.pending.is_empty();
         if is_durable {
             temporary.as_file().sync_data()?;
         }
         temporary.persist(&self.file)?;
         if is_durable {
-            File::open(self.records())?.sync_all()?;
+            File::open(self.records_folder())?.sync_all()?;
         }
         Ok(())
     }
 
+    /// Removes old records whose folders no longer exist.
     fn remove_orphans(&self, now: i64) {
-        for entry in fs::read_dir(self.records()).into_iter().flatten().flatten() {
+        for entry in fs::read_dir(self.records_folder())
+            .into_iter()
+            .flatten()
+            .flatten()
+        {
             if entry
                 .metadata()
                 .is_ok_and(|metadata| metadata.mtime() < now - ORPHAN_SECONDS)

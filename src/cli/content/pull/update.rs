@@ -11,7 +11,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use super::{
     CONCURRENT_REQUESTS, Outcome,
     files::{Download, Totals},
-    folder::{Folder, Found, STAGING, Scan},
+    folder::{DiskEntry, Folder, STAGING, Scan},
     listing,
     plan::{Plan, Planner, recover},
     record::{Item, Items, Record, join, split},
@@ -50,7 +50,7 @@ pub async fn run(
         .await
         .map_err(|error| with_note(error, "nothing was changed"))?;
 
-    // No signal ends this short step.
+    // This step is short, so signals do not interrupt it.
     let unfinished = |error| with_note(error, "repeat the command to finish the update");
     update.apply().map_err(unfinished)?;
 
@@ -69,8 +69,8 @@ impl Update {
         let mut wanted = listing::read(client, root, &record.items).await?;
         if wanted.contains_key(STAGING) || record.items.contains_key(STAGING) {
             return Err(failure(
-                &folder.whole(STAGING),
-                "a version has this name, which an update needs for itself",
+                &folder.full_path(STAGING),
+                "the version contains this name, which is reserved for `--update`",
             ));
         }
 
@@ -85,17 +85,17 @@ impl Update {
         };
         let plan = planner.plan(&mut wanted).await?;
         if !plan.conflicts.is_empty() {
-            let advice = match record.items.is_empty() {
-                true => {
-                    "No pull into it is recorded: move them away, or first update it to the version that it has"
-                }
-                false => "Move them away, or delete them to get the version's",
+            let advice = if record.items.is_empty() {
+                "no earlier pull into it is recorded, so move these files away, or first update \
+                 it to the version that it contains"
+            } else {
+                "move these files away, or delete them to get the version's files"
             };
             return Err(failure(
                 out,
                 format!(
-                    "the folder has local changes: {}. {advice}",
-                    named(&plan.conflicts)
+                    "the folder has local changes: {}; {advice}",
+                    sample_paths(&plan.conflicts)
                 ),
             ));
         }
@@ -149,7 +149,7 @@ impl Update {
                     progress,
                     totals: &self.totals,
                     address: item.node.address(root, path),
-                    path: self.folder.whole(path),
+                    path: self.folder.full_path(path),
                     file: self.folder.create(&staged(number))?,
                 };
                 download.run(item, base).await
@@ -161,10 +161,10 @@ impl Update {
     }
 
     fn is_file(&self, path: &[u8]) -> bool {
-        matches!(self.scan.get(path), Some(Found::File(_)))
+        matches!(self.scan.get(path), Some(DiskEntry::File(_)))
     }
 
-    /// The downloads may have taken hours.
+    /// Checks again for local changes, because the downloads may have taken hours.
     fn check_again(&self) -> Result<(), Failure> {
         let now = self
             .folder
@@ -179,12 +179,13 @@ impl Update {
 
         let changed = name_some(&Vec::from_iter(changed));
         Err(failure(
-            &self.folder.whole(b""),
-            format!("the folder got local changes during the update: {changed}"),
+            &self.folder.full_path(b""),
+            format!("local changes were made during the update: {changed}"),
         ))
     }
 
-    /// Lets the next update tell this one's files from the user's, wherever this one is killed.
+    /// Records the planned writes, so that after a kill at any point the next update can tell these
+    /// files from the user's.
     fn save_intent(&mut self) -> Result<(), Failure> {
         if self.plan.write.is_empty() && self.plan.remove.is_empty() {
             return Ok(());
@@ -207,7 +208,7 @@ impl Update {
             );
         }
 
-        // Folders that were already there lead to them.
+        // Existing folders are recorded too, so that recovery descends into them.
         for (path, item) in self.wanted.iter().filter(|(_, item)| item.is_folder()) {
             self.record
                 .pending
@@ -217,6 +218,7 @@ impl Update {
         self.record.save()
     }
 
+    /// Removes the old entries, moves the staged ones into place, and syncs the changed folders.
     fn apply(&mut self) -> Result<(), Failure> {
         for path in &self.plan.remove {
             self.folder.remove(path, &self.scan[path])?;
@@ -240,6 +242,8 @@ impl Update {
         }
         self.folder.remove_staging()?;
 
+        // A change touches the root (which held the staging folder), the parent, and the path
+        // itself.
         let changes = self.plan.write.iter().chain(&self.plan.remove);
         let touched: BTreeSet<&[u8]> = changes
             .flat_map(|path| [&path[..0], split(path).0, &path[..]])
@@ -274,12 +278,15 @@ impl Update {
         let mut warnings = Vec::new();
         if !kept.is_empty() {
             warnings.push(format!(
-                "kept what is not in the version and no pull wrote: {}",
-                named(kept)
+                "kept local files that are not in the version: {}",
+                sample_paths(kept)
             ));
         }
         if !restored.is_empty() {
-            warnings.push(format!("restored what was deleted: {}", named(restored)));
+            warnings.push(format!(
+                "restored deleted files: {}",
+                sample_paths(restored)
+            ));
         }
 
         Outcome {
@@ -290,7 +297,7 @@ impl Update {
                 .count() as u64,
             removed: remove
                 .iter()
-                .filter(|path| self.scan[*path] != Found::Folder)
+                .filter(|path| self.scan[*path] != DiskEntry::Folder)
                 .count() as u64,
             fetched: self.totals.fetched.get(),
             warnings,
@@ -311,7 +318,7 @@ fn file_bytes<'a>(items: impl Iterator<Item = &'a Item>) -> u64 {
 }
 
 /// The first paths of a plan's list, in alphabetical order.
-fn named(paths: &[Bytes]) -> String {
+fn sample_paths(paths: &[Bytes]) -> String {
     name_some(&Vec::from_iter(paths.iter().rev()))
 }
 
