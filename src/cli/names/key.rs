@@ -26,7 +26,7 @@ use crate::{
     store::{Keys, keys::OWN_KEY},
 };
 
-/// Manages the keys that sign names. The key 'self' is the identity of the node.
+/// Manages the keys that sign IPNS names. The key `self` is the node's identity.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit key gen blog
@@ -41,17 +41,18 @@ pub struct KeyArgs {
 
 #[derive(Subcommand, Debug)]
 enum KeyCommand {
-    /// Make a key, and print its ID
+    /// Generate a key and print its ID
     #[command(after_help = json_help::<KeyOutput>("Examples:
   ipfs-kit key gen site
   ipfs-kit key gen old-style --type rsa --size 2048"))]
     Gen {
-        /// What to call it on this node
+        /// Name for the key on this node
         name: String,
-        /// Its algorithm
-        #[arg(short, long, default_value = "ed25519", value_parser = ["ed25519", "secp256k1", "rsa"])]
+        /// Key algorithm
+        #[arg(short, long, default_value = "ed25519")]
+        #[arg(value_parser = ["ed25519", "secp256k1", "rsa"])]
         r#type: String,
-        /// Bits of an RSA key: 2048, 3072 or 4096
+        /// Size of an RSA key in bits: 2048, 3072 or 4096
         #[arg(short, long, default_value_t = 2048, value_name = "BITS")]
         size: u16,
     },
@@ -59,41 +60,42 @@ enum KeyCommand {
     #[command(alias = "ls", after_help = json_help::<KeysOutput>("Examples:
   ipfs-kit key list -l"))]
     List {
-        /// Show their IDs too
+        /// Also show key IDs
         #[arg(short, long)]
         long: bool,
     },
-    /// Rename a key; its ID stays
+    /// Rename a key; its ID does not change
     #[command(after_help = json_help::<KeyOutput>("Examples:
   ipfs-kit key gen draft && ipfs-kit key rename draft handbook"))]
     Rename {
-        /// Its present name
+        /// Current name of the key
         name: String,
-        /// Its new name
+        /// New name for the key
         new_name: String,
-        /// Replace a key that has the new name, which is lost then
+        /// Overwrite an existing key with the new name; that key is lost
         #[arg(short, long)]
         force: bool,
     },
-    /// Remove keys for good; their names expire
+    /// Remove keys permanently; their IPNS names expire
     #[command(after_help = json_help::<KeysOutput>("Examples:
   ipfs-kit key gen trial && ipfs-kit key rm trial"))]
     Rm {
-        /// Their names
+        /// Names of the keys
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
-        /// Show their IDs too
+        /// Also show key IDs
         #[arg(short, long)]
         long: bool,
     },
     /// Write a private key to a file, unencrypted
-    #[command(after_help = json_help::<KeyExportOutput>("Anyone who reads the file can publish under the key's name.
+    #[command(after_help = json_help::<KeyExportOutput>("Anyone who reads the file can publish \
+under the key's name.
 
 Examples:
   ipfs-kit key gen shop && ipfs-kit key export shop
   ipfs-kit key gen shop && ipfs-kit key export shop -f pem -o shop-backup.pem"))]
     Export {
-        /// Its name
+        /// Name of the key
         name: String,
         /// The file, which must not exist; - is standard output [default: NAME.key or NAME.pem]
         #[arg(short, long, value_name = "FILE")]
@@ -108,16 +110,16 @@ Examples:
         )]
         key_format: KeyFormat,
     },
-    /// Store a key that ipfs-kit, Kubo or OpenSSL has written
+    /// Import a key written by ipfs-kit, Kubo or OpenSSL
     #[command(after_help = json_help::<KeyOutput>("Examples:
   ipfs-kit key gen wiki && ipfs-kit key export wiki && ipfs-kit key import wiki-copy wiki.key"))]
     Import {
-        /// What to call it on this node
+        /// Name for the key on this node
         name: String,
         /// The file, in libp2p's protobuf or PEM (PKCS #8); - is standard input
         #[arg(default_value = "-")]
         file: PathBuf,
-        /// Accepted without effect: the format is recognised
+        /// Accepted without effect: the format is detected automatically
         #[arg(short = 'f', long, value_enum, hide = true)]
         key_format: Option<KeyFormat>,
     },
@@ -131,7 +133,7 @@ Examples:
     Verify {
         #[command(flatten)]
         message: Message,
-        /// What 'key sign' has printed
+        /// The signature, as printed by `key sign`
         #[arg(short, long)]
         signature: String,
     },
@@ -157,9 +159,9 @@ enum KeyFormat {
 
 #[derive(Serialize, JsonSchema)]
 struct KeyOutput {
-    /// What the key is called on this node
+    /// Name of the key on this node
     name: String,
-    /// Its ID, which is its IPNS name
+    /// ID of the key, which is also its IPNS name
     id: String,
 }
 
@@ -170,7 +172,7 @@ struct KeysOutput {
 
 #[derive(Serialize, JsonSchema)]
 struct KeyExportOutput {
-    /// What the key is called on this node
+    /// Name of the key on this node
     name: String,
     /// File that was written
     path: String,
@@ -194,13 +196,14 @@ struct VerifyOutput {
 
 pub async fn run(args: KeyArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    let done = call(args, node.client(), context).await;
+    let result = call(args, node.client(), context).await;
     node.close().await;
-    done
+    result
 }
 
 async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), Failure> {
     let base = ("ipns-base", args.ipns_base.as_str());
+
     match &args.command {
         KeyCommand::Gen { name, r#type, size } => {
             let query = [
@@ -209,24 +212,13 @@ async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), F
                 ("type", r#type),
                 ("size", &size.to_string()),
             ];
-            show_key(
-                client
-                    .call_kubo("/api/v0/key/gen", &query)
-                    .await?
-                    .json()
-                    .await?,
-                context,
-            )
+            let reply = client.call_kubo("/api/v0/key/gen", &query).await?;
+            show_key(reply.json().await?, context)
         }
-        KeyCommand::List { long } => show_keys(
-            client
-                .call_kubo("/api/v0/key/list", &[base])
-                .await?
-                .json()
-                .await?,
-            *long,
-            context,
-        ),
+        KeyCommand::List { long } => {
+            let reply = client.call_kubo("/api/v0/key/list", &[base]).await?;
+            show_keys(reply.json().await?, *long, context)
+        }
         KeyCommand::Rename {
             name,
             new_name,
@@ -243,6 +235,7 @@ async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), F
                 .await?
                 .json()
                 .await?;
+
             let output = KeyOutput {
                 name: reply.now,
                 id: reply.id,
@@ -257,15 +250,8 @@ async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), F
                 .map(|name| ("arg", name.as_str()))
                 .chain([base])
                 .collect();
-            show_keys(
-                client
-                    .call_kubo("/api/v0/key/rm", &query)
-                    .await?
-                    .json()
-                    .await?,
-                *long,
-                context,
-            )
+            let reply = client.call_kubo("/api/v0/key/rm", &query).await?;
+            show_keys(reply.json().await?, *long, context)
         }
         KeyCommand::Export {
             name,
@@ -273,10 +259,10 @@ async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), F
             key_format,
         } => {
             if !client.serves(&context.repo()?).await {
-                let remedy = "run this on the repo's machine, and name its folder with --repo";
-                return Err(Failure::new(format!(
-                    "the API gives no private key away: {remedy}"
-                )));
+                return Err(Failure::new(
+                    "private keys cannot be exported through the API; run this command on the \
+                     repo's machine, and pass its folder with `--repo`",
+                ));
             }
             export(name, output.as_deref(), *key_format, context)
         }
@@ -293,6 +279,7 @@ async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), F
                 .call_kubo_with_file("/api/v0/key/sign", &[base, ("key", key)], file)
                 .await?;
             let KeySignReply { key, signature } = reply.json().await?;
+
             let output = SignatureOutput {
                 id: key.id,
                 signature,
@@ -310,6 +297,7 @@ async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), F
                 .await?
                 .json()
                 .await?;
+
             let output = VerifyOutput {
                 id: reply.key.id,
                 valid: reply.signature_valid,
@@ -321,6 +309,7 @@ async fn call(args: KeyArgs, client: &Client, context: &Context) -> Result<(), F
                     output.id
                 )
             })?;
+
             if output.valid {
                 Ok(())
             } else {
@@ -364,18 +353,20 @@ fn export(
         KeyFormat::Protobuf => (key, "key"),
         KeyFormat::Pem => (names::to_pem(&key)?.into_bytes(), "pem"),
     };
+
     let path = file.map_or_else(|| format!("{name}.{extension}").into(), Path::to_owned);
     if path.as_os_str() == "-" {
         return output::write(&bytes).and_then(|()| output::flush());
     }
+
     let write = |part: PartFile| {
-        part.file()
-            .write_all(&bytes)
-            .and_then(|()| part.commit(false))
+        part.file().write_all(&bytes)?;
+        part.commit(false)
     };
     PartFile::new(&path, PRIVATE)
         .and_then(write)
         .map_err(|error| ClientError::file(&path, &error))?;
+
     let output = KeyExportOutput {
         name: name.into(),
         path: path.display().to_string(),

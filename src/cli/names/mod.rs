@@ -9,9 +9,9 @@ use super::output::{Context, Failure};
 
 #[derive(Subcommand, Debug)]
 pub enum Command {
-    /// Publish and resolve names whose content can change
+    /// Publish and resolve IPNS names, whose content can change
     Name(name::NameArgs),
-    /// Make and manage the keys that sign names
+    /// Create and manage the keys that sign names
     Key(key::KeyArgs),
 }
 

@@ -25,7 +25,8 @@ use crate::{
 /// Publishes and resolves names, which stay the same when their content changes.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "/ipns/NAME works wherever a path does. NAME is the ID of a key, or a domain with a DNSLink.
+    after_help = "/ipns/NAME works wherever a path does. NAME is the ID of a key, or a domain \
+with a DNSLink.
 
 Examples:
   ipfs-kit name publish CID && ipfs-kit name resolve"
@@ -42,7 +43,7 @@ enum NameCommand {
     /// Show the path that a name points to
     Resolve(ResolveArgs),
     /// Write the signed record of a name to standard output
-    #[command(after_help = "Prints bytes, whatever --format says.
+    #[command(after_help = "Prints bytes, regardless of --format.
 
 Examples:
   ipfs-kit name get \"$(ipfs-kit name publish -Q CID)\" > name.record")]
@@ -63,7 +64,7 @@ Examples:
   ipfs-kit name publish CID
   ipfs-kit key gen news && ipfs-kit name publish --key news --ttl 1m --lifetime 30d CID"))]
 struct PublishArgs {
-    /// A CID or /ipns/NAME, or a path below one [default: the line of standard input]
+    /// A CID or /ipns/NAME, or a path below one [default: read from standard input]
     #[arg(value_name = "CID[/PATH]")]
     path: Option<String>,
     /// Name or ID of the key
@@ -72,14 +73,15 @@ struct PublishArgs {
     /// How long the record is valid after this node has last renewed it [default: 48h]
     #[arg(short = 't', long, value_name = "TIME")]
     lifetime: Option<String>,
-    /// How long readers may cache it [default: 5m]
+    /// How long readers may cache the record [default: 5m]
     #[arg(long, value_name = "TIME")]
     ttl: Option<String>,
-    /// Its sequence number, above the current one [default: the time in milliseconds]
+    /// Sequence number; must be above the current one [default: the time in milliseconds]
     #[arg(long, value_name = "N")]
     sequence: Option<u64>,
     /// Check first that the path exists
-    #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(long, default_value_t = true, action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     resolve: bool,
     /// Print the name only
     #[arg(short = 'Q', long)]
@@ -95,11 +97,12 @@ struct PublishArgs {
 struct ResolveArgs {
     /// The ID of a key, or a domain [default: the ID of this node]
     name: Option<String>,
-    /// Look it up anew, whatever its TTL
+    /// Bypass the cache, regardless of the record's TTL
     #[arg(short, long)]
     nocache: bool,
     /// Follow names that point to names
-    #[arg(short, long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(short, long, default_value_t = true, action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     recursive: bool,
 }
 
@@ -107,7 +110,7 @@ struct ResolveArgs {
 #[command(after_help = json_help::<PublishOutput>("Examples:
   n=$(ipfs-kit name publish -Q CID); ipfs-kit name get $n | ipfs-kit --api-url OTHER name put $n"))]
 struct PutArgs {
-    /// The ID of the key that has signed it
+    /// The ID of the key that signed the record
     name: String,
     /// The record; - is standard input
     #[arg(default_value = "-")]
@@ -124,7 +127,7 @@ struct InspectArgs {
     /// The record; - is standard input
     #[arg(default_value = "-")]
     file: PathBuf,
-    /// Check that it is a valid record of this name; the exit code is 1 if not
+    /// Verify the record against this name; the exit code is 1 if it is invalid
     #[arg(long, value_name = "NAME")]
     verify: Option<String>,
 }
@@ -133,11 +136,11 @@ struct InspectArgs {
 struct PublishOutput {
     /// IPNS name
     name: String,
-    /// Path that it points to
+    /// Path that the name points to
     value: String,
     /// Sequence number of the record
     sequence: u64,
-    /// DHT servers and routers that have taken the record
+    /// Number of DHT servers and routers that stored the record
     copies: usize,
     /// URL for a browser; null when no gateway runs
     link: Option<String>,
@@ -153,15 +156,15 @@ struct NameOutput {
 struct RecordOutput {
     /// Path that the record points to
     value: String,
-    /// Of two records, the one with the greater number counts
+    /// Sequence number; the record with the highest one wins
     sequence: u64,
-    /// End of its validity, by RFC 3339
+    /// Expiry time (RFC 3339)
     expires: String,
-    /// How long readers may cache it
+    /// How long readers may cache the record
     ttl_seconds: f64,
     /// `V2`, or `V1+V2`
     signatures: &'static str,
-    /// Whether it is a valid record of the name; null without `--verify`
+    /// Whether the record is valid for the name; null without `--verify`
     valid: Option<bool>,
 }
 
@@ -188,6 +191,7 @@ async fn publish(args: PublishArgs, context: &Context) -> Result<(), Failure> {
         .iter()
         .filter_map(|(name, value)| Some((*name, value.as_deref()?)))
         .collect();
+
     let node = reach::node(context, Need::Repo).await?;
     let reply = node
         .client()
@@ -196,6 +200,7 @@ async fn publish(args: PublishArgs, context: &Context) -> Result<(), Failure> {
         .json()
         .await?;
     node.close().await;
+
     show_published(reply, args.quieter, context)
 }
 
@@ -212,23 +217,17 @@ async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
 }
 
 fn show_published(reply: PublishReply, name_only: bool, context: &Context) -> Result<(), Failure> {
-    let PublishReply {
-        name,
-        value,
-        sequence,
-        copies,
-        link,
-    } = reply;
     let output = PublishOutput {
-        name,
-        value,
-        sequence,
-        copies,
-        link,
+        name: reply.name,
+        value: reply.value,
+        sequence: reply.sequence,
+        copies: reply.copies,
+        link: reply.link,
     };
     if name_only || context.common.quiet {
         return context.show(&output, || output.name.clone());
     }
+
     let link = output.link.as_deref().unwrap_or_default();
     context.show(&output, || {
         format!(
@@ -237,15 +236,16 @@ fn show_published(reply: PublishReply, name_only: bool, context: &Context) -> Re
             printable(&output.value)
         )
     })?;
-    if copies == 0 {
+    if output.copies == 0 {
         context.note(
-            "only this node has the record so far; its daemon passes it on when it has peers",
+            "only this node has the record so far; its daemon will publish it once it has peers",
         );
     }
     Ok(())
 }
 
-/// The author of a record chooses its path, and must not control the reader's terminal with it.
+/// Escapes control characters: a record's author chooses the path, and must not control the
+/// reader's terminal with it.
 fn printable(path: &str) -> String {
     path.chars()
         .map(|c| {
@@ -265,6 +265,7 @@ async fn resolve(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
         ("nocache", &args.nocache.to_string()),
         ("recursive", &args.recursive.to_string()),
     ];
+
     let node = reach::node(context, Need::Repo).await?;
     let PathReply { path } = node
         .client()
@@ -273,6 +274,7 @@ async fn resolve(args: ResolveArgs, context: &Context) -> Result<(), Failure> {
         .json()
         .await?;
     node.close().await;
+
     let output = NameOutput { path };
     context.show(&output, || printable(&output.path))
 }
@@ -286,6 +288,7 @@ async fn get(name: &str, context: &Context) -> Result<(), Failure> {
         .bytes()
         .await?;
     node.close().await;
+
     output::write(&record)?;
     output::flush()
 }
@@ -294,15 +297,17 @@ fn inspect(args: &InspectArgs, context: &Context) -> Result<(), Failure> {
     context.note_stdin(std::slice::from_ref(&args.file));
     let mut record = Vec::new();
     let limit = MAX_RECORD_BYTES as u64 + 1;
-    let read = match args.file.as_os_str() == "-" {
-        true => io::stdin().take(limit).read_to_end(&mut record),
-        false => File::open(&args.file).and_then(|file| file.take(limit).read_to_end(&mut record)),
+    let read = if args.file.as_os_str() == "-" {
+        io::stdin().take(limit).read_to_end(&mut record)
+    } else {
+        File::open(&args.file).and_then(|file| file.take(limit).read_to_end(&mut record))
     };
     if read.map_err(|error| ClientError::file(&args.file, &error))? > MAX_RECORD_BYTES {
         return Err(Failure::new(format!(
-            "this is no IPNS record: one has at most {MAX_RECORD_BYTES} bytes"
+            "invalid IPNS record: larger than {MAX_RECORD_BYTES} bytes"
         )));
     }
+
     let Inspection {
         entry,
         signature_type,
@@ -318,26 +323,26 @@ fn inspect(args: &InspectArgs, context: &Context) -> Result<(), Failure> {
         valid: validation.as_ref().map(|validation| validation.valid),
     };
     context.show(&output, || output.text())?;
-    validation
-        .filter(|validation| !validation.valid)
-        .map_or(Ok(()), |failed| Err(Failure::new(failed.reason)))
+
+    match validation {
+        Some(validation) if !validation.valid => Err(Failure::new(validation.reason)),
+        _ => Ok(()),
+    }
 }
 
 impl RecordOutput {
     fn text(&self) -> String {
+        let valid = match self.valid {
+            Some(valid) => valid.to_string(),
+            None => "not checked; pass `--verify NAME`".into(),
+        };
         let rows = [
             ("Value:", printable(&self.value)),
             ("Sequence:", self.sequence.to_string()),
             ("Expires:", self.expires.clone()),
             ("TTL:", format!("{} s", self.ttl_seconds)),
             ("Signatures:", self.signatures.into()),
-            (
-                "Valid:",
-                self.valid
-                    .map_or("not checked; give --verify NAME".into(), |valid| {
-                        valid.to_string()
-                    }),
-            ),
+            ("Valid:", valid),
         ];
         rows.map(|(label, value)| format!("{label:12}{value}"))
             .join("\n")

@@ -1,4 +1,4 @@
-//! `bitswap`: what the node exchanges with others.
+//! `bitswap`: statistics about the exchange of blocks with peers.
 
 use clap::{Args, Subcommand};
 use schemars::JsonSchema;
@@ -9,7 +9,7 @@ use crate::{
     http::rpc::bitswap::{KeysReply, LedgerReply, Link, StatReply},
 };
 
-/// Shows what the daemon exchanges with other peers.
+/// Shows Bitswap statistics, wantlists and ledgers.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit bitswap stat")]
@@ -21,7 +21,7 @@ pub struct BitswapArgs {
 /// The subcommands of `bitswap`.
 #[derive(Subcommand, Debug)]
 pub enum BitswapCommand {
-    /// Show the blocks sent and received since the start
+    /// Show the blocks sent and received since the daemon started
     #[command(after_help = json_help::<StatOutput>("Examples:
   ipfs-kit bitswap stat"))]
     Stat {
@@ -51,13 +51,13 @@ pub enum BitswapCommand {
 struct StatOutput {
     /// Wanted blocks received
     blocks_received: u64,
-    /// Their bytes
+    /// Size of the received blocks in bytes
     bytes_received: u64,
     /// Blocks received that were stored already
     duplicate_blocks: u64,
     /// Blocks sent
     blocks_sent: u64,
-    /// Their bytes
+    /// Size of the sent blocks in bytes
     bytes_sent: u64,
     /// Blocks that the node wants now
     wants: usize,
@@ -75,17 +75,18 @@ struct WantlistOutput {
 struct LedgerOutput {
     /// Peer ID
     id: String,
-    /// Bytes of blocks sent to it
+    /// Bytes of blocks sent to the peer
     bytes_sent: u64,
-    /// Bytes of blocks received from it
+    /// Bytes of blocks received from the peer
     bytes_received: u64,
-    /// Messages with blocks, both ways
+    /// Number of messages with blocks, in both directions
     exchanges: u64,
 }
 
 pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
+
     match args.command {
         BitswapCommand::Stat { human } => {
             let stat: StatReply = client
@@ -93,6 +94,7 @@ pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
                 .await?
                 .json()
                 .await?;
+
             let output = StatOutput {
                 blocks_received: stat.blocks_received,
                 bytes_received: stat.data_received,
@@ -111,6 +113,7 @@ pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
                 .await?
                 .json()
                 .await?;
+
             let output = WantlistOutput {
                 cids: reply.keys.into_iter().map(|Link { cid }| cid).collect(),
             };
@@ -127,6 +130,7 @@ pub async fn run(args: BitswapArgs, context: &Context) -> Result<(), Failure> {
                 exchanged,
                 ..
             } = reply.json().await?;
+
             let output = LedgerOutput {
                 id: peer,
                 bytes_sent: sent,
@@ -150,7 +154,10 @@ impl StatOutput {
             }
         };
         format!(
-            "received: {} blocks, {}, {} blocks twice\nsent:     {} blocks, {}\nwants:    {} blocks\npartners: {}",
+            "received: {} blocks, {}, {} blocks twice\n\
+             sent:     {} blocks, {}\n\
+             wants:    {} blocks\n\
+             partners: {}",
             self.blocks_received,
             size(self.bytes_received),
             self.duplicate_blocks,

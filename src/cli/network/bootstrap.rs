@@ -1,4 +1,4 @@
-//! `bootstrap`: the peers at which the node begins to look for others.
+//! `bootstrap`: the peers through which the node joins the DHT.
 
 use clap::{Args, Subcommand};
 use schemars::JsonSchema;
@@ -11,8 +11,8 @@ use crate::{
 
 /// Shows and changes the list of bootstrap peers.
 ///
-/// While the node knows few DHT servers it connects to them. With the profile 'public' the list
-/// begins with peers of the public IPFS network.
+/// The node connects to these peers while it knows few DHT servers. With the `public` profile, the
+/// initial list has peers of the public IPFS network.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   ipfs-kit bootstrap list
@@ -29,7 +29,7 @@ pub enum BootstrapCommand {
     #[command(after_help = json_help::<BootstrapOutput>("Examples:
   ipfs-kit bootstrap list"))]
     List,
-    /// Add peers; 'default' stands for those of the public IPFS network
+    /// Add peers; `default` stands for those of the public IPFS network
     #[command(after_help = json_help::<BootstrapOutput>("Prints the peers that were added.
 
 Examples:
@@ -46,10 +46,10 @@ Examples:
   ipfs-kit bootstrap rm /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...
   ipfs-kit bootstrap rm --all"))]
     Rm {
-        /// Addresses as 'list' prints them, or peer IDs for all addresses of a peer
+        /// Addresses as `list` prints them, or peer IDs for all addresses of a peer
         #[arg(value_name = "PEER", required_unless_present = "all")]
         peers: Vec<String>,
-        /// Remove all
+        /// Remove all bootstrap peers
         #[arg(long, conflicts_with = "peers")]
         all: bool,
     },
@@ -63,24 +63,16 @@ struct BootstrapOutput {
 
 pub async fn run(args: BootstrapArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    let given = |peers: &[String]| {
-        peers
-            .iter()
-            .map(|peer| ("arg", peer.clone()))
-            .collect::<Vec<_>>()
-    };
-    let (path, query) = match &args.command {
+
+    let (path, peers) = match args.command {
         None | Some(BootstrapCommand::List) => ("/api/v0/bootstrap/list", Vec::new()),
-        Some(BootstrapCommand::Add { peers }) => ("/api/v0/bootstrap/add", given(peers)),
-        Some(BootstrapCommand::Rm { all, peers }) if *all || *peers == ["all"] => {
+        Some(BootstrapCommand::Add { peers }) => ("/api/v0/bootstrap/add", peers),
+        Some(BootstrapCommand::Rm { all, peers }) if all || peers == ["all"] => {
             ("/api/v0/bootstrap/rm/all", Vec::new())
         }
-        Some(BootstrapCommand::Rm { peers, .. }) => ("/api/v0/bootstrap/rm", given(peers)),
+        Some(BootstrapCommand::Rm { peers, .. }) => ("/api/v0/bootstrap/rm", peers),
     };
-    let query: Vec<_> = query
-        .iter()
-        .map(|(name, value)| (*name, value.as_str()))
-        .collect();
+    let query: Vec<_> = peers.iter().map(|peer| ("arg", peer.as_str())).collect();
     let reply = async {
         node.client()
             .call_kubo(path, &query)
@@ -90,6 +82,7 @@ pub async fn run(args: BootstrapArgs, context: &Context) -> Result<(), Failure> 
     }
     .await;
     node.close().await;
+
     let output = BootstrapOutput {
         peers: reply?.peers,
     };

@@ -11,7 +11,8 @@ use crate::{
 
 /// Connects the daemon to a peer.
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<ConnectOutput>("With /p2p/PEER in the address the peer must prove that it is PEER; if PEER is connected already, the address is not tried.
+#[command(after_help = json_help::<ConnectOutput>("With /p2p/PEER in the address the peer must \
+prove that it is PEER; if PEER is connected already, the address is not tried.
 
 Examples:
   ipfs-kit connect /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...
@@ -28,16 +29,17 @@ pub struct ConnectOutput {
     id: String,
     /// Multiaddress that was given
     address: String,
-    /// true
+    /// Always true
     connected: bool,
 }
 
 pub async fn run(args: ConnectArgs, context: &Context) -> Result<(), Failure> {
     let address = address::peer(&args.address)?.to_string();
     let node = reach::node(context, Need::Daemon).await?;
-    let said = node.client().connect_to(&address).await?;
-    // Kubo's sentence: connect PEER success
-    let id = said
+    let lines = node.client().connect_to(&address).await?;
+
+    // The reply has Kubo's form: "connect PEER success".
+    let id = lines
         .first()
         .and_then(|s| s.split(' ').nth(1))
         .unwrap_or_default()

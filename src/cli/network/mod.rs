@@ -21,11 +21,11 @@ pub enum Command {
     Peers(peers::PeersArgs),
     /// Connect to a peer
     Connect(connect::ConnectArgs),
-    /// Measure round trips to a peer
+    /// Measure the round-trip time to a peer
     Ping(ping::PingArgs),
     /// Show and change this node's connections
     Swarm(swarm::SwarmArgs),
-    /// Show and change the peers at which the node begins to look for others
+    /// Show and change the list of bootstrap peers
     Bootstrap(bootstrap::BootstrapArgs),
     /// Query the DHT
     Routing(routing::RoutingArgs),
@@ -33,7 +33,7 @@ pub enum Command {
     Route(route::RouteArgs),
     /// Show how the node announces its content
     Provide(provide::ProvideArgs),
-    /// Show what the node exchanges with others
+    /// Show Bitswap statistics, wantlists and ledgers
     Bitswap(bitswap::BitswapArgs),
     /// Publish and follow messages on topics
     Pubsub(pubsub::PubsubArgs),

@@ -9,20 +9,23 @@ use crate::{
     http::{model::SwarmPeer, rest::peers::PeerScore},
 };
 
+/// The code of an inbound connection in Kubo's reply to `swarm/peers`.
+const DIRECTION_INBOUND: u8 = 1;
+
 /// Lists the peers this node is connected to.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<PeersOutput>("Examples:
   ipfs-kit peers
-  ipfs-kit peers --scores        how good they are as providers, and why
+  ipfs-kit peers --scores        their reputation as providers, with reasons
   ipfs-kit peers --format json | jq -r '.peers[].id'"))]
 pub struct PeersArgs {
     /// Show the reputation of all peers that were observed, the best first
     #[arg(long)]
     pub scores: bool,
-    /// Add the round trip of the last ping to each line
+    /// Show the round-trip time of the last ping
     #[arg(long)]
     pub latency: bool,
-    /// Add whether the connection is inbound or outbound
+    /// Show whether each connection is inbound or outbound
     #[arg(long)]
     pub direction: bool,
 }
@@ -36,11 +39,12 @@ pub struct PeersOutput {
 struct Peer {
     /// Peer ID
     id: String,
-    /// Remote multiaddress of the connection; empty without one, with `--scores`
+    /// Remote multiaddress of the connection; with `--scores`, empty for a peer that is not
+    /// connected
     address: String,
     /// `inbound` or `outbound`; empty without a connection
     direction: &'static str,
-    /// Round trip of the last ping, such as `1.2ms`
+    /// Round-trip time of the last ping, such as `1.2ms`
     latency: Option<String>,
     /// Agent version that the peer reports
     agent_version: Option<String>,
@@ -61,6 +65,7 @@ pub async fn run(args: PeersArgs, context: &Context) -> Result<(), Failure> {
         .into_iter()
         .map(Peer::from)
         .collect();
+
     if args.scores {
         let scores: Vec<PeerScore> = node.client().get_json("/api/v1/peers/scores", &[]).await?;
         peers = scores
@@ -68,6 +73,7 @@ pub async fn run(args: PeersArgs, context: &Context) -> Result<(), Failure> {
             .map(|score| scored(score, &mut peers))
             .collect();
     }
+
     let output = PeersOutput { peers };
     context.show(&output, || {
         if args.scores {
@@ -102,17 +108,17 @@ fn scored(PeerScore { id, score, reasons }: PeerScore, connected: &mut Vec<Peer>
 
 impl From<SwarmPeer> for Peer {
     fn from(peer: SwarmPeer) -> Self {
-        let known = |text: String| Some(text).filter(|text| !text.is_empty());
+        let non_empty = |text: String| Some(text).filter(|text| !text.is_empty());
         Peer {
             id: peer.peer,
             address: peer.addr,
-            direction: if peer.direction == 1 {
+            direction: if peer.direction == DIRECTION_INBOUND {
                 "inbound"
             } else {
                 "outbound"
             },
-            latency: known(peer.latency),
-            agent_version: known(peer.identify.agent_version),
+            latency: non_empty(peer.latency),
+            agent_version: non_empty(peer.identify.agent_version),
             score: None,
             reasons: Vec::new(),
         }
@@ -134,16 +140,14 @@ impl PeersOutput {
 
     fn text(&self, args: &PeersArgs) -> String {
         let line = |peer: &Peer| {
-            let address = format!("{}/p2p/{}", peer.address, peer.id);
-            let latency = args
-                .latency
-                .then(|| peer.latency.as_deref().unwrap_or("n/a"));
-            let fields = [
-                Some(address.as_str()),
-                latency,
-                args.direction.then_some(peer.direction),
-            ];
-            fields.into_iter().flatten().collect::<Vec<_>>().join(" ")
+            let mut line = format!("{}/p2p/{}", peer.address, peer.id);
+            if args.latency {
+                line += &format!(" {}", peer.latency.as_deref().unwrap_or("n/a"));
+            }
+            if args.direction {
+                line += &format!(" {}", peer.direction);
+            }
+            line
         };
         self.peers.iter().map(line).collect::<Vec<_>>().join("\n")
     }

@@ -25,9 +25,9 @@ pub struct PingArgs {
 
 #[derive(Serialize, JsonSchema)]
 struct Ping {
-    /// Round trip of a ping in milliseconds; null when it failed
+    /// Round-trip time in milliseconds; null if the ping failed
     time_ms: Option<f64>,
-    /// Why it failed
+    /// Why the ping failed
     error: Option<String>,
 }
 
@@ -44,29 +44,26 @@ pub async fn run(args: PingArgs, context: &Context) -> Result<(), Failure> {
         .call_kubo("/api/v0/ping", &[("arg", &peer), ("count", &count)])
         .await?
         .lines();
+
     let mut listing = Listing::live(context);
     let outcome = loop {
-        match lines.next().await {
-            Ok(Some(PingLine {
-                success: true,
-                text,
-                ..
-            })) if !text.is_empty() => listing.remark(&format!("{text}\n")),
-            Ok(Some(PingLine {
-                success,
-                time,
-                text,
-            })) => {
-                let error = Some(text).filter(|_| !success);
-                let ping = Ping {
-                    time_ms: success.then_some(time as f64 / 1e6),
-                    error,
-                };
-                listing.item(&ping, || ping.text())?;
-            }
+        let line: PingLine = match lines.next().await {
+            Ok(Some(line)) => line,
             Ok(None) => break Ok(()),
             Err(error) => break Err(error),
+        };
+
+        // A successful line with text is a status message, not the result of a ping.
+        if line.success && !line.text.is_empty() {
+            listing.remark(&format!("{}\n", line.text));
+            continue;
         }
+
+        let ping = Ping {
+            time_ms: line.success.then_some(line.time as f64 / 1e6),
+            error: (!line.success).then_some(line.text),
+        };
+        listing.item(&ping, || ping.text())?;
     };
     listing.end()?;
     Ok(outcome?)

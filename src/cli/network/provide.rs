@@ -22,12 +22,13 @@ pub struct ProvideArgs {
 #[derive(Subcommand, Debug)]
 pub enum ProvideCommand {
     /// Show the progress of announcements
-    #[command(after_help = json_help::<ProvideOutput>("New roots are announced at once, and all again every twelve hours.
+    #[command(after_help = json_help::<ProvideOutput>("New roots are announced at once, and all \
+again every twelve hours.
 
 Examples:
   ipfs-kit provide stat"))]
     Stat {
-        /// Kubo's; everything is always shown
+        /// Accepted without effect: all statistics are always shown
         #[arg(short, long, hide = true)]
         all: bool,
     },
@@ -35,17 +36,17 @@ Examples:
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 struct ProvideOutput {
-    /// CIDs that wait for their announcement, or for another try
+    /// CIDs waiting to be announced or retried
     queued: u64,
-    /// Announcements since the start that DHT servers have stored
+    /// Announcements that DHT servers have stored since the daemon started
     announced: u64,
-    /// Those that none has stored
+    /// Announcements that no DHT server stored
     failed: u64,
     /// Whether all roots are being announced again
     sweeping: bool,
     /// Roots announced in the current or last round
     swept: u64,
-    /// When the last round has ended, in milliseconds since 1970
+    /// When the last round ended, in milliseconds since 1970
     last_sweep_ms: Option<u64>,
 }
 

@@ -50,8 +50,9 @@ enum PubsubCommand {
         #[arg(default_value = "-")]
         file: PathBuf,
     },
-    /// Print the messages of a topic, until Ctrl-C or for the time of --timeout
-    #[command(after_help = json_help::<Received>("A pipe gets their bytes with nothing between them. In JSON each message is an object on a line.
+    /// Print the messages of a topic, until Ctrl-C or until --timeout elapses
+    #[command(after_help = json_help::<Received>("A pipe receives the raw messages without \
+separators. JSON output has one object per line.
 
 Examples:
   ipfs-kit pubsub sub news --timeout 1s"))]
@@ -82,7 +83,7 @@ struct Published {
 
 #[derive(Serialize, JsonSchema)]
 struct Received {
-    /// Peer ID of its author
+    /// Peer ID of the message's author
     from: String,
     /// The payload in base64
     data: String,
@@ -105,15 +106,17 @@ struct Peers {
 pub async fn run(args: PubsubArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     let client = node.client();
+
     match args.command {
         PubsubCommand::Pub { topic, file } => {
             if file.as_os_str() != "-" && !file.exists() {
-                let remedy = "to publish a text, pipe it in: echo TEXT | ipfs-kit pubsub pub TOPIC";
                 return Err(Failure::new(format!(
-                    "there is no file {}; {remedy}",
+                    "file {} not found; to publish text, pipe it in: \
+                     `echo TEXT | ipfs-kit pubsub pub TOPIC`",
                     file.display()
                 )));
             }
+
             context.note_stdin(std::slice::from_ref(&file));
             client.pubsub_publish(&topic, file).await?;
             context.show(&Published { topic }, String::new)
@@ -131,10 +134,11 @@ pub async fn run(args: PubsubArgs, context: &Context) -> Result<(), Failure> {
                 .await?
                 .json()
                 .await?;
+
             let topics = listed
                 .strings
                 .iter()
-                .map(|topic| Ok(String::from_utf8_lossy(&bytes(topic)?).into_owned()));
+                .map(|topic| Ok(String::from_utf8_lossy(&decode_field(topic)?).into_owned()));
             let output = Topics {
                 topics: topics.collect::<Result<_, Failure>>()?,
             };
@@ -153,6 +157,7 @@ pub async fn run(args: PubsubArgs, context: &Context) -> Result<(), Failure> {
                 .await?
                 .json()
                 .await?;
+
             let output = Peers {
                 peers: listed.strings,
             };
@@ -161,8 +166,9 @@ pub async fn run(args: PubsubArgs, context: &Context) -> Result<(), Failure> {
     }
 }
 
-fn bytes(multibase: &str) -> Result<Vec<u8>, Failure> {
-    decode(multibase).ok_or_else(|| Failure::new("the daemon's answer is not in base64url"))
+fn decode_field(multibase: &str) -> Result<Vec<u8>, Failure> {
+    decode(multibase)
+        .ok_or_else(|| Failure::new("invalid reply from the daemon: expected base64url"))
 }
 
 async fn subscribe(client: &Client, topic: &str, context: &Context) -> Result<Lines, Failure> {
@@ -179,11 +185,12 @@ async fn print_next(lines: &mut Lines, context: &Context) -> Result<(), Failure>
     let message: PubsubMessage = lines
         .next()
         .await?
-        .ok_or_else(|| Failure::new("the daemon has ended the stream"))?;
-    let data = bytes(&message.data)?;
+        .ok_or_else(|| Failure::new("the daemon closed the stream"))?;
+    let data = decode_field(&message.data)?;
     if context.common.format == Format::Text && !std::io::stdout().is_terminal() {
         return output::write(&data).and_then(|()| output::flush());
     }
+
     let text = str::from_utf8(&data).ok().map(Into::into);
     let output = Received {
         from: message.from,

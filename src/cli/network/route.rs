@@ -8,8 +8,8 @@ use crate::{
     node::diagnostics::{ContentRoute, RouteStats, Source},
 };
 
-/// CIDs in one request.
-const BATCH: usize = 64;
+/// Maximum number of CIDs in one request.
+const BATCH_SIZE: usize = 64;
 
 /// Ranks the sources of content by their reputation, and says why.
 #[derive(Args, Debug)]
@@ -23,7 +23,7 @@ pub struct RouteArgs {
 
 #[derive(Subcommand, Debug)]
 enum RouteCommand {
-    /// Search the sources of CIDs and list the best first; fetches nothing
+    /// Find the sources of CIDs and list the best first, without fetching the content
     #[command(after_help = json_help::<RoutesReply>("Examples:
   ipfs-kit route optimize CID,CID2"))]
     Optimize {
@@ -42,17 +42,17 @@ pub async fn run(args: RouteArgs, context: &Context) -> Result<(), Failure> {
     match args.command {
         RouteCommand::Optimize { cids } => {
             let mut output = RoutesReply { routes: Vec::new() };
-            for batch in cids.chunks(BATCH) {
+            for batch in cids.chunks(BATCH_SIZE) {
                 let reply: RoutesReply = node
                     .client()
                     .get_json("/api/routes/optimize", &[("cids", &batch.join(","))])
                     .await?;
                 output.routes.extend(reply.routes);
             }
-            output
-                .routes
-                .iter_mut()
-                .try_for_each(|route| context.rebase(&mut route.cid))?;
+
+            for route in &mut output.routes {
+                context.rebase(&mut route.cid)?;
+            }
             context.show(&output, || output.routes.iter().map(route_text).collect())
         }
         RouteCommand::Stats => {
@@ -62,28 +62,18 @@ pub async fn run(args: RouteArgs, context: &Context) -> Result<(), Failure> {
     }
 }
 
-fn route_text(
-    ContentRoute {
-        cid,
-        local,
-        complete,
-        sources,
-    }: &ContentRoute,
-) -> String {
-    let remark = match (local, sources.is_empty()) {
-        (true, _) => ": stored here",
-        (false, true) => ": no source was found",
-        (false, false) => "",
-    };
-    format!(
-        "{cid}{remark}{}\n{}",
-        if *complete {
-            ""
-        } else {
-            " (the search ran out of time)"
-        },
-        listed(sources)
-    )
+fn route_text(route: &ContentRoute) -> String {
+    let mut heading = route.cid.clone();
+    if route.local {
+        heading += ": stored here";
+    } else if route.sources.is_empty() {
+        heading += ": no source was found";
+    }
+    if !route.complete {
+        heading += " (the search timed out)";
+    }
+
+    format!("{heading}\n{}", sources_text(&route.sources))
 }
 
 fn stats_text(stats: &RouteStats) -> String {
@@ -96,13 +86,14 @@ fn stats_text(stats: &RouteStats) -> String {
         sources,
     } = stats;
     format!(
-        "peers connected: {peers}; DHT servers: {dht_servers}; blocks received: {blocks_received} ({}), again: {duplicate_blocks}\n{}",
+        "peers connected: {peers}; DHT servers: {dht_servers}; \
+         blocks received: {blocks_received} ({}), duplicates: {duplicate_blocks}\n{}",
         output::bytes(*bytes_received),
-        listed(sources)
+        sources_text(sources)
     )
 }
 
-fn listed(sources: &[Source]) -> String {
+fn sources_text(sources: &[Source]) -> String {
     sources
         .iter()
         .map(|source| {

@@ -9,10 +9,7 @@ use serde::Serialize;
 
 use crate::{
     cli::{Context, Failure, Need, json_help, output, reach},
-    http::{
-        model::{RoutingEvent, RoutingPeer},
-        rest::peers::PeerScore,
-    },
+    http::{model::RoutingEvent, rest::peers::PeerScore},
     routing::reputation::NEUTRAL,
 };
 
@@ -50,7 +47,8 @@ pub enum RoutingCommand {
         peer: String,
     },
     /// Announce now that this node has blocks
-    #[command(after_help = json_help::<ProvideOutput>("Pins are announced by themselves: see 'ipfs-kit provide stat'.
+    #[command(after_help = json_help::<ProvideOutput>("Pins are announced automatically; see \
+`ipfs-kit provide stat`.
 
 Examples:
   ipfs-kit routing provide CID"))]
@@ -63,7 +61,7 @@ Examples:
         recursive: bool,
     },
     /// Store a signed IPNS record or a public key under its key
-    #[command(after_help = "Prints nothing, whatever --format says.
+    #[command(after_help = "Prints nothing, regardless of --format.
 
 Examples:
   ipfs-kit routing put /ipns/12D3Koo... record.bin")]
@@ -76,7 +74,7 @@ Examples:
         file: PathBuf,
     },
     /// Write the value of a key, /ipns/NAME or /pk/PEER, to standard output
-    #[command(after_help = "Prints bytes, whatever --format says.
+    #[command(after_help = "Prints bytes, regardless of --format.
 
 Examples:
   ipfs-kit routing get /pk/12D3Koo...")]
@@ -98,7 +96,7 @@ struct ProvidersOutput {
 struct Provider {
     /// Peer ID of a provider
     id: String,
-    /// Its multiaddresses
+    /// Multiaddresses of the provider
     addresses: Vec<String>,
     /// ID of the peer that returned the provider record
     from: String,
@@ -110,7 +108,7 @@ struct Provider {
 struct PeerOutput {
     /// Peer ID
     id: String,
-    /// Its multiaddresses
+    /// Multiaddresses of the peer
     addresses: Vec<String>,
 }
 
@@ -155,6 +153,7 @@ async fn find_peer(peer: &str, context: &Context) -> Result<(), Failure> {
         .await?
         .json()
         .await?;
+
     let found = event
         .responses
         .into_iter()
@@ -169,16 +168,16 @@ async fn find_peer(peer: &str, context: &Context) -> Result<(), Failure> {
 
 async fn provide(cids: &[String], recursive: bool, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    let query: Vec<_> = cids
-        .iter()
-        .map(|cid| ("arg", cid.as_str()))
-        .chain(recursive.then_some(("recursive", "true")))
-        .collect();
+    let mut query: Vec<_> = cids.iter().map(|cid| ("arg", cid.as_str())).collect();
+    if recursive {
+        query.push(("recursive", "true"));
+    }
     let mut lines = node
         .client()
         .call_kubo("/api/v0/routing/provide", &query)
         .await?
         .lines();
+
     let mut announced = Vec::new();
     for cid in context.cids(cids)? {
         let Some(RoutingEvent { extra, .. }) = lines.next().await? else {
@@ -189,15 +188,12 @@ async fn provide(cids: &[String], recursive: bool, context: &Context) -> Result<
             servers: extra.parse().unwrap_or_default(),
         });
     }
+
     let output = ProvideOutput { announced };
-    let line = |a: &Announced| format!("{} is announced by {} DHT servers", a.cid, a.servers);
     context.show(&output, || {
-        output
-            .announced
-            .iter()
-            .map(line)
-            .collect::<Vec<_>>()
-            .join("\n")
+        output::lines(&output.announced, |Announced { cid, servers }| {
+            format!("{cid} is announced by {servers} DHT servers")
+        })
     })
 }
 
@@ -209,9 +205,10 @@ async fn get(key: &str, context: &Context) -> Result<(), Failure> {
         .await?
         .json()
         .await?;
+
     let value = BASE64
         .decode(event.extra.as_bytes())
-        .map_err(|e| Failure::new(format!("the value is damaged: {e}")))?;
+        .map_err(|e| Failure::new(format!("failed to decode the value: {e}")))?;
     output::write(&value)?;
     output::flush()
 }
@@ -229,20 +226,21 @@ async fn find_providers(
             .find(|score| score.id == id)
             .map_or(NEUTRAL, |score| score.score)
     };
+
     let events = node.client().find_providers(&cid, num_providers).await?;
-    let provider = |peer: RoutingPeer, from: &str| Provider {
-        score: score(&peer.id),
-        id: peer.id,
-        addresses: peer.addrs,
-        from: from.into(),
-    };
-    let providers = events.into_iter().flat_map(|e| {
-        e.responses
-            .into_iter()
-            .map(move |peer| provider(peer, &e.id))
-    });
-    let mut providers: Vec<_> = providers.collect();
+    let mut providers = Vec::new();
+    for event in events {
+        for peer in event.responses {
+            providers.push(Provider {
+                score: score(&peer.id),
+                id: peer.id,
+                addresses: peer.addrs,
+                from: event.id.clone(),
+            });
+        }
+    }
     providers.sort_by(|a, b| b.score.total_cmp(&a.score));
+
     let output = ProvidersOutput { cid, providers };
     if output.providers.is_empty() {
         let cid = output.cid;
@@ -255,19 +253,15 @@ async fn find_providers(
 
 impl ProvidersOutput {
     fn text(&self) -> String {
-        let line = |p: &Provider| {
+        let line = |provider: &Provider| {
             format!(
                 "{} at {} (says {}; score {:.2})",
-                p.id,
-                p.addresses.join(" "),
-                p.from,
-                p.score
+                provider.id,
+                provider.addresses.join(" "),
+                provider.from,
+                provider.score
             )
         };
-        self.providers
-            .iter()
-            .map(line)
-            .collect::<Vec<_>>()
-            .join("\n")
+        output::lines(&self.providers, line)
     }
 }

@@ -11,7 +11,7 @@ use super::{
     peers::{self, PeersArgs, PeersOutput},
 };
 use crate::{
-    cli::{Context, Failure, Need, json_help, reach},
+    cli::{Context, Failure, Need, json_help, output, reach},
     config::duration,
     http::{
         model::Strings,
@@ -37,16 +37,16 @@ pub struct SwarmArgs {
 /// The subcommands of `swarm`.
 #[derive(Subcommand, Debug)]
 pub enum SwarmCommand {
-    /// List the connected peers; the same as 'peers'
+    /// List the connected peers; the same as `peers`
     #[command(after_help = json_help::<PeersOutput>("Examples:
   ipfs-kit swarm peers"))]
     Peers(PeersArgs),
-    /// Connect to a peer; the same as 'connect'
+    /// Connect to a peer; the same as `connect`
     #[command(after_help = json_help::<ConnectOutput>("Examples:
   ipfs-kit swarm connect /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo..."))]
     Connect(ConnectArgs),
     /// Close all connections to peers
-    #[command(after_help = json_help::<DisconnectOutput>("They may connect again at any time.
+    #[command(after_help = json_help::<DisconnectOutput>("The peers may reconnect at any time.
 
 Examples:
   ipfs-kit swarm disconnect 12D3Koo..."))]
@@ -60,7 +60,8 @@ Examples:
     Peering(PeeringCommand),
     /// Show and change the IP ranges whose peers are neither dialled nor accepted
     #[command(
-        after_help = "The changes last until the daemon stops; network.filters is the lasting list.
+        after_help = "Changes last until the daemon stops. For permanent ones, use the setting \
+network.filters.
 
 Examples:
   ipfs-kit swarm filters ls"
@@ -76,11 +77,12 @@ Examples:
         /// Peer ID
         #[arg(value_name = "PEER")]
         peer: String,
-        /// How long, such as 30m or 24h
-        #[arg(long = "for", value_name = "TIME", default_value = "24h", value_parser = duration::parse)]
+        /// Duration of the ban, such as 30m or 24h
+        #[arg(long = "for", value_name = "TIME", default_value = "24h")]
+        #[arg(value_parser = duration::parse)]
         time: Duration,
     },
-    /// End the ban of a peer, whatever its reason
+    /// Lift the ban of a peer, regardless of its reason
     #[command(after_help = json_help::<BanOutput>("Examples:
   ipfs-kit swarm unban 12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8"))]
     Unban {
@@ -88,8 +90,10 @@ Examples:
         #[arg(value_name = "PEER")]
         peer: String,
     },
-    /// Show how many connections and streams there are, and how many there may be
-    #[command(after_help = json_help::<ResourcesReply>("The settings swarm.connections and swarm.known_peers are the limits. Near the first one, connections that are idle and not needed are closed.
+    /// Show the number of connections and streams, and their limits
+    #[command(after_help = json_help::<ResourcesReply>("The settings swarm.connections and \
+swarm.known_peers are the limits. Near the first one, connections that are idle and not needed \
+are closed.
 
 Examples:
   ipfs-kit swarm resources"))]
@@ -100,7 +104,7 @@ Examples:
   ipfs-kit swarm addrs listen      where this node listens
   ipfs-kit swarm addrs local       what it announces to others"))]
     Addrs {
-        /// Which addresses
+        /// The addresses to list
         #[arg(value_enum, default_value_t = Whose::Peers)]
         whose: Whose,
         /// End each address with /p2p/PEER
@@ -112,7 +116,8 @@ Examples:
 /// The subcommands of `swarm peering`.
 #[derive(Subcommand, Debug)]
 #[command(
-    after_help = "The list lasts until the daemon stops; discovery.peering is the lasting one.
+    after_help = "Changes last until the daemon stops. For permanent ones, use the setting \
+discovery.peering.
 
 Examples:
   ipfs-kit swarm peering ls"
@@ -130,7 +135,7 @@ pub enum PeeringCommand {
     #[command(after_help = json_help::<AddrsOutput>("Examples:
   ipfs-kit swarm peering ls"))]
     Ls,
-    /// Stop reconnecting to peers; 'swarm disconnect' closes their connections
+    /// Stop reconnecting to peers; `swarm disconnect` closes their connections
     #[command(after_help = json_help::<PeeringOutput>("Examples:
   ipfs-kit swarm peering rm 12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8"))]
     Rm {
@@ -160,7 +165,7 @@ pub enum FiltersCommand {
   ipfs-kit swarm filters rm /ip4/10.0.0.0/ipcidr/8
   ipfs-kit swarm filters rm all"))]
     Rm {
-        /// IP ranges, or 'all'
+        /// IP ranges, or `all`
         #[arg(value_name = "RANGE", required = true)]
         ranges: Vec<String>,
     },
@@ -181,7 +186,7 @@ pub enum Whose {
 
 #[derive(Serialize, JsonSchema)]
 struct DisconnectOutput {
-    /// ID of a peer without connections now
+    /// ID of a peer that was disconnected
     disconnected: Vec<String>,
 }
 
@@ -201,7 +206,7 @@ struct PeeringOutput {
 struct BanOutput {
     /// Peer ID
     id: String,
-    /// Whether it is banned now
+    /// Whether the peer is now banned
     banned: bool,
 }
 
@@ -242,22 +247,15 @@ async fn resources(context: &Context) -> Result<(), Failure> {
         .client()
         .get_json("/api/v1/swarm/resources", &[])
         .await?;
-    let line = |ResourceReply {
-                    name, used, limit, ..
-                }: &ResourceReply| {
-        let limit = limit
-            .map(|limit| format!(" of {limit}"))
-            .unwrap_or_default();
-        format!("{} {used}{limit}", name.replace('-', " "))
+
+    let line = |resource: &ResourceReply| {
+        let name = resource.name.replace('-', " ");
+        match resource.limit {
+            Some(limit) => format!("{name} {} of {limit}", resource.used),
+            None => format!("{name} {}", resource.used),
+        }
     };
-    context.show(&output, || {
-        output
-            .resources
-            .iter()
-            .map(line)
-            .collect::<Vec<_>>()
-            .join("\n")
-    })
+    context.show(&output, || output::lines(&output.resources, line))
 }
 
 async fn filters(command: FiltersCommand, context: &Context) -> Result<(), Failure> {
@@ -269,6 +267,7 @@ async fn filters(command: FiltersCommand, context: &Context) -> Result<(), Failu
     };
     let query: Vec<_> = ranges.iter().map(|range| ("arg", range.as_str())).collect();
     let reply: Strings = node.client().call_kubo(path, &query).await?.json().await?;
+
     let output = FiltersOutput {
         filters: reply.strings,
     };
@@ -287,6 +286,7 @@ async fn ban(
         seconds: time.map(|time| time.as_secs().max(1)),
     };
     let BanReply { id, banned } = node.client().post_json(path, &request).await?;
+
     let output = BanOutput { id, banned };
     context.show(&output, || {
         format!(
@@ -321,12 +321,14 @@ async fn peering(command: PeeringCommand, context: &Context) -> Result<(), Failu
         PeeringCommand::Add { peers } => ("/api/v0/swarm/peering/add", peers),
         PeeringCommand::Rm { peers } => ("/api/v0/swarm/peering/rm", peers),
     };
+
     let query: Vec<_> = peers.iter().map(|peer| ("arg", peer.as_str())).collect();
     let mut lines = node.client().call_kubo(path, &query).await?.lines();
     let mut changed = Vec::new();
     while let Some(PeeringLine { id, .. }) = lines.next().await? {
         changed.push(id);
     }
+
     let output = PeeringOutput { changed };
     context.show(&output, || output.changed.join("\n"))
 }
@@ -340,8 +342,9 @@ async fn disconnect(peers: &[String], context: &Context) -> Result<(), Failure> 
         .await?
         .json()
         .await?;
-    // Kubo's sentences: disconnect PEER success, or disconnect PEER failure: WHY
-    let (done, failed): (Vec<_>, Vec<_>) = reply
+
+    // The lines have Kubo's form: "disconnect PEER success" or "disconnect PEER failure: REASON".
+    let (succeeded, failed): (Vec<_>, Vec<_>) = reply
         .strings
         .into_iter()
         .partition(|line| line.ends_with(" success"));
@@ -351,10 +354,11 @@ async fn disconnect(peers: &[String], context: &Context) -> Result<(), Failure> 
             .filter_map(|line| Some(line.split(' ').nth(1)?.to_owned()))
             .collect()
     };
-    let disconnected = peers(&done);
+    let disconnected = peers(&succeeded);
     let absent: Vec<String> = peers(&failed);
-    if !done.is_empty() {
-        context.show(&DisconnectOutput { disconnected }, || done.join("\n"))?;
+
+    if !succeeded.is_empty() {
+        context.show(&DisconnectOutput { disconnected }, || succeeded.join("\n"))?;
     }
     if absent.is_empty() {
         Ok(())
@@ -379,12 +383,12 @@ async fn addrs(whose: Whose, with_id: bool, context: &Context) -> Result<(), Fai
                 .addrs
         }
         Whose::Autonat => {
-            let found: AutonatReply = client
+            let reply: AutonatReply = client
                 .call_kubo("/api/v0/swarm/addrs/autonat", &[])
                 .await?
                 .json()
                 .await?;
-            BTreeMap::from([(client.id().await?.id, found.reachable)])
+            BTreeMap::from([(client.id().await?.id, reply.reachable)])
         }
         Whose::Listen | Whose::Local => {
             let listen = matches!(whose, Whose::Listen);
@@ -397,6 +401,7 @@ async fn addrs(whose: Whose, with_id: bool, context: &Context) -> Result<(), Fai
             BTreeMap::from([(client.id().await?.id, own.strings)])
         }
     };
+
     let peers = addrs
         .into_iter()
         .map(|(id, addresses)| PeerAddrs { id, addresses })
@@ -408,15 +413,16 @@ async fn addrs(whose: Whose, with_id: bool, context: &Context) -> Result<(), Fai
 }
 
 impl AddrsOutput {
-    /// One address a line, below the peer's ID where there may be several peers.
-    fn text(&self, several: bool, with_id: bool) -> String {
+    /// One address per line, below the peer's ID if `group_by_peer` is set.
+    fn text(&self, group_by_peer: bool, with_id: bool) -> String {
         let mut lines = Vec::new();
         for PeerAddrs { id, addresses } in &self.peers {
-            if several {
+            if group_by_peer {
                 lines.push(format!("{id} ({})", addresses.len()));
             }
-            let indent = if several { "  " } else { "" };
-            let end = if with_id {
+
+            let indent = if group_by_peer { "  " } else { "" };
+            let suffix = if with_id {
                 format!("/p2p/{id}")
             } else {
                 String::new()
@@ -424,7 +430,7 @@ impl AddrsOutput {
             lines.extend(
                 addresses
                     .iter()
-                    .map(|address| format!("{indent}{address}{end}")),
+                    .map(|address| format!("{indent}{address}{suffix}")),
             );
         }
         lines.join("\n")
