@@ -16,11 +16,12 @@ use crate::{
     },
 };
 
-/// Creates, lists and revokes API tokens: this node's own, also without a daemon, and those of its
-/// cluster.
+/// Creates, lists and revokes the API tokens of this node or its cluster. The node's own tokens can
+/// be managed without a daemon.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Tokens are required when the API listens beyond loopback, or the setting api.auth is 'required'.
+    after_help = "Tokens are required when the API listens beyond loopback, or the setting \
+api.auth is `required`.
 With --api-url, commands send the token in IPFS_KIT_API_TOKEN or --api-token-file.
 
 Examples:
@@ -62,24 +63,24 @@ Examples:
   ipfs-kit auth create prometheus --scope read
   ipfs-kit auth create ci --scope read,write,tasks --ttl 30d --rate-limit 100"))]
     Create {
-        /// Its name, for lists and the audit log
+        /// Name of the token, shown in lists and the audit log
         name: String,
-        /// Its permissions, separated by commas: read, write, tasks, pinning, admin
+        /// Permissions, separated by commas: read, write, tasks, pinning, admin
         #[arg(long, value_name = "SCOPES", value_delimiter = ',', required = true)]
         scope: Vec<Scope>,
-        /// Its lifetime: 15m, 12h, 30d [default: unlimited]
+        /// Lifetime of the token: 15m, 12h, 30d [default: unlimited]
         #[arg(long, value_name = "TIME", value_parser = seconds)]
         ttl: Option<NonZeroU64>,
-        /// Most requests a second [default: the setting api.rate_limit]
+        /// Maximum number of requests per second [default: the setting api.rate_limit]
         #[arg(long, value_name = "N")]
         rate_limit: Option<NonZeroU32>,
-        /// Most pins that it may hold by the Pinning Service API [default: unlimited]
+        /// Maximum number of pins through the Pinning Service API [default: unlimited]
         #[arg(long, value_name = "N")]
         max_pins: Option<u64>,
-        /// Most bytes of those pins: 500MB, 10GiB [default: unlimited]
+        /// Maximum total size of those pins: 500MB, 10GiB [default: unlimited]
         #[arg(long, value_name = "SIZE", value_parser = bytes)]
         max_bytes: Option<u64>,
-        /// Make it valid on every member of the cluster; on a master's running daemon
+        /// Make the token valid on every member of the cluster; needs a master's running daemon
         #[arg(long)]
         cluster: bool,
     },
@@ -91,18 +92,18 @@ Examples:
     #[command(after_help = json_help::<ApiToken>("Examples:
   ipfs-kit auth revoke guest"))]
     Revoke {
-        /// Its name, or its secret
+        /// Name or secret of the token
         name: String,
     },
 }
 
 fn seconds(text: &str) -> Result<NonZeroU64, String> {
     let span = duration::parse(text).map_err(|error| error.to_string())?;
-    NonZeroU64::new(span.as_secs()).ok_or_else(|| "a token lives for at least one second".into())
+    NonZeroU64::new(span.as_secs()).ok_or_else(|| "expected at least one second".into())
 }
 
 fn bytes(text: &str) -> Result<u64, &'static str> {
-    units::read_size(text).ok_or("a size is a number of bytes, or such as 500MB or 10GiB")
+    units::read_size(text).ok_or("expected a number of bytes, or a size such as 500MB or 10GiB")
 }
 
 pub async fn run(args: AuthArgs, context: &Context) -> Result<(), Failure> {
@@ -112,15 +113,16 @@ pub async fn run(args: AuthArgs, context: &Context) -> Result<(), Failure> {
         };
         return context.show(&output, || output.token.clone());
     };
+
     let need = if matches!(command, TokenCommand::Create { cluster: true, .. }) {
         Need::Daemon
     } else {
         Need::Repo
     };
     let node = reach::node(context, need).await?;
-    let done = call(command, node.client(), context).await;
+    let result = call(command, node.client(), context).await;
     node.close().await;
-    done
+    result
 }
 
 async fn call(command: TokenCommand, client: &Client, context: &Context) -> Result<(), Failure> {
@@ -155,13 +157,13 @@ async fn call(command: TokenCommand, client: &Client, context: &Context) -> Resu
                 .post_json("/api/v1/auth/tokens/revoke", &RevokeApiToken { name })
                 .await?;
             context.show(&revoked, || {
-                format!("revoked {}{}", revoked.name, validity(&revoked))
+                format!("revoked {}{}", revoked.name, cluster_suffix(&revoked))
             })
         }
     }
 }
 
-fn validity(token: &ApiToken) -> &'static str {
+fn cluster_suffix(token: &ApiToken) -> &'static str {
     if token.cluster {
         ", for the whole cluster"
     } else {
@@ -170,18 +172,19 @@ fn validity(token: &ApiToken) -> &'static str {
 }
 
 fn lines(tokens: &[ApiToken]) -> String {
-    let names = tokens
+    let name_width = tokens
         .iter()
         .map(|token| token.name.len())
         .max()
         .unwrap_or(0);
-    let scopes = tokens
+    let scope_width = tokens
         .iter()
         .map(|token| token.scopes.join(",").len())
         .max()
         .unwrap_or(0);
+
     let line = |token: &ApiToken| {
-        let end = match token.expires_ms {
+        let expiry = match token.expires_ms {
             None => "never expires".to_owned(),
             Some(end) => format!(
                 "{} {}",
@@ -189,23 +192,23 @@ fn lines(tokens: &[ApiToken]) -> String {
                 time::utc(end)
             ),
         };
-        let rate = token
-            .rate_limit
-            .map(|rate| format!(", {rate} requests a second"))
-            .unwrap_or_default();
-        let pins = token
-            .max_pins
-            .map(|most| format!(", up to {most} pins"))
-            .unwrap_or_default();
-        let bytes = token
-            .max_bytes
-            .map(|most| format!(", up to {}", size(most)))
-            .unwrap_or_default();
+
+        let mut limits = String::new();
+        if let Some(rate) = token.rate_limit {
+            limits += &format!(", {rate} requests a second");
+        }
+        if let Some(max_pins) = token.max_pins {
+            limits += &format!(", up to {max_pins} pins");
+        }
+        if let Some(max_bytes) = token.max_bytes {
+            limits += &format!(", up to {}", size(max_bytes));
+        }
+
         format!(
-            "{:names$}  {:scopes$}  {end}{rate}{pins}{bytes}{}",
+            "{:name_width$}  {:scope_width$}  {expiry}{limits}{}",
             token.name,
             token.scopes.join(","),
-            validity(token)
+            cluster_suffix(token)
         )
     };
     tokens.iter().map(line).collect::<Vec<_>>().join("\n")

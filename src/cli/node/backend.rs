@@ -22,17 +22,17 @@ enum BackendCommand {
     #[command(after_help = json_help::<BackendsReply>("Examples:
   ipfs-kit backend health"))]
     Health {
-        /// The default, in the spelling of `ipfs_kit_py`
+        /// Accepted without effect, for `ipfs_kit_py`: the checks always run in parallel
         #[arg(long = "parallel", hide = true)]
         _parallel: bool,
     },
-    /// Make a backend start afresh, instead of waiting for its next retry
+    /// Restart a backend now, instead of waiting for its next retry
     #[command(after_help = json_help::<RestartReply>("Backends:
   ipfs     ends the backoff of all sources, and dials bootstrap and peering peers
   dht      refreshes the routing table, and announces all roots again
-  cluster  has all members try their failed copies again
+  cluster  makes all members retry their failed copies
   api      replaces the API's workers; requests in flight finish
-  PEER     connects to this peer anew, and ends its backoff
+  PEER     reconnects to this peer, and ends its backoff
   URL      ends the backoff of this gateway
 
 Examples:
@@ -73,10 +73,10 @@ fn text(BackendsReply { backends, .. }: &BackendsReply) -> String {
         .map(|backend| backend.name.len())
         .max()
         .unwrap_or(0);
-    let lines = backends.iter().map(|one| {
+    let lines = backends.iter().map(|backend| {
         format!(
             "{:width$}  {:6} {:>5} ms  {}",
-            one.name, one.status, one.time_ms, one.detail
+            backend.name, backend.status, backend.time_ms, backend.detail
         )
     });
     lines.collect::<Vec<_>>().join("\n")

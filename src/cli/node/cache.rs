@@ -1,4 +1,4 @@
-//! `cache`: where reads find their blocks, and the disk cache.
+//! `cache`: shows cache statistics, and empties the disk cache.
 
 use clap::{Args, Subcommand};
 
@@ -10,7 +10,7 @@ use crate::{
     },
 };
 
-/// Shows where reads find their blocks, and empties the disk cache.
+/// Shows the hits of each storage tier, and empties the disk cache.
 #[derive(Args, Debug)]
 #[command(after_help = "The setting cache.disk_size turns the disk cache on.
 
@@ -35,9 +35,9 @@ enum CacheCommand {
 
 pub async fn run(args: CacheArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    let done = call(args.command, node.client(), context).await;
+    let result = call(args.command, node.client(), context).await;
     node.close().await;
-    done
+    result
 }
 
 async fn call(command: CacheCommand, client: &Client, context: &Context) -> Result<(), Failure> {
@@ -60,13 +60,14 @@ async fn call(command: CacheCommand, client: &Client, context: &Context) -> Resu
 }
 
 fn table(stats: &CacheStats) -> String {
-    let all = stats.tiers.iter().map(|row| row.hits).sum::<u64>().max(1);
+    let total_hits = stats.tiers.iter().map(|row| row.hits).sum::<u64>().max(1);
     let mut text = format!(
         "{:8}{:>12}{:>7}{:>12}{:>12}{:>12}\n",
         "tier", "hits", "share", "blocks", "size", "limit"
     );
+
     for row in &stats.tiers {
-        let share = row.hits * 100 / all;
+        let share = row.hits * 100 / total_hits;
         let size = bytes(row.bytes);
         let limit = row.capacity.map_or("-".into(), bytes);
         text += &format!(

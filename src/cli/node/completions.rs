@@ -34,6 +34,7 @@ pub fn run(args: &CompletionsArgs) -> Result<(), Failure> {
         Shell::Zsh => clap_complete::Shell::Zsh,
         Shell::Fish => clap_complete::Shell::Fish,
     };
+
     let mut out = Vec::new();
     clap_complete::generate(shell, &mut command, "ipfs-kit", &mut out);
     if args.shell == Shell::Bash {
@@ -42,6 +43,7 @@ pub fn run(args: &CompletionsArgs) -> Result<(), Failure> {
         let text = String::from_utf8_lossy(&out).replace("ipfs__subcmd__kit", "ipfs__kit");
         out = text.into_bytes();
     }
+
     output::write(&out)?;
     output::flush()
 }

@@ -36,7 +36,7 @@ use crate::{
 /// running daemon to apply changes.
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
-  ipfs-kit config show                              every setting, its value and where that comes from
+  ipfs-kit config show                              every setting with its value and origin
   ipfs-kit config set swarm.connections 500
   ipfs-kit config set swarm.listen /ip4/0.0.0.0/tcp/4001,/ip4/0.0.0.0/udp/4001/quic-v1
   ipfs-kit config get swarm.connections
@@ -61,7 +61,8 @@ enum ConfigCommand {
     },
     /// Change one setting in the file; the rest of the file does not change
     #[command(after_help = json_help::<SetOutput>(
-        "Changes the settings file in use, else config.yaml in the repo. The file is replaced atomically.
+        "Changes the settings file in use, else config.yaml in the repo. The file is replaced \
+atomically.
 
 Examples:
   ipfs-kit config set logging.level debug
@@ -72,16 +73,16 @@ Examples:
         /// New value; for a list, separated by commas
         value: String,
     },
-    /// Show every setting, its value and where that comes from
+    /// Show every setting with its value and origin
     #[command(after_help = json_help::<ShowOutput>("Examples:
   ipfs-kit config show
-  ipfs-kit config show --verbose                    what is allowed, and what each does
+  ipfs-kit config show --verbose                    with descriptions and allowed values
   ipfs-kit config show --format json"))]
     Show {},
     /// Save the current settings to a new file
     #[command(after_help = json_help::<SaveOutput>(
-        "Saves the settings from file, environment and flags, without the defaults. To use the new file, name it
-with --config, or put it where 'ipfs-kit config --help' says.
+        "Saves the settings from file, environment and flags, without the defaults. To use the \
+new file, pass it with --config, or put it where `ipfs-kit config --help` says.
 
 Examples:
   ipfs-kit config save site-copy.yaml
@@ -103,7 +104,7 @@ Examples:
 struct GetOutput {
     /// Name of the setting
     key: &'static str,
-    /// Its value; null when it is not set
+    /// Value of the setting; null if it is not set
     value: Value,
     /// Where the value comes from: the default, a file, an environment variable or an option
     origin: String,
@@ -113,7 +114,7 @@ struct GetOutput {
 struct SetOutput {
     /// Name of the setting
     key: &'static str,
-    /// Its new value
+    /// New value of the setting
     value: String,
     /// File that was changed
     file: String,
@@ -130,17 +131,17 @@ struct ShowOutput {
 struct Setting {
     /// Name of a setting
     key: &'static str,
-    /// Its value; null when it is not set
+    /// Value of the setting; null if it is not set
     value: Value,
     /// Where the value comes from: the default, a file, an environment variable or an option
     origin: String,
-    /// Its default
+    /// Default value
     default: Value,
     /// Values that are allowed
     allowed: String,
-    /// Environment variable that sets it
+    /// Environment variable for the setting
     variable: &'static str,
-    /// Its description
+    /// Description of the setting
     about: &'static str,
     /// The value in the text form.
     #[serde(skip)]
@@ -182,7 +183,9 @@ fn of_local_daemon(context: &Context) -> Result<Context, ConfigError> {
     if context.common.config.is_none() {
         context.note_service();
         if reach::named_api(context).is_some() {
-            context.note("note: this command uses the settings of the local repo, and does not call --api-url");
+            context.note(
+                "note: this command uses the settings of the local repo, and ignores `--api-url`",
+            );
         }
 
         if context
@@ -190,8 +193,8 @@ fn of_local_daemon(context: &Context) -> Result<Context, ConfigError> {
             .is_ok_and(|repo| api_file(&repo).exists() && matches!(Launch::load(&repo), Ok(None)))
         {
             context.note(
-                "warning: the running daemon has not recorded its settings file; if it was started with --config or in \
-                 another folder, name its file with --config",
+                "warning: the running daemon has not recorded its settings file; if it was \
+                 started with `--config` or in another folder, pass its file with `--config`",
             );
         }
     }
@@ -216,6 +219,7 @@ fn get(name: &str, context: &Context) -> Result<(), Failure> {
     if context.launch().is_some() {
         note_override(&settings.origin(key), context);
     }
+
     let origin = settings.origin(key).to_string();
     let output = GetOutput {
         key: key.name,
@@ -225,7 +229,7 @@ fn get(name: &str, context: &Context) -> Result<(), Failure> {
     context.show(&output, || key.format(settings.value(key, &config)))
 }
 
-/// Says so if a value does not come from the file.
+/// Prints a note if a variable or a flag overrides the value in the file.
 fn note_override(origin: &Origin, context: &Context) {
     let note = match (origin, context.launch()) {
         (Origin::Variable(name), Some(launch))
@@ -233,7 +237,8 @@ fn note_override(origin: &Origin, context: &Context) {
                 .is_some_and(|own| launch.variables.get(*name) != Some(&own)) =>
         {
             format!(
-                "{origin} is set and overrides the file, but the daemon was not started with this value"
+                "{origin} is set and overrides the file, but the daemon was not started with \
+                 this value"
             )
         }
         (Origin::Variable(_), None) => format!("{origin} is set and overrides the file"),
@@ -248,12 +253,12 @@ fn note_override(origin: &Origin, context: &Context) {
 }
 
 fn json_of(value: crate::config::value::Value) -> Value {
-    use crate::config::value::Value as Is;
+    use crate::config::value::Value as SettingValue;
     match value {
-        Is::Number(n) => json!(n),
-        Is::Flag(on) => json!(on),
-        Is::List(items) => json!(items),
-        Is::Unset => Value::Null,
+        SettingValue::Number(n) => json!(n),
+        SettingValue::Flag(on) => json!(on),
+        SettingValue::List(items) => json!(items),
+        SettingValue::Unset => Value::Null,
         other => json!(other.to_string()),
     }
 }
@@ -271,6 +276,7 @@ fn show(context: &Context) -> Result<(), Failure> {
         about: key.about,
         shown: key.format(settings.value(key, &config)),
     };
+
     let file = settings
         .file
         .as_ref()
@@ -280,7 +286,9 @@ fn show(context: &Context) -> Result<(), Failure> {
         settings: KEYS.iter().map(setting).collect(),
     };
     context.show(&output, || output.text(context.common.verbose))?;
-    settings.notes().iter().for_each(|note| context.note(note));
+    for note in settings.notes().iter() {
+        context.note(note);
+    }
     Ok(())
 }
 
@@ -293,6 +301,7 @@ impl ShowOutput {
             .map(|setting| setting.key.len())
             .max()
             .unwrap_or_default();
+
         for Setting {
             key,
             shown,
@@ -315,12 +324,17 @@ impl ShowOutput {
 fn save(path: &Path, context: &Context) -> Result<(), Failure> {
     let (settings, _) = effective(context)?;
     let (text, saved) = settings.written(path)?;
+
     let failed = |e: std::io::Error| match e.kind() {
         std::io::ErrorKind::AlreadyExists => Failure::new(format!(
-            "{0} is there already; name another file, or change this one with 'ipfs-kit --config {0} config set'",
+            "{0} already exists; choose another file, or change this one with \
+             `ipfs-kit --config {0} config set`",
             path.display()
         )),
-        _ => Failure::new(format!("the settings file {}: {e}", path.display())),
+        _ => Failure::new(format!(
+            "failed to write the settings file {}: {e}",
+            path.display()
+        )),
     };
     let write = |new: PartFile| {
         new.file().write_all(text.as_bytes())?;
@@ -330,13 +344,20 @@ fn save(path: &Path, context: &Context) -> Result<(), Failure> {
     PartFile::new(path, PRIVATE)
         .and_then(write)
         .map_err(failed)?;
+
     let output = SaveOutput {
         file: path.display().to_string(),
         settings: saved,
     };
-    context.show(&output, || match output.settings.is_empty() {
-        true => format!("{}: nothing, as every setting has its default", output.file),
-        false => format!("{}: {}", output.file, output.settings.join(", ")),
+    context.show(&output, || {
+        if output.settings.is_empty() {
+            format!(
+                "{}: empty, because every setting has its default",
+                output.file
+            )
+        } else {
+            format!("{}: {}", output.file, output.settings.join(", "))
+        }
     })
 }
 
@@ -364,15 +385,15 @@ fn check(context: &Context) -> Result<(), Failure> {
     {
         Ok(settings) => {
             file.clone_from(&settings.file);
-            settings
-                .without_effect
-                .iter()
-                .for_each(|known| context.note(&format!("note: {known}")));
+            for notice in &settings.without_effect {
+                context.note(&format!("note: {notice}"));
+            }
             errors.extend(settings.unknown.iter().cloned());
             errors.extend(settings.config(context.repo().unwrap_or_default()).err());
         }
         Err(error) => errors.push(error),
     }
+
     let errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
     let file = file.as_ref().map(|path| path.display().to_string());
     let output = CheckOutput {
@@ -382,12 +403,14 @@ fn check(context: &Context) -> Result<(), Failure> {
     };
     context.show(&output, || match &output.file {
         _ if !output.ok => String::new(),
-        Some(file) => format!("{file}: nothing is wrong"),
-        None => "there is no settings file, and nothing is wrong with the environment".into(),
+        Some(file) => format!("{file}: no errors found"),
+        None => "no settings file; no errors found in the environment".into(),
     })?;
-    match output.ok {
-        true => Ok(()),
-        false => Err(Failure::new(output.errors.join("\nerror: "))),
+
+    if output.ok {
+        Ok(())
+    } else {
+        Err(Failure::new(output.errors.join("\nerror: ")))
     }
 }
 
@@ -399,15 +422,17 @@ fn check_effect(key: &Key, value: &str, context: &Context) -> Result<(), Failure
     let file = context.search().target()?.unwrap_or_default();
     if file == Path::new("/dev/null") {
         return Err(Failure::new(
-            "the daemon was started with --config /dev/null and reads no file; name one with --config",
+            "the daemon was started with `--config /dev/null` and reads no file; pass the file \
+             to change with `--config`",
         ));
     }
 
     match launch.variables.get(key.variable) {
         Some(overriding) if key.shape.read(overriding) != key.shape.read(value) => {
             Err(Failure::new(format!(
-                "the daemon was started with ${0}, which overrides {1} in {2}. Change that variable where the daemon is \
-             started, or add '--config {2}' to change the file regardless",
+                "the daemon was started with ${0}, which overrides {1} in {2}; change that \
+                 variable where the daemon is started, or pass `--config {2}` to change the file \
+                 anyway",
                 key.variable,
                 key.name,
                 file.display()
@@ -425,11 +450,12 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
         .search()
         .change(|path, text| settings::set(path, text, key, value))?;
     let settings = Settings::read(&path, &edited)?;
-    let now = settings.config(context.repo().unwrap_or_default());
-    let set = now
-        .as_ref()
-        .map(|config| key.format(settings.value(key, config)));
-    let value = set.unwrap_or_else(|_| value.to_owned());
+    let config = settings.config(context.repo().unwrap_or_default());
+    let value = match &config {
+        Ok(config) => key.format(settings.value(key, config)),
+        Err(_) => value.to_owned(),
+    };
+
     let output = SetOutput {
         key: key.name,
         value,
@@ -438,12 +464,18 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
     context.show(&output, || {
         format!("{}: {} = {}", output.file, output.key, output.value)
     })?;
-    if let Err(error) = now {
+    if let Err(error) = config {
         context.note(&format!("note: {error}"));
     }
 
-    if let Ok(all) = context.load_settings() {
-        note_override(&all.origin(key), context);
+    note_effect(key, &path, context);
+    Ok(())
+}
+
+/// Prints notes if a change of `key` in the file `path` does not reach the daemon immediately.
+fn note_effect(key: &Key, path: &Path, context: &Context) {
+    if let Ok(settings) = context.load_settings() {
+        note_override(&settings.origin(key), context);
     }
 
     let launch = context
@@ -451,7 +483,9 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
         .and_then(|repo| Launch::load(&repo))
         .ok()
         .flatten();
-    if let Some(launch) = launch.filter(|launch| context.launch().is_none() && !launch.reads(&path))
+    if let Some(launch) = launch
+        && context.launch().is_none()
+        && !launch.reads(path)
     {
         let read = launch
             .file()
@@ -459,7 +493,7 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
         context.note(&format!(
             "note: the daemon of this repo does not read this file; it reads {read}"
         ));
-        return Ok(());
+        return;
     }
 
     let is_reloaded =
@@ -467,5 +501,4 @@ fn set(name: &str, value: &str, context: &Context) -> Result<(), Failure> {
     if !is_reloaded && context.repo().is_ok_and(|repo| api_file(&repo).exists()) {
         context.note("note: restart the running daemon to apply it");
     }
-    Ok(())
 }

@@ -16,9 +16,9 @@ pub struct KuboArgs {
     /// command
     #[arg(required = true, value_parser = kubo_key)]
     key: Option<String>,
-    /// Its new value
+    /// New value for the key
     value: Option<String>,
-    /// The value is JSON
+    /// Parse the value as JSON
     #[arg(long, alias = "bool", requires = "key")]
     json: bool,
 }
@@ -27,16 +27,17 @@ pub struct KuboArgs {
 struct FieldOutput {
     /// Kubo's key
     key: String,
-    /// Its value
+    /// Value of the key
     value: Value,
 }
 
-/// Keeps a mistyped command a usage error.
+/// Accepts only capitalized keys, so that a mistyped subcommand is still a usage error.
 fn kubo_key(text: &str) -> Result<String, &'static str> {
-    let is_key = text.starts_with(|first: char| first.is_ascii_uppercase());
-    is_key
-        .then(|| text.into())
-        .ok_or("give get, set, show, save, check, or one of Kubo's keys, such as Addresses.API")
+    if text.starts_with(|first: char| first.is_ascii_uppercase()) {
+        Ok(text.into())
+    } else {
+        Err("expected get, set, show, save, check, or one of Kubo's keys, such as Addresses.API")
+    }
 }
 
 pub async fn run(args: KuboArgs, context: &Context) -> Result<(), Failure> {
@@ -46,6 +47,7 @@ pub async fn run(args: KuboArgs, context: &Context) -> Result<(), Failure> {
         .chain(&args.value)
         .map(|word| ("arg", word.as_str()));
     let query: Vec<_> = words.chain(args.json.then_some(("json", "true"))).collect();
+
     let node = reach::node(context, Need::Repo).await?;
     let ConfigField { key, value, notes } = node
         .client()
@@ -54,7 +56,10 @@ pub async fn run(args: KuboArgs, context: &Context) -> Result<(), Failure> {
         .json()
         .await?;
     node.close().await;
-    notes.iter().for_each(|note| context.note(note));
+
+    for note in &notes {
+        context.note(note);
+    }
     let output = FieldOutput { key, value };
     context.show(&output, || match &output.value {
         _ if args.value.is_some() => String::new(),

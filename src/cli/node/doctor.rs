@@ -1,4 +1,4 @@
-//! `doctor`: says how well the daemon is connected.
+//! `doctor`: diagnoses the daemon's connectivity.
 
 use clap::Args;
 
@@ -7,8 +7,8 @@ use crate::{
     http::rest::doctor::DoctorReply,
 };
 
-/// Says in words how well the daemon is connected and reached, and what to change, also on the
-/// router.
+/// Diagnoses the daemon's connectivity and reachability, and suggests fixes, including changes on
+/// the router.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<DoctorReply>("Examples:
   ipfs-kit doctor"))]

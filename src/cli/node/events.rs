@@ -18,21 +18,22 @@ use crate::{
     http::client::Lines,
 };
 
-/// How late a heartbeat may be before the daemon counts as gone.
-const GRACE: Duration = Duration::from_secs(30);
+/// How late a heartbeat may be before the connection counts as lost.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Prints events as they happen.
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<Event<Value>>("Runs until Ctrl-C, or for the time of --timeout. In JSON each event is an object on a line.
+#[command(after_help = json_help::<Event<Value>>("Runs until Ctrl-C, or until --timeout elapses. \
+JSON output has one object per line.
 
 Examples:
   ipfs-kit events --timeout 1s
   ipfs-kit events tasks alerts --format json --timeout 1s"))]
 pub struct EventsArgs {
-    /// Only events of these [default: all]
+    /// Show only events of these topics [default: all]
     #[arg(value_name = "TOPIC", value_parser = Topic::NAMES, value_delimiter = ',')]
     topics: Vec<String>,
-    /// Resume after the event with this id
+    /// Resume after the event with this ID
     #[arg(long, value_name = "ID")]
     after: Option<u64>,
     #[command(flatten)]
@@ -50,29 +51,34 @@ pub async fn run(args: EventsArgs, context: &Context) -> Result<(), Failure> {
         context.note("waiting for events");
         Ok(lines)
     };
-    let mut heartbeat = Duration::ZERO;
-    let mut last = args.after;
-    let print_next = async |lines: &mut Lines| loop {
-        let ended = move |why: &str| {
-            Failure::new(last.map_or_else(
-                || why.to_owned(),
-                |id| format!("{why}; resume with --after {id}"),
-            ))
+
+    let mut heartbeat_interval = Duration::ZERO;
+    let mut last_id = args.after;
+    let print_next =
+        async |lines: &mut Lines| loop {
+            let failure = move |reason: &str| match last_id {
+                Some(id) => Failure::new(format!("{reason}; resume with `--after {id}`")),
+                None => Failure::new(reason),
+            };
+            let event: Event<Value> =
+                match tokio::time::timeout(heartbeat_interval + HEARTBEAT_TIMEOUT, lines.next())
+                    .await
+                {
+                    Ok(Ok(Some(event))) => event,
+                    Ok(Ok(None)) => return Err(failure("the daemon closed the stream")),
+                    Ok(Err(error)) => return Err(failure(&error.to_string())),
+                    Err(_) => return Err(failure("the daemon stopped sending heartbeats")),
+                };
+
+            last_id = Some(event.id);
+            if event.kind != "heartbeat" {
+                return follow::show(context, &event, || {
+                    printable(&format!("{} {} {}", event.time, event.kind, event.message))
+                });
+            }
+            heartbeat_interval =
+                Duration::from_millis(event.data["interval_ms"].as_u64().unwrap_or_default());
         };
-        let event: Event<Value> = match tokio::time::timeout(heartbeat + GRACE, lines.next()).await
-        {
-            Ok(Ok(Some(event))) => event,
-            Ok(Ok(None)) => return Err(ended("the daemon has ended the stream")),
-            Ok(Err(error)) => return Err(ended(&error.to_string())),
-            Err(_) => return Err(ended("the daemon sends no heartbeats any more")),
-        };
-        last = Some(event.id);
-        if event.kind != "heartbeat" {
-            return follow::show(context, &event, || {
-                printable(&format!("{} {} {}", event.time, event.kind, event.message))
-            });
-        }
-        heartbeat = Duration::from_millis(event.data["interval_ms"].as_u64().unwrap_or_default());
-    };
+
     args.until.follow(context, open, print_next).await
 }

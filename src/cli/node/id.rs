@@ -4,15 +4,13 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use crate::{
-    cli::{Context, Failure, Need, json_help, reach},
-    http::model::IdReply,
-};
+use crate::cli::{Context, Failure, Need, json_help, reach};
 
 /// Shows the peer ID, addresses and protocols of a node. Without a daemon it has no addresses.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<IdOutput>(
-    "Placeholders in a template: <id>, <aver>, <pubkey>, <addrs> and <protocols> (in Kubo, the option is --format).
+    "Placeholders in a template: <id>, <aver>, <pubkey>, <addrs> and <protocols> (in Kubo, the \
+option is --format).
 
 Examples:
   ipfs-kit id
@@ -33,9 +31,9 @@ struct IdOutput {
     id: String,
     /// Multiaddresses on which the node listens, with its peer ID; empty without a daemon
     addresses: Vec<String>,
-    /// Agent version that it reports to others
+    /// Agent version that the node reports to peers
     agent_version: String,
-    /// Protocols that it supports; empty without a daemon
+    /// Supported protocols; empty without a daemon
     protocols: Vec<String>,
     /// Public key as protobuf in base64; empty for another peer whose ID does not contain it (RSA)
     public_key: String,
@@ -43,24 +41,18 @@ struct IdOutput {
 
 pub async fn run(args: IdArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    let id = match &args.peer {
+    let reply = match &args.peer {
         Some(peer) => node.client().id_of(peer).await?,
         None => node.client().id().await?,
     };
     node.close().await;
-    let IdReply {
-        id,
-        addresses,
-        agent_version,
-        protocols,
-        public_key,
-    } = id;
+
     let output = IdOutput {
-        id,
-        addresses,
-        agent_version,
-        protocols,
-        public_key,
+        id: reply.id,
+        addresses: reply.addresses,
+        agent_version: reply.agent_version,
+        protocols: reply.protocols,
+        public_key: reply.public_key,
     };
     context.show(&output, || match &args.template {
         Some(template) => output.fill_template(template),
@@ -71,7 +63,7 @@ pub async fn run(args: IdArgs, context: &Context) -> Result<(), Failure> {
 impl IdOutput {
     fn text(&self) -> String {
         let list = |items: &[String]| match items {
-            [] => "  none: no daemon runs".to_owned(),
+            [] => "  none: no daemon is running".to_owned(),
             items => items.iter().map(|item| format!("\n  {item}")).collect(),
         };
         let addresses = list(&self.addresses);
@@ -84,7 +76,7 @@ impl IdOutput {
 
     /// The template with its placeholders replaced.
     fn fill_template(&self, template: &str) -> String {
-        let parts = [
+        let placeholders = [
             ("<id>", &self.id),
             ("<aver>", &self.agent_version),
             ("<pubkey>", &self.public_key),
@@ -93,7 +85,7 @@ impl IdOutput {
             ("\\n", &"\n".into()),
             ("\\t", &"\t".into()),
         ];
-        parts
+        placeholders
             .iter()
             .fold(template.to_owned(), |text, (name, value)| {
                 text.replace(name, value)

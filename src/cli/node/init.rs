@@ -6,10 +6,7 @@ use serde::Serialize;
 
 use crate::{
     cli::{Context, Failure, json_help},
-    config::{
-        keys,
-        settings::{self, Search},
-    },
+    config::{keys, settings},
     store::Repo,
 };
 
@@ -19,7 +16,7 @@ use crate::{
   ipfs-kit init                     in ~/.ipfs_kit
   ipfs-kit --repo /data/ipfs init   elsewhere"))]
 pub struct InitArgs {
-    /// Set network.profile for a new repo: how far the node reaches
+    /// Set network.profile for a new repo: the networks that the node takes part in
     #[arg(short, long, value_parser = ["local", "public", "server", "lowpower"])]
     profile: Option<String>,
 }
@@ -30,7 +27,7 @@ struct InitOutput {
     id: String,
     /// Folder of the repo
     repo: String,
-    /// false when the repo existed already
+    /// Whether the repo was created; false if it already existed
     created: bool,
 }
 
@@ -40,10 +37,11 @@ pub async fn run(args: InitArgs, context: &Context) -> Result<(), Failure> {
     match &args.profile {
         Some(profile) if report.created => set_profile(profile, context)?,
         Some(profile) => context.note(&format!(
-            "to change this repo: ipfs-kit config set network.profile {profile}"
+            "to change the profile of this repo, run `ipfs-kit config set network.profile {profile}`"
         )),
         None => {}
     }
+
     let id = report.peer_id.to_string();
     let repo = repo.display().to_string();
     let output = InitOutput {
@@ -57,33 +55,30 @@ pub async fn run(args: InitArgs, context: &Context) -> Result<(), Failure> {
 fn set_profile(profile: &str, context: &Context) -> Result<(), Failure> {
     let key = keys::find("network.profile").expect("the setting is in the table");
     let search = context.search();
-    if let (
-        Search {
-            named: None,
-            repo: Some(repo),
-            ..
-        },
-        Some(file),
-    ) = (&search, search.target()?)
+    if let Some(file) = search.target()?
+        && search.named.is_none()
+        && let Some(repo) = &search.repo
         && !file.starts_with(repo)
     {
         return Err(Failure::new(format!(
-            "the repo is made, but its settings are in {}, which other repos may read too; \
-             'ipfs-kit config set network.profile {profile}' changes that file",
+            "created the repo, but did not set its profile: its settings are in {}, which other \
+             repos may read too; run `ipfs-kit config set network.profile {profile}` to change \
+             that file",
             file.display()
         )));
     }
+
     search.change(|path, text| settings::set(path, text, key, profile))?;
     Ok(())
 }
 
 impl InitOutput {
     fn text(&self) -> String {
-        let what = if self.created {
-            "made:"
+        let status = if self.created {
+            "created"
         } else {
-            "is there already:"
+            "already exists"
         };
-        format!("repo {what} {}\npeer id {}", self.repo, self.id)
+        format!("repo {status}: {}\npeer id {}", self.repo, self.id)
     }
 }

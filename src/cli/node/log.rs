@@ -27,7 +27,7 @@ enum LogCommand {
   ipfs-kit log level bitswap debug
   ipfs-kit log level bitswap default"))]
     Level {
-        /// A name from 'log ls', or 'all' [default: show the default level]
+        /// A name from `log ls`, or `all` [default: show the default level]
         subsystem: Option<String>,
         /// error, warn, info, debug, trace or default
         level: Option<String>,
@@ -36,14 +36,14 @@ enum LogCommand {
     #[command(after_help = json_help::<SubsystemsOutput>("Examples:
   ipfs-kit log ls"))]
     Ls,
-    /// Print entries as they are logged, until Ctrl-C; as JSON, one object a line
+    /// Print entries as they are logged, until Ctrl-C; with JSON, one object per line
     #[command(after_help = json_help::<LogEntry>("Examples:
   ipfs-kit log tail --log-level warn"))]
     Tail {
-        /// Leave out entries below this level
+        /// Hide entries below this level
         #[arg(long, value_name = "LEVEL")]
         log_level: Option<String>,
-        /// End after so many entries
+        /// Exit after this many entries
         #[arg(short = 'n', long, value_name = "N")]
         count: Option<u64>,
     },
@@ -58,7 +58,7 @@ struct LevelsOutput {
 struct SubsystemLevel {
     /// Name of the subsystem, or `(default)`
     subsystem: String,
-    /// Its level now
+    /// Current level of the subsystem
     level: String,
 }
 
@@ -88,8 +88,9 @@ pub async fn run(args: LogArgs, context: &Context) -> Result<(), Failure> {
         }
         LogCommand::Tail { log_level, count } => {
             let client = node.client().clone().with_timeout(context.timeout_or(None));
-            // Its questions about missing blocks would appear in the log.
+            // Stops the polling for missing blocks, whose requests would appear in the log.
             drop(node);
+
             let query = [("log-level", log_level.as_deref().unwrap_or_default())];
             let mut lines = client.call_kubo("/api/v0/log/tail", &query).await?.lines();
             for _ in 0..count.unwrap_or(u64::MAX) {
@@ -125,10 +126,12 @@ async fn levels(
         .chain(&level)
         .map(|arg| ("arg", arg.as_str()))
         .collect();
+
     let mut reply = call(&args).await?;
     if level.is_some() {
         reply.levels = call(&args[..1]).await?.levels;
     }
+
     let named = |(name, level): (String, String)| SubsystemLevel {
         subsystem: if name.is_empty() {
             "(default)".into()
@@ -145,7 +148,7 @@ async fn levels(
         [only] => only.level.clone(),
         all => all
             .iter()
-            .map(|one| format!("{}: {}\n", one.subsystem, one.level))
+            .map(|entry| format!("{}: {}\n", entry.subsystem, entry.level))
             .collect(),
     })
 }

@@ -25,10 +25,11 @@ pub struct ManArgs {
 pub fn run(args: &ManArgs) -> Result<(), Failure> {
     let mut root = Cli::command().disable_help_subcommand(true);
     root.build();
+
     let written = fs::create_dir_all(&args.folder).and_then(|()| write_pages(&root, &args.folder));
     written.map_err(|error| {
         Failure::new(format!(
-            "cannot write to {}: {error}",
+            "failed to write to {}: {error}",
             args.folder.display()
         ))
     })
@@ -39,6 +40,7 @@ fn write_pages(command: &Command, folder: &Path) -> io::Result<()> {
         .source(concat!("ipfs-kit ", env!("CARGO_PKG_VERSION")));
     let mut page = Vec::new();
     man.render(&mut page)?;
+
     // clap_mangen would fill the examples and tables into one paragraph.
     if let Some(notes) = command.get_after_help() {
         let mut section = Roff::new();
@@ -50,8 +52,9 @@ fn write_pages(command: &Command, folder: &Path) -> io::Result<()> {
         section.to_writer(&mut page)?;
     }
     fs::write(folder.join(man.get_filename()), page)?;
+
     command
         .get_subcommands()
-        .filter(|below| !below.is_hide_set())
-        .try_for_each(|below| write_pages(below, folder))
+        .filter(|subcommand| !subcommand.is_hide_set())
+        .try_for_each(|subcommand| write_pages(subcommand, folder))
 }

@@ -15,14 +15,16 @@ use crate::{
     web,
 };
 
-/// Below the minute after which most clients give up, so that the assistant learns the cause.
+/// Shorter than the minute after which most MCP clients give up, so that the assistant receives the
+/// cause.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Serves the Model Context Protocol.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "The assistant's program starts this command and talks to it on standard input and output.
+    after_help = "The assistant's program starts this command and talks to it on standard input \
+and output.
 Its tools need a running daemon.
 
 Examples:
@@ -39,7 +41,7 @@ pub struct McpArgs {
     /// Serve HTTP on this port, at /mcp, instead of standard input and output
     #[arg(long)]
     port: Option<u16>,
-    /// The address to listen on; beyond loopback every caller needs an API token
+    /// The address to listen on; on any but a loopback address, every caller needs an API token
     #[arg(
         long,
         value_name = "IP",
@@ -104,9 +106,14 @@ async fn serve_http(
     port: u16,
     context: &Context,
 ) -> Result<(), Failure> {
-    let failed = |error| Failure::new(format!("cannot listen on port {port} of {host}: {error}"));
+    let failed = |error| {
+        Failure::new(format!(
+            "failed to listen on port {port} of {host}: {error}"
+        ))
+    };
     let listener = TcpListener::bind((host, port)).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
+
     let access = context.settings()?.access(&context.config()?);
     let load = |certificate: &PathBuf| {
         web::Tls::load(
@@ -116,9 +123,11 @@ async fn serve_http(
     };
     let tls = access.certificate.as_ref().map(load).transpose()?;
     if tls.is_none() && !host.is_loopback() {
-        context.note("note: tokens and content cross the network unencrypted; set api.certificate");
+        context
+            .note("note: tokens and content cross the network unencrypted; set `api.certificate`");
     }
-    // On its socket the daemon trusts this process, whoever the caller is.
+
+    // The daemon trusts every request on its Unix socket, so this server must check tokens itself.
     let guards = Guards {
         requires_token: !host.is_loopback() || server.client.uses_socket(),
     };
@@ -137,6 +146,7 @@ async fn serve_http(
         },
     )
     .spawn(mcp::handler(server, guards), &tasks);
+
     stop.wait().await;
     tasks.shutdown(SHUTDOWN_TIMEOUT).await;
     Ok(())

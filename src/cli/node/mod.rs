@@ -37,7 +37,7 @@ pub enum Command {
     Daemon(Box<daemon::DaemonArgs>),
     #[command(flatten)]
     Role(daemon::roles::RoleCommand),
-    /// Show the running daemon
+    /// Show the status of the running daemon
     Status(status::StatusArgs),
     /// Open the dashboard in a browser
     Ui(ui::UiArgs),
@@ -45,11 +45,11 @@ pub enum Command {
     Shutdown(status::ShutdownArgs),
     /// Show, change and check settings
     Config(config::ConfigArgs),
-    /// Create, list and revoke the tokens of the API
+    /// Create, list and revoke API tokens
     Auth(auth::AuthArgs),
     /// Show the identity and addresses of this node
     Id(id::IdArgs),
-    /// Say how well the daemon is connected, and what to change
+    /// Diagnose the daemon's connectivity and suggest fixes
     Doctor(doctor::DoctorArgs),
     /// Follow the events of peers, members, pins, tasks and alerts
     Events(events::EventsArgs),
@@ -69,7 +69,7 @@ pub enum Command {
     Backend(backend::BackendArgs),
     /// List, start, stop and call the daemon's plugins
     Plugin(plugin::PluginArgs),
-    /// Measure the node's machine
+    /// Measure how fast the node hashes, adds, fetches and reads files
     Benchmark(benchmark::BenchmarkArgs),
     /// Show the version
     Version(version::VersionArgs),

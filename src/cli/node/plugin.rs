@@ -11,7 +11,7 @@ use crate::{
 
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Plugins are programs that the settings file lists under 'plugins'.
+    after_help = "Plugins are programs that the settings file lists under `plugins`.
 
 Examples:
   ipfs-kit plugin list"
@@ -27,18 +27,18 @@ enum Command {
     #[command(alias = "ls", after_help = json_help::<PluginList>("Examples:
   ipfs-kit plugin list"))]
     List,
-    /// Start a plugin; after a restart of the daemon the settings count again
+    /// Start a plugin, overriding the settings until the daemon restarts
     #[command(after_help = json_help::<PluginStatus>("Examples:
   ipfs-kit plugin enable Greeter"))]
     Enable {
-        /// Its name
+        /// Name of the plugin
         name: String,
     },
-    /// Stop a plugin; after a restart of the daemon the settings count again
+    /// Stop a plugin, overriding the settings until the daemon restarts
     #[command(after_help = json_help::<PluginStatus>("Examples:
   ipfs-kit plugin disable Greeter"))]
     Disable {
-        /// Its name
+        /// Name of the plugin
         name: String,
     },
     /// Call a method of a plugin and print its result
@@ -48,10 +48,10 @@ enum Command {
         /// The plugin and its method
         #[arg(value_name = "PLUGIN.METHOD", value_parser = method)]
         method: (String, String),
-        /// Arguments by position: JSON, or else texts
+        /// Positional arguments; parsed as JSON if possible, else passed as strings
         #[arg(value_name = "VALUE", allow_negative_numbers = true)]
         values: Vec<String>,
-        /// An argument by name; may be repeated
+        /// A named argument; may be repeated
         #[arg(long, value_name = "NAME=VALUE", value_parser = named)]
         arg: Vec<(String, Value)>,
     },
@@ -60,13 +60,13 @@ enum Command {
 fn method(text: &str) -> Result<(String, String), &'static str> {
     text.split_once('.')
         .map(|(name, method)| (name.into(), method.into()))
-        .ok_or("write it as PLUGIN.METHOD")
+        .ok_or("expected PLUGIN.METHOD")
 }
 
 fn named(text: &str) -> Result<(String, Value), &'static str> {
     text.split_once('=')
         .map(|(name, text)| (name.into(), value(text)))
-        .ok_or("write it as NAME=VALUE")
+        .ok_or("expected NAME=VALUE")
 }
 
 fn value(text: &str) -> Value {
@@ -76,7 +76,8 @@ fn value(text: &str) -> Value {
 pub async fn run(args: PluginArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
     // Each plugin has a time limit of its own.
-    let patient = node.client().clone().with_timeout(context.timeout_or(None));
+    let untimed_client = node.client().clone().with_timeout(context.timeout_or(None));
+
     let (route, name) = match args.command {
         Command::Enable { name } => ("/api/v1/plugins/enable", name),
         Command::Disable { name } => ("/api/v1/plugins/disable", name),
@@ -98,11 +99,16 @@ pub async fn run(args: PluginArgs, context: &Context) -> Result<(), Failure> {
                 args,
                 kwargs: arg.into_iter().collect(),
             };
-            let reply: PluginResult = patient.post_json("/api/v1/plugins/call", &call).await?;
+            let reply: PluginResult = untimed_client
+                .post_json("/api/v1/plugins/call", &call)
+                .await?;
             return context.show(&reply, || format!("{:#}", reply.result));
         }
     };
-    let status: PluginStatus = patient.post_json(route, &PluginName { name }).await?;
+
+    let status: PluginStatus = untimed_client
+        .post_json(route, &PluginName { name })
+        .await?;
     context.show(&status, || line(&status))
 }
 

@@ -16,10 +16,10 @@ use crate::{
     },
 };
 
-/// The pause between looks at the repo's lock: `flock` cannot wait with a time limit.
-const LOCK_RETRY: Duration = Duration::from_millis(20);
+/// How often the repo's lock is polled: `flock` cannot wait with a timeout.
+const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Shows the running daemon: its process, requests and workers. Fails when none runs.
+/// Shows the running daemon: its process, requests and workers. Fails if no daemon is running.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<DaemonStatus>("Examples:
   ipfs-kit status
@@ -28,7 +28,7 @@ pub struct StatusArgs {
     /// Fail unless the daemon is ready: it has started and, in a cluster, reaches a leader
     #[arg(long)]
     ready: bool,
-    /// As --ready, and on a new master or worker fail until the cluster has its copies back
+    /// Like --ready; on a new master or worker, also fail until the cluster has restored its copies
     #[arg(long)]
     settled: bool,
 }
@@ -43,7 +43,7 @@ pub struct ShutdownArgs {}
 struct ShutdownOutput {
     /// Process ID of the daemon
     pid: u32,
-    /// Whether it was seen to release its repo; otherwise it may still be stopping
+    /// Whether the daemon was seen to release its repo; otherwise it may still be stopping
     stopped: bool,
 }
 
@@ -102,6 +102,7 @@ fn text(status: &DaemonStatus) -> String {
         ),
         "\nWORKER  STATE  CONNECTIONS  IN FLIGHT  ANSWERED  RESTARTS".to_owned(),
     ];
+
     lines.extend(status.workers.iter().map(|worker| {
         let state = if worker.alive { "alive" } else { "down" };
         format!(
@@ -122,25 +123,28 @@ pub async fn shutdown(context: &Context) -> Result<(), Failure> {
     let pid = health.process.pid;
     let lock = Path::new(&health.node.repo).join("lock");
     let is_local = is_held_by(&lock, pid);
+
     node.client()
         .call_kubo("/api/v0/shutdown", &[])
         .await?
         .bytes()
         .await?;
     drop(node);
+
     let released = async {
         while is_local && is_held_by(&lock, pid) {
-            tokio::time::sleep(LOCK_RETRY).await;
+            tokio::time::sleep(LOCK_POLL_INTERVAL).await;
         }
     };
-    let late = |_| {
+    let timed_out = |_| {
         Failure::new(format!(
-            "the daemon still finishes requests; 'kill {pid}' ends them"
+            "timed out while the daemon is still finishing requests; run `kill {pid}` to abort them"
         ))
     };
     tokio::time::timeout(context.timeout().unwrap_or(Duration::MAX), released)
         .await
-        .map_err(late)?;
+        .map_err(timed_out)?;
+
     context.show(
         &ShutdownOutput {
             pid,

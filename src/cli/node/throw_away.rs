@@ -19,14 +19,18 @@ impl ThrowAway {
     /// daemon's repo.
     pub fn follow(parent: u32, repo: &Path) -> Result<Self, Failure> {
         platform::terminate_with_parent()
-            .map_err(|e| Failure::new(format!("cannot watch the parent process: {e}")))?;
+            .map_err(|e| Failure::new(format!("failed to watch the parent process: {e}")))?;
+
         let parent = i32::try_from(parent).ok().and_then(Pid::from_raw);
-        // If the parent died before the line above, there is no signal.
+        // No signal arrives if the parent died before the request above.
         match parent {
             Some(parent) if getppid() == Some(parent) => Ok(ThrowAway { parent }),
             _ => {
-                // Empty when this daemon was the first; otherwise another one removes it.
-                let _ = demo_folder(repo).map(std::fs::remove_dir);
+                // The folder is empty if this daemon was the first; otherwise another daemon
+                // removes it.
+                if let Some(folder) = demo_folder(repo) {
+                    let _ = std::fs::remove_dir(folder);
+                }
                 Err(Failure::new("the parent process has ended"))
             }
         }
@@ -41,6 +45,7 @@ impl ThrowAway {
         let Some(folder) = demo_folder(repo) else {
             return;
         };
+
         // Other daemons may still write into the folder; the last one to end removes it.
         let _ = std::fs::remove_dir_all(repo);
         let _ = std::fs::remove_dir_all(folder);

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use crate::{
+    base::units::plural,
     cli::{Context, Failure, Need, json_help, output::bytes, reach},
     http::{
         Client,
@@ -29,10 +30,11 @@ pub struct TierArgs {
 
 #[derive(Subcommand, Debug)]
 enum TierCommand {
-    /// Add a bucket, or change how it is reached
-    #[command(after_help = json_help::<Tier>("The access key comes from --credentials-file or --profile, or from the daemon's environment:
+    /// Add a bucket, or change its connection settings
+    #[command(after_help = json_help::<Tier>("The access key comes from --credentials-file or \
+--profile, or from the daemon's environment:
 AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, a web identity, a container's role, or AWS_PROFILE.
-Adding a tier again keeps its storage class and encryption; the value 'none' removes them.
+Adding a tier again keeps its storage class and encryption; the value `none` removes them.
 Releases without tiers cannot open the repo afterwards.
 
 Examples:
@@ -50,21 +52,23 @@ Examples:
         /// Count only the blocks of this content
         cid: Option<String>,
     },
-    /// Compare the buckets with what they should have, and name the pins that have lost blocks
-    #[command(after_help = json_help::<TierCheck>("Blocks of missing or damaged packs count as absent from then on, so that an add, an import or the
-cluster stores them again. The intact blocks of a damaged pack are moved to a new one. The exit code
-is 1 if damage remains or a tier could not be checked.
+    /// Check the buckets for missing or damaged packs, and list the affected pins
+    #[command(after_help = json_help::<TierCheck>("Blocks of missing or damaged packs count as \
+absent from then on, so that an add, an import or the cluster stores them again. The intact \
+blocks of a damaged pack are moved to a new one. The exit code is 1 if damage remains or a tier \
+could not be checked.
 
 Examples:
   ipfs-kit tier check
   ipfs-kit tier check --read-data 10"))]
     Check {
-        /// Also download and hash this share of the packs, chosen at random
+        /// Also download and hash this percentage of the packs, chosen at random
         #[arg(long, value_name = "PERCENT", value_parser = percent, default_value = "0")]
         read_data: f64,
     },
     /// Move content from the disk to a tier
-    #[command(after_help = json_help::<BlockTotal>("It pins nothing: 'repo gc' removes unpinned content from a tier too.
+    #[command(after_help = json_help::<BlockTotal>("Archiving does not pin: `repo gc` removes \
+unpinned content from a tier too.
 
 Examples:
   ipfs-kit tier archive CID
@@ -81,16 +85,17 @@ Examples:
   ipfs-kit tier restore CID"))]
     Restore(Selection),
     /// Take over the content and pins that a lost node has archived
-    #[command(after_help = json_help::<TierRecovery>("The server copies the objects, and the old folder stays as it is. With this node's own peer ID,
-it brings back archived blocks that a damaged repo has lost. A repo that was restored from a snapshot
-recovers its own newer content. The exit code is 1 if anything is missing.
+    #[command(after_help = json_help::<TierRecovery>("The server copies the objects, and the old \
+folder stays as it is. With this node's own peer ID, it restores archived blocks that a damaged \
+repo has lost. A repo that was restored from a snapshot recovers its own newer content. The exit \
+code is 1 if anything is missing.
 
 Examples:
   ipfs-kit tier recover cold"))]
     Recover {
         /// The tier, added with the same URL as on the lost node
         name: String,
-        /// That node's peer ID or folder [default: the only other one]
+        /// The lost node's peer ID or folder [default: the only other one]
         #[arg(long, value_name = "NODE")]
         from: Option<String>,
     },
@@ -98,18 +103,18 @@ Examples:
     #[command(after_help = json_help::<Tier>("Examples:
   ipfs-kit tier rm cold"))]
     Rm {
-        /// Its name
+        /// Name of the tier
         name: String,
     },
 }
 
 #[derive(Args, Debug)]
 struct AddArgs {
-    /// Its name
+    /// Name for the tier
     name: String,
     /// s3://BUCKET or s3://BUCKET/PREFIX
     url: String,
-    /// The server [default: Amazon S3]
+    /// URL of the S3 server [default: Amazon S3]
     #[arg(long, value_name = "URL")]
     endpoint: Option<String>,
     /// The bucket's region [default: the daemon's AWS_REGION, the profile's, or us-east-1]
@@ -151,11 +156,12 @@ struct Selection {
 
 pub async fn run(args: TierArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    // The answer comes when all is moved; the node limits each S3 request.
+    // No timeout by default: the node replies once all data has moved, and limits each S3 request
+    // itself.
     let client = node.client().clone().with_timeout(context.timeout_or(None));
-    let done = Box::pin(call(args.command, &client, context)).await;
+    let result = Box::pin(call(args.command, &client, context)).await;
     node.close().await;
-    done
+    result
 }
 
 async fn call(command: TierCommand, client: &Client, context: &Context) -> Result<(), Failure> {
@@ -163,10 +169,9 @@ async fn call(command: TierCommand, client: &Client, context: &Context) -> Resul
         TierCommand::Add(args) => add(*args, client, context).await,
         TierCommand::Ls => {
             let listed: TierList = client.get_json("/api/v1/tiers", &[]).await?;
-            listed
-                .tiers
-                .iter()
-                .for_each(|tier| warn_if_versioned(tier, context));
+            for tier in &listed.tiers {
+                warn_if_versioned(tier, context);
+            }
             context.show(&listed, || {
                 Vec::from_iter(listed.tiers.iter().map(line)).join("\n")
             })
@@ -178,12 +183,11 @@ async fn call(command: TierCommand, client: &Client, context: &Context) -> Resul
                 .await?;
             context.show(&status, || summary(&status))
         }
-        TierCommand::Check { read_data } => report_check(
-            &client
-                .post_json("/api/v1/tiers/check", &CheckTiers { read_data })
-                .await?,
-            context,
-        ),
+        TierCommand::Check { read_data } => {
+            let request = CheckTiers { read_data };
+            let check = client.post_json("/api/v1/tiers/check", &request).await?;
+            report_check(&check, context)
+        }
         TierCommand::Archive {
             content: Selection { cids, all },
             tier,
@@ -196,27 +200,23 @@ async fn call(command: TierCommand, client: &Client, context: &Context) -> Resul
             })
         }
         TierCommand::Restore(Selection { cids, all }) => {
-            let moved: BlockTotal = client
-                .post_json(
-                    "/api/v1/tiers/restore",
-                    &MoveContent {
-                        cids,
-                        all,
-                        tier: None,
-                    },
-                )
-                .await?;
+            let request = MoveContent {
+                cids,
+                all,
+                tier: None,
+            };
+            let moved: BlockTotal = client.post_json("/api/v1/tiers/restore", &request).await?;
+
             warn_of_versioned_tiers(client, context).await;
             context.show(&moved, || {
                 format!("restored {}", amount(moved.blocks, moved.bytes))
             })
         }
-        TierCommand::Recover { name, from } => report(
-            &client
-                .post_json("/api/v1/tiers/recover", &RecoverTier { name, from })
-                .await?,
-            context,
-        ),
+        TierCommand::Recover { name, from } => {
+            let request = RecoverTier { name, from };
+            let recovery = client.post_json("/api/v1/tiers/recover", &request).await?;
+            report_recovery(&recovery, context)
+        }
         TierCommand::Rm { name } => {
             let tier: Tier = client
                 .post_json("/api/v1/tiers/remove", &RemoveTier { name })
@@ -248,8 +248,9 @@ async fn add(args: AddArgs, client: &Client, context: &Context) -> Result<(), Fa
     let tier: Tier = client.post_json("/api/v1/tiers", &spec).await?;
     if spec.has_options_missing_in(&tier.spec) {
         return Err(Failure::new(
-            "the daemon is an older release, and added the tier without its profile, storage class, encryption, \
-             virtual hosts or proxy; upgrade it and repeat the command, or run 'ipfs-kit tier rm'",
+            "the daemon is an older release, and added the tier without its profile, storage \
+             class, encryption, virtual hosts or proxy; upgrade it and repeat the command, or run \
+             `ipfs-kit tier rm`",
         ));
     }
 
@@ -262,12 +263,16 @@ async fn add(args: AddArgs, client: &Client, context: &Context) -> Result<(), Fa
         .find(|old| old.spec.name == spec.name && old.folder != tier.folder)
     {
         context.note(&format!(
-            "this repo is a copy, so its packs were copied to a new folder; delete the folder {} once the original is gone for good",
+            "this repo is a copy, so its packs were copied to a new folder; delete the folder {} \
+             once the original repo is permanently gone",
             old.folder
         ));
     }
     if tier.conditional_writes == Some(false) {
-        context.note("this server has no conditional writes: two clones of this repo that write at the same moment may not notice each other");
+        context.note(
+            "this server has no conditional writes: two clones of this repo that write at the \
+             same moment may not notice each other",
+        );
     }
 
     let status: TierStatus = client.get_json("/api/v1/tiers/status", &[]).await?;
@@ -284,12 +289,13 @@ fn percent(text: &str) -> Result<f64, &'static str> {
         .ok_or("expected a number from 0 to 100")
 }
 
-/// For commands that delete objects. Their result stands even if the tiers cannot be listed.
+/// Warns about buckets with versioning, after a command that deletes objects. A failure to list the
+/// tiers is ignored.
 pub(super) async fn warn_of_versioned_tiers(client: &Client, context: &Context) {
     if let Ok(TierList { tiers }) = client.get_json("/api/v1/tiers", &[]).await {
-        tiers
-            .iter()
-            .for_each(|tier| warn_if_versioned(tier, context));
+        for tier in &tiers {
+            warn_if_versioned(tier, context);
+        }
     }
 }
 
@@ -303,20 +309,14 @@ fn amount(blocks: u64, size: u64) -> String {
     format!("{blocks} block(s), {}", bytes(size))
 }
 
-fn line(
-    Tier {
-        spec,
-        folder,
-        packs,
-        bytes: size,
-        ..
-    }: &Tier,
-) -> String {
+fn line(tier: &Tier) -> String {
     format!(
-        "{}  {}/{folder}  {packs} pack(s), {}",
-        spec.name,
-        spec.url.trim_end_matches('/'),
-        bytes(*size)
+        "{}  {}/{}  {} pack(s), {}",
+        tier.spec.name,
+        tier.spec.url.trim_end_matches('/'),
+        tier.folder,
+        tier.packs,
+        bytes(tier.bytes)
     )
 }
 
@@ -332,54 +332,53 @@ fn summary(status: &TierStatus) -> String {
         ),
         format!("requests  {}", status.requests),
     ];
-    lines.extend(
-        (status.lost_blocks > 0).then(|| format!("lost      {} block(s)", status.lost_blocks)),
-    );
-    lines.extend(status.incomplete.iter().map(|cid| {
-        format!("partial   {cid} was recovered in part; 'ipfs-kit pin add' completes it")
-    }));
-    lines.extend(
-        status
-            .alerts
-            .iter()
-            .map(|alert| format!("alert     {}: {}", alert.name, alert.message)),
-    );
+
+    if status.lost_blocks > 0 {
+        lines.push(format!("lost      {} block(s)", status.lost_blocks));
+    }
+    for cid in &status.incomplete {
+        lines.push(format!(
+            "partial   {cid} was recovered in part; `ipfs-kit pin add` completes it"
+        ));
+    }
+    for alert in &status.alerts {
+        lines.push(format!("alert     {}: {}", alert.name, alert.message));
+    }
     lines.join("\n")
 }
 
-fn report_check(done: &TierCheck, context: &Context) -> Result<(), Failure> {
+fn report_check(check: &TierCheck, context: &Context) -> Result<(), Failure> {
     let mut lines = vec![format!(
         "checked {} pack(s) in {} request(s); read the data of {} ({})",
-        done.packs,
-        done.requests,
-        done.read_packs,
-        bytes(done.read_bytes)
+        check.packs,
+        check.requests,
+        check.read_packs,
+        bytes(check.read_bytes)
     )];
-    lines.extend(
-        done.repaired
-            .iter()
-            .map(|repair| format!("repaired: {repair}")),
-    );
-    lines.extend(done.damaged.iter().map(|pack| {
-        format!(
+    for repair in &check.repaired {
+        lines.push(format!("repaired: {repair}"));
+    }
+    for pack in &check.damaged {
+        lines.push(format!(
             "damaged {}: {}; {} block(s)",
             pack.object, pack.reason, pack.blocks
-        )
-    }));
-    lines.extend(done.affected.iter().map(|pin| pin.describe("affected")));
-    context.show(done, || lines.join("\n"))?;
-
-    let mut failures = done.problems.clone();
-    if !done.affected.is_empty() {
-        failures.push(format!(
-            "{} pin(s) have lost blocks; put the objects back, add or import the content again, or run 'ipfs-kit repo \
-             verify --heal' while a peer has it. A cluster repairs its copies by itself. 'ipfs-kit why CID' names \
-             the pin, dataset or model to remove if the content is lost for good",
-            done.affected.len()
         ));
-    } else if !done.damaged.is_empty() {
+    }
+    lines.extend(check.affected.iter().map(|pin| pin.describe("affected")));
+    context.show(check, || lines.join("\n"))?;
+
+    let mut failures = check.problems.clone();
+    if !check.affected.is_empty() {
+        failures.push(format!(
+            "{} lost blocks; restore the objects, add or import the content again, or run \
+             `ipfs-kit repo verify --heal` while a peer has it. A cluster repairs its copies \
+             automatically. If the content is permanently lost, `ipfs-kit why CID` shows the pin, \
+             dataset or model to remove",
+            plural(check.affected.len(), "pin")
+        ));
+    } else if !check.damaged.is_empty() {
         failures
-            .push("only unpinned content has lost blocks; 'ipfs-kit repo gc' removes it".into());
+            .push("only unpinned content has lost blocks; `ipfs-kit repo gc` removes it".into());
     }
     if failures.is_empty() {
         Ok(())
@@ -388,49 +387,55 @@ fn report_check(done: &TierCheck, context: &Context) -> Result<(), Failure> {
     }
 }
 
-fn report(done: &TierRecovery, context: &Context) -> Result<(), Failure> {
+fn report_recovery(recovery: &TierRecovery, context: &Context) -> Result<(), Failure> {
     let mut lines = vec![format!(
         "recovered {} pin(s) and {} from {}",
-        done.pins,
-        amount(done.blocks, done.bytes),
-        done.folder
+        recovery.pins,
+        amount(recovery.blocks, recovery.bytes),
+        recovery.folder
     )];
-    lines.extend(done.missing.iter().map(|pin| pin.describe("incomplete")));
+    lines.extend(
+        recovery
+            .missing
+            .iter()
+            .map(|pin| pin.describe("incomplete")),
+    );
     // Earlier releases name only the roots.
-    lines.extend(
-        done.incomplete
-            .iter()
-            .skip(done.missing.len())
-            .map(|cid| format!("incomplete {cid}")),
-    );
-    lines.extend(
-        done.damaged
-            .iter()
-            .map(|reason| format!("skipped: {reason}")),
-    );
-    if done.unlisted_blocks > 0 {
+    for cid in recovery.incomplete.iter().skip(recovery.missing.len()) {
+        lines.push(format!("incomplete {cid}"));
+    }
+    for reason in &recovery.damaged {
+        lines.push(format!("skipped: {reason}"));
+    }
+    if recovery.unlisted_blocks > 0 {
         lines.push(format!(
             "{} block(s) belong to no listed pin, and garbage collection removes them",
-            done.unlisted_blocks
+            recovery.unlisted_blocks
         ));
     }
-    context.show(done, || lines.join("\n"))?;
-    context
-        .note("copied packs were not read; run 'ipfs-kit tier check --read-data 100' before you delete the old folder");
+    context.show(recovery, || lines.join("\n"))?;
 
-    context.note("content comes back as plain pins; datasets, models, names and metadata need 'ipfs-kit repo import' of a backup");
+    context.note(
+        "copied packs were not read; run `ipfs-kit tier check --read-data 100` before you delete \
+         the old folder",
+    );
+    context.note(
+        "content is recovered as plain pins; datasets, models, names and metadata need \
+         `ipfs-kit repo import` of a backup",
+    );
 
     let mut failures = Vec::new();
-    if !done.incomplete.is_empty() || !done.damaged.is_empty() {
+    if !recovery.incomplete.is_empty() || !recovery.damaged.is_empty() {
         failures.push(
-            "the bucket does not have everything. What can be reached of an incomplete pin is kept until 'ipfs-kit pin rm \
-             CID'; 'ipfs-kit pin add CID' fetches the rest from peers. If the node had other tiers, recover those too",
+            "some content is missing from the bucket. The reachable blocks of an incomplete pin \
+             are kept until `ipfs-kit pin rm CID`; `ipfs-kit pin add CID` fetches the rest from \
+             peers. If the node had other tiers, recover those too",
         );
     }
-    if done.is_list_outdated {
+    if recovery.is_list_outdated {
         failures.push(
-            "the list of pins is older than the rest of the folder, so the latest pins may be missing; keep the old folder, and \
-             'ipfs-kit pin add' those whose CIDs you know",
+            "the list of pins is older than the rest of the folder, so the latest pins may be \
+             missing; keep the old folder, and run `ipfs-kit pin add` for the CIDs that you know",
         );
     }
     if failures.is_empty() {

@@ -34,22 +34,25 @@ struct UiOutput {
 
 pub async fn run(context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Daemon).await?;
-    // This route answers without a token, for which the page asks.
+    // This route needs no token; the dashboard asks for one itself.
     node.client().get_bytes("/health").await?;
-    let by_variable = std::env::var(repo::API_VARIABLE)
-        .ok()
-        .filter(|url| !url.is_empty());
-    let api = match context.common.api_url.clone().or(by_variable) {
+
+    let api = match reach::named_api(context) {
         Some(api) => api,
-        None => std::fs::read_to_string(repo::api_file(&context.repo()?))
-            .map_err(|error| Failure::new(format!("cannot read the daemon's address: {error}")))?,
+        None => std::fs::read_to_string(repo::api_file(&context.repo()?)).map_err(|error| {
+            Failure::new(format!("failed to read the daemon's address: {error}"))
+        })?,
     };
     let output = UiOutput {
         url: dashboard_url(&api)?,
     };
     context.show(&output, || output.url.clone())?;
+
     if std::io::stdout().is_terminal() && !open(&output.url) {
-        context.note("no browser was found; open this address yourself, from another machine through 'ssh -L'");
+        context.note(
+            "no browser was found; open the address manually, or forward the port with `ssh -L` \
+             to open it on another machine",
+        );
     }
     Ok(())
 }
@@ -58,9 +61,10 @@ pub async fn run(context: &Context) -> Result<(), Failure> {
 pub(super) fn dashboard_url(api: &str) -> Result<String, Failure> {
     let ApiTarget::Tcp { host, port, tls } = address::api_target(api)? else {
         return Err(Failure::new(
-            "a browser cannot use a Unix socket; name the daemon by its port, or by --repo",
+            "a browser cannot use a Unix socket; pass a TCP address with `--api-url`, or use `--repo`",
         ));
     };
+
     let host = match host.parse::<IpAddr>() {
         Ok(ip) if ip.is_unspecified() => "localhost".to_owned(),
         Ok(IpAddr::V6(ip)) => format!("[{ip}]"),
@@ -75,15 +79,17 @@ pub(super) fn dashboard_url(api: &str) -> Result<String, Failure> {
 /// Starts a browser, which outlives this command.
 fn open(url: &str) -> bool {
     let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
-    let of_desktop = match cfg!(target_os = "macos") {
-        true => Some("open"),
-        false => variable("DISPLAY")
+    let desktop_opener = if cfg!(target_os = "macos") {
+        Some("open")
+    } else {
+        variable("DISPLAY")
             .or_else(|| variable("WAYLAND_DISPLAY"))
-            .map(|_| "xdg-open"),
+            .map(|_| "xdg-open")
     };
+
     variable("BROWSER")
         .into_iter()
-        .chain(of_desktop.map(OsString::from))
+        .chain(desktop_opener.map(OsString::from))
         .any(|program| {
             Command::new(program)
                 .arg(url)

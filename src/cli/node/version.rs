@@ -10,7 +10,7 @@ use crate::cli::{Context, Failure, json_help};
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<VersionOutput>("Examples:
   ipfs-kit version
-  ipfs-kit version -n      the number alone"))]
+  ipfs-kit version -n      only the number"))]
 pub struct VersionArgs {
     /// Print only the version number
     #[arg(short, long)]
@@ -21,7 +21,7 @@ pub struct VersionArgs {
 struct VersionOutput {
     /// Version of this program
     version: &'static str,
-    /// Agent version that its nodes report to others
+    /// Agent version that nodes of this program report to peers
     agent_version: String,
     /// Processor architecture and operating system
     system: String,
@@ -33,8 +33,11 @@ pub async fn run(args: VersionArgs, context: &Context) -> Result<(), Failure> {
         agent_version: crate::config::agent_version(),
         system: format!("{}/{}", std::env::consts::ARCH, std::env::consts::OS),
     };
-    context.show(&output, || match args.number {
-        true => output.version.to_owned(),
-        false => format!("ipfs-kit {} ({})", output.version, output.system),
+    context.show(&output, || {
+        if args.number {
+            output.version.to_owned()
+        } else {
+            format!("ipfs-kit {} ({})", output.version, output.system)
+        }
     })
 }

@@ -24,14 +24,19 @@ impl Api {
     pub(super) async fn bind(node: &Node, context: &Context) -> Result<Api, Failure> {
         let api = node.config().api;
         let listener = TcpListener::bind(api).await.map_err(|e| {
-            let remedy = "choose another address with --api HOST:PORT or the setting api.address";
-            Failure::new(format!("the API cannot listen on {api}: {e}; {remedy}"))
+            Failure::new(format!(
+                "the API cannot listen on {api}: {e}; choose another address with \
+                 `--api HOST:PORT` or the setting `api.address`"
+            ))
         })?;
         let bound = listener
             .local_addr()
-            .map_err(|e| Failure::new(format!("the API's address: {e}")))?;
+            .map_err(|e| Failure::new(format!("failed to get the API's address: {e}")))?;
+
         let api = http::Api::open(node, context.settings()?.access(node.config()), bound)?;
-        api.notices().iter().for_each(|notice| context.note(notice));
+        for notice in api.notices().iter() {
+            context.note(notice);
+        }
         Ok(Api {
             listener,
             socket: api.bind_socket().await?,
@@ -54,9 +59,11 @@ impl Api {
         let address = self.api.address();
         let mut servers = vec![http::server(self.listener.into(), self.api.tls())];
         servers.extend(self.socket.map(|socket| http::server(socket.into(), None)));
+
         node.tasks()
             .spawn("history", serving.history.clone().record(node.clone()));
         serving.serve(&servers, &http::handler(router, node.tasks()), node.tasks());
+
         write_api_file(node.repo().dir(), &address)?;
         super::supervision::api_is_up();
         Ok(address)
@@ -69,5 +76,5 @@ fn write_api_file(folder: &Path, api: &Multiaddr) -> Result<(), Failure> {
     let part = folder.join("api.part");
     std::fs::write(&part, api.to_string())
         .and_then(|()| std::fs::rename(&part, &file))
-        .map_err(|e| Failure::new(format!("cannot write {}: {e}", file.display())))
+        .map_err(|e| Failure::new(format!("failed to write {}: {e}", file.display())))
 }

@@ -11,58 +11,63 @@ use crate::{
     net::Profile,
 };
 
-/// Runs this node until Ctrl-C or SIGTERM; makes the repo when it is missing.
+/// Runs this node until Ctrl-C or SIGTERM; creates the repo if it is missing.
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<ReadyOutput>("When the daemon is ready, it has printed these lines:
+#[command(after_help = json_help::<ReadyOutput>("When the daemon is ready, it has printed these \
+lines:
   Swarm listening on MULTIADDR
   API server listening on MULTIADDR
   Gateway server listening on URL
   Daemon is ready
-A cluster member needs --join only the first time. It waits for its master and token file until --timeout; with the
-setting cluster.join instead, for ever.
+A cluster member needs --join only the first time. It waits for its master and token file until \
+--timeout; with the setting cluster.join instead, it waits indefinitely.
 
-With the profile 'public' the node takes part in the public IPFS network, also behind a home router; 'server' is for machines with
-a public address, 'lowpower' for small ones. With 'local' it stays in the local network.
+With the profile `public` the node takes part in the public IPFS network, even behind a home \
+router; `server` is for machines with a public address, `lowpower` for small ones. With `local` \
+it stays in the local network.
 
 Examples:
   ipfs-kit daemon
   ipfs-kit --repo /data/ipfs daemon --api 127.0.0.1:0 --swarm /ip4/0.0.0.0/tcp/0
   ipfs-kit daemon --port 0 --workers 4 --max-body-mb 50 --worker-restart-timeout 45
   ipfs-kit daemon --join 192.168.1.7:4001 --token ipk1_... --role worker
-Other settings come from the environment and a settings file: see 'ipfs-kit config --help'."))]
+Other settings come from the environment and a settings file: see `ipfs-kit config --help`."))]
 pub struct DaemonArgs {
-    /// Listen address of the API, HOST:PORT or a multiaddress; port 0 = any free port
-    #[arg(long, value_name = "ADDR", help = format!("Listen address of the API, HOST:PORT or a multiaddress; port 0 = any free port [default: {DEFAULT_API}]"))]
+    #[arg(long, value_name = "ADDR")]
+    #[arg(help = format!(
+        "Listen address of the API, HOST:PORT or a multiaddress; port 0 picks a free port \
+         [default: {DEFAULT_API}]"
+    ))]
     pub api: Option<String>,
-    /// The host of the API's address alone; beyond loopback, callers need tokens
+    /// Listen host of the API; on any but a loopback address, callers need tokens
     #[arg(long)]
     pub host: Option<String>,
-    /// The port of the API's address alone
+    /// Listen port of the API
     #[arg(long)]
     pub port: Option<u16>,
-    /// Acceptors of the API; 0 = one for each core [default: 1]
+    /// Number of workers that accept API connections; 0 for one per core [default: 1]
     #[arg(long, value_name = "N")]
     pub workers: Option<String>,
-    /// Largest body of a request, in MiB; 0 = no limit [default: 0]
+    /// Maximum size of a request body in MiB; 0 for no limit [default: 0]
     #[arg(long, value_name = "N")]
     pub max_body_mb: Option<f64>,
     /// Time between heartbeats of event streams: seconds, or 500ms, 2m [default: 15s]
     #[arg(long, value_name = "TIME")]
     pub heartbeat_interval: Option<String>,
-    /// Time for requests in flight when workers stop or restart [default: 30s; at a stop, only
-    /// while they move data]
+    /// How long requests in flight may continue when API workers stop or restart [default: 30s; at
+    /// a stop, only while they transfer data]
     #[arg(long, value_name = "TIME")]
     pub worker_restart_timeout: Option<String>,
-    /// error, warn, info, debug or trace [default: info]
+    /// Log level: error, warn, info, debug or trace [default: info]
     #[arg(long, value_name = "LEVEL", value_parser = level_named)]
     pub log_level: Option<LevelFilter>,
     /// The same as --log-level debug
     #[arg(long, conflicts_with = "log_level")]
     pub debug: bool,
-    /// Start nothing; the same as 'ipfs-kit status'
+    /// Show the running daemon instead of starting one; the same as `ipfs-kit status`
     #[arg(long)]
     pub status: bool,
-    /// Listen address of the gateway, as for --api, or 'off' [default: 127.0.0.1:8080, if that port
+    /// Listen address of the gateway, as for --api, or `off` [default: 127.0.0.1:8080, if that port
     /// is free]
     #[arg(long, value_name = "ADDR")]
     pub gateway: Option<String>,
@@ -78,11 +83,11 @@ pub struct DaemonArgs {
     /// Join a cluster through this member, a multiaddress or HOST:PORT; may be repeated
     #[arg(long, value_name = "ADDR", visible_alias = "master")]
     pub join: Vec<String>,
-    /// The join token, made by 'ipfs-kit cluster token create'; without --join, masters are
-    /// searched by mDNS and the DHT
+    /// Join token from `ipfs-kit cluster token create`; without --join, masters are discovered by
+    /// mDNS and the DHT
     #[arg(long, value_name = "TOKEN")]
     pub token: Option<String>,
-    /// Collect garbage when the blocks get near their size limit: see storage.max and
+    /// Collect garbage when storage nears its limit; see the settings storage.max and
     /// storage.gc_watermark
     #[arg(long)]
     pub enable_gc: bool,
@@ -96,7 +101,7 @@ impl DaemonArgs {
         self.log_level.or(self.debug.then_some(LevelFilter::DEBUG))
     }
 
-    /// The settings, with those that flags override.
+    /// The settings, with the overrides from flags applied.
     pub(super) fn settings(&self, context: &Context) -> Result<Settings, Failure> {
         let mut settings = context.settings()?.clone();
         let flags = [
@@ -125,9 +130,11 @@ impl DaemonArgs {
                 self.level().map(|level| level.to_string()),
             ),
         ];
+
         for (name, flag, text) in flags {
-            text.map(|text| settings.read_flag(name, flag, &text))
-                .transpose()?;
+            if let Some(text) = text {
+                settings.read_flag(name, flag, &text)?;
+            }
         }
         settings.apply_preset()?;
         Ok(settings)
@@ -135,14 +142,16 @@ impl DaemonArgs {
 
     pub(super) fn config(&self, context: &Context) -> Result<Config, Failure> {
         let mut config = context.config()?;
+
         if let Some(api) = &self.api {
             config.api = address::api_listen(api)?;
         }
         if let Some(host) = &self.host {
-            let named = |_| address::api_listen(&format!("{host}:0")).map(|address| address.ip());
-            config.api.set_ip(host.parse().or_else(named)?);
+            let resolve = |_| address::api_listen(&format!("{host}:0")).map(|address| address.ip());
+            config.api.set_ip(host.parse().or_else(resolve)?);
         }
         config.api.set_port(self.port.unwrap_or(config.api.port()));
+
         if !self.swarm.is_empty() {
             config.swarm = Some(
                 self.swarm
@@ -153,6 +162,7 @@ impl DaemonArgs {
         }
         config.dht_namespace = self.dht_namespace.clone().or(config.dht_namespace);
         config.kad_protocol()?;
+
         config.storage.collect |= self.enable_gc;
         if !self.join.is_empty() {
             config.join_addresses = self

@@ -1,5 +1,5 @@
-//! Joins the cluster that flags or settings name. A master or token file that is not there yet is
-//! waited for; a refusal is final.
+//! Joins the cluster given by flags or settings. The daemon waits for a master or a token file that
+//! does not exist yet, but a refusal is final.
 
 use std::{
     io,
@@ -9,29 +9,36 @@ use std::{
 
 use super::DaemonArgs;
 use crate::{
-    base::{HasKind, Kind, Multiaddr, Role, backoff::Backoff, random, time},
+    base::{
+        Multiaddr, Role,
+        backoff::Backoff,
+        retry::{Retry, is_transient},
+        time,
+    },
     cli::Failure,
     cluster::{Cluster, Token},
     config::{Config, Join},
     node::Node,
 };
 
-const RETRY: Backoff = Backoff {
+/// Starts short, because members often start moments before their master, and ends long, because
+/// many members may wait for it for hours.
+const JOIN_BACKOFF: Backoff = Backoff {
     base: Duration::from_millis(250),
     max: Duration::from_secs(5),
 };
-/// How often the same obstacle is logged.
-const REMINDER: Duration = Duration::from_secs(60);
+/// How often the same error is logged again.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 enum TokenSource {
     Given(String),
-    /// Read for each attempt.
+    /// A file that is read again for each attempt.
     File(PathBuf),
 }
 
 enum State {
     New,
-    Waiting { obstacle: String, logged: Instant },
+    Waiting { reason: String, logged_at: Instant },
     Joined,
 }
 
@@ -39,11 +46,11 @@ enum State {
 pub(super) struct Joiner {
     addresses: Vec<Multiaddr>,
     role: Option<Role>,
-    /// Whether the node takes a lesser role if its token admits no more.
-    or_lesser: bool,
+    /// Whether the node accepts a lesser role if its token does not allow the requested one.
+    allow_lesser_role: bool,
     token: TokenSource,
-    began: Instant,
-    limit: Duration,
+    started: Instant,
+    timeout: Duration,
     state: State,
 }
 
@@ -52,16 +59,20 @@ impl Joiner {
     pub(super) fn new(
         args: &DaemonArgs,
         config: &Config,
-        or_lesser: bool,
+        allow_lesser_role: bool,
     ) -> Result<Option<Joiner>, Failure> {
         let by_flags = !args.join.is_empty() || args.token.is_some();
-        Ok(token_source(args, config)?.map(|token| Joiner {
+        let Some(token) = token_source(args, config)? else {
+            return Ok(None);
+        };
+
+        Ok(Some(Joiner {
             addresses: config.join_addresses.clone(),
             role: config.role,
-            or_lesser,
+            allow_lesser_role,
             token,
-            began: time::now(),
-            limit: config.timeout.filter(|_| by_flags).unwrap_or(Duration::MAX),
+            started: time::now(),
+            timeout: config.timeout.filter(|_| by_flags).unwrap_or(Duration::MAX),
             state: State::New,
         }))
     }
@@ -76,7 +87,7 @@ impl Joiner {
         let highest = token
             .parse::<Token>()
             .ok()
-            .filter(|_| self.or_lesser)
+            .filter(|_| self.allow_lesser_role)
             .map(|token| token.role);
         Join {
             addresses: self.addresses.clone(),
@@ -91,7 +102,10 @@ impl Joiner {
             TokenSource::File(path) => read_token(path).map_err(|e| {
                 io::Error::new(
                     e.kind(),
-                    format!("cannot join: cluster.token_file {}: {e}", path.display()),
+                    format!(
+                        "cannot join: failed to read cluster.token_file {}: {e}",
+                        path.display()
+                    ),
                 )
             }),
         }
@@ -99,31 +113,34 @@ impl Joiner {
 
     /// Tries once; fails only if trying again cannot help.
     pub(super) async fn attempt(&mut self, node: &Node) -> Result<(), Failure> {
-        let obstacle = match self.token() {
+        let reason = match self.token() {
             Ok(token) => match node.join(&self.request(token)).await {
                 Ok(()) => {
                     self.state = State::Joined;
                     return Ok(());
                 }
-                Err(error)
-                    if matches!(error.kind(), Kind::Offline | Kind::Timeout | Kind::Busy) =>
-                {
-                    error.to_string()
-                }
+                Err(error) if is_transient(&error) => error.to_string(),
                 Err(error) => return Err(error.into()),
             },
             Err(error) if error.kind() == io::ErrorKind::NotFound => error.to_string(),
             Err(error) => return Err(Failure::new(error.to_string())),
         };
-        if !matches!(&self.state, State::Waiting { obstacle: last, logged } if *last == obstacle && logged.elapsed() < REMINDER)
-        {
-            tracing::warn!("{obstacle}; trying again");
+
+        let was_logged_recently = match &self.state {
+            State::Waiting {
+                reason: previous,
+                logged_at,
+            } => *previous == reason && logged_at.elapsed() < LOG_INTERVAL,
+            State::New | State::Joined => false,
+        };
+        if !was_logged_recently {
+            tracing::warn!("{reason}; trying again");
             node.online()?
                 .cluster
-                .explain_absence(format!("it is still trying to join ({obstacle})"));
+                .explain_absence(format!("it is still trying to join ({reason})"));
             self.state = State::Waiting {
-                obstacle,
-                logged: time::now(),
+                reason,
+                logged_at: time::now(),
             };
         }
         Ok(())
@@ -134,24 +151,25 @@ impl Joiner {
         if matches!(self.state, State::New) {
             self.attempt(node).await?;
         }
-        let left = self.limit.saturating_sub(self.began.elapsed());
-        tokio::time::timeout(left, self.retry(node))
+
+        let remaining = self.timeout.saturating_sub(self.started.elapsed());
+        tokio::time::timeout(remaining, self.retry(node))
             .await
             .unwrap_or(Ok(()))?;
+
         match self.state {
-            State::Waiting { obstacle, .. } => Err(Failure::new(format!(
-                "{obstacle}; gave up after {:?}, and --timeout 0 waits for ever",
-                self.limit
+            State::Waiting { reason, .. } => Err(Failure::new(format!(
+                "{reason}; gave up after {:?}; pass `--timeout 0` to wait indefinitely",
+                self.timeout
             ))),
             State::New | State::Joined => Ok(()),
         }
     }
 
     async fn retry(&mut self, node: &Node) -> Result<(), Failure> {
-        let mut failures = 0u32;
+        let mut retry = Retry::new(JOIN_BACKOFF);
         while matches!(self.state, State::Waiting { .. }) {
-            failures = failures.saturating_add(1);
-            tokio::time::sleep(RETRY.wait(failures, random::fraction())).await;
+            retry.wait().await;
             match node.online()?.cluster.membership() {
                 // Machines may share their settings, and the operator has founded the cluster on
                 // this one.
@@ -163,6 +181,7 @@ impl Joiner {
     }
 }
 
+/// The source of the join token, or `None` if this start does not join by token.
 fn token_source(args: &DaemonArgs, config: &Config) -> Result<Option<TokenSource>, Failure> {
     if let Some(token) = &args.token {
         return Ok(Some(TokenSource::Given(token.clone())));
@@ -170,37 +189,46 @@ fn token_source(args: &DaemonArgs, config: &Config) -> Result<Option<TokenSource
     if config.join_addresses.is_empty() {
         return Ok(None);
     }
+
     let file = config
         .token_file
         .as_ref()
         .map(|file| config.path(file, std::env::var_os("HOME")));
     if file.is_none() && !args.join.is_empty() {
         return Err(Failure::new(
-            "--join needs --token TOKEN, or the setting cluster.token_file or cluster.secret_file",
+            "`--join` needs `--token TOKEN`, or the setting `cluster.token_file` or \
+             `cluster.secret_file`",
         ));
     }
+
     if Cluster::role_on_disk(&config.repo)?.is_none() {
-        let why = "cluster.join is set, but cluster.token_file is not; make a token with \
-                   'ipfs-kit cluster token create' and save it in a file, or set cluster.secret_file";
-        return Ok(Some(TokenSource::File(
-            file.ok_or_else(|| Failure::new(why))?,
-        )));
+        return match file {
+            Some(file) => Ok(Some(TokenSource::File(file))),
+            None => Err(Failure::new(
+                "`cluster.join` is set, but `cluster.token_file` is not; create a token with \
+                 `ipfs-kit cluster token create` and save it in a file, or set \
+                 `cluster.secret_file`",
+            )),
+        };
     }
+
     // A member may have deleted its token since the first join.
     let Some(token) = file.and_then(|file| read_token(&file).ok()) else {
         return Ok(None);
     };
-    let joins = match Cluster::has_expired_on_disk(&config.repo)? {
-        // With the token of its first join, which has expired too, the node starts as a plain peer.
-        true => token
+    let joins = if Cluster::has_expired_on_disk(&config.repo)? {
+        // If the token has expired as well as the membership, the node starts as a plain peer.
+        token
             .parse()
-            .is_ok_and(|token: Token| token.expires_ms > time::unix_ms()),
-        false => !args.join.is_empty(),
+            .is_ok_and(|token: Token| token.expires_ms > time::unix_ms())
+    } else {
+        !args.join.is_empty()
     };
     Ok(joins.then_some(TokenSource::Given(token)))
 }
 
-/// Reads the token of the flag, or else the one that is in the file by then.
+/// Returns a function that gives the token of `--token`, or else the current content of the token
+/// file.
 pub(super) fn token_reader(
     args: &DaemonArgs,
     config: &Config,
@@ -219,7 +247,8 @@ pub(super) fn token_reader(
     }
 }
 
-/// An empty file counts as missing: a shell creates it before the token is printed.
+/// Reads a token file. An empty file counts as missing, because a shell creates it before the token
+/// is printed.
 fn read_token(path: &Path) -> io::Result<String> {
     match std::fs::read_to_string(path)?
         .trim_start_matches('\u{feff}')

@@ -6,8 +6,8 @@ use crate::{
     config::{Config, keys, launch::Launch},
 };
 
-/// The repo must be locked. A failed write is a warning, because a daemon has to start on a full
-/// disk.
+/// Writes `launch.json`; the repo must be locked. A failed write is only a warning, because a
+/// daemon must be able to start on a full disk.
 pub(super) fn record(args: &DaemonArgs, config: &Config, context: &Context) -> Result<(), Failure> {
     // These flags change only `config`.
     let flags = [
@@ -48,7 +48,10 @@ pub(super) fn record(args: &DaemonArgs, config: &Config, context: &Context) -> R
         }
     });
     if let Err(error) = saved {
-        tracing::warn!(%error, "cannot write launch.json; 'ipfs-kit config' needs --config to find these settings");
+        tracing::warn!(
+            %error,
+            "failed to write launch.json; `ipfs-kit config` needs `--config` to find these settings"
+        );
     }
     Ok(())
 }

@@ -30,7 +30,8 @@ pub(super) fn start(
         Some(filter) => Levels::of_filter(&filter),
         None => Levels::all(level_named(&config.log.level).map_err(Failure::new)?),
     };
-    let to = match config
+
+    let writer = match config
         .log
         .file
         .as_ref()
@@ -38,14 +39,20 @@ pub(super) fn start(
     {
         None => BoxMakeWriter::new(std::io::stderr),
         Some(path) => {
-            let failed = |e| Failure::new(format!("logging.file {}: {e}", path.display()));
+            let failed = |e| {
+                Failure::new(format!(
+                    "failed to open logging.file {}: {e}",
+                    path.display()
+                ))
+            };
             BoxMakeWriter::new(std::sync::Mutex::new(
                 LogFile::open(&path, rotation).map_err(failed)?,
             ))
         }
     };
+
     let lines = tracing_subscriber::fmt::layer()
-        .with_writer(to)
+        .with_writer(writer)
         // Otherwise it panics when standard error is closed.
         .log_internal_errors(false)
         .with_ansi(config.log.file.is_none() && std::io::stderr().is_terminal());
@@ -53,6 +60,7 @@ pub(super) fn start(
         LogFormat::Text => lines.boxed(),
         LogFormat::Json => lines.json().flatten_event(true).boxed(),
     };
+
     let (control, filter) = LogControl::new(levels);
     let _ = tracing_subscriber::registry()
         .with(filter)
@@ -67,9 +75,9 @@ struct MdnsErrorOnce(AtomicBool);
 
 impl<S: tracing::Subscriber> Layer<S> for MdnsErrorOnce {
     fn event_enabled(&self, event: &tracing::Event<'_>, _: layer::Context<'_, S>) -> bool {
-        let about = event.metadata();
-        let repeats =
-            *about.level() == tracing::Level::ERROR && about.target().starts_with("libp2p_mdns");
-        !repeats || !self.0.swap(true, Ordering::Relaxed)
+        let metadata = event.metadata();
+        let is_mdns_error = *metadata.level() == tracing::Level::ERROR
+            && metadata.target().starts_with("libp2p_mdns");
+        !is_mdns_error || !self.0.swap(true, Ordering::Relaxed)
     }
 }

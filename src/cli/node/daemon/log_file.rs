@@ -19,15 +19,18 @@ pub(super) struct LogFile {
 
 impl LogFile {
     pub fn open(path: &Path, rotation: Rotation) -> io::Result<LogFile> {
-        path.parent().map(fs::create_dir_all).transpose()?;
+        if let Some(folder) = path.parent() {
+            fs::create_dir_all(folder)?;
+        }
         let file = File::options().create(true).append(true).open(path)?;
+
         // Devices, pipes and links such as /dev/stderr must keep their names.
-        let found = fs::symlink_metadata(path)?;
-        let rotation = (found.is_file() && rotation.max_bytes > 0).then_some(rotation);
+        let metadata = fs::symlink_metadata(path)?;
+        let rotation = (metadata.is_file() && rotation.max_bytes > 0).then_some(rotation);
         Ok(LogFile {
             path: path.to_owned(),
             file,
-            bytes: found.len(),
+            bytes: metadata.len(),
             rotation,
         })
     }
@@ -41,14 +44,15 @@ impl LogFile {
     }
 
     fn rotate(&mut self, keep: u64) -> io::Result<()> {
-        // Only up to the first gap, so that a rotation that fails again and again deletes no
-        // further file.
+        // Shift files only up to the first gap, so that a repeatedly failing rotation does not
+        // delete more files.
         let free = (0..keep)
             .find(|number| !self.numbered(*number).exists())
             .unwrap_or(keep);
-        (0..free)
-            .rev()
-            .try_for_each(|number| fs::rename(self.numbered(number), self.numbered(number + 1)))?;
+        for number in (0..free).rev() {
+            fs::rename(self.numbered(number), self.numbered(number + 1))?;
+        }
+
         let mode = self.file.metadata()?.permissions().mode();
         self.file = File::options()
             .create(true)
@@ -66,18 +70,19 @@ impl Write for LogFile {
         if let Some(Rotation { max_bytes, keep }) = self.rotation
             && self.bytes + length > max_bytes
         {
-            // Another program may have truncated it.
+            // Another program may have truncated the file.
             self.bytes = self.file.metadata()?.len();
             if self.bytes > 0 && self.bytes + length > max_bytes {
                 if let Err(error) = self.rotate(keep) {
                     crate::cli::output::write_stderr(&format!(
-                        "{} cannot be rotated: {error}\n",
+                        "failed to rotate {}: {error}\n",
                         self.path.display()
                     ));
                 }
                 self.bytes = 0;
             }
         }
+
         self.file.write_all(entry)?;
         self.bytes += length;
         Ok(entry.len())
@@ -104,6 +109,7 @@ mod tests {
             let mut log = LogFile::open(&folder.path().join("a.log"), ROTATION).unwrap();
             entries.for_each(|n| log.write_all(format!("{n}\n").as_bytes()).unwrap());
         }
+
         let read = |name| fs::read_to_string(folder.path().join(name)).unwrap_or_default();
         assert_eq!(
             ["a.log.3", "a.log.2", "a.log.1", "a.log"].map(read),
@@ -116,8 +122,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let link = folder.path().join("link");
         std::os::unix::fs::symlink("target", &link).unwrap();
+
         let mut log = LogFile::open(&link, ROTATION).unwrap();
         (0..9).for_each(|_| log.write_all(b"x\n").unwrap());
+
         assert_eq!(
             (link.is_symlink(), fs::metadata(&link).unwrap().len()),
             (true, 18)

@@ -35,40 +35,41 @@ use membership::Membership;
 
 /// Time limit for the node to stop; then the process exits anyway.
 const STOP_TIMEOUT: Duration = Duration::from_millis(4_700);
-/// The same for a node that did not become ready.
+/// Time limit for stopping a node that failed to become ready.
 const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
     if args.status {
         return super::status::show(context).await;
     }
+
     let context = &context.with_settings(args.settings(context)?);
-    // Before anything is started, so that a signal always stops it in order.
+    // Listen before anything is started, so that a signal always causes an orderly stop.
     let mut stop = Stop::listen()?;
     let throw_away = args
         .throw_away
         .map(|parent| ThrowAway::follow(parent, &context.repo()?))
         .transpose()?;
+
     let mut config = args.config(context)?;
     let membership = Membership::new(&args, &mut config, context.settings()?)?;
     let log = log::start(&args, &config, context.settings()?.rotation())?;
     let serving = Serving::new(context.settings()?.clone(), log);
     open_files::raise_limit(&config);
-    context
-        .settings()?
-        .notes()
-        .iter()
-        .for_each(|note| context.note(note));
-    if let (Some(role), None, Ok(None)) = (
-        config.role,
-        &config.join,
-        Cluster::role_on_disk(&config.repo),
-    ) {
-        let how = "join one with --join ADDR --token TOKEN";
+
+    for note in context.settings()?.notes().iter() {
+        context.note(note);
+    }
+    if let Some(role) = config.role
+        && config.join.is_none()
+        && let Ok(None) = Cluster::role_on_disk(&config.repo)
+    {
         context.note(&format!(
-            "note: the role {role} has no effect, as this node is in no cluster; {how}"
+            "note: the role {role} has no effect, because this node is not in a cluster; join \
+             one with `--join ADDR --token TOKEN`"
         ));
     }
+
     let folder = config.repo.clone();
     let running = async {
         let node = unless_stopped(&mut stop, node::start(&args, config, context)).await?;
@@ -79,23 +80,26 @@ pub async fn run(args: DaemonArgs, context: &Context) -> Result<(), Failure> {
         if let Err(failure) =
             unless_stopped(&mut stop, async { readying.await.unwrap_or(Ok(())) }).await
         {
-            let _ = end(node, GIVE_UP_TIMEOUT).await;
+            let _ = stop_node(node, GIVE_UP_TIMEOUT).await;
             return Err(failure);
         }
+
         let served = serving
             .shutdown
             .run_until_cancelled(serve(&node, &mut stop))
             .await
             .unwrap_or(Ok(()));
+
         tracing::info!(requests = serving.in_flight(), "stopping");
         supervision::stopping(&serving);
         tokio::select! {
             () = serving.drain() => {}
             () = stop.wait() => {}
         }
-        served.and(end(node, STOP_TIMEOUT).await)
+        served.and(stop_node(node, STOP_TIMEOUT).await)
     };
     let outcome = running.await;
+
     if let Some(throw_away) = throw_away {
         throw_away.clean_up(&folder);
     }
@@ -107,7 +111,7 @@ async fn unless_stopped<T>(
     step: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     tokio::select! {
-        done = step => done,
+        result = step => result,
         () = stop.wait() => Err(Failure::new("stopped before it was ready")),
     }
 }
@@ -129,12 +133,16 @@ async fn become_ready(
         serving.serve_beside(server, handler, node.tasks())
     })
     .await?;
+
     let cluster = &node.online()?.cluster;
     membership.begin(node).await?;
-    // A start that has failed by now must not replace the record of the usual daemon.
+
+    // Recorded only now, so that a start that fails earlier does not replace the last daemon's
+    // record.
     launch::record(args, node.config(), context)?;
     let address = api.serve(node, serving)?;
     plugins::start(node, &address, context)?;
+
     membership.finish(node).await?;
     node.tasks().spawn(
         "join addresses",
@@ -142,6 +150,7 @@ async fn become_ready(
             .clone()
             .retry_addresses(node.config().join_addresses.clone()),
     );
+
     supervision::started(serving);
     ready::print(node, &address, gateway, context);
     Ok(())
@@ -154,14 +163,17 @@ async fn serve(node: &Node, stop: &mut Stop) -> Result<(), Failure> {
         tokio::select! {
             () = stop.wait() => return Ok(()),
             Some(()) = OptionFuture::from(node.online().ok().map(|online| online.net.ended())) => {
-                return Err(Failure::new("the network has stopped by an internal error; see the log, and start the daemon again"));
+                return Err(Failure::new(
+                    "the network stopped because of an internal error; check the log, and \
+                     restart the daemon",
+                ));
             }
             () = tokio::time::sleep(crate::cli::runtime::PURGE_INTERVAL) => mimalloc::collect(true),
         }
     }
 }
 
-async fn end(node: Node, limit: Duration) -> Result<(), Failure> {
+async fn stop_node(node: Node, limit: Duration) -> Result<(), Failure> {
     let _ = std::fs::remove_file(repo::api_file(node.repo().dir()));
     match tokio::time::timeout(limit, node.stop()).await {
         Ok(true) => Ok(()),

@@ -15,14 +15,15 @@ pub(super) async fn start(
     config: Config,
     context: &Context,
 ) -> Result<Node, Failure> {
-    let mdns = keys::find("discovery.mdns").expect("the setting is in the table");
+    let mdns_key = keys::find("discovery.mdns").expect("the setting is in the table");
     let mut connectivity = context.settings()?.connectivity(&config)?;
     if let Some(profile) = &args.profile {
         connectivity.profile = profile.parse().map_err(Failure::new)?;
     }
-    // A server's network belongs to its provider, who may take queries for a scan.
-    let mdns = context.settings()?.value(mdns, &config) == Value::Flag(true)
+    // No mDNS on a server: its hosting provider may mistake the queries for a network scan.
+    let mdns = context.settings()?.value(mdns_key, &config) == Value::Flag(true)
         && connectivity.profile != Profile::Server;
+
     let programs = context.settings()?.task_programs(&config)?;
     let space = context.settings()?.metadata_space(&config);
     let handlers = Programs::new(context.settings()?, context.search(), config.repo.clone())?;
@@ -30,6 +31,7 @@ pub(super) async fn start(
     if args.enable_gc {
         own.insert("storage.gc");
     }
+
     let mut builder = Node::builder()
         .tiers(context.settings()?.tiers(&config))
         .config(config)
@@ -50,20 +52,21 @@ pub(super) async fn start(
         builder = builder.private(is_private);
     }
     let node = builder.task_programs(handlers).start().await?;
+
     if is_private == Some(true) && !node.is_private() {
         context.note(
-            "warning: cluster.private is set here, but this node's cluster is not private; on a master, run \
-             'ipfs-kit cluster config propose cluster.private true'",
+            "warning: `cluster.private` is set here, but this node's cluster is not private; on \
+             a master, run `ipfs-kit cluster config propose cluster.private true`",
         );
     }
-    // A program may be installed later, so the daemon starts all the same.
+    // A missing program may be installed later, so the daemon starts anyway.
     for note in node.handler_notes().await {
         if let Some(advice) = note.advice {
             context.note(&format!("{} {advice}", note.found));
         }
     }
-    node.notices()
-        .iter()
-        .for_each(|notice| context.note(notice));
+    for notice in node.notices().iter() {
+        context.note(notice);
+    }
     Ok(node)
 }

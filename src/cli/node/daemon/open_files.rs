@@ -5,12 +5,12 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 use crate::{base::platform, config::Config};
 
-/// Enough for the highest `swarm.connections`, which a cluster can set while the daemon runs. Not
-/// the hard limit, which may be a billion: the programs of tasks inherit it, and some close every
-/// possible descriptor.
-const WANTED: u64 = 128 * 1024;
+/// The soft limit to request. It suffices for the highest `swarm.connections`, which a cluster can
+/// set while the daemon runs. The hard limit may be a billion, which is too high: task programs
+/// inherit the limit, and some close every possible descriptor.
+const TARGET_LIMIT: u64 = 128 * 1024;
 /// Descriptors for the repo, the API's clients and tasks.
-const RESERVE: u64 = 512;
+const RESERVED_FILES: u64 = 512;
 
 /// Raises the soft limit as far as the hard one allows; warns if that is too low for the settings.
 pub fn raise_limit(config: &Config) {
@@ -21,10 +21,11 @@ pub fn raise_limit(config: &Config) {
     else {
         return;
     };
+
     let wanted = [maximum, platform::MAX_OPEN_FILES]
         .into_iter()
         .flatten()
-        .fold(WANTED, u64::min);
+        .fold(TARGET_LIMIT, u64::min);
     let raised = soft < wanted
         && setrlimit(
             Resource::Nofile,
@@ -34,12 +35,13 @@ pub fn raise_limit(config: &Config) {
             },
         )
         .is_ok();
+
     let limit = if raised { wanted } else { soft };
-    let needed = u64::from(config.limits.connections) + RESERVE;
+    let needed = u64::from(config.limits.connections) + RESERVED_FILES;
     if limit < needed {
         tracing::warn!(
-            "this process may open only {limit} files, but can need {needed}; lower swarm.connections or raise the limit \
-             ('ulimit -n', LimitNOFILE in systemd)"
+            "this process may open only {limit} files, but may need {needed}; lower \
+             `swarm.connections`, or raise the limit (`ulimit -n`, or LimitNOFILE in systemd)"
         );
     }
 }

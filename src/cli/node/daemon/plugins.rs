@@ -13,13 +13,13 @@ use crate::{
 
 pub(super) fn start(node: &Node, api: &Multiaddr, context: &Context) -> Result<(), Failure> {
     let settings = context.settings()?;
-    let Some(file) = settings
-        .file
-        .as_ref()
-        .filter(|_| !settings.plugins.is_empty())
-    else {
+    let Some(file) = &settings.file else {
         return Ok(());
     };
+    if settings.plugins.is_empty() {
+        return Ok(());
+    }
+
     // An API with TLS or beyond loopback has a socket.
     let socket = repo::api_socket(node.repo().dir()).canonicalize();
     let tokens = Tokens::of(node.repo().dir());
@@ -35,6 +35,7 @@ pub(super) fn start(node: &Node, api: &Multiaddr, context: &Context) -> Result<(
             _guard: Box::new(token),
         })
     };
+
     let host = Host {
         api_url: socket.map_or_else(
             |_| api.to_string(),

@@ -1,4 +1,4 @@
-//! What the daemon prints when it is ready.
+//! The output that the daemon prints when it is ready.
 
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -7,7 +7,7 @@ use crate::{base::Multiaddr, cli::Context, node::Node};
 
 #[derive(Serialize, JsonSchema)]
 pub(super) struct ReadyOutput {
-    /// true: the object is printed once, when the daemon is ready
+    /// Always true: the object is printed once, when the daemon is ready
     ready: bool,
     /// Peer ID of the node
     id: String,
@@ -51,9 +51,10 @@ pub(super) fn print(node: &Node, api: &Multiaddr, gateway: Option<String>, conte
         api: api.to_string(),
         gateway,
     };
+
     if let Err(failure) = context.show(&output, || output.text()) {
         // The daemon serves even when standard output is closed.
         let why = failure.text().unwrap_or("the pipe is closed");
-        tracing::warn!(why, "standard output could not be written");
+        tracing::warn!(why, "failed to write to standard output");
     }
 }

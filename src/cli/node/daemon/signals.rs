@@ -6,7 +6,8 @@ use crate::{base::platform, cli::Failure};
 
 /// The signals that stop a process: SIGINT, SIGTERM and SIGHUP.
 pub(in crate::cli) struct Stop {
-    signals: [tokio::signal::unix::Signal; 2],
+    interrupt: tokio::signal::unix::Signal,
+    terminate: tokio::signal::unix::Signal,
     /// `None` when the process was started by `nohup`.
     hangup: Option<tokio::signal::unix::Signal>,
 }
@@ -15,13 +16,11 @@ impl Stop {
     /// Installs the signal handlers.
     pub(in crate::cli) fn listen() -> Result<Self, Failure> {
         let listen = |kind| {
-            signal(kind).map_err(|e| Failure::new(format!("cannot listen for signals: {e}")))
+            signal(kind).map_err(|e| Failure::new(format!("failed to listen for signals: {e}")))
         };
         Ok(Stop {
-            signals: [
-                listen(SignalKind::interrupt())?,
-                listen(SignalKind::terminate())?,
-            ],
+            interrupt: listen(SignalKind::interrupt())?,
+            terminate: listen(SignalKind::terminate())?,
             // A handler would replace the ignored state that nohup set.
             hangup: if platform::ignores_hangup() {
                 None
@@ -33,13 +32,17 @@ impl Stop {
 
     /// Waits for one of the signals.
     pub(in crate::cli) async fn wait(&mut self) {
-        let [interrupt, terminate] = &mut self.signals;
         let hangup = async {
             match &mut self.hangup {
                 Some(hangup) => hangup.recv().await,
                 None => std::future::pending().await,
             }
         };
-        tokio::select! { _ = interrupt.recv() => {}, _ = terminate.recv() => {}, _ = hangup => {} }
+
+        tokio::select! {
+            _ = self.interrupt.recv() => {}
+            _ = self.terminate.recv() => {}
+            _ = hangup => {}
+        }
     }
 }

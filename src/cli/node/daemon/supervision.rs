@@ -17,20 +17,22 @@ pub(super) async fn listen(node: &Node, serving: &Arc<Serving>) -> Result<(), Fa
     let Some(address) = serving.options.monitor else {
         return Ok(());
     };
+
     let failed = |error| {
         Failure::new(format!(
-            "cannot listen on {address}: {error}; see the setting monitor.address"
+            "failed to listen on {address}: {error}; check the setting `monitor.address`"
         ))
     };
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     let address = listener.local_addr().map_err(failed)?;
+
     tracing::info!(%address, "serving /health, /ready, /settled and /metrics");
     monitor::serve(listener, node, serving);
     Ok(())
 }
 
-/// The API answers. systemd must not wait for the cluster: the other masters may be started only
-/// after this one.
+/// Reports readiness as soon as the API answers. systemd must not wait for the cluster, because the
+/// other masters may be started only after this one.
 pub(super) fn api_is_up() {
     notify(&[
         NotifyState::Ready,
@@ -38,7 +40,7 @@ pub(super) fn api_is_up() {
     ]);
 }
 
-/// The daemon has joined its cluster, or has none.
+/// Reports that the daemon has joined its cluster, or has none.
 pub(super) fn started(serving: &Serving) {
     serving.readiness.started();
     notify(&[NotifyState::Status("Running")]);
@@ -54,6 +56,6 @@ pub(super) fn stopping(serving: &Serving) {
 
 fn notify(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
-        tracing::warn!(%error, "the service manager at NOTIFY_SOCKET cannot be notified");
+        tracing::warn!(%error, "failed to notify the service manager at NOTIFY_SOCKET");
     }
 }

@@ -6,7 +6,11 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use super::{progress::Progress, reporter::Reporter};
-use crate::{config::settings::FILE_VARIABLE, http::Client};
+use crate::{
+    base::retry::{self, Retry},
+    config::settings::FILE_VARIABLE,
+    http::Client,
+};
 use tokio::{
     io::{AsyncBufReadExt, BufReader},
     process::{Child, Command},
@@ -17,37 +21,43 @@ use tokio::{
 const ANY_PORT: &str = "/ip4/127.0.0.1/tcp/0";
 /// The `--timeout` of commands. It is long, because [`Progress`] decides when to give up.
 const COMMAND_TIMEOUT: &str = "12h";
-/// How often a command that needs the cluster is repeated, and the pause before that.
-const RETRIES: usize = 10;
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// Maximum number of retries of a command that needs the cluster: about 20 s in total.
+const MAX_RETRIES: usize = 14;
 /// The pause between two checks of a condition.
-const POLL_PAUSE: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause between two counts of a daemon's blocks.
-const COUNT_PAUSE: Duration = Duration::from_secs(2);
+const BLOCK_COUNT_INTERVAL: Duration = Duration::from_secs(2);
 /// Time limit for a daemon to stop before it is killed.
-const STOP: Duration = Duration::from_secs(5);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Lines of a daemon's log that are printed when a step fails.
 const LOG_LINES: usize = 12;
 
+/// The flags with which a daemon joins the cluster.
+pub struct JoinFlags<'a> {
+    pub address: &'a str,
+    pub token: &'a str,
+    pub role: &'a str,
+}
+
 /// One daemon.
 pub struct Member {
-    /// Its name in the demo.
+    /// The daemon's name in the demo.
     pub name: &'static str,
-    /// Its peer id.
+    /// The daemon's peer ID.
     pub peer: String,
-    /// A TCP address that others can dial, with its peer id.
+    /// A TCP address that others can dial, including the peer ID.
     pub address: String,
-    /// Its API's multiaddress.
+    /// The multiaddress of the daemon's API.
     pub api: String,
     repo: PathBuf,
     child: Child,
     log: Arc<Mutex<VecDeque<String>>>,
-    /// Tasks that read from its API, and end with it.
+    /// Tasks that watch the daemon. They are aborted when the member is dropped.
     watchers: JoinSet<()>,
 }
 
 impl Member {
-    /// The URL of its gateway.
+    /// The URL of the daemon's gateway.
     pub fn gateway(&self) -> Result<String, String> {
         std::fs::read_to_string(self.repo.join("gateway"))
             .map_err(|e| format!("{} has no gateway: {e}", self.name))
@@ -86,11 +96,11 @@ impl Daemons {
         }
     }
 
-    /// Starts a daemon and waits until it is ready; `join` is an address, a token and a role.
+    /// Starts a daemon and waits until it is ready.
     pub async fn start(
         &mut self,
         name: &'static str,
-        join: Option<(&str, &str, &str)>,
+        join: Option<JoinFlags<'_>>,
     ) -> Result<&Member, String> {
         self.start_at(name, ANY_PORT, join).await
     }
@@ -105,14 +115,8 @@ impl Daemons {
         Ok(())
     }
 
-    async fn start_at(
-        &mut self,
-        name: &'static str,
-        swarm: &str,
-        join: Option<(&str, &str, &str)>,
-    ) -> Result<&Member, String> {
-        self.reporter.progress.wait_for(format!("{name} to start"));
-
+    /// The command line of a daemon that listens only on loopback.
+    fn daemon_command(&self, name: &str, swarm: &str, join: Option<JoinFlags<'_>>) -> Command {
         let repo = self.folder.join(name);
         let mut command = Command::new(&self.binary);
         command.arg("--repo").arg(&repo).arg("daemon");
@@ -126,13 +130,19 @@ impl Daemons {
         ]);
         command.args(["--gateway", "127.0.0.1:0"]);
         command.args(["--throw-away", &std::process::id().to_string()]);
-        if let Some((address, token, role)) = join {
+        if let Some(JoinFlags {
+            address,
+            token,
+            role,
+        }) = join
+        {
             command.args(["--join", address, "--token", token, "--role", role]);
             command.args([
                 "--timeout",
                 &format!("{}ms", self.timeout.unwrap_or_default().as_millis()),
             ]);
         }
+
         isolate(&mut command);
         command.env("IPFS_KIT_NODE_NAME", name);
         command
@@ -143,9 +153,20 @@ impl Daemons {
         // A process group of its own: Ctrl-C reaches only the demo, which stops the daemons in
         // order.
         command.process_group(0);
-        let mut child = command
+        command
+    }
+
+    async fn start_at(
+        &mut self,
+        name: &'static str,
+        swarm: &str,
+        join: Option<JoinFlags<'_>>,
+    ) -> Result<&Member, String> {
+        self.reporter.progress.wait_for(format!("{name} to start"));
+        let mut child = self
+            .daemon_command(name, swarm, join)
             .spawn()
-            .map_err(|e| format!("cannot start {name}: {e}"))?;
+            .map_err(|e| format!("failed to start {name}: {e}"))?;
 
         let log = Arc::new(Mutex::new(VecDeque::new()));
         let (ready, became_ready) = oneshot::channel();
@@ -154,16 +175,16 @@ impl Daemons {
             .take()
             .zip(child.stderr.take())
             .ok_or_else(|| format!("{name} has no output"))?;
-        listen(BufReader::new(out), log.clone(), Some(ready));
-        let logging = listen(BufReader::new(err), log.clone(), None);
-        let failed = |log: &Arc<Mutex<VecDeque<String>>>, why: &str| {
-            let lines: Vec<String> = log.lock().iter().cloned().collect();
-            format!("{name} {why}\n  {}", lines.join("\n  "))
-        };
+        collect_output(BufReader::new(out), log.clone(), Some(ready));
+        let logging = collect_output(BufReader::new(err), log.clone(), None);
         let Ok(api) = became_ready.await else {
             // Standard error may not be read to its end yet.
             let _ = child.wait().await;
-            return Err(failed(&log, "ended before it was ready:"));
+            let lines: Vec<String> = log.lock().iter().cloned().collect();
+            return Err(format!(
+                "{name} exited before it was ready:\n  {}",
+                lines.join("\n  ")
+            ));
         };
         self.reporter.progress.advance();
 
@@ -173,11 +194,11 @@ impl Daemons {
         let mut watchers = JoinSet::new();
         watchers.spawn(watch_blocks(client, self.reporter.progress.clone()));
 
-        // Its log ends with its process.
+        // The end of the log means that the process has exited.
         let progress = self.reporter.progress.clone();
         watchers.spawn(async move {
             let _ = logging.await;
-            progress.lose(name);
+            progress.report_exit(name);
         });
 
         let mut member = Member {
@@ -185,27 +206,25 @@ impl Daemons {
             peer: String::new(),
             address: String::new(),
             api,
-            repo,
+            repo: self.folder.join(name),
             child,
             log,
             watchers,
         };
-        let id = ask(&self.binary, &member.api, &["id"]).await?;
+        let id = call(&self.binary, &member.api, &["id"]).await?;
         member.peer = text(&id, "id")?;
-        member.address = id["addresses"]
-            .as_array()
-            .into_iter()
-            .flatten()
+        member.address = items(&id, "addresses")
             .filter_map(Value::as_str)
-            .find(|a| a.contains("/ip4/127.0.0.1/tcp/"))
-            .map(|a| {
-                if a.contains("/p2p/") {
-                    a.to_owned()
+            .find(|address| address.contains("/ip4/127.0.0.1/tcp/"))
+            .map(|address| {
+                if address.contains("/p2p/") {
+                    address.to_owned()
                 } else {
-                    format!("{a}/p2p/{}", member.peer)
+                    format!("{address}/p2p/{}", member.peer)
                 }
             })
             .ok_or_else(|| format!("{name} has no loopback address"))?;
+
         self.members.push(member);
         self.members.last().ok_or_else(|| "no member".into())
     }
@@ -214,37 +233,38 @@ impl Daemons {
     pub fn named(&self, name: &str) -> Result<&Member, String> {
         self.members
             .iter()
-            .find(|m| m.name == name)
-            .ok_or_else(|| format!("{name} does not run"))
+            .find(|member| member.name == name)
+            .ok_or_else(|| format!("{name} is not running"))
     }
 
     /// The demo's name for a peer.
     pub fn name_of(&self, peer: &str) -> String {
-        match self.members.iter().find(|m| m.peer == peer) {
+        match self.members.iter().find(|member| member.peer == peer) {
             Some(member) => member.name.to_owned(),
             None => peer.to_owned(),
         }
     }
 
     /// Runs a command of this binary against a daemon and returns its JSON.
-    pub async fn ask(&self, name: &str, args: &[&str]) -> Result<Value, String> {
+    pub async fn call(&self, name: &str, args: &[&str]) -> Result<Value, String> {
         self.reporter
             .progress
-            .wait_for(format!("'{}' on {name}", args.join(" ")));
-        ask(&self.binary, &self.named(name)?.api, args).await
+            .wait_for(format!("`{}` on {name}", args.join(" ")));
+        call(&self.binary, &self.named(name)?.api, args).await
     }
 
-    /// As [`Daemons::ask`], for a command that is safe to repeat. On a loaded machine, calls
-    /// between members time out.
-    pub async fn ask_with_retries(&self, name: &str, args: &[&str]) -> Result<Value, String> {
-        for _ in 0..RETRIES {
-            match self.ask(name, args).await {
+    /// Like [`Daemons::call`], but retries a command that is safe to repeat: on a loaded machine,
+    /// calls between members time out.
+    pub async fn call_with_retries(&self, name: &str, args: &[&str]) -> Result<Value, String> {
+        let mut retry = Retry::new(retry::SERVICE);
+        for _ in 0..MAX_RETRIES {
+            match self.call(name, args).await {
                 Ok(answer) => return Ok(answer),
-                Err(why) => self.reporter.line(&format!("   {why}; trying again")),
+                Err(error) => self.reporter.line(&format!("   {error}; trying again")),
             }
-            tokio::time::sleep(RETRY_PAUSE).await;
+            retry.wait().await;
         }
-        self.ask(name, args).await
+        self.call(name, args).await
     }
 
     /// Repeats a command until its answer is `wanted`, which `what` describes.
@@ -259,28 +279,28 @@ impl Daemons {
         self.reporter.progress.wait_for(what.to_owned());
 
         loop {
-            let last = match ask(&self.binary, api, args).await {
+            let last = match call(&self.binary, api, args).await {
                 Ok(answer) if wanted(&answer) => return Ok(answer),
                 Ok(answer) => answer.to_string(),
-                Err(why) => why,
+                Err(error) => error,
             };
             self.reporter
                 .progress
                 .wait_for(format!("{what}; the last answer of {name} was: {last}"));
-            tokio::time::sleep(POLL_PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     /// Runs a command against a daemon and returns its raw output.
-    pub async fn ask_bytes(&self, name: &str, args: &[&str]) -> Result<Vec<u8>, String> {
+    pub async fn call_bytes(&self, name: &str, args: &[&str]) -> Result<Vec<u8>, String> {
         self.reporter
             .progress
-            .wait_for(format!("'{}' on {name}", args.join(" ")));
+            .wait_for(format!("`{}` on {name}", args.join(" ")));
         run(&self.binary, &self.named(name)?.api, args).await
     }
 
-    /// Reads a daemon's events from now on. It keeps them for its dashboard only while they have a
-    /// reader.
+    /// Subscribes to a daemon's events. A daemon keeps events for its dashboard only while it has a
+    /// subscriber.
     pub async fn follow_events(&mut self, name: &str) -> Result<(), String> {
         self.reporter
             .progress
@@ -288,8 +308,8 @@ impl Daemons {
         let member = self
             .members
             .iter_mut()
-            .find(|m| m.name == name)
-            .ok_or_else(|| format!("{name} does not run"))?;
+            .find(|member| member.name == name)
+            .ok_or_else(|| format!("{name} is not running"))?;
 
         let client = Client::connect(&member.api)
             .map_err(|e| e.to_string())?
@@ -306,18 +326,18 @@ impl Daemons {
 
     /// Kills a daemon outright, as a power cut would.
     pub async fn kill(&mut self, name: &str) -> Result<Member, String> {
-        let at = self
+        let index = self
             .members
             .iter()
-            .position(|m| m.name == name)
-            .ok_or_else(|| format!("{name} does not run"))?;
-        let mut member = self.members.remove(at);
+            .position(|member| member.name == name)
+            .ok_or_else(|| format!("{name} is not running"))?;
+        let mut member = self.members.remove(index);
         member.watchers.abort_all();
         member
             .child
             .kill()
             .await
-            .map_err(|e| format!("cannot kill {name}: {e}"))?;
+            .map_err(|e| format!("failed to kill {name}: {e}"))?;
         Ok(member)
     }
 
@@ -335,7 +355,7 @@ impl Daemons {
     }
 
     /// Stops all daemons at the same time; those that do not stop in time are killed.
-    pub async fn end(&mut self) {
+    pub async fn stop_all(&mut self) {
         for member in &self.members {
             if let Some(pid) = member
                 .child
@@ -345,8 +365,9 @@ impl Daemons {
                 let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
             }
         }
+
         let ends = self.members.iter_mut().map(async |member| {
-            if tokio::time::timeout(STOP, member.child.wait())
+            if tokio::time::timeout(STOP_TIMEOUT, member.child.wait())
                 .await
                 .is_err()
             {
@@ -359,7 +380,10 @@ impl Daemons {
 
     /// A command against a daemon, to be pasted into a shell.
     pub fn shell_command(&self, name: &str, rest: &str) -> String {
-        let api = self.named(name).map(|m| m.api.clone()).unwrap_or_default();
+        let api = self
+            .named(name)
+            .map(|member| member.api.clone())
+            .unwrap_or_default();
         format!(
             "{} --api-url {api} {rest}",
             quoted(&self.binary.to_string_lossy())
@@ -369,13 +393,13 @@ impl Daemons {
 
 /// Counts a daemon's new blocks as progress, so that a large folder may take its time.
 async fn watch_blocks(client: Client, progress: Progress) {
-    let mut most = 0;
+    let mut highest = 0;
     loop {
-        tokio::time::sleep(COUNT_PAUSE).await;
+        tokio::time::sleep(BLOCK_COUNT_INTERVAL).await;
 
         let status: Value = client.get_json("/status", &[]).await.unwrap_or_default();
-        if let Some(more) = status["blocks"].as_u64().filter(|blocks| *blocks > most) {
-            most = more;
+        if let Some(blocks) = status["blocks"].as_u64().filter(|blocks| *blocks > highest) {
+            highest = blocks;
             progress.advance();
         }
     }
@@ -391,12 +415,12 @@ fn quoted(word: &str) -> String {
     }
 }
 
-async fn ask(binary: &PathBuf, api: &str, args: &[&str]) -> Result<Value, String> {
+async fn call(binary: &PathBuf, api: &str, args: &[&str]) -> Result<Value, String> {
     let mut all = args.to_vec();
     all.extend(["--format", "json"]);
     let out = run(binary, api, &all).await?;
     serde_json::from_slice(&out)
-        .map_err(|e| format!("'{}' did not answer with JSON: {e}", args.join(" ")))
+        .map_err(|e| format!("`{}` printed invalid JSON: {e}", args.join(" ")))
 }
 
 /// Hides the user's own settings from the demo's nodes.
@@ -412,23 +436,24 @@ fn isolate(command: &mut Command) {
 async fn run(binary: &PathBuf, api: &str, args: &[&str]) -> Result<Vec<u8>, String> {
     let mut command = Command::new(binary);
     isolate(&mut command);
-    // Its pushes leave nothing in the user's cache.
+    // Keeps `dataset push` from writing to the user's cache.
     command.env("XDG_CACHE_HOME", "/dev/null");
     command
         .args(["--api-url", api, "--timeout", COMMAND_TIMEOUT])
         .args(args)
         .stdin(Stdio::null())
         .kill_on_drop(true);
+
     let shown = args.join(" ");
     let out = command
         .output()
         .await
-        .map_err(|e| format!("cannot run '{shown}': {e}"))?;
+        .map_err(|e| format!("failed to run `{shown}`: {e}"))?;
     if out.status.success() {
         return Ok(out.stdout);
     }
     Err(format!(
-        "'{shown}' failed: {}",
+        "`{shown}` failed: {}",
         String::from_utf8_lossy(&out.stderr).trim()
     ))
 }
@@ -438,7 +463,7 @@ pub fn text(value: &Value, key: &str) -> Result<String, String> {
     value[key]
         .as_str()
         .map(str::to_owned)
-        .ok_or_else(|| format!("the answer has no '{key}': {value}"))
+        .ok_or_else(|| format!("the reply has no `{key}`: {value}"))
 }
 
 /// The items of the list under `key`.
@@ -448,7 +473,7 @@ pub fn items<'a>(value: &'a Value, key: &str) -> impl Iterator<Item = &'a Value>
 
 /// Collects a daemon's last lines, and sends the address of its API when it is ready.
 #[allow(clippy::disallowed_methods)]
-fn listen<R>(
+fn collect_output<R>(
     reader: BufReader<R>,
     log: Arc<Mutex<VecDeque<String>>>,
     mut ready: Option<oneshot::Sender<String>>,
@@ -456,7 +481,7 @@ fn listen<R>(
 where
     R: tokio::io::AsyncRead + Unpin + Send + 'static,
 {
-    // The demo is no node and has no task group; this task ends with the pipe.
+    // The demo is not a node and has no task group; this task ends when the pipe closes.
     tokio::spawn(async move {
         let mut api = String::new();
         let mut lines = reader.lines();

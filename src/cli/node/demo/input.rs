@@ -12,7 +12,7 @@ use crate::{cli::args::Cli, registry::check_name};
 /// A file, or a folder with at least one file.
 pub struct Input {
     pub path: PathBuf,
-    /// The name of its pin, its dataset and its folder in the files tree.
+    /// The name for the input's pin, dataset and folder in the files tree.
     pub name: String,
     /// The regular files that `add` takes, in order.
     pub files: Vec<PathBuf>,
@@ -21,7 +21,7 @@ pub struct Input {
 impl Input {
     /// The files at `path`; `None` if it has none.
     pub fn read(path: &Path) -> Result<Option<Input>, String> {
-        let cannot_read = |error| format!("cannot read {}: {error}", path.display());
+        let cannot_read = |error| format!("failed to read {}: {error}", path.display());
         let path = path.canonicalize().map_err(cannot_read)?;
 
         let mut files = Vec::new();
@@ -35,7 +35,7 @@ impl Input {
 
     /// Writes the help of each command into `folder`: real text that every installation has.
     pub fn manual(folder: &Path) -> Result<Input, String> {
-        let cannot_write = |error| format!("cannot write {}: {error}", folder.display());
+        let cannot_write = |error| format!("failed to write {}: {error}", folder.display());
         fs::create_dir_all(folder).map_err(cannot_write)?;
 
         let mut root = Cli::command().disable_help_subcommand(true);

@@ -28,70 +28,75 @@ use crate::cli::{Context, args::Common, json_help};
 
 /// How long a step may make no progress, unless `--timeout` is given.
 const STALL_TIMEOUT: Duration = Duration::from_secs(120);
-/// With less space the disk counts as full.
+/// The disk counts as full when it has less free space than this.
 const MIN_FREE_BYTES: u64 = 4 << 20;
-const DISK_INTERVAL: Duration = Duration::from_secs(1);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs a demo cluster on this machine and prints every step.
 #[derive(clap::Args, Clone, Debug)]
-#[command(after_help = json_help::<DemoOutput>("It fails when a step makes no progress for two minutes, or for as long as --timeout says.
+#[command(after_help = json_help::<DemoOutput>("The demo fails if a step makes no progress for \
+two minutes, or for the duration of --timeout.
 
 Examples:
   ipfs-kit demo                 start the cluster, show every step, keep it running until Ctrl-C
   ipfs-kit demo ~/notes         work on another folder, which is only read
-  ipfs-kit demo --exit          end after the last step; the exit code says whether all went well"))]
+  ipfs-kit demo --exit          exit after the last step, with code 0 if all succeeded"))]
 pub struct DemoArgs {
     /// The folder or file to work on [default: docs, or the help of all commands if there is no
     /// such folder]
     pub path: Option<PathBuf>,
-    /// End after the last step, with a verdict and an exit code
+    /// Exit after the last step, with a verdict and an exit code
     #[arg(long)]
     pub exit: bool,
 }
 
 /// Runs the demo; the exit code is 0 only when every step went well.
 pub fn run(args: DemoArgs, common: &Common) -> ExitCode {
-    // One thread: a daemon ends with the thread that started it, and this one lasts as long as the
-    // process.
+    // A single thread, because a daemon exits with the thread that started it, and the main thread
+    // lasts as long as the process.
     let runtime = match tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
     {
         Ok(runtime) => runtime,
         Err(e) => {
-            eprintln!("demo: cannot start: {e}");
+            eprintln!("demo: failed to start the async runtime: {e}");
             return ExitCode::FAILURE;
         }
     };
+
     let code = runtime.block_on(run_demo(args, common));
     runtime.shutdown_timeout(Duration::from_secs(1));
     code
 }
 
 async fn run_demo(args: DemoArgs, common: &Common) -> ExitCode {
-    // Before anything is created, so that a signal leaves nothing behind.
-    let begin = Stop::listen().map_err(|e| e.text().unwrap_or_default().to_owned());
-    let (mut stop, files) = match begin.and_then(|stop| Ok((stop, DemoFiles::create(args.path)?))) {
-        Ok(begun) => begun,
+    // Listen for signals before anything is created, so that a signal leaves nothing behind.
+    let stop = Stop::listen().map_err(|e| e.text().unwrap_or_default().to_owned());
+    let setup = stop.and_then(|stop| Ok((stop, DemoFiles::create(args.path)?)));
+    let (mut stop, files) = match setup {
+        Ok(setup) => setup,
         Err(e) => {
             eprintln!("demo: {e}");
             return ExitCode::FAILURE;
         }
     };
+
     let reporter = Reporter::new(common.format);
     reporter.line(&format!(
         "A cluster of six processes on this machine. Their repos are in {};\n\
          all of it is removed at the end. Ctrl-C ends the demo at any time.",
         files.folder.display()
     ));
+
     let context = Context::new(common.clone());
     let limit = context.timeout_or(Some(STALL_TIMEOUT));
     let mut daemons = Daemons::new(files.folder.clone(), reporter.clone(), limit);
     let outcome = tokio::select! {
         outcome = Box::pin(steps::run(&mut daemons, &files.input)) => outcome,
-        why = reporter.progress.stalled(limit) => Err(why),
-        member = reporter.progress.next_loss() => Err(format!("the process of {member} has ended")),
-        why = files.disk_fills() => Err(why),
+        error = reporter.progress.stalled(limit) => Err(error),
+        member = reporter.progress.next_exit() => Err(format!("the process of {member} has ended")),
+        error = files.wait_for_full_disk() => Err(error),
         () = stop.wait() => {
             reporter.line("\nInterrupted. Removing the cluster …");
             clean_up(&mut daemons, &files).await;
@@ -99,7 +104,7 @@ async fn run_demo(args: DemoArgs, common: &Common) -> ExitCode {
         }
     };
 
-    let outcome = outcome.map_err(|why| files.full_disk().unwrap_or(why));
+    let outcome = outcome.map_err(|error| files.full_disk().unwrap_or(error));
     let code = match outcome {
         Ok(_) => ExitCode::SUCCESS,
         Err(_) => {
@@ -116,24 +121,27 @@ async fn run_demo(args: DemoArgs, common: &Common) -> ExitCode {
         loop {
             tokio::select! {
                 () = stop.wait() => break,
-                member = reporter.progress.next_loss() => reporter.line(&format!("The process of {member} has ended.")),
+                member = reporter.progress.next_exit() => {
+                    reporter.line(&format!("The process of {member} has ended."));
+                }
             }
         }
         reporter.line("\nRemoving the cluster …");
     }
+
     clean_up(&mut daemons, &files).await;
     code
 }
 
 /// Stops every daemon and removes the folder.
 async fn clean_up(daemons: &mut Daemons, files: &DemoFiles) {
-    daemons.end().await;
+    daemons.stop_all().await;
     let remove = || std::fs::remove_dir_all(&files.folder);
     // A daemon that was killed during its start may have written into its folder until now.
     if let Err(e) = remove().or_else(|_| remove())
         && e.kind() != std::io::ErrorKind::NotFound
     {
-        eprintln!("demo: could not remove {}: {e}", files.folder.display());
+        eprintln!("demo: failed to remove {}: {e}", files.folder.display());
     }
 }
 
@@ -156,11 +164,11 @@ impl DemoFiles {
         })
     }
 
-    async fn disk_fills(&self) -> String {
+    async fn wait_for_full_disk(&self) -> String {
         loop {
-            tokio::time::sleep(DISK_INTERVAL).await;
-            if let Some(why) = self.full_disk() {
-                return why;
+            tokio::time::sleep(DISK_CHECK_INTERVAL).await;
+            if let Some(error) = self.full_disk() {
+                return error;
             }
         }
     }
@@ -170,7 +178,7 @@ impl DemoFiles {
             && !path.exists()
         {
             return Err(format!(
-                "{} does not exist; give a file or folder to work on",
+                "{} does not exist; pass a file or folder to work on",
                 path.display()
             ));
         }
@@ -196,7 +204,7 @@ impl DemoFiles {
         );
         let folder = std::env::temp_dir().join(name);
         std::fs::create_dir_all(&folder)
-            .map_err(|e| format!("cannot make {}: {e}", folder.display()))?;
+            .map_err(|e| format!("failed to create {}: {e}", folder.display()))?;
 
         let input = match found {
             Some(input) => input,

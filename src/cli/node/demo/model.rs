@@ -10,7 +10,7 @@ use std::{
 
 /// How much of the input is read, so that training stays short.
 const MAX_TEXT_BYTES: usize = 256 * 1024;
-/// One of so many pairs of bytes is left out of the training, to test the model.
+/// One in this many pairs of bytes is held out from training, to test the model.
 const HELD_OUT: usize = 10;
 
 /// A trained model with the result of its test.
@@ -19,7 +19,7 @@ pub struct Model {
     pub next_byte: BTreeMap<u8, u8>,
     /// The number of held-out pairs.
     pub tested: usize,
-    /// The share of them that it predicts.
+    /// The fraction of held-out pairs that the model predicts correctly.
     pub accuracy: f64,
 }
 

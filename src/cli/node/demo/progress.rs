@@ -1,24 +1,25 @@
-//! The demo's time limit: it may take as long as it needs, but must not stand still.
+//! Stall detection for the demo: it has no overall time limit, but must keep making progress.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// Notes progress, and what the demo waits for. Cheap to clone; clones share both.
+/// Tracks the demo's progress and what it is waiting for. Clones share their state.
 #[derive(Clone, Default)]
 pub struct Progress {
     awaited: watch::Sender<String>,
-    /// The member that has last ended by itself.
-    lost: watch::Sender<Option<&'static str>>,
+    /// The last member that exited unexpectedly.
+    exited: watch::Sender<Option<&'static str>>,
 }
 
 impl Progress {
-    /// Starts the time limit anew.
+    /// Reports progress, which resets the stall timer.
     pub fn advance(&self) {
         self.awaited.send_modify(|_| {});
     }
 
-    /// Notes what to name if the demo stalls now. This is no progress.
+    /// Describes what the demo is waiting for, for the error after a stall. Does not reset the
+    /// timer.
     pub fn wait_for(&self, what: String) {
         self.awaited.send_if_modified(|awaited| {
             *awaited = what;
@@ -26,14 +27,14 @@ impl Progress {
         });
     }
 
-    pub fn lose(&self, member: &'static str) {
-        self.lost.send_replace(Some(member));
+    pub fn report_exit(&self, member: &'static str) {
+        self.exited.send_replace(Some(member));
     }
 
-    /// Returns the name of the next member that ends by itself.
-    pub async fn next_loss(&self) -> &'static str {
-        let _ = self.lost.subscribe().wait_for(Option::is_some).await;
-        self.lost.send_replace(None).unwrap_or_default()
+    /// Returns the name of the next member that exits unexpectedly.
+    pub async fn next_exit(&self) -> &'static str {
+        let _ = self.exited.subscribe().wait_for(Option::is_some).await;
+        self.exited.send_replace(None).unwrap_or_default()
     }
 
     /// Returns an error message once there was no progress for `limit`.
@@ -50,7 +51,8 @@ impl Progress {
 
         let awaited = self.awaited.borrow().clone();
         format!(
-            "no progress for {limit:?} while waiting for {awaited}. On a slow machine, raise `--timeout`"
+            "no progress for {limit:?} while waiting for {awaited}; on a slow machine, raise \
+             `--timeout`"
         )
     }
 }

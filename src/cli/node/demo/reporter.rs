@@ -26,7 +26,7 @@ pub struct Reporter {
 
 #[derive(Serialize, JsonSchema)]
 pub struct DemoOutput {
-    /// Whether every step succeeded; its progress goes to standard error
+    /// Whether every step succeeded; progress goes to standard error
     ok: bool,
     /// Why a step failed
     error: Option<String>,
@@ -39,9 +39,9 @@ pub struct DemoOutput {
 struct DemoStep {
     /// Title of a step
     title: String,
-    /// Something that happened in it
+    /// A line that the step printed
     lines: Vec<String>,
-    /// Its duration in milliseconds; null for a step that failed
+    /// Duration of the step in milliseconds; null if it failed
     took_ms: Option<u64>,
 }
 
@@ -72,6 +72,7 @@ impl Reporter {
         let mut steps = self.steps.lock();
         let title = format!("{}. {}", steps.len() + 1, title.as_ref());
         self.line(&format!("\n{title}"));
+
         steps.push(DemoStep {
             title,
             lines: Vec::new(),
@@ -79,7 +80,7 @@ impl Reporter {
         });
         Step {
             reporter: self.clone(),
-            at: steps.len() - 1,
+            index: steps.len() - 1,
             started: time::now(),
         }
     }
@@ -88,8 +89,9 @@ impl Reporter {
     pub fn verdict<T>(&self, outcome: &Result<T, String>, context: &Context) {
         match outcome {
             Ok(_) => self.line("\nVerdict: every step went well."),
-            Err(why) => output::write_stderr(&format!("\nVerdict: FAILED: {why}\n")),
+            Err(error) => output::write_stderr(&format!("\nVerdict: FAILED: {error}\n")),
         }
+
         let steps = self.steps.lock().clone();
         let took_ms = self.started.elapsed().as_millis() as u64;
         let output = DemoOutput {
@@ -106,7 +108,7 @@ impl Reporter {
 /// A step of the demo.
 pub struct Step {
     reporter: Reporter,
-    at: usize,
+    index: usize,
     started: Instant,
 }
 
@@ -129,8 +131,9 @@ impl Step {
     fn record(&self, line: &str, shown: &str, took_ms: Option<u64>) {
         self.reporter.line(&format!("   {shown}"));
         self.reporter.progress.advance();
+
         let mut steps = self.reporter.steps.lock();
-        if let Some(step) = steps.get_mut(self.at) {
+        if let Some(step) = steps.get_mut(self.index) {
             step.lines.push(line.to_owned());
             step.took_ms = took_ms;
         }

@@ -6,12 +6,12 @@ use std::path::Path;
 use serde_json::Value;
 
 use super::{
-    daemons::{Daemons, Member, items, text},
+    daemons::{Daemons, JoinFlags, Member, items, text},
     input::Input,
     reporter::took,
     workload::Workload,
 };
-use crate::{base::time, cli::node::ui::dashboard_url};
+use crate::{base::time, cli::node::ui::dashboard_url, cluster::replication::PinState};
 
 const MASTERS: [&str; 3] = ["master-1", "master-2", "master-3"];
 const WORKERS: [&str; 2] = ["worker-1", "worker-2"];
@@ -22,10 +22,11 @@ const STATUS: &[&str] = &["cluster", "status"];
 /// Runs every step, and returns what to try with the running cluster. The error says why a step
 /// failed.
 pub async fn run(daemons: &mut Daemons, input: &Input) -> Result<String, String> {
-    let first = create(daemons).await?;
-    assemble(daemons, &first).await?;
+    let first = found_cluster(daemons).await?;
+    join_members(daemons, &first).await?;
 
     let cid = add(daemons, &input.path).await?;
+    find_provider(daemons, &cid).await?;
     fetch(daemons, &cid, &input.path).await?;
     count(
         daemons,
@@ -72,46 +73,53 @@ fn suggestions(daemons: &Daemons, master: &str, cid: &str) -> Result<String, Str
     ))
 }
 
-async fn create(daemons: &mut Daemons) -> Result<String, String> {
+/// Starts the first master, and returns its address.
+async fn found_cluster(daemons: &mut Daemons) -> Result<String, String> {
     let step = daemons.reporter.step("A first node founds a cluster");
     let member = daemons.start(MASTERS[0], None).await?;
     let peer = member.peer.clone();
     let address = member.address.clone();
+
     // With the slower timers, a loaded machine causes no elections.
     let init = daemons
-        .ask(MASTERS[0], &["cluster", "init", "--timing", "wan"])
+        .call(MASTERS[0], &["cluster", "init", "--timing", "wan"])
         .await?;
     step.say(format!("{} is {peer}", MASTERS[0]));
     step.done(format!("cluster {}", text(&init, "cluster")?));
     Ok(address)
 }
 
-async fn assemble(daemons: &mut Daemons, first: &str) -> Result<(), String> {
-    let step = daemons
-        .reporter
-        .step("Two masters, two workers and a leecher join by its address, each with a token for its role");
+async fn join_members(daemons: &mut Daemons, first: &str) -> Result<(), String> {
+    let step = daemons.reporter.step(
+        "Two masters, two workers and a leecher join by its address, each with a token for its \
+         role",
+    );
+
     for (names, role) in [
         (&MASTERS[1..], "master"),
         (&WORKERS[..], "worker"),
         (&[LEECHER][..], "leecher"),
     ] {
         let token = daemons
-            .ask_with_retries(MASTERS[0], &["cluster", "token", "create", "--role", role])
+            .call_with_retries(MASTERS[0], &["cluster", "token", "create", "--role", role])
             .await?;
         let token = text(&token, "token")?;
+
         for name in names {
             let started = time::now();
-            let peer = daemons
-                .start(name, Some((first, &token, role)))
-                .await?
-                .peer
-                .clone();
+            let join = JoinFlags {
+                address: first,
+                token: &token,
+                role,
+            };
+            let peer = &daemons.start(name, Some(join)).await?.peer;
             step.say(format!(
                 "{name} is {peer}, admitted after {}",
                 took(started)
             ));
         }
     }
+
     let status = daemons
         .poll(MASTERS[0], STATUS, "all members to be alive", is_complete)
         .await?;
@@ -129,9 +137,10 @@ async fn add(daemons: &Daemons, input: &Path) -> Result<String, String> {
         .reporter
         .step(format!("{} adds {}", WORKERS[0], input.display()));
     let added = daemons
-        .ask(WORKERS[0], &["add", "-r", &input.to_string_lossy()])
+        .call(WORKERS[0], &["add", "-r", &input.to_string_lossy()])
         .await?;
     let cid = text(&added, "cid")?;
+
     step.done(format!(
         "{cid}, pinned and on disk{}",
         added["size"]
@@ -142,12 +151,12 @@ async fn add(daemons: &Daemons, input: &Path) -> Result<String, String> {
     Ok(cid)
 }
 
-async fn fetch(daemons: &Daemons, cid: &str, input: &Path) -> Result<(), String> {
+async fn find_provider(daemons: &Daemons, cid: &str) -> Result<(), String> {
     let step = daemons
         .reporter
         .step("The leecher, given only one master's address, looks for that content in the DHT");
     let holder = daemons.named(WORKERS[0])?.peer.clone();
-    let peers = daemons.ask(LEECHER, &["peers"]).await?;
+    let peers = daemons.call(LEECHER, &["peers"]).await?;
     // On a slow machine, a refresh of the DHT may have connected them by now.
     if !items(&peers, "peers").any(|peer| peer["id"] == holder.as_str()) {
         step.say(format!("the leecher is not connected to {}", WORKERS[0]));
@@ -163,17 +172,16 @@ async fn fetch(daemons: &Daemons, cid: &str, input: &Path) -> Result<(), String>
             names_holder,
         )
         .await?;
-    let record = found["providers"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .find(|p| p["id"] == holder.as_str())
+
+    let record = items(&found, "providers")
+        .find(|provider| provider["id"] == holder.as_str())
         .ok_or_else(|| {
             format!(
                 "the DHT gave no provider record naming {}: {found}",
                 WORKERS[0]
             )
         })?;
+
     let source = daemons.name_of(record["from"].as_str().unwrap_or_default());
     let address = record["addresses"]
         .get(0)
@@ -183,14 +191,18 @@ async fn fetch(daemons: &Daemons, cid: &str, input: &Path) -> Result<(), String>
         "provider record: {} holds it, at {address}; the record came from {source}",
         daemons.name_of(&holder)
     ));
+    Ok(())
+}
 
+async fn fetch(daemons: &Daemons, cid: &str, input: &Path) -> Result<(), String> {
     let step = daemons
         .reporter
-        .step("The leecher fetches it by Bitswap; every block is hashed before it counts");
+        .step("The leecher fetches it by Bitswap, and verifies the hash of every block");
     let out = daemons.folder.join("fetched");
     daemons
-        .ask(LEECHER, &["get", cid, "-o", &out.to_string_lossy()])
+        .call(LEECHER, &["get", cid, "-o", &out.to_string_lossy()])
         .await?;
+
     let (files, size) = compare(input, &out)?;
     let _ = std::fs::remove_dir_all(&out).or_else(|_| std::fs::remove_file(&out));
     step.done(format!(
@@ -203,45 +215,51 @@ async fn fetch(daemons: &Daemons, cid: &str, input: &Path) -> Result<(), String>
 async fn count(daemons: &Daemons, cid: &str, title: &str) -> Result<(), String> {
     let step = daemons.reporter.step(title);
     let task = daemons
-        .ask_with_retries(LEECHER, &["task", "submit", "word-count", cid, "--wait"])
+        .call_with_retries(LEECHER, &["task", "submit", "word-count", cid, "--wait"])
         .await?;
+
     let id = text(&task, "id")?;
     let state = text(&task, "state")?;
     step.say(format!("task {id}"));
-    if let (Some(index), Some(by)) = (
+    if let (Some(index), Some(signer)) = (
         task["accepted_index"].as_u64(),
         task["accepted_by"].as_str(),
     ) {
         step.say(format!(
             "accepted: entry {index} of the log, receipt signed by {}",
-            daemons.name_of(by)
+            daemons.name_of(signer)
         ));
     }
+
     if state != "completed" {
         return Err(format!(
             "task {id} ended as {state}: {}",
             task["error"].as_str().unwrap_or("no reason given")
         ));
     }
+
     let worker = text(&task, "worker")?;
     // The scheduler passes over a worker that is slow to report.
-    let how = if worker == daemons.named(WORKERS[0])?.peer {
+    let locality = if worker == daemons.named(WORKERS[0])?.peer {
         "where the input is"
     } else {
         "which fetched the input"
     };
     let result = text(&task, "result")?;
     step.say(format!(
-        "ran on {}, {how}; its output {result} is kept there",
+        "ran on {}, {locality}; its output {result} is kept there",
         daemons.name_of(&worker)
     ));
-    if let (Some(index), Some(by)) = (task["outcome_index"].as_u64(), task["outcome_by"].as_str()) {
+    if let (Some(index), Some(signer)) =
+        (task["outcome_index"].as_u64(), task["outcome_by"].as_str())
+    {
         step.say(format!(
             "outcome: entry {index} of the log, receipt signed by {}",
-            daemons.name_of(by)
+            daemons.name_of(signer)
         ));
     }
-    let out = daemons.ask_bytes(LEECHER, &["cat", &result]).await?;
+
+    let out = daemons.call_bytes(LEECHER, &["cat", &result]).await?;
     let counted: Value =
         serde_json::from_slice(&out).map_err(|e| format!("the result is not JSON: {e}"))?;
     step.done(format!(
@@ -251,7 +269,7 @@ async fn count(daemons: &Daemons, cid: &str, title: &str) -> Result<(), String> 
     Ok(())
 }
 
-/// Kills the leader. Returns it, and the name of the next one.
+/// Kills the leader. Returns the killed member and the name of the new leader.
 async fn fail_over(daemons: &mut Daemons) -> Result<(Member, String), String> {
     let status = daemons
         .poll(LEECHER, STATUS, "all members to be alive", is_complete)
@@ -264,7 +282,7 @@ async fn fail_over(daemons: &mut Daemons) -> Result<(Member, String), String> {
 
     let witness = MASTERS
         .into_iter()
-        .find(|m| daemons.named(m).is_ok())
+        .find(|master| daemons.named(master).is_ok())
         .ok_or("no master is left")?;
     let has_new_leader = |status: &Value| {
         status["leader"]
@@ -300,7 +318,8 @@ async fn restart(daemons: &mut Daemons, killed: Member) -> Result<(), String> {
 async fn check_health(daemons: &Daemons, master: &str) -> Result<(), String> {
     let step = daemons.reporter.step("The cluster reports its health");
 
-    let are_copied = |list: &Value| items(list, "pins").all(|pin| pin["state"] == "pinned");
+    let are_copied =
+        |list: &Value| items(list, "pins").all(|pin| pin["state"] == PinState::Pinned.name());
     daemons
         .poll(
             master,
@@ -311,7 +330,7 @@ async fn check_health(daemons: &Daemons, master: &str) -> Result<(), String> {
         .await?;
     step.say("every pin has its copies");
 
-    // Waiting does not free this machine's disk.
+    // A `disk-low` alert would not close, however long the demo waits.
     let are_settled = |open: &Value| items(open, "alerts").all(|alert| alert["name"] == "disk-low");
     let open = daemons
         .poll(
@@ -322,7 +341,10 @@ async fn check_health(daemons: &Daemons, master: &str) -> Result<(), String> {
         )
         .await?;
     if items(&open, "alerts").next().is_some() {
-        step.done("it needs attention, because this disk is almost full; set TMPDIR to run the demo on another");
+        step.done(
+            "it needs attention, because this disk is almost full; set TMPDIR to run the demo on \
+             another",
+        );
         return Ok(());
     }
 
@@ -347,18 +369,19 @@ fn is_complete(status: &Value) -> bool {
         && voters == MASTERS.len()
 }
 
-/// Compares the fetched files with the originals, without hidden ones, which are not added; returns
-/// files and bytes.
+/// Compares the fetched files with the originals, except hidden ones, which are not added. Returns
+/// the number of files and their size in bytes.
 fn compare(original: &Path, fetched: &Path) -> Result<(u64, u64), String> {
     let fail = |e: std::io::Error| {
         format!(
-            "cannot compare {} with {}: {e}",
+            "failed to compare {} with {}: {e}",
             original.display(),
             fetched.display()
         )
     };
-    let kind = std::fs::symlink_metadata(original).map_err(fail)?;
-    if kind.is_symlink() {
+
+    let metadata = std::fs::symlink_metadata(original).map_err(fail)?;
+    if metadata.is_symlink() {
         let equal = std::fs::read_link(original).map_err(fail)?
             == std::fs::read_link(fetched).map_err(fail)?;
         return if equal {
@@ -367,7 +390,8 @@ fn compare(original: &Path, fetched: &Path) -> Result<(u64, u64), String> {
             Err(format!("the link {} differs", original.display()))
         };
     }
-    if kind.is_file() {
+
+    if metadata.is_file() {
         let bytes = std::fs::read(original).map_err(fail)?;
         let equal = bytes == std::fs::read(fetched).map_err(fail)?;
         return if equal {
@@ -376,16 +400,19 @@ fn compare(original: &Path, fetched: &Path) -> Result<(u64, u64), String> {
             Err(format!("{} differs", original.display()))
         };
     }
-    let mut sum = (0, 0);
+
+    let mut total_files = 0;
+    let mut total_bytes = 0;
     for entry in std::fs::read_dir(original).map_err(fail)? {
         let entry = entry.map_err(fail)?;
         if entry.file_name().as_encoded_bytes().starts_with(b".") {
             continue;
         }
         let (files, bytes) = compare(&entry.path(), &fetched.join(entry.file_name()))?;
-        sum = (sum.0 + files, sum.1 + bytes);
+        total_files += files;
+        total_bytes += bytes;
     }
-    Ok(sum)
+    Ok((total_files, total_bytes))
 }
 
 fn bytes(n: u64) -> String {

@@ -11,6 +11,7 @@ use super::{
     model,
     steps::LEECHER,
 };
+use crate::cluster::replication::ReplicaState;
 
 const MODEL: &str = "next-byte";
 const ADDED_LINE: &str = "\nThe demo has added this line.\n";
@@ -47,8 +48,8 @@ impl Workload<'_> {
         .await
     }
 
-    async fn ask(&self, args: &[&str]) -> Result<Value, String> {
-        self.daemons.ask_with_retries(self.master, args).await
+    async fn call(&self, args: &[&str]) -> Result<Value, String> {
+        self.daemons.call_with_retries(self.master, args).await
     }
 
     async fn pin(&self, cid: &str) -> Result<(), String> {
@@ -56,7 +57,7 @@ impl Workload<'_> {
         let step = self.daemons.reporter.step(format!(
             "The cluster pins the content as '{name}', with two copies"
         ));
-        self.ask(&[
+        self.call(&[
             "cluster",
             "pin",
             "add",
@@ -81,7 +82,8 @@ impl Workload<'_> {
             )
             .await?;
 
-        let complete = items(&pin, "copies").filter(|copy| copy["state"] == "pinned");
+        let complete =
+            items(&pin, "copies").filter(|copy| copy["state"] == ReplicaState::Pinned.name());
         let holders = complete
             .filter_map(|copy| copy["peer"].as_str())
             .map(|peer| self.daemons.name_of(peer));
@@ -98,7 +100,7 @@ impl Workload<'_> {
             self.master
         ));
         let name = &self.input.name;
-        self.ask(&[
+        self.call(&[
             "meta",
             "put",
             cid,
@@ -130,7 +132,7 @@ impl Workload<'_> {
             .reporter
             .step("A setting changes for the whole cluster: lost copies are replaced sooner");
         let setting = self
-            .ask(&["cluster", "config", "set", "pins.repair_delay", "45s"])
+            .call(&["cluster", "config", "set", "pins.repair_delay", "45s"])
             .await?;
         step.done(format!(
             "pins.repair_delay is {} s since revision {}",
@@ -155,15 +157,15 @@ impl Workload<'_> {
         } else {
             &folder
         };
-        self.ask(&["files", "cp", "--parents", &format!("/ipfs/{cid}"), copy])
+        self.call(&["files", "cp", "--parents", &format!("/ipfs/{cid}"), copy])
             .await?;
-        let original = text(&self.ask(&["files", "stat", &folder]).await?, "cid")?;
+        let original = text(&self.call(&["files", "stat", &folder]).await?, "cid")?;
 
         let line = self.write_file("line.txt", ADDED_LINE)?;
-        let size = self.ask(&["files", "stat", &file]).await?["size"].to_string();
-        self.ask(&["files", "write", "--offset", &size, &file, &line])
+        let size = self.call(&["files", "stat", &file]).await?["size"].to_string();
+        self.call(&["files", "write", "--offset", &size, &file, &line])
             .await?;
-        let changed = text(&self.ask(&["files", "stat", &folder]).await?, "cid")?;
+        let changed = text(&self.call(&["files", "stat", &folder]).await?, "cid")?;
 
         step.done(format!(
             "{file:?} has another line, and {folder} is now {changed}"
@@ -171,7 +173,7 @@ impl Workload<'_> {
         Ok([original, changed])
     }
 
-    /// Returns the reference of the first version.
+    /// Pushes both folders as versions of a dataset, and returns the reference of the first.
     async fn push_dataset(&self, original: &str, changed: &str) -> Result<String, String> {
         let step = self
             .daemons
@@ -180,7 +182,7 @@ impl Workload<'_> {
         let name = &self.input.name;
 
         let first = self
-            .ask(&[
+            .call(&[
                 "dataset",
                 "push",
                 name,
@@ -193,7 +195,7 @@ impl Workload<'_> {
         step.say(format!("{reference} is {original}"));
 
         let second = self
-            .ask(&[
+            .call(&[
                 "dataset",
                 "push",
                 name,
@@ -213,7 +215,7 @@ impl Workload<'_> {
         let step = self.daemons.reporter.step(title);
 
         let sample = model::read_text(&self.input.files)
-            .map_err(|error| format!("cannot read the input: {error}"))?;
+            .map_err(|error| format!("failed to read the input: {error}"))?;
         let Some(model) = model::train(&sample) else {
             step.done("skipped: the input is too short to train and test a model");
             return Ok(());
@@ -235,7 +237,7 @@ impl Workload<'_> {
             "--message",
             "Predict each byte from the one before",
         ]);
-        let version = text(&self.ask(&push).await?, "reference")?;
+        let version = text(&self.call(&push).await?, "reference")?;
         step.done(format!(
             "{version} has {accuracy} on {} held-out bytes",
             model.tested
@@ -256,13 +258,13 @@ impl Workload<'_> {
             "--reuse",
             "--detach",
         ];
-        let id = text(&self.ask(&run).await?, "id")?;
+        let id = text(&self.call(&run).await?, "id")?;
         step.say(format!("job {id}"));
 
         let mut ended_tasks = 0;
         let has_ended = |job: &Value| {
-            if let Some(more) = job["ended"].as_u64().filter(|ended| *ended > ended_tasks) {
-                ended_tasks = more;
+            if let Some(ended) = job["ended"].as_u64().filter(|ended| *ended > ended_tasks) {
+                ended_tasks = ended;
                 self.daemons.reporter.progress.advance();
             }
             job["state"] != "pending" && job["state"] != "running"
@@ -296,7 +298,7 @@ impl Workload<'_> {
     fn write_file(&self, name: &str, content: &str) -> Result<String, String> {
         let path = self.daemons.folder.join(name);
         fs::write(&path, content)
-            .map_err(|error| format!("cannot write {}: {error}", path.display()))?;
+            .map_err(|error| format!("failed to write {}: {error}", path.display()))?;
         Ok(path.to_string_lossy().into_owned())
     }
 }

@@ -23,9 +23,11 @@ use crate::{
 /// pin requests, names.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<ExportOutput>(
-    "The folder appears when it is complete and durable. The repo can be used and changed during the export.
+    "The folder appears when it is complete and durable. The repo can be used and changed during \
+the export.
 Keys are exported only with --with-keys: anyone who reads them can impersonate this node.
-The output names what the node stores and the export lacks, such as settings and tokens, and how to keep it.
+The output lists the data that is not exported, such as settings and tokens, and how to back it \
+up.
 Bans and scores of peers, and the cache of job results, are never exported.
 The exit code is 1 when damaged or lost data was left out.
 
@@ -51,7 +53,7 @@ struct ExportOutput {
     peer_id: String,
     /// Number of blocks in the archive
     blocks: u64,
-    /// Their size in bytes
+    /// Size of the blocks in bytes
     bytes: u64,
     /// Number of pins
     pins: u64,
@@ -61,7 +63,7 @@ struct ExportOutput {
     keys: Vec<String>,
     /// Number of damaged or lost blocks that were left out
     damaged: u64,
-    /// CID of such a block; the first thousand
+    /// CID of a damaged or lost block; only the first 1000 are listed
     left_out: Vec<String>,
     #[serde(flatten)]
     state: StateCounts,
@@ -72,25 +74,28 @@ pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let repo = context.repo()?;
     if args.with_keys && !node.client().serves(&repo).await {
-        return Err(Failure::new(super::KEYS_STAY));
+        return Err(Failure::new(super::REMOTE_KEYS_ERROR));
     }
+
     let id = node.client().id().await?.id;
     let peer: PeerId = id_text::decode(&id).map_err(|_| ClientError::Malformed {
-        reason: format!("its id is {id:?}"),
+        reason: format!("invalid peer ID {id:?}"),
     })?;
+
     let progress = Progress::new(context, args.progress, "exported", 1);
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let writer = ExportWriter::begin(&args.dir).map_err(ClientError::from)?;
     let state = client.export_state(&writer).await?;
     let written = client.export_content(writer, |bytes| progress.bytes(bytes));
-    let (mut writer, done) = written.await?;
+    let (mut writer, summary) = written.await?;
     drop(progress);
+
     let keys = if args.with_keys {
         writer.keys(&repo).map_err(ClientError::from)?
     } else {
         Vec::new()
     };
-    writer.finish(&peer, &done).map_err(ClientError::from)?;
+    writer.finish(&peer, &summary).map_err(ClientError::from)?;
     node.close().await;
 
     let mut not_exported = state.omitted;
@@ -100,13 +105,13 @@ pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
     let output = ExportOutput {
         path: args.dir.display().to_string(),
         peer_id: peer.to_string(),
-        blocks: done.blocks,
-        bytes: done.bytes,
-        pins: done.pins,
-        files_root: done.files_root,
+        blocks: summary.blocks,
+        bytes: summary.bytes,
+        pins: summary.pins,
+        files_root: summary.files_root,
         keys,
-        damaged: done.damaged,
-        left_out: done.left_out,
+        damaged: summary.damaged,
+        left_out: summary.left_out,
         state: state.counts,
         not_exported,
     };
@@ -115,7 +120,8 @@ pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
     let mut losses = state.failed;
     if output.damaged > 0 {
         losses.push(format!(
-            "{} damaged or lost blocks were left out ({}); 'ipfs-kit pin verify' says what they belong to",
+            "{} damaged or lost blocks were left out ({}); run `ipfs-kit pin verify` to find the \
+             affected pins",
             output.damaged,
             output.left_out.join(", ")
         ));
@@ -124,7 +130,7 @@ pub async fn run(args: ExportArgs, context: &Context) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::new(format!(
-        "{}; all else is in the export",
+        "{}; everything else was exported",
         losses.join("; ")
     )))
 }

@@ -17,7 +17,8 @@ use crate::{
 /// serving.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<Listing<RemovedBlock>>(
-    "The CIDs have the codec raw (bafk…), as blocks are stored by their hash. --quiet prints only CIDs.
+    "The CIDs have the codec raw (bafk…), as blocks are stored by their hash. --quiet prints only \
+CIDs.
 
 Examples:
   ipfs-kit repo gc
@@ -43,9 +44,10 @@ impl Item for RemovedBlock {
 
 pub async fn run(args: GcArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
-    // No line comes before all pins are walked.
+    // No timeout by default: the node sends nothing until it has walked all pins.
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let mut lines = client.repo_gc(args.stream_errors, args.silent).await?;
+
     let mut listing = Listing::new(context);
     let outcome = loop {
         let GcLine { key, error } = match lines.next().await {
@@ -56,13 +58,18 @@ pub async fn run(args: GcArgs, context: &Context) -> Result<(), Failure> {
         if !error.is_empty() {
             context.note(&format!("error: {error}"));
         }
+
         let Some(key) = key else { continue };
         let block = RemovedBlock { cid: key.cid };
-        listing.item(&block, || match context.common.quiet {
-            true => block.cid.clone(),
-            false => format!("removed {}", block.cid),
+        listing.item(&block, || {
+            if context.common.quiet {
+                block.cid.clone()
+            } else {
+                format!("removed {}", block.cid)
+            }
         })?;
     };
+
     if !args.silent {
         listing.end()?;
         warn_of_versioned_tiers(node.client(), context).await;

@@ -6,7 +6,7 @@ use clap::Args;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{KEYS_STAY, totals::totals};
+use super::{REMOTE_KEYS_ERROR, totals::totals};
 use crate::{
     base::Keypair,
     cli::{
@@ -27,15 +27,17 @@ use crate::{
     store::{Keys, Repo},
 };
 
-/// Most skipped items in the output; standard error names all of them.
-const NAMED: usize = 1000;
+/// Maximum number of skipped items in the output; standard error lists all of them.
+const MAX_LISTED_SKIPS: usize = 1000;
 
 /// Imports an export, or the blocks, pins and files tree of Kubo. Nothing in this repo is replaced.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<ImportOutput>(
-    "Every block is hashed, and a pin is made when all of its blocks are durable. Run an interrupted import again
-to continue it. Items that cannot be imported whole are listed, and the exit code is 1.
-Stop Kubo before you import its folder, which is never written to. Folders are on the daemon's machine.
+    "Every block is hashed, and a pin is made when all of its blocks are durable. Run an \
+interrupted import again to continue it. Items that cannot be imported completely are listed, and \
+the exit code is 1.
+Stop Kubo before you import its folder, which is never written to. Folders are on the daemon's \
+machine.
 
 Examples:
   ipfs-kit repo import monday
@@ -44,7 +46,7 @@ Examples:
   ipfs-kit repo import --from-kubo 127.0.0.1:5001
   ipfs-kit --repo heir repo import --from-kubo ~/.ipfs --with-keys --with-identity"))]
 pub struct ImportArgs {
-    /// A folder that 'repo export' made
+    /// A folder written by `repo export`
     #[arg(value_name = "DIR", required_unless_present = "from_kubo")]
     pub dir: Option<PathBuf>,
     /// The folder of a Kubo repo, or the address of a running Kubo's API
@@ -71,7 +73,7 @@ pub struct ImportArgs {
 struct ImportOutput {
     /// Number of blocks that were imported
     blocks: u64,
-    /// Their size in bytes
+    /// Size of the imported blocks in bytes
     bytes: u64,
     /// Number of blocks that were in the repo already, counted each time a link led to them
     blocks_here: u64,
@@ -98,11 +100,12 @@ struct ImportOutput {
 
 #[derive(Serialize, JsonSchema)]
 struct SkippedItem {
-    /// Type of an item that was not imported, such as `pin`, `files` or `key`; the first thousand
+    /// Type of a skipped item, such as `pin`, `files` or `key`; only the first 1000 items are
+    /// listed
     what: String,
-    /// Its CID or name
+    /// CID or name of the item
     name: String,
-    /// Why it was not imported
+    /// Why the item was not imported
     reason: String,
 }
 
@@ -110,26 +113,29 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     let from = source(&args)?;
     let repo = context.repo()?;
     if args.with_keys {
-        // This process writes the keys, also beside a running daemon.
+        // This process writes the keys itself, even if a daemon is running.
         crate::store::owner::check_owner(&repo)?;
     }
     if args.with_identity {
         init_identity(&identity(&from)?, &repo)?;
     }
+
     let node = reach::node(context, Need::Repo).await?;
     if args.with_keys && !node.client().serves(&repo).await {
-        return Err(Failure::new(KEYS_STAY));
+        return Err(Failure::new(REMOTE_KEYS_ERROR));
     }
-    let mut left = Vec::new();
+
+    let mut skipped = Vec::new();
     let keys = if args.with_keys {
-        import_keys(&from, &repo, &mut left)?
+        import_keys(&from, &repo, &mut skipped)?
     } else {
         Vec::new()
     };
-    for left in &left {
-        report_skipped(left);
+    for item in &skipped {
+        report_skipped(item);
     }
-    let mut lost = !left.is_empty();
+    let mut is_incomplete = !skipped.is_empty();
+
     let has_state = matches!(&from, ImportFrom::Export(dir) if dir.join(STATE_FILE).exists());
     let request = ImportRequest {
         from,
@@ -140,23 +146,25 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
     let progress = Progress::new(context, args.progress, "brought", 1);
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let mut events = client.repo_import(&request).await?;
-    let keys_left = left.len() as u64;
+
+    let skipped_keys = skipped.len() as u64;
     let mut done = None;
     while let Some(event) = events.next::<ImportLine>().await? {
         match event {
-            ImportLine::Progress(now) => progress.blocks(now.blocks, now.bytes),
-            ImportLine::LeftBehind(one) => {
-                lost |= one.what != "key" || args.with_keys;
-                report_skipped(&one);
-                if left.len() < NAMED {
-                    left.push(one);
+            ImportLine::Progress(counts) => progress.blocks(counts.blocks, counts.bytes),
+            ImportLine::LeftBehind(item) => {
+                is_incomplete |= item.what != "key" || args.with_keys;
+                report_skipped(&item);
+                if skipped.len() < MAX_LISTED_SKIPS {
+                    skipped.push(item);
                 }
             }
             ImportLine::Done { content, state } => done = Some((content, state)),
         }
     }
     drop(progress);
-    let Some((moved, state)) = done else {
+
+    let Some((summary, state)) = done else {
         let reason = "the import was interrupted; run it again to continue it".into();
         return Err(ClientError::Broken { reason }.into());
     };
@@ -168,33 +176,35 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
         mut warnings,
     } = state.unwrap_or_default();
     if is_state_ignored {
-        let what = "metadata, datasets, models, pin requests and names";
-        warnings.push(format!(
-            "the daemon is too old to import {what}; upgrade it, and import again"
-        ));
+        warnings.push(
+            "the daemon is too old to import metadata, datasets, models, pin requests and names; \
+             upgrade it, and import again"
+                .into(),
+        );
     }
     for warning in &warnings {
         output::write_stderr(&format!("warning: {warning}\n"));
     }
 
-    let skipped = |Skipped { what, name, reason }| SkippedItem { what, name, reason };
+    let to_item = |Skipped { what, name, reason }| SkippedItem { what, name, reason };
     let output = ImportOutput {
-        blocks: moved.blocks,
-        bytes: moved.bytes,
-        blocks_here: moved.blocks_here,
-        pins: moved.pins,
-        pins_brought: moved.pins_brought,
-        pins_here: moved.pins_here,
-        files_root: moved.files_root,
-        files_missing: moved.files_missing,
+        blocks: summary.blocks,
+        bytes: summary.bytes,
+        blocks_here: summary.blocks_here,
+        pins: summary.pins,
+        pins_brought: summary.pins_brought,
+        pins_here: summary.pins_here,
+        files_root: summary.files_root,
+        files_missing: summary.files_missing,
         keys,
-        left_behind: left.into_iter().map(skipped).collect(),
-        left_behind_count: moved.left_behind + keys_left,
+        left_behind: skipped.into_iter().map(to_item).collect(),
+        left_behind_count: summary.left_behind + skipped_keys,
         state: counts,
         warnings,
     };
     context.show(&output, || output.text())?;
-    if lost {
+
+    if is_incomplete {
         return Err(Failure::new(
             "some items could not be imported; they are listed above",
         ));
@@ -211,13 +221,15 @@ impl ImportOutput {
         if self.pins_here > 0 {
             out.push_str(&format!("; {} pins were here already", self.pins_here));
         }
+
         if let Some(root) = &self.files_root {
             out.push_str(&format!("\nfiles tree {root}"));
         }
         if self.files_missing > 0 {
             let missing = self.files_missing;
             out.push_str(&format!(
-                "\n{missing} blocks below it are missing in the other repo too; they are fetched when they are read"
+                "\n{missing} blocks below it are missing in the other repo too; they are fetched \
+                 when they are read"
             ));
         }
         if !self.keys.is_empty() {
@@ -227,40 +239,44 @@ impl ImportOutput {
     }
 }
 
-fn report_skipped(left: &Skipped) {
+fn report_skipped(skipped: &Skipped) {
     output::write_stderr(&format!(
-        "left behind: {} {}: {}\n",
-        left.what, left.name, left.reason
+        "skipped {} {}: {}\n",
+        skipped.what, skipped.name, skipped.reason
     ));
 }
 
 /// The source of the import; `--from-kubo` is an address unless it is an existing folder.
 fn source(args: &ImportArgs) -> Result<ImportFrom, Failure> {
-    let whole = |dir: &Path| {
+    let canonical = |dir: &Path| {
         dir.canonicalize()
             .map_err(|e| Failure::from(ClientError::file(dir, &e)))
     };
     let Some(kubo) = &args.from_kubo else {
-        return Ok(ImportFrom::Export(whole(
+        return Ok(ImportFrom::Export(canonical(
             args.dir.as_deref().unwrap_or(Path::new(".")),
         )?));
     };
+
     if kubo.is_dir() {
-        // Kubo's references begin at the folder that the repo lies in by its name, which may be
-        // that of a link.
-        let named = !kubo.components().any(|part| part == Component::ParentDir);
-        let absolute = std::path::absolute(kubo).ok().filter(|_| named);
-        return Ok(ImportFrom::KuboFolder(
-            absolute.map_or_else(|| whole(kubo), Ok)?,
-        ));
+        // Kubo's filestore paths are relative to the repo's parent folder as it was spelled, so a
+        // symbolic link must not be resolved.
+        if !kubo.components().any(|part| part == Component::ParentDir)
+            && let Ok(absolute) = std::path::absolute(kubo)
+        {
+            return Ok(ImportFrom::KuboFolder(absolute));
+        }
+        return Ok(ImportFrom::KuboFolder(canonical(kubo)?));
     }
+
     let address = kubo
         .to_str()
         .filter(|address| config::address::api(address).is_ok());
     match address {
         Some(address) => Ok(ImportFrom::KuboApi(address.to_owned())),
         None => Err(Failure::new(format!(
-            "{}: no such folder, and no address of an API, such as 127.0.0.1:5001",
+            "invalid `--from-kubo` value `{}`: expected an existing folder, or an API address \
+             such as 127.0.0.1:5001",
             kubo.display()
         ))),
     }
@@ -270,13 +286,15 @@ fn identity(from: &ImportFrom) -> Result<Keypair, Failure> {
     let key = match from {
         ImportFrom::KuboApi(_) => {
             return Err(Failure::new(
-                "the API never sends a node's key; stop Kubo, and name its folder instead: --from-kubo ~/.ipfs",
+                "Kubo's API does not expose the node's key; stop Kubo and pass its folder \
+                 instead, such as `--from-kubo ~/.ipfs`",
             ));
         }
         ImportFrom::KuboFolder(dir) => KuboKeys::open(dir).and_then(|keys| keys.identity()),
         ImportFrom::Export(dir) => {
             let key = ExportFolder::open(dir).and_then(|export| export.identity());
-            let missing = || Failure::new("that export has no keys; export again with --with-keys");
+            let missing =
+                || Failure::new("the export has no keys; export again with `--with-keys`");
             return key.map_err(ClientError::from)?.ok_or_else(missing);
         }
     };
@@ -287,15 +305,16 @@ fn identity(from: &ImportFrom) -> Result<Keypair, Failure> {
 fn init_identity(key: &Keypair, repo: &Path) -> Result<(), Failure> {
     if key.clone().try_into_ed25519().is_err() {
         return Err(Failure::new(
-            "that identity is not an Ed25519 key, which this repo needs; leave --with-identity out",
+            "the identity is not an Ed25519 key, which this repo needs; remove `--with-identity`",
         ));
     }
+
     let report = Repo::init_as(repo, key)?;
     let wanted = key.public().to_peer_id();
     if report.peer_id != wanted {
         return Err(Failure::new(format!(
-            "the repo {} has an identity already ({}), and it is not replaced: name a new folder with --repo, or leave \
-             --with-identity out",
+            "the repo {} already has an identity ({}); pass a new folder with `--repo`, or \
+             remove `--with-identity`",
             repo.display(),
             report.peer_id
         )));
@@ -307,7 +326,7 @@ fn init_identity(key: &Keypair, repo: &Path) -> Result<(), Failure> {
 fn import_keys(
     from: &ImportFrom,
     repo: &Path,
-    left: &mut Vec<Skipped>,
+    skipped: &mut Vec<Skipped>,
 ) -> Result<Vec<String>, Failure> {
     let keys = match from {
         // The import reports the keys that it skips.
@@ -316,7 +335,7 @@ fn import_keys(
             let (keys, bad) = KuboKeys::open(dir)
                 .and_then(|keys| keys.named())
                 .map_err(ClientError::from)?;
-            left.extend(bad);
+            skipped.extend(bad);
             keys
         }
         ImportFrom::Export(dir) => {
@@ -328,12 +347,13 @@ fn import_keys(
             keys
         }
     };
+
     let ours = Keys::of(repo);
     let mut names = Vec::new();
     for (name, key) in keys {
         match ours.put(&name, &key) {
             Ok(_) => names.push(name),
-            Err(error) => left.push(Skipped {
+            Err(error) => skipped.push(Skipped {
                 what: "key".into(),
                 name,
                 reason: error.to_string(),

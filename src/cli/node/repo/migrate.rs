@@ -11,7 +11,8 @@ use crate::{
 
 /// Migrates the repo to the newest layout that this program supports. Stop its daemon first.
 #[derive(Args, Debug)]
-#[command(after_help = json_help::<MigrateOutput>("An interrupted migration continues when the command is run again.
+#[command(after_help = json_help::<MigrateOutput>("An interrupted migration continues when the \
+command is run again.
 
 Examples:
   ipfs-kit repo migrate"))]
@@ -23,9 +24,9 @@ pub struct MigrateArgs {
 
 #[derive(Serialize, JsonSchema)]
 struct MigrateOutput {
-    /// Version of the layout before
+    /// Layout version before the migration
     from: u32,
-    /// Version of the layout now
+    /// Layout version after the migration
     to: u32,
     /// A step that was done
     steps: Vec<String>,
@@ -34,13 +35,14 @@ struct MigrateOutput {
 pub async fn run(args: MigrateArgs, context: &Context) -> Result<(), Failure> {
     let folder = context.repo()?;
     let migrating = crate::base::spawn_blocking(move || Repo::migrate(&folder, args.to));
-    let done = migrating
+    let report = migrating
         .await
-        .map_err(|e| Failure::new(format!("the migration ended: {e}")))??;
-    let steps = done.steps.iter().map(ToString::to_string).collect();
+        .map_err(|e| Failure::new(format!("the migration failed: {e}")))??;
+
+    let steps = report.steps.iter().map(ToString::to_string).collect();
     let output = MigrateOutput {
-        from: done.from,
-        to: done.to,
+        from: report.from,
+        to: report.to,
         steps,
     };
     context.show(&output, || output.text())
@@ -49,12 +51,13 @@ pub async fn run(args: MigrateArgs, context: &Context) -> Result<(), Failure> {
 impl MigrateOutput {
     fn text(&self) -> String {
         let MigrateOutput { from, to, steps } = self;
-        match steps.is_empty() {
-            true => format!("the repo's layout is version {to} already; nothing to do"),
-            false => format!(
+        if steps.is_empty() {
+            format!("the repo's layout is version {to} already; nothing to do")
+        } else {
+            format!(
                 "the repo's layout went from version {from} to {to}: {}",
                 steps.join(", ")
-            ),
+            )
         }
     }
 }

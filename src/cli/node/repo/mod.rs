@@ -45,8 +45,9 @@ enum RepoCommand {
     Import(import::ImportArgs),
 }
 
-/// The error for keys of a remote node.
-const KEYS_STAY: &str = "keys do not pass through the API: run this on the repo's machine, and name its folder with --repo";
+/// The error for `--with-keys` when the daemon does not serve the local repo.
+const REMOTE_KEYS_ERROR: &str = "private keys cannot be transferred through the API; run this \
+ command on the repo's machine, and pass its folder with `--repo`";
 
 pub async fn run(args: RepoArgs, context: &Context) -> Result<(), Failure> {
     match args.command {

@@ -12,7 +12,8 @@ use crate::{
 /// Shows the size of the repo and its limit.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<StatOutput>(
-    "RepoSize counts all files of the repo; StorageMax limits only the blocks (the setting storage.max).
+    "RepoSize counts all files of the repo; StorageMax limits only the blocks (the setting \
+storage.max).
 
 Examples:
   ipfs-kit repo stat
@@ -31,7 +32,7 @@ pub struct StatArgs {
 struct StatOutput {
     /// Size of all files of the repo in bytes
     repo_size: u64,
-    /// Most bytes that blocks may take; null when nothing limits them
+    /// Maximum size of all blocks in bytes; null if there is no limit
     storage_max: Option<u64>,
     #[serde(flatten)]
     #[schemars(required)]
@@ -45,7 +46,7 @@ struct More {
     num_objects: u64,
     /// Folder of the repo; absent with `--size-only`
     repo_path: String,
-    /// Version of its layout, such as `fs-repo@2`; absent with `--size-only`
+    /// Version of the repo's layout, such as `fs-repo@2`; absent with `--size-only`
     version: String,
 }
 
@@ -53,6 +54,7 @@ pub async fn run(args: StatArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let stat = node.client().repo_stat(args.size_only).await?;
     node.close().await;
+
     let RepoStat {
         repo_size,
         storage_max,
@@ -85,6 +87,7 @@ impl StatOutput {
         };
         let max = self.storage_max.map_or_else(|| "no limit".to_owned(), size);
         let sizes = format!("RepoSize:   {}\nStorageMax: {max}", size(self.repo_size));
+
         match &self.more {
             None => sizes,
             Some(More {
@@ -93,7 +96,9 @@ impl StatOutput {
                 version,
             }) => {
                 format!(
-                    "NumObjects: {num_objects}\n{sizes}\nRepoPath:   {repo_path}\nVersion:    {version}"
+                    "NumObjects: {num_objects}\n{sizes}\n\
+                     RepoPath:   {repo_path}\n\
+                     Version:    {version}"
                 )
             }
         }

@@ -1,14 +1,12 @@
 //! The totals of an export or import, in words.
 
-use crate::{cli::output, node::state_transfer::StateCounts};
+use crate::{base::units::plural, cli::output, node::state_transfer::StateCounts};
 
-/// Such as "2 blocks (79 bytes), 1 pin and 3 names".
+/// Formats the totals, such as "2 blocks (79 bytes), 1 pin and 3 names".
 pub(super) fn totals(blocks: u64, bytes: u64, pins: u64, state: &StateCounts) -> String {
-    let counted =
-        |count: u64, what: &str| format!("{count} {what}{}", if count == 1 { "" } else { "s" });
     let mut parts = vec![
-        format!("{} ({})", counted(blocks, "block"), output::bytes(bytes)),
-        counted(pins, "pin"),
+        format!("{} ({})", plural(blocks, "block"), output::bytes(bytes)),
+        plural(pins, "pin"),
     ];
 
     let others = [
@@ -16,12 +14,11 @@ pub(super) fn totals(blocks: u64, bytes: u64, pins: u64, state: &StateCounts) ->
         (state.pin_requests, "pin request"),
         (state.names, "name"),
     ];
-    parts.extend(
-        others
-            .into_iter()
-            .filter(|(count, _)| *count > 0)
-            .map(|(count, what)| counted(count, what)),
-    );
+    for (count, noun) in others {
+        if count > 0 {
+            parts.push(plural(count, noun));
+        }
+    }
     if state.registry {
         parts.extend(["datasets".into(), "models".into()]);
     }

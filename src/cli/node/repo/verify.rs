@@ -14,8 +14,8 @@ use crate::{
 /// log. Files that can be rebuilt are repaired.
 #[derive(Args, Debug)]
 #[command(after_help = json_help::<Listing<FaultReply>>(
-    "The exit code is 1 when damage remains. Damaged blocks then count as missing; --drop removes them, and --heal
-replaces those that it finds in the network.
+    "The exit code is 1 when damage remains. Damaged blocks then count as missing; --drop removes \
+them, and --heal replaces those that it finds in the network.
 
 Examples:
   ipfs-kit repo verify
@@ -47,6 +47,7 @@ pub async fn run(args: VerifyArgs, context: &Context) -> Result<(), Failure> {
         .client()
         .repo_verify(args.drop, args.heal.then_some(args.heal_timeout))
         .await?;
+
     let mut listing = Listing::new(context);
     let outcome = loop {
         let VerifyLine { msg, fault, .. } = match lines.next().await {
@@ -60,6 +61,7 @@ pub async fn run(args: VerifyArgs, context: &Context) -> Result<(), Failure> {
             context.note(&msg);
         }
     };
+
     listing.end()?;
     node.close().await;
     Ok(outcome?)

@@ -25,10 +25,11 @@ pub async fn run(VersionArgs {}: VersionArgs, context: &Context) -> Result<(), F
         version: node.client().repo_version().await?,
     };
     node.close().await;
-    let before = if context.common.quiet {
+
+    let prefix = if context.common.quiet {
         ""
     } else {
         "ipfs repo version "
     };
-    context.show(&output, || format!("{before}fs-repo@{}", output.version))
+    context.show(&output, || format!("{prefix}fs-repo@{}", output.version))
 }

@@ -26,7 +26,8 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// Shows the node and its cluster, updated every second.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Keys: q quits, Tab changes between members and tasks, the arrow and page keys scroll.
+    after_help = "Keys: q quits, Tab changes between members and tasks, the arrow and page keys \
+scroll.
 
 Examples:
   ipfs-kit top"
@@ -36,9 +37,10 @@ pub struct TopArgs {}
 pub async fn run(context: &Context) -> Result<(), Failure> {
     if !std::io::stdout().is_terminal() {
         return Err(Failure::new(
-            "top needs a terminal; in scripts use 'ipfs-kit cluster status --format json'",
+            "`top` needs a terminal; in scripts, use `ipfs-kit cluster status --format json`",
         ));
     }
+
     let client = reach::node(context, Need::Daemon)
         .await?
         .client()
@@ -46,10 +48,12 @@ pub async fn run(context: &Context) -> Result<(), Failure> {
         .with_timeout(Some(REQUEST_TIMEOUT));
     // A wrong address or token is an ordinary error, before the screen is taken over.
     client.id().await?;
+
     let mut stop = Stop::listen()?;
     let tasks = Tasks::new();
     let _sampling = tasks.stop_on_drop();
-    let failed = |error| Failure::new(format!("cannot use the terminal: {error}"));
+
+    let failed = |error| Failure::new(format!("failed to use the terminal: {error}"));
     let mut terminal = ratatui::try_init().map_err(failed)?;
     let outcome = tokio::select! {
         outcome = show(&mut terminal, sample::follow(client, &tasks)) => outcome,
@@ -64,6 +68,7 @@ async fn show(
 ) -> std::io::Result<()> {
     let (sender, mut input) = mpsc::channel(16);
     std::thread::spawn(move || while sender.blocking_send(event::read()).is_ok() {});
+
     let mut screen = Screen::default();
     loop {
         terminal.draw(|frame| screen.draw(frame))?;
@@ -76,7 +81,7 @@ async fn show(
     }
 }
 
-/// False for the keys that quit.
+/// Handles an input event. Returns false for the keys that quit.
 fn on_input(screen: &mut Screen, event: &Event) -> bool {
     let Event::Key(key) = event else { return true };
     match key.code {

@@ -1,5 +1,5 @@
-//! Reads what `top` shows. Node and cluster are read apart, so that traffic stays live while there
-//! is no leader.
+//! Polls the data that `top` shows. The node and the cluster are polled separately, so that traffic
+//! stays live while there is no leader.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::{
     http::{Client, ClientError},
 };
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
 pub enum Sample {
     Node(Result<(Node, Traffic), ClientError>),
@@ -76,6 +76,7 @@ pub struct Task {
 
 pub fn follow(client: Client, tasks: &Tasks) -> mpsc::Receiver<Sample> {
     let (sender, samples) = mpsc::channel(2);
+
     let node_client = client.clone();
     let node_sender = sender.clone();
     tasks.spawn("node samples", async move {
@@ -84,30 +85,26 @@ pub fn follow(client: Client, tasks: &Tasks) -> mpsc::Receiver<Sample> {
             .await
             .is_ok()
         {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(SAMPLE_INTERVAL).await;
         }
     });
+
     tasks.spawn("cluster samples", async move {
         while sender
             .send(Sample::Cluster(cluster(&client).await))
             .await
             .is_ok()
         {
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(SAMPLE_INTERVAL).await;
         }
     });
     samples
 }
 
 async fn node(client: &Client) -> Result<(Node, Traffic), ClientError> {
-    Ok((
-        client.get_json("/status", &[]).await?,
-        client
-            .call_kubo("/api/v0/stats/bw", &[])
-            .await?
-            .json()
-            .await?,
-    ))
+    let node = client.get_json("/status", &[]).await?;
+    let traffic = client.call_kubo("/api/v0/stats/bw", &[]).await?;
+    Ok((node, traffic.json().await?))
 }
 
 async fn cluster(client: &Client) -> Result<Cluster, ClientError> {

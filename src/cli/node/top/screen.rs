@@ -1,4 +1,4 @@
-//! What `top` shows, and how it is drawn.
+//! The state of `top`'s screen, and its rendering.
 
 use std::collections::VecDeque;
 
@@ -19,8 +19,9 @@ use crate::{
     cli::output::{bytes, printable::printable},
 };
 
-/// More samples than half a terminal has columns.
-const HISTORY: usize = 300;
+/// Number of traffic samples to keep: more than the columns of a chart, which is half a terminal
+/// wide.
+const MAX_TRAFFIC_SAMPLES: usize = 300;
 /// The lines of a table that are border or heading.
 const TABLE_FRAME: u16 = 3;
 /// The width that a task needs beside its ID.
@@ -33,13 +34,37 @@ enum Pane {
     Tasks,
 }
 
+/// The overall state, shown in the first line.
+#[derive(Clone, Copy)]
+enum Health {
+    Disconnected,
+    Loading,
+    Standalone,
+    NoLeader,
+    Healthy,
+    Degraded,
+}
+
+impl Health {
+    fn label_and_color(self) -> (&'static str, Color) {
+        match self {
+            Health::Disconnected => ("DISCONNECTED", Color::Red),
+            Health::Loading => ("LOADING", Color::Gray),
+            Health::Standalone => ("RUNNING", Color::Green),
+            Health::NoLeader => ("NO LEADER", Color::Red),
+            Health::Healthy => ("HEALTHY", Color::Green),
+            Health::Degraded => ("DEGRADED", Color::Yellow),
+        }
+    }
+}
+
 #[derive(Default)]
 pub struct Screen {
     node: Node,
     node_error: Option<String>,
     cluster: Cluster,
     cluster_error: Option<String>,
-    /// The newest first.
+    /// Traffic samples, the newest first.
     traffic: VecDeque<Traffic>,
     focus: Pane,
     /// The first visible row of each pane.
@@ -50,14 +75,19 @@ impl Screen {
     pub fn update(&mut self, sample: Sample) {
         match sample {
             Sample::Node(Ok((node, traffic))) => {
-                (self.node, self.node_error) = (node, None);
+                self.node = node;
+                self.node_error = None;
                 self.traffic.push_front(traffic);
-                self.traffic.truncate(HISTORY);
+                self.traffic.truncate(MAX_TRAFFIC_SAMPLES);
             }
             Sample::Node(Err(error)) => self.node_error = Some(error.to_string()),
-            Sample::Cluster(Ok(cluster)) => (self.cluster, self.cluster_error) = (cluster, None),
+            Sample::Cluster(Ok(cluster)) => {
+                self.cluster = cluster;
+                self.cluster_error = None;
+            }
             Sample::Cluster(Err(error)) => {
-                (self.cluster, self.cluster_error) = (Cluster::default(), Some(error.to_string()))
+                self.cluster = Cluster::default();
+                self.cluster_error = Some(error.to_string());
             }
         }
     }
@@ -88,6 +118,7 @@ impl Screen {
         let [summary, traffic, members, tasks, keys] =
             Layout::vertical([at_most(wrapped, 4), Length(4), members, Fill(1), Length(1)])
                 .areas(frame.area());
+
         frame.render_widget(Paragraph::new(lines).wrap(Wrap { trim: false }), summary);
         let [received, sent] = Layout::horizontal([Fill(1); 2]).areas(traffic);
         frame.render_widget(
@@ -100,6 +131,7 @@ impl Screen {
                 .magenta(),
             sent,
         );
+
         if self.node.role.is_some() {
             frame.render_widget(self.members(members), members);
             frame.render_widget(self.tasks(tasks), tasks);
@@ -107,22 +139,33 @@ impl Screen {
         frame.render_widget(" q quit   Tab other table   ↑↓ scroll".dim(), keys);
     }
 
-    /// The verdict, its colour and its reasons.
-    fn health(&self) -> (&'static str, Color, Vec<&str>) {
-        let warnings = self.cluster.warnings.iter().map(String::as_str).collect();
-        match (&self.node_error, &self.cluster_error) {
-            (Some(error), _) => ("DISCONNECTED", Color::Red, vec![error]),
-            _ if self.traffic.is_empty() => ("LOADING", Color::Gray, Vec::new()),
-            _ if self.node.role.is_none() => (
-                "RUNNING",
-                Color::Green,
-                vec!["In no cluster; 'ipfs-kit cluster init' creates one."],
-            ),
-            (_, Some(error)) => ("NO LEADER", Color::Red, vec![error]),
-            _ if self.cluster.members.is_empty() => ("LOADING", Color::Gray, Vec::new()),
-            _ if self.cluster.leader.is_none() => ("NO LEADER", Color::Red, warnings),
-            _ if self.cluster.warnings.is_empty() => ("HEALTHY", Color::Green, warnings),
-            _ => ("DEGRADED", Color::Yellow, warnings),
+    /// The overall state, and the reasons for it.
+    fn health(&self) -> (Health, Vec<&str>) {
+        if let Some(error) = &self.node_error {
+            return (Health::Disconnected, vec![error]);
+        }
+        if self.traffic.is_empty() {
+            return (Health::Loading, Vec::new());
+        }
+        if self.node.role.is_none() {
+            let hint = "Not in a cluster; `ipfs-kit cluster init` creates one.";
+            return (Health::Standalone, vec![hint]);
+        }
+
+        if let Some(error) = &self.cluster_error {
+            return (Health::NoLeader, vec![error]);
+        }
+        if self.cluster.members.is_empty() {
+            return (Health::Loading, Vec::new());
+        }
+
+        let warnings: Vec<&str> = self.cluster.warnings.iter().map(String::as_str).collect();
+        if self.cluster.leader.is_none() {
+            (Health::NoLeader, warnings)
+        } else if warnings.is_empty() {
+            (Health::Healthy, warnings)
+        } else {
+            (Health::Degraded, warnings)
         }
     }
 
@@ -133,13 +176,15 @@ impl Screen {
             peers,
             block_bytes,
         } = &self.node;
-        let (verdict, color, reasons) = self.health();
+        let (health, reasons) = self.health();
+        let (verdict, color) = health.label_and_color();
         let role = role.as_deref().unwrap_or("peer");
         let up = span((uptime * 1000.0) as u64);
         let facts = printable(&format!(
             "  {role}   up {up}   peers {peers}   stored {}",
             bytes(*block_bytes)
         ));
+
         let first = Line::from(vec![
             format!(" {verdict} ").fg(color).reversed().bold(),
             facts.into(),
@@ -183,6 +228,7 @@ impl Screen {
             ("MEM FREE", Length(10)),
             ("DISK FREE", Length(10)),
         ];
+
         let rows = self
             .cluster
             .members
@@ -209,6 +255,7 @@ impl Screen {
             role.to_owned(),
             member.state.clone(),
         ];
+
         if let Some(used) = self
             .cluster
             .resources
@@ -223,6 +270,7 @@ impl Screen {
                 bytes(used.disk_free),
             ]);
         }
+
         row(&cells).fg(match member.state.as_str() {
             "alive" => Color::Reset,
             "lost" => Color::Red,
@@ -236,7 +284,7 @@ impl Screen {
             .tasks
             .first()
             .map_or(2, |task| task.id.len() as u16);
-        // A part of an ID is of no use to other commands.
+        // IDs are shown whole or not at all: a truncated one is useless to other commands.
         let id_width = if id_width + TASK_COLUMNS <= area.width {
             id_width
         } else {
@@ -249,6 +297,7 @@ impl Screen {
             ("TRY", Length(3)),
             ("ID", Length(id_width)),
         ];
+
         let rows = self.cluster.tasks.iter().map(|task| {
             let worker = task
                 .worker
@@ -264,6 +313,7 @@ impl Screen {
                 task.id.clone(),
             ])
         });
+
         self.table(
             Pane::Tasks,
             " Running and pending tasks ".into(),
@@ -286,12 +336,14 @@ impl Screen {
             .saturating_sub(area.height.saturating_sub(TABLE_FRAME).into());
         let offset = &mut self.offsets[pane as usize];
         *offset = hidden.min(*offset);
+
         let more = if *offset < hidden { " ↓ more " } else { "" };
         let border = if self.focus == pane {
             Style::new()
         } else {
             Style::new().dim()
         };
+
         Table::new(
             rows.into_iter().skip(*offset),
             columns.iter().map(|(_, width)| *width),
@@ -308,23 +360,19 @@ impl Screen {
     /// A member's name; with the end of its peer ID if the name is missing or not unique.
     fn name(&self, peer: &str) -> String {
         let members = &self.cluster.members;
-        let end = peer.get(peer.len().saturating_sub(6)..).unwrap_or(peer);
-        match members
+        let name = members
             .iter()
             .find(|member| member.peer == peer)
-            .and_then(|member| member.name.as_ref())
+            .and_then(|member| member.name.as_deref());
+        let namesakes = members.iter().filter(|other| other.name.as_deref() == name);
+        if let Some(name) = name
+            && namesakes.count() == 1
         {
-            Some(name)
-                if members
-                    .iter()
-                    .filter(|other| other.name.as_ref() == Some(name))
-                    .count()
-                    == 1 =>
-            {
-                name.clone()
-            }
-            name => format!("…{end} {}", name.map_or("", String::as_str)),
+            return name.to_owned();
         }
+
+        let suffix = peer.get(peer.len().saturating_sub(6)..).unwrap_or(peer);
+        format!("…{suffix} {}", name.unwrap_or_default())
     }
 }
 
