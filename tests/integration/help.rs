@@ -121,6 +121,7 @@ fn pages() -> Vec<Page> {
             examples,
         });
     }
+
     assert!(
         pages.len() > 60 && pages[0].below.iter().any(|command| command == "add"),
         "help is read: {}",
@@ -164,8 +165,10 @@ impl World {
             "tree/2024",
             "second",
         ];
-        dirs.iter()
-            .for_each(|dir| fs::create_dir_all(template.join(dir)).unwrap());
+        for dir in dirs {
+            fs::create_dir_all(template.join(dir)).unwrap();
+        }
+
         for file in [
             "notes.txt",
             "report.txt",
@@ -195,6 +198,7 @@ impl World {
         .unwrap();
         fs::write(template.join("tasks.jsonl"), r#"{"kind": "noop"}"#).unwrap();
         fs::write(template.join("site.yaml"), "logging:\n  level: info\n").unwrap();
+
         let ok = |args: &[&str]| {
             let out = binary()
                 .current_dir(&template)
@@ -210,6 +214,7 @@ impl World {
             out.stdout
         };
         let text = |args: &[&str]| String::from_utf8(ok(args)).unwrap().trim_end().to_owned();
+
         ok(&["init"]);
         ok(&["auth", "create", "guest", "--scope", "read"]);
         let folder_cid = text(&["add", "-q", "-r", "tree"]);
@@ -228,6 +233,7 @@ impl World {
         ] {
             fs::write(template.join(name), ok(&["dag", "export", cid])).unwrap();
         }
+
         for dir in [
             "/photos/2025",
             "/photos/2024",
@@ -238,6 +244,7 @@ impl World {
         ] {
             ok(&["files", "mkdir", "-p", dir]);
         }
+
         let kubo = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/kubo-repo.tar.gz");
         let unpacked = Command::new("tar")
             .arg("-xzf")
@@ -248,6 +255,7 @@ impl World {
             .unwrap();
         assert!(unpacked.success());
         fs::rename(template.join("kubo"), template.join(".ipfs")).unwrap();
+
         for file in [
             "/a/b",
             "/drafts/letter",
@@ -271,6 +279,7 @@ impl World {
                 .contains(&worker.peer)
                 .then_some(())
         });
+
         let task = master.json(&["task", "submit", "word-count", &text_cid, "--wait"])["id"]
             .as_str()
             .unwrap()
@@ -279,6 +288,7 @@ impl World {
             .as_str()
             .unwrap()
             .to_owned();
+
         World {
             namespace: cluster.namespace.clone(),
             member: master.address(),
@@ -311,6 +321,7 @@ impl World {
             .replace("192.168.1.7:4001", &host_port)
             .replace("127.0.0.1:5001", &self.leecher_api)
             .replace("/data/ipfs", "data-ipfs");
+
         let cid = match page
             .iter()
             .map(String::as_str)
@@ -322,6 +333,7 @@ impl World {
             ["cat"] => &self.file_cid,
             _ => &self.folder_cid,
         };
+
         let word = |found: &Captures| match &found[0] {
             "CID" => cid.clone(),
             "CID2" => self.second_cid.clone(),
@@ -352,6 +364,7 @@ impl World {
         let called = commands.captures(example).ok_or("no command in it")?;
         let command = called[2].to_owned();
         let sub = called.get(3).map_or("", |sub| sub.as_str());
+
         let at = self.folder.path().join(format!("run-{number}"));
         copied(&self.template, &at);
         let online = [
@@ -363,6 +376,7 @@ impl World {
             || command == "mcp"
             || example.contains("--heal");
         let filled = self.filled(&page.command, example, online);
+
         let mut shell = Command::new("bash");
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("IPFS_KIT_"))
@@ -384,9 +398,11 @@ impl World {
         shell
             .stdin(Stdio::null())
             .args(["-e", "-o", "pipefail", "-c"]);
+
         if ["daemon", "master", "worker", "leecher"].contains(&command.as_str()) {
             return self.becomes_ready(shell, &filled);
         }
+
         // A member that founds a cluster must be in none.
         let alone = (command == "cluster" && sub == "init").then(|| {
             Daemon::start(
@@ -411,6 +427,7 @@ impl World {
                 },
             );
         }
+
         for before in self.before(&page.command, &filled) {
             let done = binary()
                 .arg("--repo")
@@ -424,6 +441,7 @@ impl World {
                 String::from_utf8_lossy(&done.stderr)
             );
         }
+
         // What another program makes of JSON is its own affair; it must be JSON.
         let (line, json) = match filled.split_once(" | jq") {
             Some((line, _)) => (line.to_owned(), true),
@@ -432,9 +450,10 @@ impl World {
         let out = shell.arg(&line).output().unwrap();
         drop(alone);
         fs::remove_dir_all(&at).unwrap();
-        let said = String::from_utf8_lossy(&out.stderr);
+
+        let stderr = String::from_utf8_lossy(&out.stderr);
         match out.status.success() {
-            false => Err(format!("{line}: {said}")),
+            false => Err(format!("{line}: {stderr}")),
             true if json => {
                 let read = serde_json::from_slice::<serde_json::Value>(&out.stdout);
                 read.map(drop).map_err(|e| format!("{line}: {e}"))
@@ -487,13 +506,15 @@ impl World {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
+
         let pid = rustix::process::Pid::from_child(&child);
         let stop = || rustix::process::kill_process(pid, rustix::process::Signal::TERM);
-        let mut said = BufReader::new(child.stdout.take().unwrap())
+        let mut lines = BufReader::new(child.stdout.take().unwrap())
             .lines()
             .map_while(Result::ok);
-        let ready = said.any(|line| line == "Daemon is ready");
+        let ready = lines.any(|line| line == "Daemon is ready");
         let _ = stop();
+
         let out = child.wait_with_output().unwrap();
         match ready && out.status.success() {
             true => Ok(()),
@@ -521,6 +542,24 @@ fn copied(from: &Path, to: &Path) {
 }
 
 #[test]
+fn every_form_of_the_top_level_help_leads_with_the_common_commands() {
+    let forms: [&[&str]; 4] = [&["--help"], &["-h"], &["help"], &[]];
+    for args in forms {
+        let out = binary().args(args).output().unwrap();
+        // Without arguments, the help is a usage error and goes to standard error.
+        let text = String::from_utf8([out.stdout, out.stderr].concat()).unwrap();
+
+        let first = text.lines().find(|line| line.ends_with("Commands:"));
+        assert_eq!(first, Some("Common Commands:"), "{args:?}: {text}");
+        assert_eq!(
+            section(&text, "Common Commands:").len(),
+            12,
+            "{args:?}: {text}"
+        );
+    }
+}
+
+#[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn every_command_has_examples_that_do_what_they_say() {
     let pages = pages();
@@ -530,6 +569,7 @@ fn every_command_has_examples_that_do_what_they_say() {
         .map(|page| page.command.join(" "))
         .collect();
     assert!(without.is_empty(), "without an example: {without:?}");
+
     let cluster = Cluster::start(1, 1);
     let world = World::build(&cluster);
     let mut all = Vec::new();
@@ -543,6 +583,7 @@ fn every_command_has_examples_that_do_what_they_say() {
         all.extend(here.map(|line| (page, line.clone())));
     }
     assert!(all.len() > 100, "examples are found: {}", all.len());
+
     let next = Mutex::new(all.iter().enumerate());
     let failed = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
@@ -562,6 +603,7 @@ fn every_command_has_examples_that_do_what_they_say() {
             });
         }
     });
+
     let failed = failed.into_inner().unwrap();
     assert!(
         failed.is_empty(),
@@ -583,6 +625,7 @@ fn completions_know_every_command_and_shells_take_them() {
         let text = String::from_utf8(out.stdout).unwrap();
         let file = folder.path().join(shell);
         fs::write(&file, &text).unwrap();
+
         for name in pages.iter().flat_map(|page| &page.below) {
             assert!(text.contains(name.as_str()), "{shell} does not know {name}");
         }
@@ -597,15 +640,18 @@ fn completions_know_every_command_and_shells_take_them() {
             )),
         }
     }
+
     // What bash offers behind each command that has commands below it.
     for page in pages.iter().filter(|page| !page.below.is_empty()) {
         let words = page.command.join(" ");
         let last = page.command.len() + 1;
         let script = format!(
             "source {}/bash; COMP_WORDS=(ipfs-kit {words} ''); COMP_CWORD={last}; \
-             \"$(complete -p ipfs-kit | grep -o -- '-F [^ ]*' | cut -c4-)\" ipfs-kit '' ''; printf '%s\\n' \"${{COMPREPLY[@]}}\"",
+             \"$(complete -p ipfs-kit | grep -o -- '-F [^ ]*' | cut -c4-)\" ipfs-kit '' ''; \
+              printf '%s\\n' \"${{COMPREPLY[@]}}\"",
             folder.path().display()
         );
+
         let out = Command::new("bash").args(["-c", &script]).output().unwrap();
         let offered = String::from_utf8_lossy(&out.stdout);
         let offered: Vec<&str> = offered.lines().collect();
@@ -617,6 +663,7 @@ fn completions_know_every_command_and_shells_take_them() {
         }
         assert!(offered.contains(&"--format"), "options too: {offered:?}");
     }
+
     assert_eq!(
         binary()
             .args(["completions", "tcsh"])
