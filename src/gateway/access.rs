@@ -17,8 +17,8 @@ use crate::node::share;
 pub(crate) type TokenCheck =
     Arc<dyn Fn(HeaderMap) -> BoxFuture<'static, Result<(), (StatusCode, String)>> + Send + Sync>;
 
-const NO_CREDENTIALS: &str = "this gateway is private; open a link from 'ipfs-kit share', or send an API token with the \
-                              scope read as 'Authorization: Bearer TOKEN'";
+const NO_CREDENTIALS: &str = "this gateway is private; open a link from `ipfs-kit share`, or send an \
+ API token with the `read` scope as `Authorization: Bearer TOKEN`";
 
 impl Gateway {
     /// The route that a request may take. It is decided before any lookup, so a refusal says
@@ -34,7 +34,7 @@ impl Gateway {
         // A link must not put content on the origin of a site.
         let takes_links =
             matches!(route, Route::Other) || (is_private && matches!(route, Route::Unlisted(_)));
-        if let Some(link) = url.path.strip_prefix(share::PREFIX).filter(|_| takes_links) {
+        if takes_links && let Some(link) = url.path.strip_prefix(share::PREFIX) {
             return self.route_link(link);
         }
 
@@ -45,23 +45,27 @@ impl Gateway {
         if request.method == Method::OPTIONS {
             return Ok(Route::Other);
         }
+
         if !request.headers.contains_key(header::AUTHORIZATION) {
             return Err(GatewayError::Refused(
                 StatusCode::UNAUTHORIZED,
                 NO_CREDENTIALS.into(),
             ));
         }
-        let checked = (self.check_token)(request.headers.clone()).await;
-        checked
-            .map(|()| route)
-            .map_err(|(status, why)| GatewayError::Refused(status, why))
+
+        (self.check_token)(request.headers.clone())
+            .await
+            .map_err(|(status, reason)| GatewayError::Refused(status, reason))?;
+        Ok(route)
     }
 
+    /// Verifies the signed link at the start of `path`, and routes to the content that it grants.
     fn route_link(&self, path: &str) -> Result<Route> {
         let (link, rest) = path.split_at(path.find('/').unwrap_or(path.len()));
-        let root = self.node.verify_link(link);
-        let root =
-            root.map_err(|error| GatewayError::Refused(StatusCode::FORBIDDEN, error.to_string()))?;
+        let root = self
+            .node
+            .verify_link(link)
+            .map_err(|error| GatewayError::Refused(StatusCode::FORBIDDEN, error.to_string()))?;
 
         let content = ContentPath::new(Root::Cid(root), &root.to_string(), rest)?;
         Ok(Route::Content(

@@ -18,16 +18,16 @@ use crate::{
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StartError {
     #[error(
-        "the gateway cannot listen on {address}: {source}; choose another address with --gateway 127.0.0.1:PORT or the \
-         setting gateway.address, or turn it off with --gateway off"
+        "the gateway cannot listen on {address}: {source}; choose another address with \
+         `--gateway 127.0.0.1:PORT` or `gateway.address`, or turn it off with `--gateway off`"
     )]
     Listen {
         address: SocketAddr,
         source: io::Error,
     },
-    #[error("gateway.certificate: {0}")]
+    #[error("failed to load `gateway.certificate`: {0}")]
     Tls(#[from] WebError),
-    #[error("cannot write {}: {source}", path.display())]
+    #[error("failed to write {}: {source}", path.display())]
     UrlFile { path: PathBuf, source: io::Error },
 }
 
@@ -53,29 +53,28 @@ pub(super) enum GatewayError {
     Refused(StatusCode, String),
     #[error("invalid path \"{path}\": {reason}")]
     BadPath { path: String, reason: String },
-    #[error("the gateway only reads: it answers GET, HEAD and OPTIONS")]
+    #[error("the gateway is read-only; use GET, HEAD or OPTIONS")]
     Method,
-    #[error(
-        "this gateway does not serve the host '{0}'; its setting gateway.hosts lists those that it serves"
-    )]
+    #[error("this gateway does not serve the host `{0}`; it is not listed in `gateway.hosts`")]
     UnknownHost(String),
     #[error("this is an IPFS gateway; content is at /ipfs/CID and /ipns/NAME")]
     NoRoute,
-    #[error("this host is no site: {0}. Other content is at /ipfs/CID and /ipns/NAME")]
+    #[error("no DNSLink site at this host: {0}. Other content is at /ipfs/CID and /ipns/NAME")]
     NoSite(Box<NameError>),
     #[error("no entry named '{name}' in {parent}")]
     NoEntry { parent: String, name: String },
-    #[error("{0} is not stored on this node; the network was not asked")]
+    #[error("{0} is not stored on this node; the network was not searched")]
     NotStored(Box<Cid>),
     #[error(
-        "{0} is not among the pins of this gateway's cluster; a file in a pinned folder is at /ipfs/FOLDER/NAME"
+        "{0} is not among the pins of this gateway's cluster; a file in a pinned folder is at \
+         /ipfs/FOLDER/NAME"
     )]
     NotPinned(Box<Cid>),
-    #[error("the cluster's pins cannot be looked up now")]
+    #[error("failed to look up the cluster's pins")]
     Cluster(#[source] Option<Box<ClusterError>>),
     #[error(transparent)]
     Denied(#[from] Denied),
-    #[error("this is {found}, which is not converted to {wanted}; ?format=raw returns its block")]
+    #[error("cannot convert {found} to {wanted}; use `?format=raw` to get the block")]
     NotAcceptable {
         found: &'static str,
         wanted: &'static str,
@@ -88,7 +87,7 @@ pub(super) enum GatewayError {
     Redirects(String),
     #[error("too many requests are in progress; try again later")]
     Busy,
-    #[error("{what} took longer than {} s", limit.as_secs_f64())]
+    #[error("{what} timed out after {} s", limit.as_secs_f64())]
     Timeout { what: String, limit: Duration },
     #[error(transparent)]
     Name(Box<NameError>),
@@ -96,13 +95,14 @@ pub(super) enum GatewayError {
     Dag(Box<DagError>),
     #[error(transparent)]
     Fetch(Box<ContentError>),
-    #[error("the node failed to read the content; its log says why")]
+    #[error("failed to read the content; see the node's log for the cause")]
     Internal,
 }
 
 impl GatewayError {
+    /// Logs an error whose details the client must not see.
     fn internal(error: &dyn std::error::Error) -> Self {
-        tracing::warn!(%error, "the gateway cannot read content");
+        tracing::warn!(%error, "the gateway failed to read content");
         Self::Internal
     }
 
@@ -128,7 +128,7 @@ impl GatewayError {
             Self::Busy => StatusCode::TOO_MANY_REQUESTS,
             Self::Timeout { .. } => StatusCode::GATEWAY_TIMEOUT,
             Self::Name(error) if error.kind() == Kind::Timeout => StatusCode::GATEWAY_TIMEOUT,
-            // A circle of names, or too long a chain.
+            // The names form a cycle, or their chain is too long.
             Self::Name(error) if error.kind() == Kind::Invalid => StatusCode::BAD_REQUEST,
             Self::Name(_) => StatusCode::BAD_GATEWAY,
             Self::Dag(_) => StatusCode::UNPROCESSABLE_ENTITY,

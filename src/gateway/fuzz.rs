@@ -17,17 +17,18 @@ pub fn request(data: &[u8]) {
     let mut lines = text.lines();
     let [host, path, query, accept, listed] =
         std::array::from_fn(|_| lines.next().unwrap_or_default());
-    let _ = (Hosts::parse(&[listed]), sniff(data));
-    let hosts = Hosts::parse(&["any", "site.example=dnslink"]).expect("they are valid");
-    match route(
-        &hosts,
-        Url {
-            https: false,
-            host,
-            path,
-            query,
-        },
-    ) {
+
+    let _ = Hosts::parse(&[listed]);
+    let _ = sniff(data);
+
+    let hosts = Hosts::parse(&["any", "site.example=dnslink"]).expect("the hosts are valid");
+    let url = Url {
+        https: false,
+        host,
+        path,
+        query,
+    };
+    match route(&hosts, url) {
         Ok(Route::Content(path, _)) => {
             assert!(
                 (path.prefix() + &path.rest())
@@ -58,6 +59,7 @@ pub fn request(data: &[u8]) {
         },
         _ => {}
     }
+
     let Ok(wanted) = Wanted::parse(query, accept) else {
         return;
     };
@@ -67,6 +69,7 @@ pub fn request(data: &[u8]) {
             && header.matches('"').count() == 2
             && HeaderValue::try_from(header).is_ok()
     );
+
     if let Scope::Entity(bytes) = wanted.car.scope {
         assert!(
             [0, 1000, u64::MAX]
@@ -92,6 +95,7 @@ pub fn redirects(data: &[u8]) {
     let (Ok(rules), Ok(path)) = (redirects::parse(file), decode_segments(path)) else {
         return;
     };
+
     let names_hosts = encoding_rs::UTF_8.decode(file).0.contains("//");
     for target in rules
         .iter()

@@ -25,10 +25,11 @@ use crate::config::gateway::GatewayOptions;
 /// Largest response that needs no slot: it fits the socket's buffer.
 const SMALL_BYTES: u64 = 64 * 1024;
 
+/// The request slots and timeouts of one gateway.
 pub struct Limits {
     max_requests: usize,
-    /// Until a response begins.
-    head_limit: Duration,
+    /// How long a request may take until its response begins.
+    head_timeout: Duration,
     max_duration: Option<Duration>,
     /// Slots in use; changed under the lock of `by_client`.
     pub in_use: Gauge,
@@ -43,8 +44,9 @@ pub fn is_nearby(client: IpAddr) -> bool {
     }
 }
 
-/// The address whose share a request takes. Each nearby proxy appends its client to
-/// `X-Forwarded-For`; what comes before the last public address is the visitor's own claim.
+/// The address that a request is counted against. Each nearby proxy appends its client to
+/// `X-Forwarded-For`; entries before the last public address come from the visitor and are not
+/// trusted.
 pub fn visitor(mut client: IpAddr, headers: &HeaderMap) -> IpAddr {
     let lists = headers.get_all("x-forwarded-for").into_iter().rev();
     for hop in lists.flat_map(|list| list.as_bytes().rsplit(|byte| *byte == b',')) {
@@ -68,18 +70,19 @@ impl Limits {
             timeout,
             ..
         } = *options;
+
         // Longer than the wait for one block, whose error says what was tried.
-        let head_limit = 3 * timeout;
+        let head_timeout = 3 * timeout;
         Arc::new(Limits {
             max_requests,
-            head_limit,
+            head_timeout,
             max_duration,
             in_use: Gauge::default(),
             by_client: Mutex::default(),
         })
     }
 
-    /// Makes a response within the limits.
+    /// Runs `respond` within the limits. A large response holds its slot until it has been sent.
     pub async fn run(
         self: &Arc<Self>,
         client: IpAddr,
@@ -89,26 +92,27 @@ impl Limits {
             Poll::Ready(response) => (None, response?),
             Poll::Pending => {
                 let slot = self.acquire(client)?;
-                let limit = self.head_limit;
-                let late = |_| GatewayError::Timeout {
+                let limit = self.head_timeout;
+                let timed_out = |_| GatewayError::Timeout {
                     what: "finding the content".into(),
                     limit,
                 };
-                (
-                    Some(slot),
-                    tokio::time::timeout(limit, respond).await.map_err(late)??,
-                )
+                let response = tokio::time::timeout(limit, respond)
+                    .await
+                    .map_err(timed_out)??;
+                (Some(slot), response)
             }
         };
-        if response
-            .body()
-            .size_hint()
-            .upper()
-            .is_some_and(|bytes| bytes <= SMALL_BYTES)
-        {
+
+        let max_size = response.body().size_hint().upper();
+        if max_size.is_some_and(|bytes| bytes <= SMALL_BYTES) {
             return Ok(response);
         }
-        let slot = Arc::new(slot.map_or_else(|| self.acquire(client), Ok)?);
+
+        let slot = Arc::new(match slot {
+            Some(slot) => slot,
+            None => self.acquire(client)?,
+        });
         let deadline = self
             .max_duration
             .map(|limit| Box::pin(tokio::time::sleep(limit)));
@@ -122,6 +126,7 @@ impl Limits {
         }))
     }
 
+    /// Takes a slot for `client`. A public client may hold a quarter of all slots.
     fn acquire(self: &Arc<Self>, client: IpAddr) -> Result<Slot> {
         let share = if is_nearby(client) {
             self.max_requests
@@ -133,12 +138,14 @@ impl Limits {
             IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() & (u128::MAX << 64)).into(),
             ip => ip,
         };
+
         let mut by_client = self.by_client();
         if self.in_use.get() >= self.max_requests as i64
-            || by_client.get(&client).is_some_and(|own| *own >= share)
+            || by_client.get(&client).is_some_and(|count| *count >= share)
         {
             return Err(GatewayError::Busy);
         }
+
         *by_client.entry(client).or_default() += 1;
         self.in_use.inc();
         Ok(Slot {
@@ -152,6 +159,7 @@ impl Limits {
     }
 }
 
+/// One of the `gateway.max_requests` slots, released on drop.
 struct Slot {
     limits: Arc<Limits>,
     client: IpAddr,
@@ -159,11 +167,11 @@ struct Slot {
 
 impl Drop for Slot {
     fn drop(&mut self) {
-        if let Entry::Occupied(mut own) = self.limits.by_client().entry(self.client) {
+        if let Entry::Occupied(mut count) = self.limits.by_client().entry(self.client) {
             self.limits.in_use.dec();
-            *own.get_mut() -= 1;
-            if *own.get() == 0 {
-                own.remove();
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
             }
         }
     }
@@ -182,10 +190,12 @@ impl AsRef<[u8]> for HeldPiece {
     }
 }
 
+/// A response body that holds a slot, and fails after `gateway.max_duration`.
 struct LimitedBody {
     body: Body,
     slot: Arc<Slot>,
     deadline: Option<Pin<Box<Sleep>>>,
+    /// The error to return from the next poll.
     failure: Option<axum::Error>,
 }
 
@@ -203,13 +213,14 @@ impl HttpBody for LimitedBody {
             .is_some_and(|deadline| deadline.as_mut().poll(cx).is_ready())
         {
             self.failure = Some(axum::Error::new(
-                "the response took longer than gateway.max_duration",
+                "the response took longer than `gateway.max_duration`",
             ));
         }
         if let Some(error) = self.failure.take() {
-            tracing::debug!(%error, "a response of the gateway is cut off");
+            tracing::debug!(%error, "aborted a gateway response");
             return Poll::Ready(Some(Err(error)));
         }
+
         match ready!(Pin::new(&mut self.body).poll_frame(cx)) {
             Some(Ok(frame)) => {
                 let hold = |piece| {
@@ -220,7 +231,7 @@ impl HttpBody for LimitedBody {
                 };
                 Poll::Ready(Some(Ok(frame.map_data(hold))))
             }
-            // The server discards its buffer at an error; it gets a turn to send that first.
+            // The server discards its buffer at an error, so yield once to let it flush.
             Some(Err(error)) => {
                 self.failure = Some(error);
                 cx.waker().wake_by_ref();
@@ -241,19 +252,19 @@ mod tests {
 
     #[test]
     fn a_public_client_gets_a_quarter_of_the_slots() {
-        let (head_limit, max_duration, in_use, by_client) = Default::default();
         let limits = Arc::new(Limits {
             max_requests: 8,
-            head_limit,
-            max_duration,
-            in_use,
-            by_client,
+            head_timeout: Duration::ZERO,
+            max_duration: None,
+            in_use: Gauge::default(),
+            by_client: Mutex::default(),
         });
         let all = |client: &str| {
             Vec::from_iter(std::iter::from_fn(|| {
                 limits.acquire(client.parse().unwrap()).ok()
             }))
         };
+
         let held = [
             "2001:db8::1",
             "2001:db8::2",
@@ -264,6 +275,7 @@ mod tests {
         ]
         .map(all);
         assert_eq!(held.each_ref().map(Vec::len), [2, 0, 2, 0, 4, 0]);
+
         drop(held);
         assert_eq!((limits.in_use.get(), limits.by_client().len()), (0, 0));
     }

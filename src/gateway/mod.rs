@@ -50,25 +50,28 @@ pub(crate) async fn start(
     accept: impl FnOnce(Server, web::Handler),
 ) -> Result<Option<String>, StartError> {
     let file = node.repo().dir().join(URL_FILE);
-    // A killed daemon leaves it behind.
+    // A killed daemon leaves the file behind.
     let _ = std::fs::remove_file(&file);
+
     let Some(address) = options.address else {
         return Ok(None);
     };
+
     let tls = options
         .tls
         .as_ref()
         .map(|(certificate, key)| Tls::load(certificate, key))
         .transpose()?;
-    let unusable = |source| StartError::Listen { address, source };
-    let listener = match TcpListener::bind(address).await.map_err(unusable) {
+    let listen_error = |source| StartError::Listen { address, source };
+    let listener = match TcpListener::bind(address).await.map_err(listen_error) {
         Err(error) if options.is_default_address => {
             tracing::warn!("running without a gateway: {error}");
             return Ok(None);
         }
         bound => bound?,
     };
-    let url = local_url(listener.local_addr().map_err(unusable)?, tls.is_some());
+
+    let url = local_url(listener.local_addr().map_err(listen_error)?, tls.is_some());
     write_url(&file, &url).map_err(|source| StartError::UrlFile {
         path: file.clone(),
         source,
@@ -78,20 +81,16 @@ pub(crate) async fn start(
         tasks.stopped().await;
         let _ = std::fs::remove_file(file);
     });
+
     let gateway = Arc::new(Gateway::new(node.clone(), options, check_token));
     let handler =
         web::handler(move |request, connection| gateway.clone().handle(request, connection));
-    accept(
-        Server::new(
-            listener,
-            ServerOptions {
-                tls,
-                tunnels: true,
-                ..ServerOptions::default()
-            },
-        ),
-        handler,
-    );
+    let server_options = ServerOptions {
+        tls,
+        tunnels: true,
+        ..ServerOptions::default()
+    };
+    accept(Server::new(listener, server_options), handler);
     Ok(Some(url))
 }
 
@@ -107,8 +106,9 @@ fn local_url(mut address: SocketAddr, tls: bool) -> String {
     format!("{}://{address}", if tls { "https" } else { "http" })
 }
 
-/// Readers never see a part of the URL. The file needs no sync: it means nothing after a crash.
+/// Writes the URL file atomically. It needs no sync, because it means nothing after a crash.
 fn write_url(file: &Path, url: &str) -> io::Result<()> {
     let part = file.with_extension("part");
-    std::fs::write(&part, url).and_then(|()| std::fs::rename(&part, file))
+    std::fs::write(&part, url)?;
+    std::fs::rename(&part, file)
 }

@@ -24,13 +24,13 @@ use crate::{
     dag,
 };
 
-/// How long an answer of the cluster is used.
-const FRESH: Duration = Duration::from_secs(2);
+/// How long the pin status of a root is used without asking the cluster again.
+const FRESH_TTL: Duration = Duration::from_secs(2);
 /// How long a request waits for the cluster when there is an older answer.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long a pin is served without a leader's word. A member that is cut off may have been
-/// removed.
-const MAX_STALE: Duration = Duration::from_secs(3600);
+/// How long a pin is served without confirmation from a leader. A member that is cut off may have
+/// been removed.
+const STALE_TTL: Duration = Duration::from_secs(3600);
 /// How long a response waits for the report of its links.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How soon a block is reported again, as a new leader knows none; also the pause after a failed
@@ -41,27 +41,28 @@ const CONCURRENT_LOOKUPS: usize = 16;
 const MAX_ROOTS: NonZeroUsize = NonZeroUsize::new(16 * 1024).expect("it is not 0");
 const MAX_LINKS: NonZeroUsize = NonZeroUsize::new(128 * 1024).expect("it is not 0");
 
+/// Finds the cluster pin that covers a CID, and caches the results.
 pub struct Pinned {
-    known: Mutex<Known>,
+    caches: Mutex<Caches>,
     lookups: Semaphore,
 }
 
-/// By CIDv1. The caches grow on demand, as most gateways never use them.
-struct Known {
-    roots: LruCache<Cid, Answer>,
+/// The caches, keyed by CIDv1. They grow on demand, as most gateways never use them.
+struct Caches {
+    roots: LruCache<Cid, PinStatus>,
     /// The pin below which a link was shown.
     links: LruCache<Cid, Arc<Cid>>,
-    /// When the leader was told the links of a block.
+    /// When the links of a block were last reported to the leader.
     reported: LruCache<Cid, Instant>,
     failed_report: Option<Instant>,
 }
 
-/// What the cluster has said about a root. Times are since boot.
-struct Answer {
+/// Whether the cluster pins a root, according to its last answer. Times are since boot.
+struct PinStatus {
     is_pinned: bool,
-    given: Duration,
-    /// When the cluster was last asked, perhaps in vain.
-    asked: Duration,
+    answered_at: Duration,
+    /// When the cluster was last asked, whether or not it answered.
+    asked_at: Duration,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -69,24 +70,25 @@ enum Cached {
     Fresh {
         is_pinned: bool,
     },
-    /// It was pinned, which holds unless the cluster answers soon.
+    /// The root was pinned, and still counts as pinned unless the cluster answers in time.
     Stale,
     Unknown,
 }
 
-impl Answer {
-    /// Only one caller gets [`Cached::Stale`]; the others use the older answer while it asks.
+impl PinStatus {
+    /// Classifies the status by its age. Only one caller gets [`Cached::Stale`]; the others use the
+    /// old status while that caller refreshes it.
     fn consult(&mut self, now: Duration) -> Cached {
-        if now >= self.given + MAX_STALE {
+        if now >= self.answered_at + STALE_TTL {
             return Cached::Unknown;
         }
-        if now < self.asked + FRESH {
+        if now < self.asked_at + FRESH_TTL {
             return Cached::Fresh {
                 is_pinned: self.is_pinned,
             };
         }
 
-        self.asked = now;
+        self.asked_at = now;
         if self.is_pinned {
             Cached::Stale
         } else {
@@ -97,14 +99,14 @@ impl Answer {
 
 impl Pinned {
     pub fn new() -> Self {
-        let known = Known {
+        let caches = Caches {
             roots: LruCache::sparse(MAX_ROOTS),
             links: LruCache::sparse(MAX_LINKS),
             reported: LruCache::sparse(MAX_ROOTS),
             failed_report: None,
         };
         Pinned {
-            known: Mutex::new(known),
+            caches: Mutex::new(caches),
             lookups: Semaphore::new(CONCURRENT_LOOKUPS),
         }
     }
@@ -120,8 +122,9 @@ impl Pinned {
         reported.ok_or_else(|| GatewayError::NotPinned(Box::new(cid)))
     }
 
+    /// The pin below which this gateway has shown `cid`, or `cid` itself if it is pinned.
     async fn known_pin_of(&self, cluster: &Cluster, cid: Cid) -> Result<Option<Arc<Cid>>> {
-        let above = self.known().links.get(&cid).cloned();
+        let above = self.caches().links.get(&cid).cloned();
         for root in above.into_iter().chain([Arc::new(cid)]) {
             if self.is_pinned(cluster, *root).await? {
                 return Ok(Some(root));
@@ -167,12 +170,15 @@ impl Pinned {
     pub async fn report(&self, cluster: &Cluster, cid: Cid, block: &[u8]) {
         let cid = v1(cid);
         let last = {
-            let known = self.known();
-            known.failed_report.max(known.reported.peek(&cid).copied())
+            let caches = self.caches();
+            caches
+                .failed_report
+                .max(caches.reported.peek(&cid).copied())
         };
         if last.is_some_and(|last| last.elapsed() < REPORT_INTERVAL) {
             return;
         }
+
         let links = links_of(&cid, block);
         if links.is_empty() {
             return;
@@ -183,26 +189,27 @@ impl Pinned {
             cluster.report_shown(cid, &links).await
         };
         if matches!(timeout(REPORT_TIMEOUT, report).await, Ok(Ok(()))) {
-            self.known().reported.put(cid, time::now());
+            self.caches().reported.put(cid, time::now());
         } else {
-            self.known().failed_report = Some(time::now());
+            self.caches().failed_report = Some(time::now());
         }
     }
 
     /// Remembers links of a block below `pin`.
     pub fn cover(&self, pin: &Arc<Cid>, links: impl IntoIterator<Item = Cid>) {
-        let mut known = self.known();
+        let mut caches = self.caches();
         for link in links {
-            known.links.put(v1(link), pin.clone());
+            caches.links.put(v1(link), pin.clone());
         }
     }
 
     async fn is_pinned(&self, cluster: &Cluster, root: Cid) -> Result<bool> {
         let cached = self
-            .known()
+            .caches()
             .roots
             .get_mut(&root)
-            .map(|answer| answer.consult(time::since_boot()));
+            .map(|status| status.consult(time::since_boot()));
+
         let lookup = || Box::pin(self.look_up(cluster, root));
         let is_pinned = match cached.unwrap_or(Cached::Unknown) {
             Cached::Fresh { is_pinned } => return Ok(is_pinned),
@@ -211,7 +218,7 @@ impl Pinned {
                 Ok(Ok(is_pinned)) => is_pinned,
                 // This member was removed, or its certificate has expired.
                 Ok(Err(error)) if error.kind() == Kind::Denied => {
-                    self.known().roots.clear();
+                    self.caches().roots.clear();
                     return Err(error.into());
                 }
                 // Sites stay up while the cluster has no leader.
@@ -220,23 +227,25 @@ impl Pinned {
         };
 
         let now = time::since_boot();
-        self.known().roots.put(
+        self.caches().roots.put(
             root,
-            Answer {
+            PinStatus {
                 is_pinned,
-                given: now,
-                asked: now,
+                answered_at: now,
+                asked_at: now,
             },
         );
         Ok(is_pinned)
     }
 
-    /// A subdomain has the CIDv1 of a root that may be pinned as CIDv0.
+    /// Asks the cluster for `root` in both CID versions: a subdomain has the CIDv1 of a root that
+    /// may be pinned as CIDv0.
     async fn look_up(&self, cluster: &Cluster, root: Cid) -> Result<bool, ClusterError> {
         let _permit = self.lookups.acquire().await;
         let v0 = Cid::new_v0(*root.hash())
             .ok()
             .filter(|v0| v0.codec() == root.codec());
+
         for spelling in v0.into_iter().chain([root]) {
             if cluster.pin_status_without_jobs(spelling).await?.is_some() {
                 return Ok(true);
@@ -245,8 +254,8 @@ impl Pinned {
         Ok(false)
     }
 
-    fn known(&self) -> MutexGuard<'_, Known> {
-        self.known.lock()
+    fn caches(&self) -> MutexGuard<'_, Caches> {
+        self.caches.lock()
     }
 }
 
@@ -268,18 +277,18 @@ mod tests {
 
     #[test]
     fn asking_in_vain_does_not_extend_an_answer() {
-        let mut answer = Answer {
+        let mut status = PinStatus {
             is_pinned: true,
-            given: Duration::ZERO,
-            asked: Duration::ZERO,
+            answered_at: Duration::ZERO,
+            asked_at: Duration::ZERO,
         };
-        let shortly_before = MAX_STALE - FRESH / 2;
+        let shortly_before = STALE_TTL - FRESH_TTL / 2;
 
-        assert_eq!(answer.consult(shortly_before), Cached::Stale);
+        assert_eq!(status.consult(shortly_before), Cached::Stale);
         assert_eq!(
-            answer.consult(shortly_before),
+            status.consult(shortly_before),
             Cached::Fresh { is_pinned: true }
         );
-        assert_eq!(answer.consult(MAX_STALE), Cached::Unknown);
+        assert_eq!(status.consult(STALE_TTL), Cached::Unknown);
     }
 }

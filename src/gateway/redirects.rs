@@ -15,7 +15,8 @@ pub const MAX_BYTES: u64 = 64 * 1024;
 const MAX_TARGET_BYTES: usize = 32 * 1024;
 /// Encodes a match for a query or a host, where it must not end its part of the URL.
 const OUTSIDE_PATH: &AsciiSet = &UNRESERVED.remove(b'/');
-/// Keeps all that RFC 3986 allows in a path: encoded, it would make another URL.
+/// Encodes a match for a path. Characters that RFC 3986 allows there stay as they are, because
+/// encoding them would make a different URL.
 const IN_PATH: &AsciiSet = &SEGMENT
     .remove(b'/')
     .remove(b'!')
@@ -29,7 +30,7 @@ const IN_PATH: &AsciiSet = &SEGMENT
 #[derive(Debug)]
 pub struct Rule {
     from: Vec<Vec<u8>>,
-    /// For a trailing `*`: what its segment has before it.
+    /// If `FROM` ends in `*`, the part of the last segment before the `*`.
     splat_prefix: Option<Vec<u8>>,
     to: String,
     pub status: StatusCode,
@@ -39,6 +40,7 @@ pub struct Rule {
 pub fn parse(file: &[u8]) -> Result<Vec<Rule>> {
     // Also reads what editors on Windows save: a byte order mark selects the encoding.
     let (text, ..) = encoding_rs::UTF_8.decode(file);
+
     let mut rules = Vec::new();
     for (number, line) in (1..).zip(text.lines().flat_map(|line| line.split('\r'))) {
         let fields: Vec<&str> = line
@@ -46,10 +48,9 @@ pub fn parse(file: &[u8]) -> Result<Vec<Rule>> {
             .take_while(|field| !field.starts_with('#'))
             .collect();
         if !fields.is_empty() {
-            rules.push(
-                Rule::parse(&fields)
-                    .map_err(|why| GatewayError::Redirects(format!("line {number}: {why}")))?,
-            );
+            let rule = Rule::parse(&fields)
+                .map_err(|reason| GatewayError::Redirects(format!("line {number}: {reason}")))?;
+            rules.push(rule);
         }
     }
     Ok(rules)
@@ -60,50 +61,43 @@ impl Rule {
         let (from, to, status) = match *fields {
             [from, to] => (from, to, "301"),
             [from, to, status] => (from, to, status),
-            _ => return Err("a rule is FROM TO [STATUS]".into()),
+            _ => return Err("expected `FROM TO [STATUS]`".into()),
         };
         if from.contains(char::REPLACEMENT_CHARACTER) || to.contains(char::REPLACEMENT_CHARACTER) {
-            return Err("it is not UTF-8".into());
+            return Err("invalid UTF-8".into());
         }
-        let status = match status.parse::<StatusCode>() {
-            Ok(status)
-                if matches!(
-                    status.as_u16(),
-                    200 | 301..=303 | 307 | 308 | 404 | 410 | 451
-                ) =>
-            {
-                status
-            }
-            _ if status.ends_with('!') => {
-                return Err("forced redirects (with '!') are not supported".into());
-            }
-            _ => {
-                return Err(
-                    "the status must be 200, 301, 302, 303, 307, 308, 404, 410 or 451".into(),
-                );
-            }
-        };
+
+        let status = parse_status(status)?;
         let is_url = ["http://", "https://", "ipfs://", "ipns://"]
             .iter()
             .any(|scheme| to.starts_with(scheme));
         if !(to.starts_with('/') || is_url && status.is_redirection()) {
-            return Err("TO must begin with '/'; a redirect may also lead to an http, https, ipfs or ipns URL".into());
+            return Err(
+                "TO must begin with '/'; a redirect may also lead to an http, https, ipfs \
+             or ipns URL"
+                    .into(),
+            );
         }
+
         let fixed = from.strip_suffix('*').unwrap_or(from);
         if !fixed.starts_with('/') || fixed.contains('*') {
             return Err("FROM must begin with '/' and may have '*' only at its end".into());
         }
+
         let mut segments = decode_segments(fixed).map_err(|error| error.to_string())?;
-        let splat_prefix = from.ends_with('*').then(|| {
-            segments
-                .pop_if(|_| !fixed.ends_with('/'))
-                .unwrap_or_default()
-        });
+        let splat_prefix = if !from.ends_with('*') {
+            None
+        } else if fixed.ends_with('/') {
+            Some(Vec::new())
+        } else {
+            Some(segments.pop().unwrap_or_default())
+        };
         if (0..segments.len())
             .any(|at| segments[at].starts_with(b":") && segments[..at].contains(&segments[at]))
         {
-            return Err("FROM has a placeholder twice".into());
+            return Err("FROM has a duplicate placeholder".into());
         }
+
         Ok(Rule {
             from: segments,
             splat_prefix,
@@ -122,6 +116,7 @@ impl Rule {
         {
             return None;
         }
+
         let mut values = Vec::new();
         if let Some(prefix) = &self.splat_prefix {
             let first = rest
@@ -145,12 +140,14 @@ impl Rule {
         } else if !rest.is_empty() {
             return None;
         }
+
         values.extend(
             pairs.filter_map(|(pattern, name)| Some((pattern.strip_prefix(b":")?, name.clone()))),
         );
         self.substitute(&values)
     }
 
+    /// Replaces each `:name` in `TO` by its value. Returns `None` if the result is too long.
     fn substitute(&self, values: &[(&[u8], Vec<u8>)]) -> Option<String> {
         let mut parts = self.to.split(':');
         let mut target = parts.next()?.to_owned();
@@ -174,11 +171,21 @@ impl Rule {
                 return None;
             }
         }
+
         // A request must not turn a path into `//host`.
         if target.starts_with("//") && !self.to.starts_with("//") {
             target = format!("/{}", target.trim_start_matches('/'));
         }
         Some(target)
+    }
+}
+
+fn parse_status(text: &str) -> Result<StatusCode, &'static str> {
+    let is_supported = |code: u16| matches!(code, 200 | 301..=303 | 307 | 308 | 404 | 410 | 451);
+    match text.parse::<StatusCode>() {
+        Ok(status) if is_supported(status.as_u16()) => Ok(status),
+        _ if text.ends_with('!') => Err("forced redirects (with '!') are not supported"),
+        _ => Err("the status must be 200, 301, 302, 303, 307, 308, 404, 410 or 451"),
     }
 }
 
@@ -193,13 +200,15 @@ pub fn merge_query(target: &str, query: &str) -> String {
     fn name(pair: &str) -> Option<&str> {
         pair.split('=').next()
     }
+
     if query.is_empty() {
         return target.to_owned();
     }
+
     let (target, fragment) = target.split_at(target.find('#').unwrap_or(target.len()));
-    let (path, own) = target.split_once('?').unwrap_or((target, ""));
+    let (path, target_query) = target.split_once('?').unwrap_or((target, ""));
     let replaced: std::collections::HashSet<_> = query.split('&').map(name).collect();
-    let kept = own
+    let kept = target_query
         .split('&')
         .filter(|pair| !pair.is_empty() && !replaced.contains(&name(pair)));
     format!(
@@ -241,6 +250,7 @@ mod tests {
                 .target(&decode_segments(path).unwrap(), path.ends_with('/'));
             assert_eq!(target.as_deref(), expected, "{rule} {path}");
         }
+
         assert_eq!(merge_query("/a?x=1&y=2#f", "y=3&z"), "/a?x=1&y=3&z#f");
     }
 

@@ -36,19 +36,20 @@ use crate::{
 
 pub const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, OPTIONS");
 const ALLOWED_HEADERS: HeaderValue = HeaderValue::from_static(
-    "Accept, Cache-Control, Content-Type, If-None-Match, If-Range, Range, User-Agent, X-Requested-With",
+    "Accept, Cache-Control, Content-Type, If-None-Match, If-Range, Range, User-Agent, \
+     X-Requested-With",
 );
 const EXPOSED_HEADERS: HeaderValue = HeaderValue::from_static(
-    "Accept-Ranges, Content-Disposition, Content-Length, Content-Range, Etag, Ipfs-Uri, Retry-After, X-Chunked-Output, \
-     X-Ipfs-Path, X-Ipfs-Roots, X-Stream-Output",
+    "Accept-Ranges, Content-Disposition, Content-Length, Content-Range, Etag, Ipfs-Uri, \
+     Retry-After, X-Chunked-Output, X-Ipfs-Path, X-Ipfs-Roots, X-Stream-Output",
 );
 
-/// What the requests of a gateway share.
+/// The state that all requests of a gateway share.
 pub struct Gateway {
     pub node: Node,
     pub options: GatewayOptions,
     pub content: Content,
-    /// The content without the network.
+    /// A view of the content that never fetches from the network.
     pub stored: Content,
     pub names: Names,
     pub pinned: Pinned,
@@ -62,17 +63,17 @@ pub struct Gateway {
 impl Gateway {
     pub fn new(node: Node, options: GatewayOptions, check_token: TokenCheck) -> Self {
         let (content, names) = match options.serve {
-            Serve::Local => (node.content().offline(), node.names().local()),
+            Serve::Local => (node.content().offline(), node.name_service().local()),
             Serve::All | Serve::Cluster => (
                 node.content().with_timeout(options.timeout),
-                node.names().clone(),
+                node.name_service().clone(),
             ),
         };
+
         let limits = Limits::new(&options);
         let responses = Family::default();
         if let Ok(online) = node.online() {
-            let registry = online.net.metrics();
-            let mut registry = registry.lock();
+            let mut registry = online.net.lock_metrics();
             let registry = registry.sub_registry_with_prefix("ipfs_kit_gateway");
             registry.register("responses", "Responses of the gateway", responses.clone());
             registry.register(
@@ -81,6 +82,7 @@ impl Gateway {
                 limits.in_use.clone(),
             );
         }
+
         let stored = content.offline();
         let routing = RoutingApi::new(&node).filter(|_| options.routing);
         let sites = Sites::new(names.clone(), &options.hosts);
@@ -99,19 +101,22 @@ impl Gateway {
         }
     }
 
+    /// Answers one request. Errors become responses too.
     pub async fn handle(self: Arc<Self>, request: Request, connection: Connection) -> Response {
         let (request, body) = request.into_parts();
         let client: IpAddr = match connection.remote {
             Remote::Tcp(address) => address.ip(),
             Remote::Unix { .. } => Ipv4Addr::LOCALHOST.into(),
         };
+
         let forwarded = |name: &'static str| {
             header_text(&request.headers, name)?
                 .split(',')
                 .next()
                 .map(str::trim)
         };
-        // From other clients it could poison a cache in front of the gateway.
+        // Only a nearby proxy may set the host. Other clients could poison a cache in front of the
+        // gateway.
         let forwarded_host = forwarded("x-forwarded-host").filter(|_| is_nearby(client));
         let host = forwarded_host
             .or(request.uri.authority().map(|authority| authority.as_str()))
@@ -122,6 +127,7 @@ impl Gateway {
             path: request.uri.path(),
             query: request.uri.query().unwrap_or_default(),
         };
+
         let outcome = self
             .limits
             .run(
@@ -133,6 +139,17 @@ impl Gateway {
         if request.method == Method::HEAD {
             response = response.map(|_| reply::no_body());
         }
+        self.add_common_headers(&mut response, forwarded_host.is_some());
+
+        self.responses
+            .get_or_create(&[("status", response.status().as_u16())])
+            .inc();
+        response
+    }
+
+    /// Adds the CORS and caching headers that every response has.
+    fn add_common_headers(&self, response: &mut Response, is_host_forwarded: bool) {
+        // The routing API sets its own CORS headers.
         let headers = response.headers_mut();
         if !headers.contains_key(header::ACCESS_CONTROL_ALLOW_ORIGIN) {
             headers.insert(
@@ -143,7 +160,8 @@ impl Gateway {
             headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, ALLOWED_HEADERS);
             headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, EXPOSED_HEADERS);
         }
-        let vary = if forwarded_host.is_some() {
+
+        let vary = if is_host_forwarded {
             "Accept, X-Forwarded-Host"
         } else {
             "Accept"
@@ -152,11 +170,8 @@ impl Gateway {
         if self.node.is_private() {
             access::protect(response.status(), response.headers_mut());
         }
+
         reply::fit_for_proxies(response.headers_mut());
-        self.responses
-            .get_or_create(&[("status", response.status().as_u16())])
-            .inc();
-        response
     }
 
     async fn respond(
@@ -165,18 +180,18 @@ impl Gateway {
         url: Url<'_>,
         body: Body,
     ) -> Result<Response> {
-        let route = match self
-            .authorize(request, url, route(&self.options.hosts, url)?)
-            .await?
-        {
+        let route = route(&self.options.hosts, url)?;
+        let route = match self.authorize(request, url, route).await? {
             Route::Unlisted(domain) => self.route_unlisted(&domain, url).await?,
             route => route,
         };
+
         if let (Route::Other, Some(routing)) = (&route, &self.routing)
             && self.is_routing(url)
         {
             return Ok(Box::pin(routing.respond(request, body)).await);
         }
+
         match route {
             _ if request.method == Method::OPTIONS => Ok((
                 StatusCode::NO_CONTENT,
@@ -191,6 +206,8 @@ impl Gateway {
         }
     }
 
+    /// Routes a host that is not in `gateway.hosts`: as a site if it has a DNSLink, otherwise as a
+    /// path gateway.
     async fn route_unlisted(&self, domain: &Name, url: Url<'_>) -> Result<Route> {
         let is_gateway_path = url.path.starts_with("/ipfs/")
             || url.path.starts_with("/ipns/")
@@ -201,20 +218,21 @@ impl Gateway {
 
         let error = match self.look_up(domain, || self.names.resolve(domain)).await {
             Ok(_) => return url.route_as(HostKind::DnsLink),
-            Err(GatewayError::Name(why)) => match &*why {
-                // It is a site whose DNSLink leads nowhere now. Other content must not get its
-                // origin.
+            Err(GatewayError::Name(cause)) => match &*cause {
+                // The host is a site whose DNSLink does not resolve now. Other content must not get
+                // its origin.
                 NameError::Unresolved { name, .. }
-                    if **name != *domain || why.kind() == Kind::Invalid =>
+                    if **name != *domain || cause.kind() == Kind::Invalid =>
                 {
-                    return Err(GatewayError::Name(why));
+                    return Err(GatewayError::Name(cause));
                 }
-                _ if why.kind() == Kind::NotFound => GatewayError::NoSite(why),
-                _ => GatewayError::Name(why),
+                _ if cause.kind() == Kind::NotFound => GatewayError::NoSite(cause),
+                _ => GatewayError::Name(cause),
             },
             Err(error) if self.names.has_link(domain) => return Err(error),
             Err(error) => error,
         };
+
         match url.route_as(HostKind::Path)? {
             Route::Other if !self.is_routing(url) => Err(error),
             route => Ok(route),
@@ -232,13 +250,13 @@ impl Gateway {
         F: Future<Output = Result<T, NameError>>,
     {
         let limit = self.options.timeout;
-        let late = |_| GatewayError::Timeout {
+        let timed_out = |_| GatewayError::Timeout {
             what: format!("resolving /ipns/{name}"),
             limit,
         };
         Ok(tokio::time::timeout(limit, Box::pin(lookup()))
             .await
-            .map_err(late)??)
+            .map_err(timed_out)??)
     }
 
     /// Errors if a deny list has the path `names` below `cid`.
@@ -259,6 +277,7 @@ impl Gateway {
         if list.is_empty() {
             return Ok(());
         }
+
         let names: Vec<_> = names
             .iter()
             .map(|name| String::from_utf8_lossy(name).into_owned())

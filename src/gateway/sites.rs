@@ -16,18 +16,18 @@ use crate::{
 
 /// How long a content path waits to learn whether its host is a site.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long further requests do not wait, after one has in vain.
-const SILENT_TTL: Duration = Duration::from_secs(30);
+/// After a lookup has timed out, how long requests for that host skip the lookup.
+const LOOKUP_COOLDOWN: Duration = Duration::from_secs(30);
 const MAX_HOSTS: NonZeroUsize = NonZeroUsize::new(1024).expect("it is not 0");
 
 pub struct Sites {
     names: Names,
     /// When DNS last failed to answer for a host in time.
-    silent: Mutex<LruCache<Name, Instant>>,
+    timed_out: Mutex<LruCache<Name, Instant>>,
 }
 
 impl Sites {
-    /// Also shields the listed sites from the lookups that visitors cause.
+    /// Also reserves the listed sites in `names`, so that visitors' lookups cannot crowd them out.
     pub fn new(names: Names, hosts: &Hosts) -> Self {
         let listed = hosts
             .known
@@ -36,22 +36,23 @@ impl Sites {
         for domain in listed.filter_map(|(host, _)| Name::parse(host).ok()) {
             names.reserve(domain);
         }
+
         Sites {
             names,
-            silent: Mutex::new(LruCache::sparse(MAX_HOSTS)),
+            timed_out: Mutex::new(LruCache::sparse(MAX_HOSTS)),
         }
     }
 
-    /// Whether an unlisted host has a DNSLink, as far as is known soon. A late answer counts for
-    /// later requests.
+    /// Whether an unlisted host has a DNSLink. Waits at most [`LOOKUP_TIMEOUT`]; a late answer is
+    /// used for later requests.
     pub async fn is_site(&self, host: &Name) -> bool {
         if self.names.has_link(host) {
             return true;
         }
         if self
-            .silent()
+            .timed_out()
             .get(host)
-            .is_some_and(|since| since.elapsed() < SILENT_TTL)
+            .is_some_and(|since| since.elapsed() < LOOKUP_COOLDOWN)
         {
             return false;
         }
@@ -61,13 +62,13 @@ impl Sites {
             segments: Vec::new(),
         });
         let Ok(link) = tokio::time::timeout(LOOKUP_TIMEOUT, Box::pin(lookup)).await else {
-            self.silent().put(host.clone(), time::now());
+            self.timed_out().put(host.clone(), time::now());
             return false;
         };
         link.is_ok()
     }
 
-    fn silent(&self) -> MutexGuard<'_, LruCache<Name, Instant>> {
-        self.silent.lock()
+    fn timed_out(&self) -> MutexGuard<'_, LruCache<Name, Instant>> {
+        self.timed_out.lock()
     }
 }

@@ -26,24 +26,25 @@ pub struct Listing {
     pub next: Option<Vec<u8>>,
 }
 
+/// One entry of a listing.
 pub struct Row {
     pub entry: DirEntry,
-    /// `None` when its block is not stored.
+    /// The entry's kind, or `None` if its block is not stored.
     pub kind: Option<NodeKind>,
 }
 
-pub fn listing(
-    links: &Links<'_>,
-    Listing {
+/// Renders one page of a listing, with the folders first.
+pub fn listing(links: &Links<'_>, page: Listing) -> Markup {
+    let Listing {
         cid,
         mut rows,
         is_sharded,
         is_first,
         next,
-    }: Listing,
-) -> Markup {
+    } = page;
     let is_folder = |row: &Row| row.kind.as_ref().is_some_and(NodeKind::is_directory);
     rows.sort_by_cached_key(|row| (!is_folder(row), row.entry.name.to_ascii_lowercase()));
+
     let folder = links.folder();
     let base = if folder.len() > MAX_REPEATED_PATH_BYTES {
         "."
@@ -52,6 +53,7 @@ pub fn listing(
     };
     let name = links.path.segments.last();
     let is_whole = is_first && next.is_none();
+
     let pager = html! {
         @if !is_first { a.button href=(folder) { "First page" } }
         @if let Some(last) = &next {
@@ -84,19 +86,22 @@ pub fn listing(
 }
 
 fn row(links: &Links<'_>, base: &str, Row { entry, kind }: &Row) -> Markup {
+    let is_folder = kind.as_ref().is_some_and(NodeKind::is_directory);
+    let filename = (!is_folder).then_some(entry.name.as_slice());
     let (icon, bytes) = match kind {
         Some(NodeKind::File { size }) => ("file", Some(*size)),
         Some(NodeKind::Directory | NodeKind::ShardedDirectory) => ("folder", Some(entry.tsize)),
         Some(NodeKind::Symlink { .. }) => ("file", None),
         Some(NodeKind::Other) | None => ("unknown", Some(entry.tsize)),
     };
+
     html! {
         tr {
             td class=(icon) {
                 a href={ (base) (encode_segments(&[&entry.name])) } { (text(&entry.name)) }
                 @if let Some(NodeKind::Symlink { target }) = kind { span { " → " (text(target)) } }
             }
-            td { (links.by_cid(&entry.cid, (icon != "folder").then_some(entry.name.as_slice()))) }
+            td { (links.by_cid(&entry.cid, filename)) }
             td { (bytes.map(size).unwrap_or_default()) }
         }
     }

@@ -20,6 +20,11 @@ use super::{
 };
 use crate::base::Cid;
 
+/// How much of the requested path an error page shows.
+const SHOWN_PATH_BYTES: usize = 1024;
+/// How much of the requested host an error page shows.
+const SHOWN_HOST_BYTES: usize = 300;
+
 /// Makes the URLs of a page.
 pub struct Links<'a> {
     pub path: &'a ContentPath,
@@ -38,14 +43,13 @@ impl Links<'_> {
         }
     }
 
-    /// The same with a trailing slash.
+    /// The requested path on this origin, with a trailing slash.
     pub fn folder(&self) -> String {
-        self.own()
-            + if self.path.has_trailing_slash {
-                ""
-            } else {
-                "/"
-            }
+        let mut path = self.own();
+        if !self.path.has_trailing_slash {
+            path.push('/');
+        }
+        path
     }
 
     fn title(&self) -> String {
@@ -68,6 +72,7 @@ impl Links<'_> {
             Mount::Link(link) => (link.clone(), "/"),
             Mount::DnsLink => (format!("//{}", self.host), "/"),
         };
+
         html! {
             p.path translate="no" {
                 "/" (root.namespace()) "/" a href={ (base) (slash) } { (root_text) }
@@ -87,6 +92,8 @@ impl Links<'_> {
         } else {
             cid.clone()
         };
+
+        // Non-ASCII characters are encoded twice, as in Kubo's listings.
         let name = name.map(|name| percent_encode(name, &AsciiSet::EMPTY).to_string());
         let query =
             name.map(|name| format!("?filename={}", utf8_percent_encode(&name, UNRESERVED)));
@@ -98,9 +105,12 @@ impl Links<'_> {
             Mount::Link(_) => return html! { span class="ipfs-hash" translate="no" { (label) } },
             Mount::DnsLink => format!("https://cid.ipfs.tech/#{cid}"),
         };
-        let outside = |value| (*self.mount == Mount::DnsLink).then_some(value);
+
+        let if_external = |value| (*self.mount == Mount::DnsLink).then_some(value);
+        let target = if_external("_blank");
+        let rel = if_external("noreferrer noopener");
         html! {
-            a class="ipfs-hash" translate="no" href=(href) target=[outside("_blank")] rel=[outside("noreferrer noopener")] {
+            a class="ipfs-hash" translate="no" href=(href) target=[target] rel=[rel] {
                 (label)
             }
         }
@@ -140,19 +150,21 @@ fn layout(title: &str, content: &Markup) -> Markup {
     }
 }
 
-/// For those who open the URL that the daemon prints.
+/// The front page, at the URL that the daemon prints.
 pub fn front() -> Markup {
     let content = html! {
         h1 { "IPFS gateway" }
         dl.card {
-            dt.path { "/ipfs/CID" } dd { "A file or folder, by the CID that " code { "ipfs-kit add" } " prints" }
-            dt.path { "/ipns/NAME" } dd { "The current content of a published name, or of a domain with a DNSLink" }
+            dt.path { "/ipfs/CID" }
+            dd { "A file or folder, by the CID that " code { "ipfs-kit add" } " prints" }
+            dt.path { "/ipns/NAME" }
+            dd { "The current content of a published name, or of a domain with a DNSLink" }
         }
     };
     layout("IPFS gateway", &content)
 }
 
-/// Says what was requested, what was tried, and what may help.
+/// The error page: what was requested, what was tried, and what may help.
 pub fn error(status: StatusCode, url: Url<'_>, error: &GatewayError) -> Markup {
     let advice = match error {
         GatewayError::NoEntry { .. } => Some("Check the spelling. Names are case-sensitive."),
@@ -163,7 +175,7 @@ pub fn error(status: StatusCode, url: Url<'_>, error: &GatewayError) -> Markup {
             Some("Check the spelling. A name expires unless its publisher renews it.")
         }
         GatewayError::Redirects(_) => {
-            Some("The author of the site has to correct its file _redirects.")
+            Some("The author of the site has to fix its _redirects file.")
         }
         GatewayError::Dag(_) => {
             Some("The content is malformed or too large to read. ?format=raw returns its block.")
@@ -173,16 +185,21 @@ pub fn error(status: StatusCode, url: Url<'_>, error: &GatewayError) -> Markup {
         ),
         _ => None,
     };
-    let path: Vec<u8> = percent_decode_str(url.path).take(1024).collect();
+
+    let path: Vec<u8> = percent_decode_str(url.path)
+        .take(SHOWN_PATH_BYTES)
+        .collect();
+    let host = url.host.get(..SHOWN_HOST_BYTES).unwrap_or(url.host);
+    let parent = if url.path.ends_with('/') { "../" } else { "./" };
     let content = html! {
         h1 { span.status { (status.as_str()) } " " (status.canonical_reason().unwrap_or_default()) }
         dl.card {
-            dt { "Requested" } dd.path translate="no" { (url.host.get(..300).unwrap_or(url.host)) (text(&path)) }
+            dt { "Requested" } dd.path translate="no" { (host) (text(&path)) }
             dt { "What happened" } dd { (text(error.to_string().as_bytes())) }
             @if let Some(advice) = advice { dt { "What may help" } dd { (advice) } }
         }
         @if matches!(error, GatewayError::NoEntry { .. }) {
-            nav { a.button href=(if url.path.ends_with('/') { "../" } else { "./" }) { "Open the parent folder" } }
+            nav { a.button href=(parent) { "Open the parent folder" } }
         }
     };
     layout(&status.to_string(), &content)

@@ -8,8 +8,9 @@ use crate::{
     dag::codec::{self, Ipld},
 };
 
-/// Largest block and deepest nesting that are shown.
+/// Largest block that is previewed.
 const MAX_BYTES: usize = 64 * 1024;
+/// Deepest nesting that is shown.
 const MAX_DEPTH: usize = 12;
 /// Bytes shown of a byte string.
 const SHOWN_BYTES: usize = 32;
@@ -17,6 +18,7 @@ const SHOWN_BYTES: usize = 32;
 pub fn node(links: &Links<'_>, cid: &Cid, block: &[u8]) -> Markup {
     let decoded =
         (block.len() <= MAX_BYTES).then(|| codec::decode(Codec::from(cid.codec()), block));
+
     let content = html! {
         h1 { (codec::names::codec(cid.codec()).unwrap_or("IPLD")) " node" }
         (links.breadcrumbs())
@@ -36,9 +38,11 @@ pub fn node(links: &Links<'_>, cid: &Cid, block: &[u8]) -> Markup {
     layout(&links.title(), &content)
 }
 
+/// Renders an IPLD value that is nested `depth` levels deep.
 fn value(links: &Links<'_>, node: &Ipld, depth: usize) -> Markup {
     let pair =
         |key: String, item: &Ipld| html! { dt { (key) } dd { (value(links, item, depth + 1)) } };
+
     match node {
         Ipld::Null => html! { "null" },
         Ipld::Bool(flag) => html! { (flag) },
@@ -46,16 +50,17 @@ fn value(links: &Links<'_>, node: &Ipld, depth: usize) -> Markup {
         Ipld::Float(number) => html! { (format!("{number:?}")) },
         Ipld::String(string) => html! { (format!("{string:?}")) },
         Ipld::Bytes(bytes) => html! {
-            (size(bytes.len() as u64)) ": " (data_encoding::HEXLOWER.encode(&bytes[..bytes.len().min(SHOWN_BYTES)]))
+            (size(bytes.len() as u64)) ": "
+            (data_encoding::HEXLOWER.encode(&bytes[..bytes.len().min(SHOWN_BYTES)]))
             @if bytes.len() > SHOWN_BYTES { "…" }
         },
         Ipld::Link(cid) => links.by_cid(cid, None),
         Ipld::List(items) if items.is_empty() => html! { "[]" },
         Ipld::Map(entries) if entries.is_empty() => html! { "{}" },
         _ if depth == MAX_DEPTH => html! { "…" },
-        Ipld::List(items) => {
-            html! { dl { @for (at, item) in items.iter().enumerate() { (pair(at.to_string(), item)) } } }
-        }
+        Ipld::List(items) => html! {
+            dl { @for (index, item) in items.iter().enumerate() { (pair(index.to_string(), item)) } }
+        },
         Ipld::Map(entries) => {
             html! { dl { @for (key, item) in entries { (pair(text(key.as_bytes()), item)) } } }
         }

@@ -5,7 +5,7 @@ use crate::{
     gateway::{error::Result, request::Root, service::Gateway},
 };
 
-/// Deepest rule that is looked for; the work for an entry grows with its square.
+/// Most names in a rule that is looked up. The work for an entry is quadratic in this number.
 const MAX_RULE_NAMES: usize = 32;
 /// Most blocks above an entry whose rules are looked for. Shards add blocks without names.
 const MAX_RULE_BLOCKS: usize = 4 * MAX_RULE_NAMES;
@@ -13,14 +13,15 @@ const MAX_RULE_BLOCKS: usize = 4 * MAX_RULE_NAMES;
 /// The path to the current entry of a depth-first walk, from each name and block above it.
 pub struct Ancestry {
     names: Vec<Vec<u8>>,
-    /// Each with the index of the first name below it.
+    /// The IPNS names and blocks above the entry, each with the index in `names` at which the path
+    /// below it begins.
     roots: Vec<(Root, usize)>,
     /// The number of roots up to the start of the walk.
     start: usize,
 }
 
 impl Ancestry {
-    /// For a walk that starts at the end of `names`, at the last of `roots`.
+    /// The ancestry of a walk that starts at the end of `names`, at the last of `roots`.
     pub fn new(names: Vec<Vec<u8>>, roots: Vec<(Root, usize)>) -> Self {
         Ancestry {
             start: roots.len(),
@@ -29,8 +30,8 @@ impl Ancestry {
         }
     }
 
-    /// Follows a link, whose name may be empty, of the block `depth` links below the start. Errors
-    /// if a rule denies it.
+    /// Follows a link of the block that is `depth` links below the start. `name` may be empty.
+    /// Fails if a rule denies the resulting path.
     pub(super) fn enter(
         &mut self,
         gateway: &Gateway,

@@ -5,7 +5,8 @@ use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 
 use super::{
-    Ancestry, Link, MAX_DEPTH, MAX_NAME_BYTES, NodeKind, Pieces, Reader, Stack, Trail, check_limit,
+    Ancestry, Link, MAX_DEPTH, MAX_NAME_BYTES, NodeKind, Pieces, Reader, ResolvedPath, Stack,
+    check_limit,
     directory::{ShardItem, ShardWalk},
     file::FileWalk,
     join_small,
@@ -29,26 +30,29 @@ use crate::{
 /// Longest path inside an IPLD node that is kept for a link.
 const MAX_KEY_PATH_BYTES: usize = 256;
 
-/// The walk from the end of the path on.
+/// How the blocks at and below the end of the path are visited.
 enum Walk {
     None,
     File(FileWalk),
     Shards(ShardWalk),
-    Links(Stack<Place>, Ancestry),
+    Links(Stack<Position>, Ancestry),
 }
 
+/// The position of a block in a walk over all links.
 #[derive(Default)]
-struct Place {
-    /// The links above it.
+struct Position {
+    /// The number of links between the start of the walk and the block.
     depth: usize,
+    /// The name of the link that leads to the block.
     name: Vec<u8>,
 }
 
 struct CarWalk {
     reader: Reader,
+    /// The blocks that prove the path and have not been sent yet.
     path: std::vec::IntoIter<Cid>,
     walk: Walk,
-    /// `None` when duplicates are wanted.
+    /// The blocks sent so far, or `None` if the client wants duplicates.
     sent: Option<CidSet>,
 }
 
@@ -56,12 +60,12 @@ struct CarWalk {
 pub fn car(
     mut reader: Reader,
     ancestry: Ancestry,
-    trail: &Trail,
+    resolved: &ResolvedPath,
     block: &Bytes,
     options: CarOptions,
 ) -> Result<Pieces> {
-    let cid = trail.cid;
-    let mut path = trail.proof.clone();
+    let cid = resolved.cid;
+    let mut path = resolved.proof.clone();
     let walk = match options.scope {
         Scope::Block => Walk::None,
         Scope::Entity(bytes) => match NodeKind::of(&cid, block)?.0 {
@@ -76,12 +80,13 @@ pub fn car(
         },
         Scope::All => {
             reader = reader.with_prefetch(cid);
-            Walk::Links(Stack::new(cid, Place::default()), ancestry)
+            Walk::Links(Stack::new(cid, Position::default()), ancestry)
         }
     };
     if matches!(walk, Walk::None) {
         path.push(cid);
     }
+
     let walk = CarWalk {
         reader,
         path: path.into_iter(),
@@ -92,14 +97,12 @@ pub fn car(
         let section = walk.next_section().await;
         section.map(|section| Some((stream::iter(section?.map(Ok)), walk)))
     });
-    Ok(join_small(
-        stream::iter([Ok(car::header(&[cid]).into())])
-            .chain(sections.try_flatten())
-            .boxed(),
-    ))
+    let header = stream::iter([Ok(car::header(&[cid]).into())]);
+    Ok(join_small(header.chain(sections.try_flatten()).boxed()))
 }
 
 impl CarWalk {
+    /// The next section of the CAR, as its head and its block.
     async fn next_section(&mut self) -> Result<Option<[Bytes; 2]>> {
         while let Some((cid, block)) = self.next_block().await? {
             let is_new = self.sent.as_mut().is_none_or(|sent| sent.insert(&cid));
@@ -116,6 +119,7 @@ impl CarWalk {
         if let Some(cid) = self.path.next() {
             return Ok(Some((cid, reader.get(&cid).await?)));
         }
+
         match &mut self.walk {
             Walk::None => {}
             Walk::File(walk) => {
@@ -129,19 +133,21 @@ impl CarWalk {
                 }
             }
             Walk::Links(stack, ancestry) => {
-                while let Some((cid, Place { depth, name })) = stack.pop(reader).await {
+                while let Some((cid, Position { depth, name })) = stack.pop(reader).await {
                     if self.sent.as_ref().is_some_and(|sent| sent.contains(&cid)) {
                         continue;
                     }
+
                     check_limit("levels of a DAG", depth, MAX_DEPTH)?;
                     if let Some(above) = depth.checked_sub(1) {
                         ancestry.enter(&reader.gateway, above, name, cid)?;
                     }
+
                     let block = reader.get(&cid).await?;
                     let link = |(cid, name)| Link {
                         cid,
                         weight: None,
-                        place: Place {
+                        position: Position {
                             depth: depth + 1,
                             name,
                         },
@@ -168,6 +174,7 @@ fn named_links(reader: &Reader, cid: &Cid, block: &Bytes) -> Result<Vec<(Cid, Ve
         collect_links(&node, &[], &mut links);
         return Ok(links);
     }
+
     if codec != Codec::DagPb {
         return Ok(dag::links(cid, block)?
             .into_iter()
@@ -175,6 +182,7 @@ fn named_links(reader: &Reader, cid: &Cid, block: &Bytes) -> Result<Vec<(Cid, Ve
             .collect());
     }
 
+    // In a shard, the name of each link begins with its slot number.
     let PbNode { links, data } = PbNode::decode_shared(block)?;
     let fanout = data
         .and_then(|data| UnixFs::decode(&data).ok()?.fanout)
@@ -187,6 +195,7 @@ fn named_links(reader: &Reader, cid: &Cid, block: &Bytes) -> Result<Vec<(Cid, Ve
             .copied()
             .collect()
     };
+
     Ok(links
         .iter()
         .map(|link| (link.cid, name(&link.name)))
@@ -204,6 +213,7 @@ fn collect_links(value: &Ipld, path: &[u8], links: &mut Vec<(Cid, Vec<u8>)>) {
             .copied()
             .collect()
     };
+
     match value {
         Ipld::Link(cid) => links.push((**cid, path.to_vec())),
         Ipld::Map(entries) => {

@@ -17,7 +17,8 @@ use crate::{
 /// Deepest sharded directory: 64 bits of hash, at least 3 a level.
 const MAX_LEVELS: usize = 22;
 
-enum Place {
+/// The target of a link in a sharded directory.
+enum Position {
     /// The slots that lead to the shard.
     Shard(Vec<usize>),
     Entry {
@@ -33,7 +34,7 @@ pub(super) enum ShardItem {
 
 /// Visits the shards and entries of a directory in the order of the names' hashes.
 pub(super) struct ShardWalk {
-    stack: Stack<Place>,
+    stack: Stack<Position>,
     /// The hash up to which entries are skipped.
     after: Option<u64>,
 }
@@ -41,30 +42,31 @@ pub(super) struct ShardWalk {
 impl ShardWalk {
     pub fn new(root: Cid, after: Option<&[u8]>) -> Self {
         ShardWalk {
-            stack: Stack::new(root, Place::Shard(Vec::new())),
+            stack: Stack::new(root, Position::Shard(Vec::new())),
             after: after.map(hash_name),
         }
     }
 
-    /// The number of links that it holds.
+    /// The number of links that the walk has yet to visit.
     pub fn pending(&self) -> usize {
         self.stack.links.queued()
     }
 
     pub async fn next(&mut self, reader: &Reader) -> Result<Option<ShardItem>> {
         Ok(match self.stack.pop(reader).await {
-            Some((cid, Place::Shard(slots))) => {
+            Some((cid, Position::Shard(slots))) => {
                 let block = reader.get(&cid).await?;
                 self.open(&cid, &block, &slots)?;
                 Some(ShardItem::Shard(cid, block))
             }
-            Some((cid, Place::Entry { name, tsize })) => {
+            Some((cid, Position::Entry { name, tsize })) => {
                 Some(ShardItem::Entry(DirEntry { name, cid, tsize }))
             }
             None => None,
         })
     }
 
+    /// Validates a shard, and queues those of its children that come after the cursor.
     fn open(&mut self, cid: &Cid, block: &Bytes, slots: &[usize]) -> Result<()> {
         check_limit("levels of a sharded directory", slots.len() + 1, MAX_LEVELS)?;
         let shard = Shard::decode(cid, block)?;
@@ -74,6 +76,7 @@ impl ShardWalk {
                 check_limit("bytes of a name", entry.name.len(), MAX_NAME_BYTES)?;
             }
         }
+
         let start: Vec<usize> = (0..=slots.len())
             .map_while(|level| slot_at(self.after?, shard.fanout(), level))
             .collect();
@@ -83,7 +86,7 @@ impl ShardWalk {
                 (slots >= start).then_some(Link {
                     cid,
                     weight: Some(0),
-                    place: Place::Shard(slots),
+                    position: Position::Shard(slots),
                 })
             }
             Slot::Entry(DirEntry { name, cid, tsize }) => {
@@ -91,7 +94,7 @@ impl ShardWalk {
                 is_later.then_some(Link {
                     cid,
                     weight: None,
-                    place: Place::Entry { name, tsize },
+                    position: Position::Entry { name, tsize },
                 })
             }
         };
@@ -100,8 +103,8 @@ impl ShardWalk {
     }
 }
 
-/// Up to `limit` entries after the one with that name: by name, or by hash if the directory is
-/// sharded.
+/// Lists up to `limit` entries that follow the entry named `after`. The order is by name, or by
+/// hash if the directory is sharded.
 pub async fn page(
     reader: &Reader,
     cid: Cid,
@@ -118,6 +121,7 @@ pub async fn page(
             return Ok(entries);
         }
     }
+
     let mut walk = ShardWalk::new(cid, after);
     let mut entries = Vec::new();
     while entries.len() < limit

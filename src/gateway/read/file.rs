@@ -16,10 +16,10 @@ use crate::{
 /// Deepest file tree, as for `cat`. It bounds the blocks that are read for one byte.
 const MAX_LEVELS: usize = 32;
 
-/// A node's place in its file.
-struct Place {
+/// A node's position in its file.
+struct Position {
     offset: u64,
-    /// As its parent declares it.
+    /// The size that the node's parent declares; `None` for the root.
     size: Option<u64>,
     depth: usize,
 }
@@ -34,7 +34,7 @@ pub(super) struct FileBlock {
 
 pub(super) struct FileWalk {
     range: Range<u64>,
-    stack: Stack<Place>,
+    stack: Stack<Position>,
     /// The subtrees that were visited whole, if they are not to be visited again.
     complete: Option<CidSet>,
 }
@@ -45,7 +45,7 @@ impl FileWalk {
             range,
             stack: Stack::new(
                 root,
-                Place {
+                Position {
                     offset: 0,
                     size: None,
                     depth: 0,
@@ -64,31 +64,27 @@ impl FileWalk {
     }
 
     pub async fn next(&mut self, reader: &Reader) -> Result<Option<FileBlock>> {
-        while let Some((cid, place)) = self.stack.pop(reader).await {
-            let is_whole = place
+        while let Some((cid, position)) = self.stack.pop(reader).await {
+            let is_whole = position
                 .size
-                .is_some_and(|size| self.overlap(place.offset, size) == (0..size));
+                .is_some_and(|size| self.overlap(position.offset, size) == (0..size));
             if is_whole
-                && self
-                    .complete
-                    .as_mut()
-                    .is_some_and(|complete| !complete.insert(&cid))
+                && let Some(complete) = &mut self.complete
+                && !complete.insert(&cid)
             {
                 continue;
             }
+
             let block = reader.get(&cid).await?;
-            return Ok(Some(FileBlock {
-                cid,
-                data: self.open(&cid, &block, &place)?,
-                block,
-            }));
+            let data = self.open(&cid, &block, &position)?;
+            return Ok(Some(FileBlock { cid, block, data }));
         }
         Ok(None)
     }
 
     /// Queues the node's children within the range; returns its own bytes within it.
-    fn open(&mut self, cid: &Cid, block: &Bytes, place: &Place) -> Result<Bytes> {
-        check_limit("levels of a file", place.depth, MAX_LEVELS)?;
+    fn open(&mut self, cid: &Cid, block: &Bytes, position: &Position) -> Result<Bytes> {
+        check_limit("levels of a file", position.depth, MAX_LEVELS)?;
         let node = match UnixFsNode::decode(cid, block)? {
             UnixFsNode::File(node) => node,
             other => {
@@ -99,7 +95,7 @@ impl FileWalk {
                 .into());
             }
         };
-        if let Some(declared) = place.size.filter(|declared| *declared != node.size) {
+        if let Some(declared) = position.size.filter(|declared| *declared != node.size) {
             return Err(DagError::SizeMismatch {
                 cid: Box::new(*cid),
                 declared,
@@ -107,26 +103,28 @@ impl FileWalk {
             }
             .into());
         }
+
         // No sum overflows: the sizes in a node add up to the one in its parent.
-        let mut offset = place.offset + node.data.len() as u64;
+        let mut offset = position.offset + node.data.len() as u64;
         let mut children = Vec::new();
         for (cid, size) in node.children {
             if !self.overlap(offset, size).is_empty() {
-                let place = Place {
+                let position = Position {
                     offset,
                     size: Some(size),
-                    depth: place.depth + 1,
+                    depth: position.depth + 1,
                 };
                 children.push(Link {
                     cid,
                     weight: Some(size),
-                    place,
+                    position,
                 });
             }
             offset += size;
         }
         self.stack.push(children.into_iter())?;
-        let own = self.overlap(place.offset, node.data.len() as u64);
+
+        let own = self.overlap(position.offset, node.data.len() as u64);
         Ok(if own.is_empty() {
             Bytes::new()
         } else {

@@ -22,7 +22,7 @@ pub(super) use self::{
     car::car,
     directory::page,
     file::file_bytes,
-    resolve::{NodeKind, Trail},
+    resolve::{NodeKind, ResolvedPath},
     tar::tar,
 };
 use super::{error::Result, service::Gateway};
@@ -47,7 +47,7 @@ const PIECE_BYTES: usize = 32 * 1024;
 /// The body of a response. Its reader stops at the first error.
 pub type Pieces = BoxStream<'static, Result<Bytes>>;
 
-/// The blocks of one request.
+/// Reads the blocks of one request.
 #[derive(Clone)]
 pub struct Reader {
     pub gateway: Arc<Gateway>,
@@ -55,15 +55,16 @@ pub struct Reader {
     /// The cluster's pin that covers the request, if the client may ask for the links of these
     /// blocks next.
     pub pin: Option<Arc<Cid>>,
-    /// Whether it may ask another gateway of the cluster for them.
+    /// Whether links are reported to the leader, because the client may ask another gateway of the
+    /// cluster for them.
     pub reports_links: bool,
 }
 
 impl Reader {
-    /// A block for the response, unless a deny list has it.
+    /// Reads a block for the response, unless a deny list has it.
     pub async fn get(&self, cid: &Cid) -> Result<Bytes> {
         self.gateway.node.deny_list().check_block(cid)?;
-        let block = self.pass(cid).await?;
+        let block = self.get_on_path(cid).await?;
         if let Some(pin) = &self.pin {
             self.gateway
                 .pinned
@@ -72,8 +73,8 @@ impl Reader {
         Ok(block)
     }
 
-    /// A block on a path, which the deny lists have seen as a whole.
-    pub async fn pass(&self, cid: &Cid) -> Result<Bytes> {
+    /// Reads a block on a path. The caller has checked the whole path against the deny lists.
+    pub async fn get_on_path(&self, cid: &Cid) -> Result<Bytes> {
         let block = self.blocks.get(cid).await?;
         if self.reports_links
             && let Ok(online) = self.gateway.node.online()
@@ -91,18 +92,18 @@ impl Reader {
     }
 }
 
-/// A link that a walk has yet to visit, and what the walk knows about its place.
+/// A link that a walk has yet to visit, with its position in the walk.
 struct Link<T> {
     cid: Cid,
-    /// The bytes that it takes of the read-ahead; `None` if it is not fetched ahead.
+    /// The bytes that the link counts against [`AHEAD_BYTES`]; `None` if it is not fetched ahead.
     weight: Option<u64>,
-    place: T,
+    position: T,
 }
 
-/// The walker's note on a [`Link`].
+/// The state that is queued with the CID of a [`Link`].
 struct Queued<T> {
     weight: Option<u64>,
-    place: T,
+    position: T,
     fetch: Option<AbortOnDropHandle<()>>,
 }
 
@@ -111,17 +112,18 @@ struct Stack<T> {
     links: LinkWalk<Queued<T>>,
     /// The fetch of the link that is being visited; ending it would cancel the want.
     visiting: Option<AbortOnDropHandle<()>>,
+    /// The number of queued links whose fetch has been started.
     fetches: usize,
 }
 
 impl<T> Stack<T> {
-    fn new(root: Cid, place: T) -> Self {
+    fn new(root: Cid, position: T) -> Self {
         let mut links = LinkWalk::new(Repeats::Visit).with_limit(MAX_PENDING_LINKS);
         links.add_root(
             root,
             Queued {
                 weight: None,
-                place,
+                position,
                 fetch: None,
             },
         );
@@ -134,32 +136,52 @@ impl<T> Stack<T> {
 
     /// Adds the links of a node, in their order.
     fn push(&mut self, links: impl Iterator<Item = Link<T>>) -> Result<()> {
-        let links = links.map(|Link { cid, weight, place }| {
-            (
-                cid,
-                Queued {
-                    weight,
-                    place,
-                    fetch: None,
-                },
-            )
-        });
+        let links = links.map(
+            |Link {
+                 cid,
+                 weight,
+                 position,
+             }| {
+                (
+                    cid,
+                    Queued {
+                        weight,
+                        position,
+                        fetch: None,
+                    },
+                )
+            },
+        );
         Ok(self.links.follow_noted(links)?)
     }
 
     /// The next link; those after it are fetched meanwhile.
     async fn pop(&mut self, reader: &Reader) -> Option<(Cid, T)> {
-        // Stored blocks are read without waiting.
+        // Stored blocks are read without waiting, so a long walk would never yield otherwise.
         tokio::task::consume_budget().await;
-        let (next, Queued { place, fetch, .. }) = self.links.pop()?;
+
+        let (
+            next,
+            Queued {
+                position, fetch, ..
+            },
+        ) = self.links.pop()?;
         self.fetches -= usize::from(fetch.is_some());
         self.visiting = fetch;
+
+        self.fetch_ahead(reader);
+        Some((next, position))
+    }
+
+    /// Starts fetching the upcoming links, as far as the read-ahead allows.
+    fn fetch_ahead(&mut self, reader: &Reader) {
         let mut ahead = 0u64;
         for (cid, link) in self.links.upcoming(AHEAD_BLOCKS, |_| true) {
             let Some(weight) = link.weight else { continue };
             if ahead >= AHEAD_BYTES || self.fetches >= 2 * AHEAD_BLOCKS {
                 break;
             }
+
             ahead = ahead.saturating_add(weight);
             if link.fetch.is_none() {
                 let Some(started) = reader.blocks.fetch_ahead(*cid) else {
@@ -169,7 +191,6 @@ impl<T> Stack<T> {
                 self.fetches += 1;
             }
         }
-        Some((next, place))
     }
 }
 
@@ -196,6 +217,7 @@ fn join_small(pieces: Pieces) -> Pieces {
             small.extend_from_slice(piece);
             next = pieces.next().now_or_never().flatten();
         }
+
         let small = (!small.is_empty()).then(|| Ok(small.freeze()));
         Some((stream::iter(small.into_iter().chain(next)), pieces))
     });

@@ -41,7 +41,9 @@ struct TarWalk {
     ancestry: Ancestry,
     writer: TarWriter,
     buffer: BytesMut,
+    /// The root of the tree, until it has been visited.
     root: Option<Cid>,
+    /// The directories that the walk is in, outermost first.
     open: Vec<OpenDirectory>,
     /// A name with `../` may collide with a symbolic link and be written through it, so no archive
     /// has both.
@@ -49,7 +51,7 @@ struct TarWalk {
     has_relative_names: bool,
 }
 
-/// The tree at `root`, in a folder or as a file called `name`.
+/// A tar archive of the tree at `root`, whose top folder or only file is called `name`.
 pub fn tar(reader: Reader, ancestry: Ancestry, root: Cid, name: &[u8]) -> Pieces {
     let walk = TarWalk {
         reader: reader.with_prefetch(root),
@@ -68,15 +70,18 @@ pub fn tar(reader: Reader, ancestry: Ancestry, root: Cid, name: &[u8]) -> Pieces
     )
 }
 
+/// One step of the archive's stream: the bytes of the next item, and the walk unless it has ended.
 async fn next_item(walk: Option<TarWalk>) -> Result<Option<(Pieces, Option<TarWalk>)>> {
     let Some(mut walk) = walk else {
         return Ok(None);
     };
     tokio::task::consume_budget().await;
+
     let Some((cid, path)) = walk.next_entry().await? else {
         walk.writer.finish(&mut walk.buffer);
         return Ok(Some((walk.take_buffer(), None)));
     };
+
     let block = walk.reader.get(&cid).await?;
     Ok(Some((walk.item(cid, &block, path)?, Some(walk))))
 }
@@ -92,18 +97,18 @@ impl TarWalk {
                     None => None,
                 },
             };
+
             if let Some((cid, name)) = entry {
                 let (kept, name) = locate(directory.path.len(), &name)?;
                 self.ancestry
                     .enter(&self.reader.gateway, above.len(), name.to_vec(), cid)?;
                 self.has_relative_names |= kept < directory.path.len();
-                return Ok(Some((
-                    cid,
-                    [&directory.path[..kept], &[name.to_vec()]].concat(),
-                )));
+                let path = [&directory.path[..kept], &[name.to_vec()]].concat();
+                return Ok(Some((cid, path)));
             }
             self.open.pop();
         }
+
         Ok(self.root.take().map(|root| (root, Path::new())))
     }
 
@@ -112,6 +117,7 @@ impl TarWalk {
         let (kind, mut attributes) = NodeKind::of(&cid, block)?;
         self.has_symlinks |= matches!(kind, NodeKind::Symlink { .. });
         self.check(&path)?;
+
         let event = match &kind {
             NodeKind::File { size } => TreeEvent::File { path, size: *size },
             NodeKind::Symlink { target } => TreeEvent::Symlink {
@@ -129,12 +135,14 @@ impl TarWalk {
                 });
             }
         };
+
         attributes
             .mtime
             .get_or_insert(((time::unix_ms() / 1000) as i64, 0));
         self.writer
             .write(TreeEvent::Attributes(attributes), &mut self.buffer);
         self.writer.write(event, &mut self.buffer);
+
         Ok(match kind {
             NodeKind::File { size } => self
                 .take_buffer()
@@ -152,10 +160,12 @@ impl TarWalk {
         TreeEvent::Dir { path }
     }
 
+    /// Fails if the archive would be unsafe to unpack, or the walk exceeds a limit.
     fn check(&self, path: &Path) -> Result<()> {
         if self.has_symlinks && self.has_relative_names {
             return Err(bad_name(b"../", "the tree also has symbolic links"));
         }
+
         let mut pending = 0;
         for directory in &self.open {
             pending += match &directory.entries {
@@ -163,6 +173,7 @@ impl TarWalk {
                 Entries::Sharded(walk) => walk.pending(),
             };
         }
+
         check_limit("levels of folders", self.open.len(), MAX_SEGMENTS)?;
         check_limit(
             "bytes of a path",
@@ -187,7 +198,7 @@ fn plain_entries(block: &Bytes, depth: usize) -> Result<Entries> {
     for link in &links {
         check_limit("bytes of a name", link.name.len(), MAX_NAME_BYTES)?;
         if !seen.insert(locate(depth, &link.name)?) {
-            return Err(bad_name(&link.name, "two entries have it"));
+            return Err(bad_name(&link.name, "two entries have this name"));
         }
     }
     Ok(Entries::Plain(links.into_iter()))

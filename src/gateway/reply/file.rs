@@ -15,7 +15,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use http_range_header::{RangeUnsatisfiableError, parse_range_header};
 
 use super::{
-    Found, Reply,
+    FoundNode, Reply,
     headers::{Freshness, Head, disposition},
     media_type::{self, SNIFF_BYTES},
 };
@@ -63,10 +63,10 @@ impl Reply<'_> {
     pub(super) async fn file(
         &self,
         mut head: Head,
-        found: Found,
+        found: FoundNode,
         name: Option<&[u8]>,
     ) -> Result<Response> {
-        // A name may move to an older file.
+        // Only immutable content is dated by its mtime, because a name may move to an older file.
         if self.freshness == Freshness::Immutable
             && let Some((seconds @ 1..=MAX_DATE_SECONDS, _)) = found.attributes.mtime
         {
@@ -78,7 +78,8 @@ impl Reply<'_> {
         if head.is_cached_by(&self.request.headers) {
             return Ok(head.not_modified());
         }
-        let root = found.trail.cid;
+
+        let root = found.resolved.cid;
         let wanted = &self.wanted;
         let name = name.map(String::from_utf8_lossy);
         let renamed = wanted.filename.as_deref();
@@ -86,23 +87,25 @@ impl Reply<'_> {
             .format
             .filter(|_| !wanted.is_negotiated)
             .map(|format| format.media_type());
-        // Otherwise a link with `filename` could make a page of any text file on a site's origin.
-        let named = format.or_else(|| {
+        // The file's own name wins over `filename`. Otherwise a link could turn any text file into
+        // a page on a site's origin.
+        let known_type = format.or_else(|| {
             [name.as_deref(), renamed]
                 .into_iter()
                 .flatten()
                 .find_map(media_type::by_name)
         });
-        let (source, named) = match UnixFsNode::decode(&root, &found.block)? {
+
+        let (source, known_type) = match UnixFsNode::decode(&root, &found.block)? {
             UnixFsNode::File(file) if file.children.is_empty() => {
-                (Source::Memory(file.data), named)
+                (Source::Memory(file.data), known_type)
             }
             UnixFsNode::File(file) => (
                 Source::File {
                     root,
                     size: file.size,
                 },
-                named,
+                known_type,
             ),
             UnixFsNode::Symlink(target) => (Source::Memory(target.into()), Some("inode/symlink")),
             UnixFsNode::Directory(_) => {
@@ -112,14 +115,16 @@ impl Reply<'_> {
                 });
             }
         };
-        let media_type = match (named, &source) {
-            (Some(named), _) => named,
+
+        let media_type = match (known_type, &source) {
+            (Some(known_type), _) => known_type,
             (None, Source::Memory(bytes)) => media_type::sniff(bytes),
             (None, Source::File { size, .. }) => {
                 self.sniff(root, &self.ranges(&head, *size)?).await?
             }
         };
         head.set(header::CONTENT_TYPE, media_type::with_charset(media_type));
+
         if wanted.download || renamed.is_some() {
             let name = renamed
                 .map(Cow::from)
@@ -130,21 +135,24 @@ impl Reply<'_> {
                 disposition(wanted.download, &name),
             );
         }
+
         self.send(head, source).await
     }
 
-    /// The type of a file by its first block, which is not fetched for a later range.
+    /// Guesses the media type from the file's first block. If the first range starts later, that
+    /// block is used only if it is stored.
     async fn sniff(&self, root: Cid, ranges: &[Range<u64>]) -> Result<&'static str> {
         let mut reader = self.reader.clone();
-        let is_later = ranges.first().is_some_and(|range| range.start > 0);
-        if is_later {
+        let skips_start = ranges.first().is_some_and(|range| range.start > 0);
+        if skips_start {
             reader.blocks = reader.gateway.stored.block_reader(root);
         }
+
         match file_bytes(reader, root, 0..SNIFF_BYTES as u64)
             .try_next()
             .await
         {
-            Err(_) if is_later => Ok(media_type::UNKNOWN),
+            Err(_) if skips_start => Ok(media_type::UNKNOWN),
             start => Ok(media_type::sniff(&start?.unwrap_or_default())),
         }
     }
@@ -168,6 +176,7 @@ impl Reply<'_> {
     pub(super) async fn send(&self, mut head: Head, source: Source) -> Result<Response> {
         let size = source.size();
         head.set_static(header::ACCEPT_RANGES, "bytes");
+
         let range = match self.ranges(&head, size)?.as_slice() {
             [] => 0..size,
             [range] => {
@@ -177,6 +186,7 @@ impl Reply<'_> {
             }
             ranges => return self.send_parts(head, &source, ranges).await,
         };
+
         match source {
             Source::Memory(bytes) if range == (0..size) && self.request.method == Method::GET => {
                 Ok(head.with_bytes(bytes))
@@ -189,6 +199,7 @@ impl Reply<'_> {
         }
     }
 
+    /// Sends several ranges as `multipart/byteranges`.
     async fn send_parts(
         &self,
         mut head: Head,
@@ -198,6 +209,7 @@ impl Reply<'_> {
         let boundary = data_encoding::HEXLOWER.encode(&random::bytes::<16>());
         let media_type =
             header_text(&head.headers, header::CONTENT_TYPE).unwrap_or(media_type::UNKNOWN);
+
         let mut parts = Vec::new();
         for range in ranges {
             let bytes = content_range(range, source.size());
@@ -207,6 +219,7 @@ impl Reply<'_> {
             parts.extend([source.pieces(&self.reader, range.clone()), piece("\r\n")]);
         }
         parts.push(piece(format!("--{boundary}--\r\n")));
+
         head.status = StatusCode::PARTIAL_CONTENT;
         head.set(
             header::CONTENT_TYPE,

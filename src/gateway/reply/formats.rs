@@ -9,7 +9,7 @@ use axum::{
 use sha2::{Digest, Sha256};
 
 use super::{
-    Found, Reply, accepts_html,
+    FoundNode, Reply, accepts_html,
     file::Source,
     headers::{Freshness, Head, disposition},
     is_only_if_cached,
@@ -20,7 +20,7 @@ use crate::{
     gateway::{
         error::{GatewayError, Result},
         pages,
-        read::{self, Ancestry, Trail},
+        read::{self, Ancestry, ResolvedPath},
         request::{CarOptions, ContentPath, Format, Root, Scope, Wanted},
         service::Gateway,
     },
@@ -30,10 +30,11 @@ use crate::{
 impl Reply<'_> {
     /// A block or an archive.
     pub(super) async fn download(&self, format: Format) -> Result<Response> {
-        let trail = self.resolve(&self.path.segments).await?;
-        let cid = trail.cid;
+        let resolved = self.resolve(&self.path.segments).await?;
+        let cid = resolved.cid;
         let car = self.wanted.car;
-        let mut head = self.format_head(&trail, format);
+
+        let mut head = self.format_head(&resolved, format);
         match format {
             Format::Car => {
                 let duplicates = if car.duplicates { "y" } else { "n" };
@@ -42,7 +43,7 @@ impl Reply<'_> {
                     format.media_type()
                 );
                 head.set(header::CONTENT_TYPE, media_type);
-                head.set(header::ETAG, car_tag(&trail, car));
+                head.set(header::ETAG, car_tag(&resolved, car));
             }
             // Weak, as items without a recorded time get the current one.
             Format::Tar => head.set(header::ETAG, format!("W/\"{cid}.x-tar\"")),
@@ -51,12 +52,13 @@ impl Reply<'_> {
         if head.is_cached_by(&self.request.headers) {
             return Ok(head.not_modified());
         }
+
         let block = self.reader.get(&cid).await?;
         let pieces = match format {
             Format::Car => read::car(
                 self.reader.clone(),
-                self.ancestry(&trail),
-                &trail,
+                self.ancestry(&resolved),
+                &resolved,
                 &block,
                 car,
             )?,
@@ -66,7 +68,7 @@ impl Reply<'_> {
                     .segments
                     .last()
                     .map_or(self.path.root_text.as_bytes(), Vec::as_slice);
-                read::tar(self.reader.clone(), self.ancestry(&trail), cid, name)
+                read::tar(self.reader.clone(), self.ancestry(&resolved), cid, name)
             }
             _ => return self.send(head, Source::Memory(block)).await,
         };
@@ -74,13 +76,21 @@ impl Reply<'_> {
         self.stream(head, pieces).await
     }
 
-    /// A node that is no UnixFS: its block, or a page for browsers. Codecs are not converted
-    /// (IPIP-524).
-    pub(super) async fn ipld_node(&self, Found { trail, block, .. }: Found) -> Result<Response> {
-        let codec = Codec::from(trail.cid.codec());
+    /// Responds with a node that is not UnixFS: its block, or a page for browsers. Codecs are not
+    /// converted (IPIP-524).
+    pub(super) async fn ipld_node(
+        &self,
+        FoundNode {
+            resolved, block, ..
+        }: FoundNode,
+    ) -> Result<Response> {
+        let codec = Codec::from(resolved.cid.codec());
         if self.pin.is_some() {
-            self.page_reader(&trail).await?.pass(&trail.cid).await?;
-            self.show_links(dag::links(&trail.cid, &block).unwrap_or_default());
+            self.page_reader(&resolved)
+                .await?
+                .get_on_path(&resolved.cid)
+                .await?;
+            self.show_links(dag::links(&resolved.cid, &block).unwrap_or_default());
         }
 
         let format = match (codec, self.wanted.format) {
@@ -88,11 +98,11 @@ impl Reply<'_> {
                 Format::Json
             }
             (_, None) if accepts_html(self.request) && !self.wanted.download => {
-                let head = self.page_head(&trail, "DagIndex", 0);
+                let head = self.page_head(&resolved, "DagIndex", 0);
                 if head.is_cached_by(&self.request.headers) {
                     return Ok(head.not_modified());
                 }
-                return Ok(head.with_page(pages::node(&self.links(), &trail.cid, &block)));
+                return Ok(head.with_page(pages::node(&self.links(), &resolved.cid, &block)));
             }
             (Codec::Cbor, None) | (Codec::Cbor | Codec::DagCbor, Some(Format::Cbor)) => {
                 Format::Cbor
@@ -107,22 +117,24 @@ impl Reply<'_> {
                 });
             }
         };
-        let head = self.format_head(&trail, format);
+
+        let head = self.format_head(&resolved, format);
         if head.is_cached_by(&self.request.headers) {
             return Ok(head.not_modified());
         }
         self.send(head, Source::Memory(block)).await
     }
 
-    fn ancestry(&self, trail: &Trail) -> Ancestry {
+    /// The names and folders above the end of the path, whose deny rules apply inside an archive.
+    fn ancestry(&self, resolved: &ResolvedPath) -> Ancestry {
         let names = self
             .via
             .iter()
             .map(|name| (Root::Name(name.clone()), self.base.segments.len()));
-        let folders = trail
+        let folders = resolved
             .parents
             .iter()
-            .chain([&trail.cid])
+            .chain([&resolved.cid])
             .map(|cid| Root::Cid(*cid))
             .zip(0..);
         Ancestry::new(
@@ -131,9 +143,10 @@ impl Reply<'_> {
         )
     }
 
-    fn format_head(&self, trail: &Trail, format: Format) -> Head {
-        let mut head = self.head(trail, |cid| format!("{cid}.{}", format.name()));
-        describe(&mut head, &self.wanted, format, &trail.cid.to_string());
+    fn format_head(&self, resolved: &ResolvedPath, format: Format) -> Head {
+        let mut head = self.head(resolved, |cid| format!("{cid}.{}", format.name()));
+        describe(&mut head, &self.wanted, format, &resolved.cid.to_string());
+
         if self.wanted.is_negotiated {
             // The URL under which a cache can keep this representation apart from the others.
             let duplicates = if self.wanted.car.duplicates {
@@ -163,16 +176,18 @@ pub(super) async fn ipns_record(
 ) -> Result<Response> {
     let (Root::Name(name @ Name::Key(key)), []) = (&path.root, path.segments.as_slice()) else {
         return Err(GatewayError::BadRequest(
-            "only /ipns/KEY, without a path, has an IPNS record".into(),
+            "an IPNS record can only be requested for /ipns/KEY, without a path".into(),
         ));
     };
     gateway.check_name(name, &[])?;
+
     let names = if is_only_if_cached(request) {
         &gateway.names.local()
     } else {
         &gateway.names
     };
     let record = gateway.look_up(name, || names.get(*key)).await?;
+
     let valid_ms = u64::try_from(record.expires().as_millisecond())
         .unwrap_or(0)
         .saturating_sub(time::unix_ms());
@@ -186,6 +201,7 @@ pub(super) async fn ipns_record(
     if head.is_cached_by(&request.headers) {
         return Ok(head.not_modified());
     }
+
     describe(&mut head, wanted, Format::IpnsRecord, &path.root_text);
     Ok(head.with_bytes(record.bytes().clone()))
 }
@@ -204,16 +220,17 @@ fn describe(head: &mut Head, wanted: &Wanted, format: Format, stem: &str) {
     head.set_exact_type(format.media_type());
 }
 
-/// A CAR also depends on the root of its path, which changes under a name.
-fn car_tag(trail: &Trail, options: CarOptions) -> String {
+/// The entity tag of a CAR. It covers the options and the blocks of the path, whose root may change
+/// under a name.
+fn car_tag(resolved: &ResolvedPath, options: CarOptions) -> String {
     let scope = match options.scope {
         Scope::Block => "block".into(),
         Scope::Entity(bytes) => format!("{}:{}", bytes.from, bytes.to),
         Scope::All => "all".into(),
     };
     let mut variant = format!("{scope} {} ", options.duplicates).into_bytes();
-    variant.extend(trail.proof.iter().flat_map(|cid| cid.to_bytes()));
-    format!("\"{}.car.{}\"", trail.cid, fingerprint(&variant))
+    variant.extend(resolved.proof.iter().flat_map(|cid| cid.to_bytes()));
+    format!("\"{}.car.{}\"", resolved.cid, fingerprint(&variant))
 }
 
 fn fingerprint(bytes: &[u8]) -> String {

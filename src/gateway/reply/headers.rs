@@ -17,8 +17,8 @@ pub const IPFS_URI: HeaderName = HeaderName::from_static("ipfs-uri");
 pub const X_IPFS_PATH: HeaderName = HeaderName::from_static("x-ipfs-path");
 pub const X_IPFS_ROOTS: HeaderName = HeaderName::from_static("x-ipfs-roots");
 
-/// nginx takes a head of 4 KiB by default; the rest is for the status line and the headers of the
-/// server.
+/// The budget for a response's headers. nginx accepts 4 KiB by default; the rest is left for the
+/// status line and the headers that the server adds.
 const MAX_HEADER_BYTES: usize = 3900;
 
 /// How long a response may be cached.
@@ -62,11 +62,13 @@ impl Head {
                 "public, max-age=604800, stale-while-revalidate=2678400",
             ),
             Freshness::For(ttl) => self.set(name, format!("public, max-age={}", ttl.as_secs())),
-            Freshness::Unknown => drop(self.headers.remove(name)),
+            Freshness::Unknown => {
+                self.headers.remove(name);
+            }
         }
     }
 
-    /// Callers encode text from outside; a value with control characters is left out.
+    /// Sets a header, unless the value has control characters. Callers encode untrusted text first.
     pub fn set(&mut self, name: HeaderName, value: String) {
         if let Ok(value) = HeaderValue::try_from(value) {
             self.headers.insert(name, value);
@@ -95,25 +97,27 @@ impl Head {
         fn opaque(tag: &[u8]) -> &[u8] {
             tag.strip_prefix(b"W/").unwrap_or(tag)
         }
-        let Some(own) = self
-            .headers
-            .get(header::ETAG)
-            .filter(|_| self.status.is_success())
-        else {
+
+        if !self.status.is_success() {
+            return false;
+        }
+        let Some(etag) = self.headers.get(header::ETAG) else {
             return false;
         };
+
         if !request.contains_key(header::IF_NONE_MATCH) {
             let since = request.get(header::IF_MODIFIED_SINCE);
             return since.is_some() && since == self.headers.get(header::LAST_MODIFIED);
         }
+
         let lists = request.get_all(header::IF_NONE_MATCH).into_iter();
         let mut tags = lists
             .flat_map(|list| list.as_bytes().split(|byte| *byte == b','))
             .map(<[u8]>::trim_ascii);
-        tags.any(|tag| tag == b"*" || opaque(tag) == opaque(own.as_bytes()))
+        tags.any(|tag| tag == b"*" || opaque(tag) == opaque(etag.as_bytes()))
     }
 
-    /// Whether a `Range` applies: the client's other parts are of this response.
+    /// Whether `Range` applies: `If-Range` is absent, or matches this response.
     pub fn allows_range(&self, request: &HeaderMap) -> bool {
         let is_own = |value| {
             [header::ETAG, header::LAST_MODIFIED]
@@ -131,7 +135,7 @@ impl Head {
         .with_body(Body::empty())
     }
 
-    /// With a page of the gateway, in which no script runs.
+    /// Completes the response with one of the gateway's own pages, in which no script may run.
     pub fn with_page(mut self, page: Markup) -> Response {
         self.set_exact_type("text/html; charset=utf-8");
         self.set_static(
@@ -149,12 +153,13 @@ impl Head {
 
     pub fn with_body(self, body: Body) -> Response {
         let mut response = Response::new(body);
-        (*response.status_mut(), *response.headers_mut()) = (self.status, self.headers);
+        *response.status_mut() = self.status;
+        *response.headers_mut() = self.headers;
         response
     }
 }
 
-/// Leaves out headers that only describe the path, until a reverse proxy takes the others.
+/// Removes headers that only describe the path, until the rest fits a reverse proxy's buffer.
 pub fn fit_for_proxies(headers: &mut HeaderMap) {
     for optional in [
         IPFS_URI,

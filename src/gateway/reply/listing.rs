@@ -3,7 +3,7 @@
 use axum::response::Response;
 
 use super::{
-    Found, Reply,
+    FoundNode, Reply,
     headers::{Freshness, Head},
 };
 use crate::{
@@ -12,25 +12,28 @@ use crate::{
     gateway::{
         error::Result,
         pages::{self, Listing, Row},
-        read::{self, NodeKind, Trail},
+        read::{self, NodeKind, ResolvedPath},
     },
 };
 
 /// Entries on a page.
 const PAGE_ENTRIES: usize = 1000;
-/// A larger block without links is taken for a file of its size, unread: the difference is lost in
-/// rounding.
+/// A block without links above this size is listed as a file of the block's size, without being
+/// read. The difference is lost in rounding.
 const LEAF_BYTES: u32 = 16 * 1024;
+/// How much of a symbolic link's target is shown.
+const SHOWN_TARGET_BYTES: usize = 255;
 
 impl Reply<'_> {
-    pub(super) async fn listing(&self, directory: &Found) -> Result<Response> {
-        let cid = directory.trail.cid;
+    pub(super) async fn listing(&self, directory: &FoundNode) -> Result<Response> {
+        let cid = directory.resolved.cid;
         let after = self.wanted.after.as_deref();
-        let reader = self.page_reader(&directory.trail).await?;
+        let reader = self.page_reader(&directory.resolved).await?;
         let mut entries = read::page(&reader, cid, after, PAGE_ENTRIES + 1).await?;
         let next = (entries.len() > PAGE_ENTRIES).then(|| entries[PAGE_ENTRIES - 1].name.clone());
         entries.truncate(PAGE_ENTRIES);
         self.show_links(entries.iter().map(|entry| entry.cid));
+
         let mut rows = Vec::with_capacity(entries.len());
         for entry in entries {
             tokio::task::consume_budget().await;
@@ -39,14 +42,13 @@ impl Reply<'_> {
                 entry,
             });
         }
-        let head = self.page_head(
-            &directory.trail,
-            "DirIndex",
-            rows.iter().filter(|row| row.kind.is_none()).count(),
-        );
+
+        let unknown = rows.iter().filter(|row| row.kind.is_none()).count();
+        let head = self.page_head(&directory.resolved, "DirIndex", unknown);
         if head.is_cached_by(&self.request.headers) {
             return Ok(head.not_modified());
         }
+
         let is_sharded = directory.kind == NodeKind::ShardedDirectory;
         let listing = Listing {
             cid,
@@ -60,8 +62,8 @@ impl Reply<'_> {
 
     /// The headers of a generated page. One with `unknown` entries changes when their blocks
     /// arrive.
-    pub(super) fn page_head(&self, trail: &Trail, kind: &str, unknown: usize) -> Head {
-        let mut head = self.head(trail, |cid| {
+    pub(super) fn page_head(&self, resolved: &ResolvedPath, kind: &str, unknown: usize) -> Head {
+        let mut head = self.head(resolved, |cid| {
             format!("{kind}-{}-{unknown}_CID-{cid}", env!("CARGO_PKG_VERSION"))
         });
         if self.freshness == Freshness::Immutable {
@@ -74,25 +76,28 @@ impl Reply<'_> {
         head
     }
 
+    /// The kind of an entry, if it can be determined without fetching a block.
     async fn stored_kind(&self, DirEntry { cid, tsize, .. }: &DirEntry) -> Option<NodeKind> {
         match Codec::from(cid.codec()) {
             Codec::DagPb => {}
             Codec::Raw => return Some(NodeKind::File { size: *tsize }),
             _ => return Some(NodeKind::Other),
         }
+
         let blocks = self.reader.gateway.node.repo().blocks();
         let bytes = blocks.size(cid).await.ok()??;
         if bytes > LEAF_BYTES && blocks.links(cid).await.ok()??.is_empty() {
             return Some(NodeKind::File { size: bytes.into() });
         }
-        Some(
-            match NodeKind::of(cid, &blocks.get(cid).await.ok()??).ok()?.0 {
-                // A slice would keep the whole block.
-                NodeKind::Symlink { target } => NodeKind::Symlink {
-                    target: target.iter().take(255).copied().collect(),
-                },
-                kind => kind,
+
+        let block = blocks.get(cid).await.ok()??;
+        let (kind, _) = NodeKind::of(cid, &block).ok()?;
+        Some(match kind {
+            // Copied, because a slice would keep the whole block in memory.
+            NodeKind::Symlink { target } => NodeKind::Symlink {
+                target: target.iter().take(SHOWN_TARGET_BYTES).copied().collect(),
             },
-        )
+            kind => kind,
+        })
     }
 }

@@ -16,6 +16,7 @@ const REGISTERED: [(&str, &str); 6] = [
     ("woff", "font/woff"),
 ];
 
+/// The media type for the extension of a file name.
 pub fn by_name(name: &str) -> Option<&'static str> {
     let extension = name.rsplit_once('.')?.1;
     let registered = REGISTERED
@@ -28,13 +29,14 @@ pub fn by_name(name: &str) -> Option<&'static str> {
 
 /// The type of a file that begins with `start`.
 pub fn sniff(start: &[u8]) -> &'static str {
-    let is_cut = start.len() >= SNIFF_BYTES;
+    let is_truncated = start.len() >= SNIFF_BYTES;
     let start = &start[..start.len().min(SNIFF_BYTES)];
     let start = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(start);
+
     let is_control = |byte: &u8| matches!(byte, 0..=8 | 14..=26 | 28..=31);
     let is_utf8 = std::str::from_utf8(start)
         .err()
-        .is_none_or(|error| is_cut && error.error_len().is_none());
+        .is_none_or(|error| is_truncated && error.error_len().is_none());
     if start.iter().any(is_control) || start.starts_with(b"%PDF-") {
         return infer::get(start).map_or(UNKNOWN, |found| found.mime_type());
     }
@@ -60,8 +62,9 @@ pub fn sniff(start: &[u8]) -> &'static str {
     let is_json = || {
         serde_json::from_slice::<IgnoredAny>(text)
             .err()
-            .is_none_or(|error| is_cut && error.is_eof())
+            .is_none_or(|error| is_truncated && error.is_eof())
     };
+
     match text.first() {
         Some(b'{' | b'[') if is_json() => "application/json",
         Some(b'<') if infer::text::is_html(&on_one_line()) => "text/html",
@@ -98,6 +101,7 @@ mod tests {
             expected
         );
         assert!(by_name("a.mjs").unwrap().ends_with("/javascript"));
+
         for (start, expected) in [
             (&b"\xef\xbb\xbf\n<!doctype html><svg>"[..], "text/html"),
             (b"<?xml version='1.0'?><svg/>", "image/svg+xml"),

@@ -28,7 +28,7 @@ pub(super) use self::{headers::disposition, media_type::sniff};
 use super::{
     error::{GatewayError, Result},
     pages::{self, Links},
-    read::{NodeKind, Pieces, Reader, Trail},
+    read::{NodeKind, Pieces, Reader, ResolvedPath},
     request::{ContentPath, Format, Mount, Root, Url, Wanted, header_text},
     service::{Gateway, METHODS},
 };
@@ -47,9 +47,9 @@ struct Reply<'a> {
     path: &'a ContentPath,
     mount: &'a Mount,
     wanted: Wanted,
-    /// What the root of `path` stands for.
+    /// The immutable path that the root of `path` resolves to.
     base: DagPath,
-    /// The names that lead to it.
+    /// The IPNS names and domains that were followed to reach `base`.
     via: Vec<Name>,
     freshness: Freshness,
     reader: Reader,
@@ -57,9 +57,16 @@ struct Reply<'a> {
     pin: Option<Arc<Cid>>,
 }
 
+/// The result of resolving the root of a content path. [`Reply`] describes the fields.
+struct ResolvedRoot {
+    base: DagPath,
+    via: Vec<Name>,
+    freshness: Freshness,
+}
+
 /// The UnixFS or IPLD node at the end of a path.
-struct Found {
-    trail: Trail,
+struct FoundNode {
+    resolved: ResolvedPath,
     block: Bytes,
     kind: NodeKind,
     attributes: Attributes,
@@ -81,6 +88,7 @@ pub async fn content(
             "a service worker here would control all content on this host".into(),
         ));
     }
+
     let accept: Vec<_> = request
         .headers
         .get_all(header::ACCEPT)
@@ -91,24 +99,13 @@ pub async fn content(
     if wanted.format == Some(Format::IpnsRecord) {
         return formats::ipns_record(gateway, request, path, &wanted).await;
     }
+
     let only_if_cached = is_only_if_cached(request);
-    let (base, via, freshness) = match &path.root {
-        Root::Cid(cid) => (DagPath::from(*cid), Vec::new(), Freshness::Immutable),
-        Root::Name(name) => {
-            gateway.check_name(name, &path.segments)?;
-            let names = if only_if_cached {
-                &gateway.names.local()
-            } else {
-                &gateway.names
-            };
-            let resolved = gateway.look_up(name, || names.resolve(name)).await?;
-            (
-                resolved.path,
-                resolved.via,
-                resolved.ttl.map_or(Freshness::Unknown, Freshness::For),
-            )
-        }
-    };
+    let ResolvedRoot {
+        base,
+        via,
+        freshness,
+    } = resolve_root(gateway, path, only_if_cached).await?;
 
     let content = if only_if_cached {
         &gateway.stored
@@ -149,8 +146,37 @@ pub async fn content(
     Ok(response)
 }
 
-/// Dates content under a name by its resolution. The date validates no request: a name may move
-/// twice in a second.
+async fn resolve_root(
+    gateway: &Gateway,
+    path: &ContentPath,
+    only_if_cached: bool,
+) -> Result<ResolvedRoot> {
+    match &path.root {
+        Root::Cid(cid) => Ok(ResolvedRoot {
+            base: DagPath::from(*cid),
+            via: Vec::new(),
+            freshness: Freshness::Immutable,
+        }),
+        Root::Name(name) => {
+            gateway.check_name(name, &path.segments)?;
+
+            let names = if only_if_cached {
+                &gateway.names.local()
+            } else {
+                &gateway.names
+            };
+            let resolved = gateway.look_up(name, || names.resolve(name)).await?;
+            Ok(ResolvedRoot {
+                base: resolved.path,
+                via: resolved.via,
+                freshness: resolved.ttl.map_or(Freshness::Unknown, Freshness::For),
+            })
+        }
+    }
+}
+
+/// Sets `Last-Modified` of content under a name to the time of its resolution. Conditional requests
+/// ignore this date, because a name may move twice in a second.
 fn set_modified_now(response: &mut Response) {
     let now = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(time::unix_ms()));
     response
@@ -171,7 +197,7 @@ async fn check_served(gateway: &Gateway, content: &Content, root: Cid) -> Result
     match gateway.options.serve {
         // Clients test a gateway with the empty identity block, `bafkqaaa`.
         _ if is_inline && root.hash().size() == 0 => Ok(None),
-        // Its content comes from the visitor, and not from the store.
+        // The content of an identity CID comes from the visitor, not from the store.
         Serve::Local if is_inline && content.pinned(&root)?.is_none() => {
             Err(GatewayError::NotStored(Box::new(root)))
         }
@@ -197,12 +223,14 @@ impl Reply<'_> {
         if let Some(format @ (Format::Raw | Format::Car | Format::Tar)) = self.wanted.format {
             return Box::pin(self.download(format)).await;
         }
+
         let found = match self.find(names).await {
             Err(missing @ GatewayError::NoEntry { .. }) if !self.mount.shares_origin() => {
                 return Box::pin(self.apply_redirects()).await?.ok_or(missing);
             }
             found => found?,
         };
+
         match (&found.kind, self.wanted.format) {
             (NodeKind::Other, _) => return Box::pin(self.ipld_node(found)).await,
             (_, None) | (NodeKind::File { .. }, Some(Format::Json | Format::Cbor)) => {}
@@ -216,28 +244,26 @@ impl Reply<'_> {
                 });
             }
         }
+
         if found.kind.is_directory() {
             return Box::pin(self.directory(found)).await;
         }
-        self.file(
-            self.head(&found.trail, str::to_owned),
-            found,
-            names.last().map(Vec::as_slice),
-        )
-        .await
+        let head = self.head(&found.resolved, str::to_owned);
+        self.file(head, found, names.last().map(Vec::as_slice))
+            .await
     }
 
     /// Resolves a path below the request's root.
-    async fn resolve(&self, names: &[Vec<u8>]) -> Result<Trail> {
-        self.via
-            .iter()
-            .try_for_each(|name| self.reader.gateway.check_name(name, names))?;
+    async fn resolve(&self, names: &[Vec<u8>]) -> Result<ResolvedPath> {
+        for name in &self.via {
+            self.reader.gateway.check_name(name, names)?;
+        }
         self.reader
             .resolve(self.base.root, &self.below_base(names))
             .await
     }
 
-    /// The same path from the root CID on: a name may stand for a path.
+    /// Prefixes `names` with the segments of `base`, as an IPNS name may resolve to a path.
     fn below_base(&self, names: &[Vec<u8>]) -> Vec<Vec<u8>> {
         self.base
             .segments
@@ -247,15 +273,17 @@ impl Reply<'_> {
             .collect()
     }
 
-    async fn find(&self, names: &[Vec<u8>]) -> Result<Found> {
-        let trail = self.resolve(names).await?;
-        if trail.is_inside {
-            return Err(GatewayError::InsideBlock(Box::new(trail.cid)));
+    /// Resolves a path below the request's root, and reads the node at its end.
+    async fn find(&self, names: &[Vec<u8>]) -> Result<FoundNode> {
+        let resolved = self.resolve(names).await?;
+        if resolved.is_inside {
+            return Err(GatewayError::InsideBlock(Box::new(resolved.cid)));
         }
-        let block = self.reader.get(&trail.cid).await?;
-        let (kind, attributes) = NodeKind::of(&trail.cid, &block)?;
-        Ok(Found {
-            trail,
+
+        let block = self.reader.get(&resolved.cid).await?;
+        let (kind, attributes) = NodeKind::of(&resolved.cid, &block)?;
+        Ok(FoundNode {
+            resolved,
             block,
             kind,
             attributes,
@@ -264,12 +292,13 @@ impl Reply<'_> {
 
     /// The headers that all representations have. `tag` makes the entity tag of the CID at the end
     /// of the path.
-    fn head(&self, trail: &Trail, tag: impl FnOnce(&str) -> String) -> Head {
-        let cid = trail.cid.to_string();
+    fn head(&self, resolved: &ResolvedPath, tag: impl FnOnce(&str) -> String) -> Head {
+        let cid = resolved.cid.to_string();
         let rest = self.path.rest();
         let root = &self.path.root;
+
         let mut head = Head::cached(&tag(&cid), self.freshness);
-        let parents = trail.parents.iter().skip(self.base.segments.len());
+        let parents = resolved.parents.iter().skip(self.base.segments.len());
         head.set(
             headers::X_IPFS_ROOTS,
             parents
@@ -295,14 +324,14 @@ impl Reply<'_> {
 
     /// The reader for a page with links by CID. The cluster's other gateways learn of them, and of
     /// the path to them.
-    async fn page_reader(&self, trail: &Trail) -> Result<Reader> {
+    async fn page_reader(&self, resolved: &ResolvedPath) -> Result<Reader> {
         let reader = Reader {
             reports_links: self.pin.is_some(),
             ..self.reader.clone()
         };
         if reader.reports_links {
-            for cid in &trail.proof {
-                reader.pass(cid).await?;
+            for cid in &resolved.proof {
+                reader.get_on_path(cid).await?;
             }
         }
         Ok(reader)
@@ -315,7 +344,8 @@ impl Reply<'_> {
         }
     }
 
-    /// Waits for the first piece, so that an early failure has its status and page.
+    /// Responds with a streamed body. Waits for the first piece, so that an early failure gets its
+    /// status and error page.
     async fn stream(&self, head: Head, mut pieces: Pieces) -> Result<Response> {
         if self.request.method == Method::HEAD {
             return Ok(head.with_body(Body::empty()));
@@ -352,16 +382,20 @@ pub fn failure(request: &Parts, url: Url<'_>, error: &GatewayError) -> Response 
         error.status()
     };
     tracing::debug!(%status, path = url.path, ?error, "a request to the gateway failed");
+
     let mut head = Head::new(status);
     head.set_static(header::CACHE_CONTROL, "no-store");
     match error {
-        GatewayError::Method => drop(head.headers.insert(header::ALLOW, METHODS)),
+        GatewayError::Method => {
+            head.headers.insert(header::ALLOW, METHODS);
+        }
         GatewayError::Range { size } => head.set(header::CONTENT_RANGE, format!("bytes */{size}")),
         _ if matches!(status.as_u16(), 429 | 502..=504) => {
             head.set_static(header::RETRY_AFTER, "10")
         }
         _ => {}
     }
+
     if accepts_html(request) {
         return head.with_page(pages::error(status, url, error));
     }

@@ -7,7 +7,7 @@ use axum::{
 use bytes::Bytes;
 use futures::TryStreamExt;
 
-use super::{Found, Reply, headers::Head};
+use super::{FoundNode, Reply, headers::Head};
 use crate::gateway::{
     error::{GatewayError, Result},
     read::{NodeKind, file_bytes},
@@ -19,7 +19,8 @@ const INDEX: &[u8] = b"index.html";
 const REDIRECTS: &[u8] = b"_redirects";
 
 impl Reply<'_> {
-    pub(super) async fn directory(&self, directory: Found) -> Result<Response> {
+    /// Responds with a folder's `index.html`, or else with its listing.
+    pub(super) async fn directory(&self, directory: FoundNode) -> Result<Response> {
         // Relative links need the slash. `go get` reads the page at the path of its module.
         let is_go_get = self.url.query.split('&').any(|pair| pair == "go-get=1");
         if !self.path.has_trailing_slash && !is_go_get {
@@ -28,14 +29,11 @@ impl Reply<'_> {
                 &self.url.with_query(self.links().folder()),
             ));
         }
+
         match self.file_in(&self.path.segments, INDEX).await? {
             Some((index, _)) => {
-                self.file(
-                    self.head(&directory.trail, str::to_owned),
-                    index,
-                    Some(INDEX),
-                )
-                .await
+                let head = self.head(&directory.resolved, str::to_owned);
+                self.file(head, index, Some(INDEX)).await
             }
             None => self.listing(&directory).await,
         }
@@ -51,16 +49,16 @@ impl Reply<'_> {
                 "redirects file size cannot exceed {MAX_BYTES} bytes"
             )));
         }
-        let mut pieces = file_bytes(self.reader.clone(), file.trail.cid, 0..size);
+
+        let mut pieces = file_bytes(self.reader.clone(), file.resolved.cid, 0..size);
         let mut text = Vec::new();
         while let Some(piece) = pieces.try_next().await? {
             text.extend_from_slice(&piece);
         }
+
         let matched = redirects::parse(&text)?.iter().find_map(|rule| {
-            Some((
-                rule.status,
-                rule.target(&self.path.segments, self.path.has_trailing_slash)?,
-            ))
+            let target = rule.target(&self.path.segments, self.path.has_trailing_slash)?;
+            Some((rule.status, target))
         });
         match matched {
             Some((status, target)) if status.is_redirection() => Ok(Some(
@@ -79,15 +77,17 @@ impl Reply<'_> {
             names.push(INDEX.to_vec());
             found = self.find(&names).await?;
         }
+
         let head = Head {
             status,
-            ..self.head(&found.trail, str::to_owned)
+            ..self.head(&found.resolved, str::to_owned)
         };
         self.file(head, found, names.last().map(Vec::as_slice))
             .await
     }
 
-    /// Without a lifetime, browsers would keep a permanent redirect after the name has moved on.
+    /// A redirect that is cached as long as the content. Without a lifetime, browsers would keep a
+    /// permanent redirect after the name has changed.
     fn redirect(&self, status: StatusCode, location: &str) -> Response {
         let mut head = Head::new(status);
         head.set_url(header::LOCATION, location);
@@ -96,15 +96,13 @@ impl Reply<'_> {
     }
 
     /// The file of this name in a folder, with its size.
-    async fn file_in(&self, folder: &[Vec<u8>], name: &[u8]) -> Result<Option<(Found, u64)>> {
+    async fn file_in(&self, folder: &[Vec<u8>], name: &[u8]) -> Result<Option<(FoundNode, u64)>> {
         match self.find(&[folder, &[name.to_vec()]].concat()).await {
-            Ok(
-                found @ Found {
-                    kind: NodeKind::File { size },
-                    ..
-                },
-            ) => Ok(Some((found, size))),
-            Ok(_) | Err(GatewayError::NoEntry { .. }) => Ok(None),
+            Ok(found) => match found.kind {
+                NodeKind::File { size } => Ok(Some((found, size))),
+                _ => Ok(None),
+            },
+            Err(GatewayError::NoEntry { .. }) => Ok(None),
             Err(error) => Err(error),
         }
     }

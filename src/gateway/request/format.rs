@@ -7,6 +7,9 @@ use percent_encoding::percent_decode_str;
 
 use crate::gateway::error::{GatewayError, Result};
 
+/// A longer `filename` parameter is truncated.
+const MAX_FILENAME_CHARS: usize = 255;
+
 /// A representation that a client asks for by name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -32,42 +35,50 @@ impl Format {
         Self::IpnsRecord,
     ];
 
-    fn spellings(self) -> (&'static str, &'static str, &'static str) {
+    /// The value of `?format=`.
+    pub fn name(self) -> &'static str {
         match self {
-            Self::Raw => ("raw", "application/vnd.ipld.raw", "bin"),
-            Self::Car => ("car", "application/vnd.ipld.car", "car"),
-            Self::Tar => ("tar", "application/x-tar", "tar"),
-            Self::Json => ("json", "application/json", "json"),
-            Self::Cbor => ("cbor", "application/cbor", "cbor"),
-            Self::DagJson => ("dag-json", "application/vnd.ipld.dag-json", "json"),
-            Self::DagCbor => ("dag-cbor", "application/vnd.ipld.dag-cbor", "cbor"),
-            Self::IpnsRecord => (
-                "ipns-record",
-                "application/vnd.ipfs.ipns-record",
-                "ipns-record",
-            ),
+            Self::Raw => "raw",
+            Self::Car => "car",
+            Self::Tar => "tar",
+            Self::Json => "json",
+            Self::Cbor => "cbor",
+            Self::DagJson => "dag-json",
+            Self::DagCbor => "dag-cbor",
+            Self::IpnsRecord => "ipns-record",
         }
     }
 
-    /// The value of `?format=`.
-    pub fn name(self) -> &'static str {
-        self.spellings().0
-    }
-
     pub fn media_type(self) -> &'static str {
-        self.spellings().1
+        match self {
+            Self::Raw => "application/vnd.ipld.raw",
+            Self::Car => "application/vnd.ipld.car",
+            Self::Tar => "application/x-tar",
+            Self::Json => "application/json",
+            Self::Cbor => "application/cbor",
+            Self::DagJson => "application/vnd.ipld.dag-json",
+            Self::DagCbor => "application/vnd.ipld.dag-cbor",
+            Self::IpnsRecord => "application/vnd.ipfs.ipns-record",
+        }
     }
 
     pub fn extension(self) -> &'static str {
-        self.spellings().2
+        match self {
+            Self::Raw => "bin",
+            Self::Car => "car",
+            Self::Tar => "tar",
+            Self::Json | Self::DagJson => "json",
+            Self::Cbor | Self::DagCbor => "cbor",
+            Self::IpnsRecord => "ipns-record",
+        }
     }
 }
 
-/// The blocks that a CAR has from the end of the path on.
+/// The `dag-scope` of a CAR: which blocks at and below the end of the path it includes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scope {
     Block,
-    /// Those of one directory, or of a range of one file.
+    /// The blocks of one directory, or of a range of one file.
     Entity(EntityBytes),
     #[default]
     All,
@@ -87,10 +98,12 @@ impl EntityBytes {
         let (from, to) = text.split_once(':')?;
         let from = from.parse().ok()?;
         let to = if to == "*" { -1 } else { to.parse().ok()? };
+
+        // Offsets from opposite ends cannot be compared without the file's size.
         (from <= to || (from < 0) != (to < 0)).then_some(EntityBytes { from, to })
     }
 
-    /// The part of a file of this size; it may be empty.
+    /// The byte range in a file of `size` bytes. It may be empty.
     pub fn within(self, size: u64) -> Range<u64> {
         let offset = |at: i64| i128::from(at) + if at < 0 { i128::from(size) } else { 0 };
         let clamp = |at: i128| at.clamp(0, size.into()) as u64;
@@ -98,7 +111,7 @@ impl EntityBytes {
     }
 }
 
-/// What a CAR holds. Its order is always depth-first.
+/// The options of a CAR response. The order of its blocks is always depth-first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CarOptions {
     pub scope: Scope,
@@ -122,7 +135,8 @@ pub struct Wanted {
 }
 
 impl Wanted {
-    /// Ignores unknown parameters and formats: the scripts of a site may have their own.
+    /// Parses the query and the `Accept` header. Ignores unknown parameters and formats, because
+    /// the scripts of a site may have their own.
     pub fn parse(query: &str, accept: &str) -> Result<Self> {
         let mut pairs = url::form_urlencoded::parse(query.as_bytes()).collect::<Vec<_>>();
         pairs.retain(|(_, value)| !value.is_empty());
@@ -132,13 +146,15 @@ impl Wanted {
                 .find(|(key, _)| key == name)
                 .map(|(_, value)| &**value)
         };
+
         let named = Format::ALL
             .into_iter()
             .find(|format| parameter("format") == Some(format.name()));
-        let html = weight_of(accept, "text/html");
-        let accepted =
-            preferred(accept, named).filter(|(_, item)| named.is_some() || weight(item) >= html);
+        let html_weight = weight_of(accept, "text/html");
+        let accepted = preferred(accept, named)
+            .filter(|(_, item)| named.is_some() || weight(item) >= html_weight);
         let format = named.or(accepted.map(|(format, _)| format));
+
         let car = match format {
             Some(Format::Car) => car_options(parameter, accepted.map_or("", |(_, item)| item))?,
             _ => CarOptions::default(),
@@ -149,7 +165,7 @@ impl Wanted {
         Ok(Wanted {
             format,
             is_negotiated: named != format,
-            accepts_page: html > 0.0 || weight_of(accept, "*/*") > 0.0,
+            accepts_page: html_weight > 0.0 || weight_of(accept, "*/*") > 0.0,
             car,
             filename: parameter("filename").map(decode_filename),
             download: parameter("download") == Some("true"),
@@ -157,7 +173,7 @@ impl Wanted {
         })
     }
 
-    /// Whether the response has blocks without all that they link to.
+    /// Whether the response may include a block without all the blocks that it links to.
     pub fn is_part_of_dag(&self) -> bool {
         self.format == Some(Format::Raw) || self.car.scope != Scope::All
     }
@@ -174,12 +190,12 @@ fn decode_filename(name: &str) -> String {
         .as_deref()
         .unwrap_or(name)
         .chars()
-        .take(255)
+        .take(MAX_FILENAME_CHARS)
         .collect()
 }
 
-/// The item of `Accept` with the highest weight among those of a known format, or of `only` that
-/// one.
+/// The item of `Accept` with the highest weight that names a known format. If `only` is given,
+/// other formats are ignored.
 fn preferred(accept: &str, only: Option<Format>) -> Option<(Format, &str)> {
     let mut best = None;
     let mut best_weight = 0.0;
@@ -190,9 +206,11 @@ fn preferred(accept: &str, only: Option<Format>) -> Option<(Format, &str)> {
         let Some(format) = format.filter(|format| only.is_none_or(|only| only == *format)) else {
             continue;
         };
+
         let weight = weight(item);
         if weight > best_weight {
-            (best, best_weight) = (Some((format, item)), weight);
+            best = Some((format, item));
+            best_weight = weight;
         }
     }
     best
@@ -212,7 +230,7 @@ fn weight(item: &str) -> f32 {
         .unwrap_or(1.0)
 }
 
-/// 0 for a type that `Accept` does not list.
+/// The weight of a media type in `Accept`, or 0 if it is not listed.
 fn weight_of(accept: &str, media_type: &str) -> f32 {
     accept
         .split(',')
@@ -227,29 +245,32 @@ fn item_parameter<'a>(item: &'a str, name: &str) -> Option<&'a str> {
         .map(|(_, value)| value.trim().trim_matches('"'))
 }
 
+/// Reads the CAR options from the query's `parameter`s, falling back on the `Accept` item.
 fn car_options<'a>(
     parameter: impl Fn(&str) -> Option<&'a str>,
     accepted: &'a str,
 ) -> Result<CarOptions> {
-    let wrong =
+    let invalid =
         |name: &str, allowed: &str| GatewayError::BadRequest(format!("{name} must be {allowed}"));
     let choice = |name: &str, allowed: &[&str]| {
         let in_query = format!("car-{name}");
         match parameter(&in_query).or_else(|| item_parameter(accepted, name)) {
             Some(value) if !allowed.contains(&value) => {
-                Err(wrong(&in_query, &allowed.join(" or ")))
+                Err(invalid(&in_query, &allowed.join(" or ")))
             }
             value => Ok(value),
         }
     };
+
     choice("version", &["1"])?;
     choice("order", &["dfs", "unk"])?;
+
     let scope = match (
         parameter("dag-scope"),
         parameter("entity-bytes").map(EntityBytes::parse),
     ) {
         (_, Some(None)) => {
-            return Err(wrong(
+            return Err(invalid(
                 "entity-bytes",
                 "FIRST:LAST or FIRST:*, in ascending order",
             ));
@@ -258,8 +279,9 @@ fn car_options<'a>(
         (Some("entity"), None) => Scope::Entity(EntityBytes::WHOLE),
         (Some("block"), _) => Scope::Block,
         (None | Some("all"), _) => Scope::All,
-        (Some(_), _) => return Err(wrong("dag-scope", "block, entity or all")),
+        (Some(_), _) => return Err(invalid("dag-scope", "block, entity or all")),
     };
+
     Ok(CarOptions {
         scope,
         duplicates: choice("dups", &["y", "n"])? == Some("y"),
@@ -278,6 +300,7 @@ mod tests {
                 .map(|wanted| (wanted.format, wanted.car.duplicates))
                 .ok()
         };
+
         assert_eq!(wanted(""), Some((Some(Format::Raw), false)));
         assert_eq!(wanted("format=car"), Some((Some(Format::Car), true)));
         assert_eq!(

@@ -16,15 +16,17 @@ use crate::{
 
 /// Longest label of a DNS name.
 const MAX_LABEL_BYTES: usize = 63;
+/// Longest `Host` header that is accepted.
+const MAX_HOST_BYTES: usize = 512;
 
 /// The URL of a request, as its client sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct Url<'a> {
     pub https: bool,
-    /// In lower case, with the port.
+    /// The host in lower case, with the port.
     pub host: &'a str,
     pub path: &'a str,
-    /// Without the `?`.
+    /// The query, without the `?`.
     pub query: &'a str,
 }
 
@@ -77,6 +79,7 @@ pub fn route(hosts: &Hosts, url: Url<'_>) -> Result<Route> {
     if let Some((_, kind)) = known.clone().find(|(known, _)| *known == name) {
         return url.route_as(kind);
     }
+
     for (domain, _) in known.filter(|(_, kind)| *kind == HostKind::Subdomain) {
         let labels = name
             .strip_suffix(domain)
@@ -85,6 +88,7 @@ pub fn route(hosts: &Hosts, url: Url<'_>) -> Result<Route> {
             return url.route_subdomain(namespace, label, format!("{domain}{port}"));
         }
     }
+
     match name.trim_matches(['[', ']']).parse::<IpAddr>() {
         Ok(ip) if hosts.any || ip.is_loopback() => url.route_as(HostKind::Path),
         _ if !hosts.any => Err(GatewayError::UnknownHost(name.to_owned())),
@@ -103,6 +107,7 @@ impl Url<'_> {
             let path = ContentPath::new(Root::parse("ipns", name)?, name, self.path)?;
             return Ok(Route::Content(Box::new(path), Mount::DnsLink));
         }
+
         let Some((namespace @ ("ipfs" | "ipns"), below)) =
             self.path.trim_start_matches('/').split_once('/')
         else {
@@ -111,6 +116,7 @@ impl Url<'_> {
         if below.is_empty() {
             return self.route_uri();
         }
+
         // Programs append a whole content path to a gateway's `/ipfs/`.
         if let ("ipfs", Some((meant @ ("ipfs" | "ipns"), below))) =
             (namespace, below.trim_start_matches('/').split_once('/'))
@@ -125,6 +131,7 @@ impl Url<'_> {
         let path = content_path(namespace, below)?;
         Ok(match &path.root {
             _ if kind == HostKind::Subdomain => self.redirect_to_subdomain(&path, self.host)?,
+            // A key in base58 is redirected to its canonical base36 form.
             Root::Name(key @ Name::Key(_)) if path.root_text.starts_with(['1', 'Q']) => {
                 Route::Redirect(
                     StatusCode::FOUND,
@@ -144,7 +151,8 @@ impl Url<'_> {
         }
     }
 
-    /// The port includes its colon. Both become parts of links, so nothing else passes.
+    /// Splits the host into its name and its port, which includes the colon. Both become parts of
+    /// links, so unexpected characters are rejected.
     fn name_and_port(&self) -> Result<(&str, &str)> {
         let colon = self.host.rfind(':').filter(|at| {
             self.host[at + 1..]
@@ -152,8 +160,9 @@ impl Url<'_> {
                 .all(|byte| byte.is_ascii_digit())
         });
         let (name, port) = self.host.split_at(colon.unwrap_or(self.host.len()));
+
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._[]:".contains(&byte);
-        if self.host.len() > 512 || !name.bytes().all(is_allowed) {
+        if self.host.len() > MAX_HOST_BYTES || !name.bytes().all(is_allowed) {
             return Err(GatewayError::BadRequest(
                 "the Host header is malformed".into(),
             ));
@@ -161,6 +170,7 @@ impl Url<'_> {
         Ok((name.strip_suffix('.').unwrap_or(name), port))
     }
 
+    /// Routes a request to the host `LABEL.NAMESPACE.GATEWAY`.
     fn route_subdomain(self, namespace: &str, label: &str, gateway: String) -> Result<Route> {
         let root = match namespace {
             "ipns" if !label.contains('.') && label.contains('-') => {
@@ -168,6 +178,7 @@ impl Url<'_> {
             }
             _ => parse_root(namespace, label)?,
         };
+
         let is_domain = matches!(root, Root::Name(Name::Domain(_)));
         let text = if is_domain {
             root.canonical()
@@ -175,7 +186,8 @@ impl Url<'_> {
             label_of(&root)?
         };
         let path = ContentPath::new(root, &text, self.path)?;
-        // One origin for each root.
+
+        // Other spellings are redirected, so that each root has one origin.
         if !is_domain && text != label {
             return self.redirect_to_subdomain(&path, &gateway);
         }
@@ -197,7 +209,7 @@ impl Url<'_> {
         ))
     }
 
-    /// `/ipfs/?uri=ipfs://…`, which browsers request for a registered protocol handler.
+    /// Routes `/ipfs/?uri=ipfs://…`, which browsers request for a registered protocol handler.
     fn route_uri(self) -> Result<Route> {
         let mut query = url::form_urlencoded::parse(self.query.as_bytes());
         let Some((_, uri)) = query.find(|(name, _)| name == "uri") else {
@@ -208,6 +220,7 @@ impl Url<'_> {
                 "uri must begin with ipfs:// or ipns://".into(),
             ));
         };
+
         let (below, query_and_fragment) =
             rest.split_at(rest.find(['?', '#']).unwrap_or(rest.len()));
         let path = content_path(namespace, below)?;
@@ -250,6 +263,7 @@ fn label_of(root: &Root) -> Result<String> {
         Root::Name(Name::Domain(_)) => ("domain", text.replace('-', "--").replace('.', "-")),
         _ => ("CID", text),
     };
+
     if label.len() > MAX_LABEL_BYTES {
         let limit = format!("{what} incompatible with DNS label length limit of {MAX_LABEL_BYTES}");
         return Err(GatewayError::BadRequest(format!(
@@ -280,6 +294,7 @@ mod tests {
         let url = url.replace("V0", V0).replace("V1", V1);
         let (url, query) = url.split_once('?').unwrap_or((&url, ""));
         let (host, path) = url.split_at(url.find('/').unwrap());
+
         let text = match route(
             &Hosts::parse(hosts).unwrap(),
             Url {
@@ -307,6 +322,7 @@ mod tests {
             "sub.example=subdomain",
             "site.example=dnslink",
         ];
+
         for (url, expected) in [
             ("[::1]:80/ipfs/V0//a%20b/", "Path /ipfs/V0/a%20b/"),
             ("gw.example.:81/ipfs/V1/%ff", "Path /ipfs/V1/%FF"),
@@ -338,6 +354,7 @@ mod tests {
         ] {
             assert_eq!(routed(&hosts, url), expected, "{url}");
         }
+
         assert_eq!(routed(&["any"], "other.example/"), "look up other.example");
         assert_eq!(routed(&["any"], "nas:8080/ipfs/V0"), "Path /ipfs/V0");
     }

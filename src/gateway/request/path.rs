@@ -19,7 +19,7 @@ pub const UNRESERVED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'.')
     .remove(b'_')
     .remove(b'~');
-/// The same for a path segment, with the exceptions that other gateways make.
+/// Encodes a path segment: like [`UNRESERVED`], with the exceptions that other gateways make.
 pub const SEGMENT: &AsciiSet = &UNRESERVED
     .remove(b'$')
     .remove(b'&')
@@ -30,6 +30,8 @@ pub const SEGMENT: &AsciiSet = &UNRESERVED
     .remove(b'@');
 /// Longest CID or name. Some bases take quadratic time to decode.
 const MAX_ROOT_BYTES: usize = 512;
+/// How much of an invalid path its error quotes.
+const QUOTED_PATH_CHARS: usize = 200;
 
 /// Where a content path begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +44,7 @@ impl Root {
     /// Parses the part after `/ipfs/` or `/ipns/`.
     pub fn parse(namespace: &str, text: &str) -> Result<Self> {
         let root = match namespace {
-            _ if text.len() > MAX_ROOT_BYTES => Err("its root is too long".into()),
+            _ if text.len() > MAX_ROOT_BYTES => Err("the CID or name is too long".into()),
             "ipfs" => cid::parse(text)
                 .map(Root::Cid)
                 .map_err(|error| error.to_string()),
@@ -108,23 +110,26 @@ pub fn decode_segments(path: &str) -> Result<Vec<Vec<u8>>> {
     let names = decoded
         .split(|byte| *byte == b'/')
         .filter(|name| !name.is_empty());
+
     if decoded.len() > MAX_PATH_BYTES || names.clone().count() > MAX_SEGMENTS {
         return Err(bad_path(
             path,
-            format!("it has more than {MAX_PATH_BYTES} bytes or {MAX_SEGMENTS} names"),
+            format!("a path may have at most {MAX_PATH_BYTES} bytes and {MAX_SEGMENTS} segments"),
         ));
     }
-    names
-        .clone()
-        .try_for_each(check_entry)
-        .map_err(|error| bad_path(path, error.to_string()))?;
+    for name in names.clone() {
+        check_entry(name).map_err(|error| bad_path(path, error.to_string()))?;
+    }
+
     Ok(names.map(<[u8]>::to_vec).collect())
 }
 
 /// The path without its `.` and `..` (RFC 3986), if it has any. It never begins with `//`, which
 /// would name a host.
 pub fn without_dots(path: &str) -> Option<String> {
-    path.split('/').find(|name| matches!(*name, "." | ".."))?;
+    if !path.split('/').any(|name| matches!(name, "." | "..")) {
+        return None;
+    }
 
     let mut names = Vec::new();
     for name in path.split('/') {
@@ -154,7 +159,7 @@ pub fn encode_segments(segments: &[impl AsRef<[u8]>]) -> String {
 
 fn bad_path(path: &str, reason: String) -> GatewayError {
     GatewayError::BadPath {
-        path: path.chars().take(200).collect(),
+        path: path.chars().take(QUOTED_PATH_CHARS).collect(),
         reason,
     }
 }

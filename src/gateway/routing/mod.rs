@@ -22,7 +22,7 @@ use crate::{
 };
 
 pub const PREFIX: &str = "/routing/v1/";
-/// Shorter than the 30 s after which clients give up.
+/// How long a lookup may take. Clients give up after 30 s.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(25);
 /// How long an answer without a result may be cached.
 const MISS_TTL: Duration = Duration::from_secs(15);
@@ -39,12 +39,12 @@ type Refusal = (StatusCode, String);
 
 pub struct RoutingApi {
     node: Node,
-    /// With its own limit of lookups, so that clients do not delay those of the node.
+    /// A DHT handle with its own limit of lookups, so that clients do not delay the node's lookups.
     dht: Dht,
 }
 
 impl RoutingApi {
-    /// `None` for a node without a network.
+    /// Returns `None` for a node without a network.
     pub fn new(node: &Node) -> Option<RoutingApi> {
         Some(RoutingApi {
             dht: node.online().ok()?.net.dht().separate(),
@@ -61,6 +61,7 @@ impl RoutingApi {
         let path = request.uri.path().strip_prefix(PREFIX).unwrap_or_default();
         let (route, key) = path.rsplit_once('/').unwrap_or((path, ""));
         let is_read = matches!(request.method, Method::GET | Method::HEAD);
+
         match route {
             _ if request.method == Method::OPTIONS => Ok(StatusCode::NO_CONTENT.into_response()),
             "providers" if is_read => {
@@ -82,7 +83,7 @@ impl RoutingApi {
                 let routes = "providers/CID, peers/PEER, ipns/NAME and dht/closest/peers/KEY";
                 Err((
                     StatusCode::BAD_REQUEST,
-                    format!("the routes under {PREFIX} are {routes}"),
+                    format!("unknown route; the routes under {PREFIX} are {routes}"),
                 ))
             }
         }
@@ -90,10 +91,10 @@ impl RoutingApi {
 }
 
 fn parse_cid(text: &str) -> Result<Cid, Refusal> {
-    cid::decode_text(text).map_err(|why| {
+    cid::decode_text(text).map_err(|reason| {
         (
             StatusCode::UNPROCESSABLE_ENTITY,
-            format!("the path ends in no CID: {why}"),
+            format!("invalid CID in the path: {reason}"),
         )
     })
 }
@@ -102,7 +103,7 @@ fn parse_peer(text: &str) -> Result<PeerId, Refusal> {
     cids::peer_named(text).ok_or_else(|| {
         (
             StatusCode::UNPROCESSABLE_ENTITY,
-            "the path ends in no peer ID".into(),
+            "invalid peer ID in the path".into(),
         )
     })
 }
@@ -114,6 +115,7 @@ fn lists(request: &Parts, name: HeaderName, media_type: &str) -> bool {
         .get_all(name)
         .into_iter()
         .filter_map(|value| value.to_str().ok());
+
     values.flat_map(|value| value.split(',')).any(|item| {
         let mut parts = item.split(';').map(str::trim);
         let is_refusal = |part: &str| {
@@ -140,9 +142,9 @@ fn require_accept(request: &Parts, media_type: &str) -> Result<(), Refusal> {
     ))
 }
 
-/// The date `later` from now.
-fn http_date(later: Duration) -> String {
-    httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(time::unix_ms()) + later)
+/// The HTTP date at `offset` from now.
+fn http_date(offset: Duration) -> String {
+    httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_millis(time::unix_ms()) + offset)
 }
 
 fn cache_headers(fresh: Duration, stale: Duration) -> [(HeaderName, String); 2] {

@@ -22,14 +22,15 @@ use crate::{
     routing::http::records::IPNS_RECORD,
 };
 
-/// For a record without a TTL.
+/// How long a record without a TTL may be cached.
 const DEFAULT_TTL: Duration = Duration::from_secs(60);
 /// The longest time that caches are told to keep a record.
 const MAX_VALIDITY: Duration = Duration::from_secs(365 * 24 * 3600);
 
 impl RoutingApi {
+    /// Parses an IPNS name, and checks it against the deny lists.
     fn allowed_name(&self, text: &str) -> Result<PeerId, Refusal> {
-        let name = parse_peer(text).map_err(|(_, why)| (StatusCode::BAD_REQUEST, why))?;
+        let name = parse_peer(text).map_err(|(_, reason)| (StatusCode::BAD_REQUEST, reason))?;
         match self.node.deny_list().check(deny::Root::Key(&name), &[]) {
             Ok(()) => Ok(name),
             Err(denied) => Err((
@@ -42,17 +43,18 @@ impl RoutingApi {
     pub(super) async fn get_name(&self, request: &Parts, name: &str) -> Result<Response, Refusal> {
         let name = self.allowed_name(name)?;
         require_accept(request, IPNS_RECORD)?;
+
         match timeout(
             LOOKUP_TIMEOUT,
-            self.node.names().without_routers().get(name),
+            self.node.name_service().without_routers().get(name),
         )
         .await
         {
-            Ok(Ok(record)) => Ok(record_reply(&record, self.node.names().max_ttl())),
+            Ok(Ok(record)) => Ok(record_reply(&record, self.node.name_service().max_ttl())),
             Ok(Err(error)) if matches!(error.kind(), Kind::Busy | Kind::Corrupt | Kind::Bug) => {
                 Err(refusal(&error))
             }
-            // Clients tell it from a record by its type (IPIP-513).
+            // A miss has the status 200 too; clients recognise it by its media type (IPIP-513).
             _ => Ok((cache_headers(MISS_TTL, MISS_TTL), "no record was found").into_response()),
         }
     }
@@ -70,15 +72,16 @@ impl RoutingApi {
                 format!("retry with 'Content-Type: {IPNS_RECORD}'"),
             ));
         }
-        let unread = |_| {
+
+        let body_error = |_| {
             (
                 StatusCode::BAD_REQUEST,
-                format!("the record is cut off or has over {MAX_RECORD_BYTES} bytes"),
+                format!("the record is truncated or larger than {MAX_RECORD_BYTES} bytes"),
             )
         };
-        let record = to_bytes(body, MAX_RECORD_BYTES).await.map_err(unread)?;
+        let record = to_bytes(body, MAX_RECORD_BYTES).await.map_err(body_error)?;
         self.node
-            .names()
+            .name_service()
             .without_routers()
             .put(name, record)
             .await
@@ -89,13 +92,13 @@ impl RoutingApi {
 
 fn record_reply(record: &Record, max_ttl: Duration) -> Response {
     let valid = record.remaining(time::unix_ms()).min(MAX_VALIDITY);
-    let fresh = if record.ttl().is_zero() {
+    let ttl = if record.ttl().is_zero() {
         DEFAULT_TTL
     } else {
         record.ttl()
-    }
-    .min(valid)
-    .min(max_ttl);
+    };
+    let fresh = ttl.min(valid).min(max_ttl);
+
     let etag = format!(
         "\"{}\"",
         HEXLOWER.encode(&Sha256::digest(record.bytes())[..16])

@@ -25,47 +25,45 @@ use crate::{
 
 /// Providers searched for, before the filters. A stream may have all of them.
 const MAX_PROVIDERS: usize = 4 * MAX_RECORDS;
+/// How long an answer with a result may be cached.
 const HIT_TTL: Duration = Duration::from_secs(300);
 /// The lifetime of a provider record.
 const STALE_TTL: Duration = Duration::from_secs(48 * 3600);
 
-type Found = BoxStream<'static, (PeerId, Vec<Multiaddr>)>;
+type PeerStream = BoxStream<'static, (PeerId, Vec<Multiaddr>)>;
 
 impl RoutingApi {
-    pub(super) async fn providers(&self, cid: Cid) -> Found {
+    pub(super) async fn providers(&self, cid: Cid) -> PeerStream {
         if self.node.deny_list().check_block(&cid).is_err() {
             return stream::empty().boxed();
         }
+
+        // This node's own provider records have no addresses.
         let own = self.node.peer_id();
-        // Its own records have no addresses.
         let own_addrs = self.dht.find_peer(own).await.unwrap_or_default();
-        let complete = move |ProviderRecord { peer, addrs, .. }| {
-            (
-                peer,
-                if peer == own {
-                    own_addrs.clone()
-                } else {
-                    addrs
-                },
-            )
+        let with_addrs = move |ProviderRecord { peer, addrs, .. }| {
+            if peer == own {
+                (peer, own_addrs.clone())
+            } else {
+                (peer, addrs)
+            }
         };
-        ReceiverStream::new(
-            self.dht
-                .find_providers(&cid.hash().to_bytes(), MAX_PROVIDERS)
-                .await,
-        )
-        .map(complete)
-        .boxed()
+
+        let providers = self
+            .dht
+            .find_providers(&cid.hash().to_bytes(), MAX_PROVIDERS)
+            .await;
+        ReceiverStream::new(providers).map(with_addrs).boxed()
     }
 
-    pub(super) fn peer(&self, peer: PeerId) -> Found {
+    pub(super) fn peer(&self, peer: PeerId) -> PeerStream {
         let dht = self.dht.clone();
         stream::once(async move { Some((peer, dht.find_peer(peer).await.ok()?)) })
             .filter_map(ready)
             .boxed()
     }
 
-    pub(super) fn closest(&self, key: Vec<u8>) -> Found {
+    pub(super) fn closest(&self, key: Vec<u8>) -> PeerStream {
         let dht = self.dht.clone();
         stream::once(async move { dht.closest_peers(&key).await.unwrap_or_default() })
             .flat_map(stream::iter)
@@ -75,29 +73,31 @@ impl RoutingApi {
 
 /// Sends the records that pass the request's filters: as a stream if it asks for one, or else as
 /// the list `field`.
-pub(super) async fn reply(request: &Parts, field: &str, found: Found) -> Result<Response, Refusal> {
+pub(super) async fn reply(
+    request: &Parts,
+    field: &str,
+    found: PeerStream,
+) -> Result<Response, Refusal> {
     let is_streamed = lists(request, header::ACCEPT, NDJSON);
     if !is_streamed {
         require_accept(request, JSON)?;
     }
+
     let filter = Filter::parse(request.uri.query().unwrap_or_default());
     let convert = move |(peer, addrs)| {
-        ready(
-            filter
-                .apply(PeerRecord {
-                    peer,
-                    addrs,
-                    protocols: Vec::new(),
-                })
-                .as_ref()
-                .map(PeerRecord::to_json),
-        )
+        let record = PeerRecord {
+            peer,
+            addrs,
+            protocols: Vec::new(),
+        };
+        ready(filter.apply(record).as_ref().map(PeerRecord::to_json))
     };
     let mut records = found
         .take_until(tokio::time::sleep(LOOKUP_TIMEOUT))
         .filter_map(convert)
         .fuse()
         .boxed();
+
     // The headers depend on whether there is a result.
     let first = records.next().await;
     let cache = if first.is_some() {
@@ -105,12 +105,14 @@ pub(super) async fn reply(request: &Parts, field: &str, found: Found) -> Result<
     } else {
         cache_headers(MISS_TTL, MISS_TTL)
     };
+
     let records = stream::iter(first).chain(records);
     if is_streamed {
         let lines =
             Body::from_stream(records.map(|record| Ok::<_, Infallible>(format!("{record}\n"))));
         return Ok((cache, [(header::CONTENT_TYPE, NDJSON)], lines).into_response());
     }
+
     let records: Vec<Value> = records.take(MAX_RECORDS).collect().await;
     Ok((cache, Json(json!({ field: records }))).into_response())
 }
