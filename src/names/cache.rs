@@ -14,7 +14,7 @@ use crate::base::PeerId;
 
 const MAX_NAMES: NonZeroUsize = NonZeroUsize::new(1024).expect("it is not zero");
 
-/// What a name stands for.
+/// The target of a name: the IPNS record of a key, or the DNSLink of a domain.
 #[derive(Clone)]
 pub(super) enum Target {
     Record(Arc<Record>),
@@ -25,19 +25,20 @@ pub(super) enum Target {
 #[derive(Clone)]
 pub(super) struct Entry {
     pub target: Result<Target, NameError>,
-    /// The end of its use, as time since boot.
-    pub until: Duration,
-    /// The record that this node held as a DHT server then. When the publisher replaces it, the
-    /// entry is outdated.
+    /// When the entry expires, as time since boot.
+    pub expires_at: Duration,
+    /// The record that this node held as a DHT server at the time of the lookup. When the publisher
+    /// replaces it, the entry is outdated.
     pub held: Option<Bytes>,
 }
 
-/// Empty while the lookup runs.
+/// The shared result of a lookup, which is empty while the lookup runs.
 pub(super) type Slot = Arc<OnceCell<Entry>>;
 
 pub(super) struct Cache {
     slots: LruCache<(Name, Reach), Slot>,
-    /// Outlasts the TTL, so that a server with an old record cannot turn a name back.
+    /// The newest record seen for each name. It outlasts the TTL, so that a server with an old
+    /// record cannot roll a name back.
     newest: LruCache<PeerId, Record>,
 }
 
@@ -49,14 +50,14 @@ impl Cache {
         }
     }
 
-    /// The slot of a name; a new one unless its lookup runs or its entry is still good.
+    /// The slot of a name. An expired or outdated entry is replaced by an empty slot.
     pub fn slot(&mut self, name: &Name, reach: Reach, held: &Option<Bytes>, now: Duration) -> Slot {
         let slot = self
             .slots
             .get_or_insert_mut((name.clone(), reach), Slot::default);
         if slot
             .get()
-            .is_some_and(|entry| entry.until <= now || entry.held != *held)
+            .is_some_and(|entry| entry.expires_at <= now || entry.held != *held)
         {
             *slot = Slot::default();
         }
@@ -70,7 +71,7 @@ impl Cache {
         }
     }
 
-    /// Notes a verified record; returns the newest of the name that has not expired.
+    /// Remembers a verified record, and returns the name's newest record that has not expired.
     pub fn newest(&mut self, name: PeerId, record: Option<Record>, now_ms: u64) -> Option<Record> {
         let valid =
             |record: Option<Record>| record.filter(|record| !record.remaining(now_ms).is_zero());

@@ -14,6 +14,7 @@ use crate::base::Kind;
 
 pub(super) const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Looks up DNSLinks at the given servers, or at those of the system if there are none.
 pub(super) struct Dns {
     servers: Vec<SocketAddr>,
 }
@@ -28,6 +29,7 @@ impl Dns {
         let failed = |kind, what: &str| {
             NameError::unresolved(domain, kind, format!("_dnslink.{domain} {what}"))
         };
+
         let lookup = async {
             // The last dot keeps the system's search domains out.
             self.resolver()?
@@ -43,8 +45,9 @@ impl Dns {
                     &format!("cannot be looked up in DNS: {error}"),
                 ));
             }
-            Err(_) => return Err(unanswered(domain)),
+            Err(_) => return Err(timeout_error(domain)),
         };
+
         let texts = answers.iter().filter_map(|record| match &record.data {
             // A record of more than 255 bytes comes in parts.
             RData::TXT(text) => Some(text.txt_data.concat()),
@@ -56,21 +59,23 @@ impl Dns {
         Ok((path, Duration::from_secs(ttl.into())))
     }
 
-    /// A new resolver each time follows changes of the system's settings, and has no cache besides
-    /// ours.
+    /// Builds the resolver for one lookup. A new resolver follows changes of the system's settings,
+    /// and adds no second cache.
     fn resolver(&self) -> Result<TokioResolver, NetError> {
         let server = |address: &SocketAddr| {
             let mut server = NameServerConfig::udp_and_tcp(address.ip());
-            server
-                .connections
-                .iter_mut()
-                .for_each(|connection| connection.port = address.port());
+            for connection in &mut server.connections {
+                connection.port = address.port();
+            }
             server
         };
-        let config = ResolverConfig::from_name_servers(self.servers.iter().map(server).collect());
-        let mut builder = match self.servers.is_empty() {
-            true => TokioResolver::builder_tokio()?,
-            false => TokioResolver::builder_with_config(config, Default::default()),
+
+        let mut builder = if self.servers.is_empty() {
+            TokioResolver::builder_tokio()?
+        } else {
+            let servers = self.servers.iter().map(server).collect();
+            let config = ResolverConfig::from_name_servers(servers);
+            TokioResolver::builder_with_config(config, Default::default())
         };
         // An answer of over 512 bytes would need TCP, which firewalls often drop.
         builder.options_mut().edns0 = true;
@@ -78,9 +83,9 @@ impl Dns {
     }
 }
 
-pub(super) fn unanswered(domain: &Name) -> NameError {
+pub(super) fn timeout_error(domain: &Name) -> NameError {
     let reason =
-        format!("_dnslink.{domain} got no answer from DNS; see the setting names.dns_servers");
+        format!("the DNS lookup of _dnslink.{domain} timed out; check `names.dns_servers`");
     NameError::unresolved(domain, Kind::Timeout, reason)
 }
 

@@ -20,14 +20,16 @@ use crate::base::{HasKind, Kind, Tasks, time};
 const MAX_LOOKUPS: usize = 64;
 const MAX_LINKS: NonZeroUsize = NonZeroUsize::new(1024).expect("it is not zero");
 /// How long a link is used beyond its TTL while DNS fails.
-const MAX_STALE: Duration = Duration::from_secs(24 * 3600);
+const LAST_LINK_TTL: Duration = Duration::from_secs(24 * 3600);
 /// How long a caller waits for DNS when there is a stale link.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The TTL with which a stale link is returned.
 const STALE_TTL: Duration = Duration::from_secs(5);
 
 /// A path and its TTL.
 type Link = (ContentPath, Duration);
 
+/// Resolves DNSLinks, with separate permits for reserved, known and new domains.
 pub(super) struct Domains {
     dns: Dns,
     tasks: Tasks,
@@ -45,8 +47,8 @@ struct Links {
 
 struct LastLink {
     path: ContentPath,
-    /// The end of its use, as time since boot.
-    until: Duration,
+    /// When the link may no longer be served stale, as time since boot.
+    expires_at: Duration,
 }
 
 impl Domains {
@@ -70,19 +72,22 @@ impl Domains {
         self.links.lock().reserved.entry(domain).or_default();
     }
 
+    /// The link that DNS last returned for a domain, unless it is too old to be served.
     pub fn last_link(&self, domain: &Name) -> Option<ContentPath> {
         let Links { reserved, others } = &mut *self.links.lock();
         let last = reserved
             .get(domain)
             .map_or_else(|| others.get(domain), Option::as_ref)?;
-        (last.until > time::since_boot()).then(|| last.path.clone())
+        (last.expires_at > time::since_boot()).then(|| last.path.clone())
     }
 
-    /// The link in DNS, or else the last one, unless DNS says that there is none.
+    /// Looks up a domain's link. Falls back on the last link if DNS fails or is slow, but not if
+    /// DNS answers that there is none.
     pub async fn link(self: &Arc<Self>, domain: &Name) -> Result<Link, NameError> {
         let Some(stale) = self.last_link(domain) else {
             return self.fresh_link(domain).await;
         };
+
         match timeout(REFRESH_TIMEOUT, self.fresh_link(domain)).await {
             Ok(Ok(link)) => Ok(link),
             Ok(Err(error)) if error.kind() == Kind::NotFound => Err(error),
@@ -105,9 +110,10 @@ impl Domains {
             });
             result.await.unwrap_or(Err(NameError::Stopped))
         };
+
         timeout(LOOKUP_TIMEOUT, lookup)
             .await
-            .unwrap_or_else(|_| Err(dnslink::unanswered(domain)))
+            .unwrap_or_else(|_| Err(dnslink::timeout_error(domain)))
     }
 
     fn permits(&self, domain: &Name) -> Arc<Semaphore> {
@@ -121,17 +127,21 @@ impl Domains {
         }
     }
 
+    /// Updates the last link of a domain from the result of a lookup.
     fn remember(&self, domain: Name, found: &Result<Link, NameError>) {
         let Links { reserved, others } = &mut *self.links.lock();
         let last = match found {
             Ok((path, ttl)) => Some(LastLink {
                 path: path.clone(),
-                until: time::since_boot() + *ttl + MAX_STALE,
+                expires_at: time::since_boot() + *ttl + LAST_LINK_TTL,
             }),
             Err(error) if error.kind() == Kind::NotFound => None,
             Err(error) => {
                 if matches!(reserved.get(&domain), Some(Some(_))) {
-                    tracing::warn!(%error, "DNS fails for a site of the gateway; its last link is served for a day");
+                    tracing::warn!(
+                        %error,
+                        "DNS lookup failed for a gateway site; serving its last link for up to a day"
+                    );
                 }
                 return;
             }
@@ -139,8 +149,12 @@ impl Domains {
 
         match (reserved.get_mut(&domain), last) {
             (Some(kept), last) => *kept = last,
-            (None, Some(last)) => drop(others.put(domain, last)),
-            (None, None) => drop(others.pop(&domain)),
+            (None, Some(last)) => {
+                others.put(domain, last);
+            }
+            (None, None) => {
+                others.pop(&domain);
+            }
         }
     }
 }

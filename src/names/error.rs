@@ -14,7 +14,8 @@ use crate::{
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum NameError {
     #[error(
-        "{text:?} is no name: give a key's ID (k51…, see 'ipfs-kit key list -l') or a domain with a DNSLink"
+        "invalid name {text:?}: expected a key's ID (k51…, see `ipfs-kit key list -l`) or a \
+         domain with a DNSLink"
     )]
     BadName { text: String },
     #[error(transparent)]
@@ -30,16 +31,17 @@ pub enum NameError {
     #[error("the name has a newer record, with sequence number {current}; this one has {offered}")]
     Superseded { current: u64, offered: u64 },
     #[error(
-        "this node keeps the records of {limit} names already; each is dropped when it expires"
+        "this node already stores the maximum of {limit} IPNS records; each is dropped when it \
+         expires"
     )]
     TooManyRecords { limit: usize },
-    #[error("no key named {name} was found; 'ipfs-kit key list' shows the keys")]
+    #[error("no key named {name} was found; run `ipfs-kit key list` to see the keys")]
     NoKey { name: String },
     #[error("key with name '{name}' already exists")]
     KeyExists { name: String },
     #[error("cannot {action} key with name 'self': it is the identity of the node")]
     OwnKey { action: &'static str },
-    #[error("the key cannot be read: {reason}")]
+    #[error("failed to read the key: {reason}")]
     BadKey { reason: String },
     #[error("{reason}")]
     Invalid { reason: String },

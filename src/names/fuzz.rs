@@ -25,6 +25,7 @@ pub fn parsers(data: &[u8]) {
                 .map(Some),
         );
     }
+
     for path in paths.into_iter().flatten() {
         let text = path.to_string();
         assert!(
@@ -32,6 +33,7 @@ pub fn parsers(data: &[u8]) {
             "{text}"
         );
     }
+
     if let Ok(key) =
         key_format::read(&key_format::from_pkcs8(data).unwrap_or_else(|_| data.to_vec()))
     {

@@ -16,7 +16,7 @@ const MESSAGE_PREFIX: &[u8] = b"libp2p-key signed message:";
 /// A key without its secret.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeyInfo {
-    /// Empty for a key that this node does not hold.
+    /// The name in the keystore; empty for a key that this node does not hold.
     pub name: String,
     pub id: PeerId,
 }
@@ -48,8 +48,8 @@ fn missing(name: &str) -> NameError {
     NameError::NoKey { name: name.into() }
 }
 
-/// A named key with its secret, as protobuf. It takes no node: secrets leave a repo only for a
-/// process that may read it.
+/// Exports a key with its secret, as protobuf. It reads the keystore directly, so secrets leave a
+/// repo only for a process that may read its files.
 pub fn export_key(store: &Keys, name: &str) -> Result<Vec<u8>, NameError> {
     refuse_own(name, "export")?;
     store.encoded(name)?.ok_or_else(|| missing(name))
@@ -63,18 +63,22 @@ fn generate(algorithm: &str, bits: Option<u32>) -> Result<Vec<u8>, NameError> {
         ("rsa", None | Some(2048)) => rsa::KeySize::Rsa2048,
         ("rsa", Some(3072)) => rsa::KeySize::Rsa3072,
         ("rsa", Some(4096)) => rsa::KeySize::Rsa4096,
-        ("rsa", _) => return Err(NameError::invalid("an RSA key has 2048, 3072 or 4096 bits")),
+        ("rsa", _) => {
+            return Err(NameError::invalid(
+                "invalid RSA key size: expected 2048, 3072 or 4096 bits",
+            ));
+        }
         _ => {
             return Err(NameError::invalid(format!(
                 "unrecognized key type: {algorithm}; use ed25519, secp256k1 or rsa"
             )));
         }
     };
-    let der = rsa::KeyPair::generate(size).and_then(|key| key.as_der());
-    key_format::from_pkcs8(
-        der.map_err(|_| NameError::invalid("no RSA key was found; try again"))?
-            .as_ref(),
-    )
+
+    let der = rsa::KeyPair::generate(size)
+        .and_then(|key| key.as_der())
+        .map_err(|_| NameError::invalid("failed to generate an RSA key; try again"))?;
+    key_format::from_pkcs8(der.as_ref())
 }
 
 impl Keyring {
@@ -84,13 +88,13 @@ impl Keyring {
         for name in self.store.names()? {
             match self.store.get(&name) {
                 Ok(key) => keys.extend(key.map(|key| KeyInfo::of(&name, &key))),
-                Err(error) => tracing::warn!(name, %error, "a key cannot be read"),
+                Err(error) => tracing::warn!(name, %error, "failed to read a key"),
             }
         }
         Ok(keys)
     }
 
-    /// Makes a key of the type `ed25519`, `secp256k1` or `rsa`; `bits` is for the last.
+    /// Generates a key of the type `ed25519`, `secp256k1` or `rsa`. `bits` applies only to RSA.
     pub fn generate(
         &mut self,
         name: &str,
@@ -107,11 +111,13 @@ impl Keyring {
         if self.store.encoded(name)?.is_some() {
             return Err(NameError::KeyExists { name: name.into() });
         }
+
         self.store.put(name, &key_format::read(file)?)?;
-        Ok(self.named(name)?.0)
+        let (info, _) = self.named(name)?;
+        Ok(info)
     }
 
-    /// Renames a key; also returns whether it has replaced another, which takes `force`.
+    /// Renames a key. Also returns whether it replaced another key, which requires `force`.
     pub fn rename(
         &mut self,
         from: &str,
@@ -120,11 +126,13 @@ impl Keyring {
     ) -> Result<(KeyInfo, bool), NameError> {
         refuse_own(from, "rename")?;
         refuse_own(to, "overwrite")?;
+
         let (_, key) = self.named(from)?;
         let replaces = from != to && self.store.encoded(to)?.is_some();
         if replaces && !force {
             return Err(NameError::KeyExists { name: to.into() });
         }
+
         self.store.rename(from, to)?;
         Ok((KeyInfo::of(to, &key), replaces))
     }
@@ -139,19 +147,20 @@ impl Keyring {
                 keys.push(key);
             }
         }
-        keys.iter()
-            .try_for_each(|key| self.store.remove(&key.name))?;
+
+        for key in &keys {
+            self.store.remove(&key.name)?;
+        }
         Ok(keys)
     }
 
     /// Signs a message with a key, given by its name or ID.
     pub fn sign(&self, key: &str, message: &[u8]) -> Result<(KeyInfo, Vec<u8>), NameError> {
         let (info, key) = self.find(key)?;
-        let signature = key.sign(&[MESSAGE_PREFIX, message].concat());
-        Ok((
-            info,
-            signature.map_err(|error| NameError::invalid(error.to_string()))?,
-        ))
+        let signature = key
+            .sign(&[MESSAGE_PREFIX, message].concat())
+            .map_err(|error| NameError::invalid(error.to_string()))?;
+        Ok((info, signature))
     }
 
     /// Checks the signature of a message. `key` may be the ID of another node's key too.
@@ -165,25 +174,19 @@ impl Keyring {
         let (info, public) = match (self.find(key), Name::parse(key)) {
             (Ok((info, key)), _) => (info, key.public()),
             (Err(NameError::NoKey { .. }), Ok(Name::Key(id))) => {
-                let hashed = || {
-                    NameError::invalid(format!(
-                        "{key} is only the hash of a key; verify where the key is"
-                    ))
+                let Some(public) = key_within(&id) else {
+                    return Err(NameError::invalid(format!(
+                        "{key} is only the hash of a key; verify on the node that has the key"
+                    )));
                 };
-                (
-                    KeyInfo {
-                        name: String::new(),
-                        id,
-                    },
-                    key_within(&id).ok_or_else(hashed)?,
-                )
+                let name = String::new();
+                (KeyInfo { name, id }, public)
             }
             (Err(error), _) => return Err(error),
         };
-        Ok((
-            info,
-            public.verify(&[MESSAGE_PREFIX, message].concat(), signature),
-        ))
+
+        let is_valid = public.verify(&[MESSAGE_PREFIX, message].concat(), signature);
+        Ok((info, is_valid))
     }
 
     /// A key by its name, or else by its ID.
@@ -196,14 +199,14 @@ impl Keyring {
         }
     }
 
-    /// A key by its ID. All keys are read unless it has the name `hint`.
+    /// A key by its ID. Tries the key named `hint` first, and otherwise reads all keys.
     pub(super) fn with_id(
         &self,
         id: PeerId,
         hint: &str,
     ) -> Result<Option<(KeyInfo, Keypair)>, NameError> {
         match self.named(hint) {
-            Ok(found) if found.0.id == id => Ok(Some(found)),
+            Ok((info, key)) if info.id == id => Ok(Some((info, key))),
             _ => self
                 .list()?
                 .iter()
@@ -249,12 +252,14 @@ mod tests {
         for algorithm in ["ed25519", "secp256k1", "rsa"] {
             keys.generate(algorithm, algorithm, None).unwrap();
         }
+
         for KeyInfo { name, id } in keys.list().unwrap().split_off(1) {
             let protobuf = export_key(&keys.store, &name).unwrap();
             let pem = key_format::to_pem(&protobuf).unwrap();
             let windows = format!("\u{feff}{}", pem.replace('\n', " \r\n\r\n"));
             let windows = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let (_, signature) = keys.sign(&id.to_string(), b"message").unwrap();
+
             for file in [protobuf, pem.into_bytes(), windows] {
                 assert!(
                     keys.import("copy", &file[..file.len() / 2]).is_err(),
@@ -273,6 +278,7 @@ mod tests {
         let (mut keys, _folder) = keyring();
         let [a, _] = ["a", "b"].map(|name| keys.generate(name, "ed25519", None).unwrap());
         let before = keys.list().unwrap();
+
         assert!(
             keys.generate("a", "ed25519", None).is_err() && keys.rename("a", "b", false).is_err()
         );
@@ -285,6 +291,7 @@ mod tests {
         );
         assert!(!keys.rename("a", "a", true).unwrap().1);
         assert_eq!(keys.list().unwrap(), before);
+
         assert!(keys.rename("a", "b", true).unwrap().1);
         assert_eq!(
             keys.list().unwrap()[1..],

@@ -25,7 +25,7 @@ mod transfer;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 
 pub use error::NameError;
 pub use key_format::to_pem;
@@ -56,6 +56,7 @@ use crate::{
 pub struct Names {
     inner: Arc<Inner>,
     reach: Reach,
+    /// Whether lookups bypass the cache; see [`Names::fresh`].
     fresh: bool,
 }
 
@@ -69,12 +70,13 @@ struct Inner {
     max_ttl: Duration,
     dht: Option<Dht>,
     delegated: Mutex<Vec<Arc<dyn RecordRouter>>>,
-    /// Stays locked while a blocking call uses its files.
+    /// Keeps the repo locked while a blocking call uses its files.
     _repo: Repo,
 }
 
 impl Names {
-    /// With a network, it republishes the repo's records until `tasks` stop.
+    /// Starts the name service. With a network, it republishes the repo's records until `tasks`
+    /// stop.
     pub fn start(repo: &Repo, net: Option<&Net>, options: NameOptions, tasks: &Tasks) -> Names {
         let inner = Inner {
             keys: Mutex::new(Keyring {
@@ -96,6 +98,7 @@ impl Names {
             reach: Reach::All,
             fresh: false,
         };
+
         if let Some(net) = net {
             tasks.spawn(
                 "republishing names",
@@ -143,7 +146,7 @@ impl Names {
         }
     }
 
-    /// A handle that looks every name up anew, and waits for all answers.
+    /// A handle that bypasses the cache, and waits for all answers of a lookup.
     pub fn fresh(&self) -> Names {
         Names {
             fresh: true,
@@ -151,7 +154,7 @@ impl Names {
         }
     }
 
-    /// Runs `work` with the keys, alone and on a thread that may block.
+    /// Runs `work` with exclusive access to the keys, on a thread that may block.
     pub async fn keys<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Keyring) -> Result<T, NameError> + Send + 'static,
@@ -159,12 +162,13 @@ impl Names {
         self.blocking(|inner| work(&mut inner.keys.lock())).await
     }
 
+    /// The routers that this handle may use, or `None` if it does not use the network.
     fn routers(&self) -> Option<Routers> {
         let dht = self.inner.dht.clone()?;
         let delegated = match self.reach {
             Reach::Local => return None,
             Reach::Dht => Vec::new(),
-            // A record has a CID.
+            // A record contains a CID, which a private node must not reveal.
             Reach::All if dht.is_private() => Vec::new(),
             Reach::All => self.inner.delegated.lock().clone(),
         };

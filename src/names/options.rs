@@ -18,7 +18,7 @@ pub struct NameOptions {
     pub dns_servers: Vec<SocketAddr>,
     /// Names that are never looked up, with their paths.
     pub fixed: HashMap<Name, ContentPath>,
-    /// The longest use of a result, whatever its TTL.
+    /// The longest time for which a result is cached, whatever its TTL.
     pub max_ttl: Duration,
 }
 
@@ -36,7 +36,8 @@ impl NameOptions {
     /// Reads the format of `IPFS_NS_MAP`: `NAME:PATH,NAME:PATH`.
     pub fn parse_map(text: &str) -> Result<HashMap<Name, ContentPath>, NameError> {
         let entry = |pair: &str| {
-            let malformed = || NameError::invalid(format!("{pair:?} is not NAME:PATH"));
+            let malformed =
+                || NameError::invalid(format!("invalid entry {pair:?}: expected NAME:PATH"));
             let (name, path) = pair.split_once(':').ok_or_else(malformed)?;
             Ok((Name::parse(name.trim())?, ContentPath::parse(path.trim())?))
         };
@@ -53,23 +54,24 @@ pub struct PublishOptions {
     /// How long a record is valid, and so how long the name outlives this node; by default 48
     /// hours.
     pub lifetime: Option<Duration>,
-    /// How long readers cache it; by default five minutes.
+    /// How long readers cache the record; by default five minutes.
     pub ttl: Option<Duration>,
-    /// Its sequence number, which must be above the current one.
+    /// The record's sequence number, which must be above the current one.
     pub sequence: Option<u64>,
     /// Leaves out the fields that old nodes read.
     pub v2_only: bool,
 }
 
 impl PublishOptions {
-    /// The lifetime and the TTL.
-    pub(super) fn times(&self) -> Result<(Duration, Duration), NameError> {
+    /// The validated lifetime and TTL, with their defaults applied.
+    pub(super) fn lifetime_and_ttl(&self) -> Result<(Duration, Duration), NameError> {
         let lifetime = self.lifetime.unwrap_or(DEFAULT_LIFETIME);
         if !(MIN_LIFETIME..=MAX_LIFETIME).contains(&lifetime) {
             return Err(NameError::invalid(
                 "the lifetime must be between one second and 200 years",
             ));
         }
+
         match self.ttl.unwrap_or(DEFAULT_TTL.min(lifetime)) {
             ttl if ttl <= lifetime => Ok((lifetime, ttl)),
             ttl => Err(NameError::invalid(format!(
@@ -78,8 +80,8 @@ impl PublishOptions {
         }
     }
 
-    /// The sequence number after `current`. It is at least the time, so it rises even when a
-    /// restored repo has forgotten its latest records and no peer can tell.
+    /// The sequence number after `current`. By default it is at least `now_ms`, so it rises even
+    /// when a restored repo has lost its latest records and no peer has them.
     pub(super) fn sequence_after(
         &self,
         current: Option<u64>,
@@ -107,6 +109,7 @@ mod tests {
             }
             .sequence_after(current, 100)
         };
+
         assert_eq!(
             [None, Some(7), Some(100), Some(500)].map(|current| after(None, current).unwrap()),
             [100, 100, 101, 501]
@@ -124,8 +127,9 @@ mod tests {
                 ttl,
                 ..Default::default()
             }
-            .times()
+            .lifetime_and_ttl()
         };
+
         assert_eq!(times(minute, None).unwrap(), (minute, minute));
         assert!(times(minute, Some(2 * minute)).is_err());
         assert!(times(Duration::ZERO, None).is_err() && times(Duration::MAX, None).is_err());

@@ -10,10 +10,10 @@ use crate::{
     dag::{DagPath, cids},
 };
 
-/// The limits of DNS, less the label `_dnslink`.
+/// Longest DNS name, less the label `_dnslink`.
 const MAX_DOMAIN_BYTES: usize = 244;
 const MAX_LABEL_BYTES: usize = 63;
-/// What a record without a value stands for: the empty file.
+/// The path of a record without a value: the empty file.
 const NO_VALUE: &str = "/ipfs/bafkqaaa";
 
 /// A name whose content can change.
@@ -30,7 +30,7 @@ impl Name {
     pub fn parse(text: &str) -> Result<Name, NameError> {
         let name = match text {
             _ if text.len() > 4 * MAX_DOMAIN_BYTES || text.contains('/') => None,
-            _ if text.contains('.') => domain(text).map(Name::Domain),
+            _ if text.contains('.') => parse_domain(text).map(Name::Domain),
             _ => cids::peer_named(text).map(Name::Key),
         };
         name.ok_or_else(|| NameError::BadName {
@@ -39,11 +39,13 @@ impl Name {
     }
 }
 
-fn domain(text: &str) -> Option<String> {
+/// Validates a domain, and converts it to lower-case ASCII.
+fn parse_domain(text: &str) -> Option<String> {
     let url::Host::Domain(ascii) = url::Host::parse(text.strip_suffix('.').unwrap_or(text)).ok()?
     else {
         return None;
     };
+
     let is_label = |label: &str| {
         (1..=MAX_LABEL_BYTES).contains(&label.len())
             && label
@@ -79,18 +81,19 @@ pub struct ContentPath {
     pub segments: Vec<String>,
 }
 
-fn after_prefix(text: &str) -> Option<&str> {
+fn strip_ipns_prefix(text: &str) -> Option<&str> {
     ["/ipns/", "ipns://", "ipns:"]
         .iter()
         .find_map(|prefix| text.strip_prefix(prefix))
 }
 
 impl ContentPath {
-    /// Reads what [`DagPath::parse`] reads, `/ipns/NAME/…` and `ipns://NAME/…`.
+    /// Parses `/ipns/NAME/…`, `ipns://NAME/…`, or any path that [`DagPath::parse`] accepts.
     pub fn parse(text: &str) -> Result<Self, NameError> {
         if Self::is_named(text) {
             return Self::parse_named(text);
         }
+
         let DagPath { root, segments } = DagPath::parse(text)?;
         Ok(ContentPath {
             root: Root::Cid(root),
@@ -100,21 +103,21 @@ impl ContentPath {
 
     /// Reads a path below a name; the prefix may be missing.
     pub fn parse_named(text: &str) -> Result<Self, NameError> {
-        let (name, segments) = DagPath::split(text, after_prefix(text).unwrap_or(text))?;
+        let (name, segments) = DagPath::split(text, strip_ipns_prefix(text).unwrap_or(text))?;
         Ok(ContentPath {
             root: Root::Name(Name::parse(name)?),
             segments,
         })
     }
 
-    /// Whether the text begins as the path of a name does.
+    /// Whether `text` begins with `/ipns/` or `ipns:`.
     pub fn is_named(text: &str) -> bool {
-        after_prefix(text).is_some()
+        strip_ipns_prefix(text).is_some()
     }
 
     /// The last part of a path as it was typed: the name for a copy of its content.
     pub fn file_name(text: &str) -> &str {
-        let mut parts = after_prefix(text)
+        let mut parts = strip_ipns_prefix(text)
             .unwrap_or_else(|| DagPath::bare(text))
             .rsplit('/');
         parts.find(|part| !part.is_empty()).unwrap_or_default()
@@ -152,6 +155,7 @@ mod tests {
         let id = Keypair::generate_ed25519().public().to_peer_id();
         let key = format!("/ipns/{}", Name::Key(id));
         assert!(key.starts_with("/ipns/k51"), "{key}");
+
         for (text, canonical) in [
             (format!("/ipns/{id}/").as_str(), key.as_str()),
             (

@@ -1,4 +1,4 @@
-//! Signs, stores and spreads records.
+//! Signs and stores records, and sends them to the DHT and the delegated routers.
 
 use std::time::Duration;
 
@@ -7,15 +7,15 @@ use jiff::Timestamp;
 
 use super::{
     ContentPath, Copies, Name, NameError, Names, PublishOptions, Record, Root,
-    routers::GRACE,
+    routers::NEWER_RECORD_TIMEOUT,
     table::{Renewal, Row},
 };
 use crate::base::{PeerId, ipns::Draft, time};
 
 /// How long a change waits to learn of a newer record elsewhere.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
-/// The number of republished names from which no further records of others are kept.
-const MAX_KEPT: usize = 10_000;
+/// Once this many names are republished, records signed elsewhere are refused for further names.
+const MAX_STORED_NAMES: usize = 10_000;
 
 /// A record that is durable on this node.
 #[derive(Debug, Clone)]
@@ -30,7 +30,7 @@ pub(super) fn expiry(now_ms: u64, lifetime: Duration) -> Timestamp {
     Timestamp::from_millisecond(end_ms).unwrap_or(Timestamp::MAX)
 }
 
-/// Refuses a record that is older than the current one, or says something else without being newer.
+/// Refuses a record that is older than the current one, or has the same version and another value.
 fn check_replaces(offered: &Record, current: Option<&Record>) -> Result<(), NameError> {
     let conflicts = |current: &&Record| {
         current.version() > offered.version()
@@ -54,18 +54,21 @@ impl Names {
         path: &ContentPath,
         options: PublishOptions,
     ) -> Result<Published, NameError> {
-        let (lifetime, ttl) = options.times()?;
+        let (lifetime, ttl) = options.lifetime_and_ttl()?;
         let key = key.to_owned();
         let value = path.to_string();
         let (info, key) = self.keys(move |keys| keys.find(&key)).await?;
         if path.root == Root::Name(Name::Key(info.id)) {
             return Err(NameError::invalid("a name cannot point to itself"));
         }
-        let elsewhere = self.current(info.id).await?.map(|record| record.sequence());
+
+        let known_sequence = self.current(info.id).await?.map(|record| record.sequence());
         let sign = move |old: Option<Row>| {
             let now_ms = time::unix_ms();
-            let sequence = options
-                .sequence_after(elsewhere.max(old.map(|row| row.record.sequence())), now_ms)?;
+            let sequence = options.sequence_after(
+                known_sequence.max(old.map(|row| row.record.sequence())),
+                now_ms,
+            )?;
             let expires = expiry(now_ms, lifetime);
             let draft = Draft {
                 value: value.as_bytes(),
@@ -89,10 +92,13 @@ impl Names {
     pub async fn keep(&self, name: PeerId, bytes: &[u8]) -> Result<Published, NameError> {
         let record = Record::verified(&name, bytes, time::unix_ms())?;
         check_replaces(&record, self.current(name).await?.as_ref())?;
-        let is_full = self.inner.schedule.len() >= MAX_KEPT;
+
+        let is_full = self.inner.schedule.len() >= MAX_STORED_NAMES;
         let replace = move |old: Option<Row>| {
             if is_full && old.is_none() {
-                return Err(NameError::TooManyRecords { limit: MAX_KEPT });
+                return Err(NameError::TooManyRecords {
+                    limit: MAX_STORED_NAMES,
+                });
             }
             check_replaces(&record, old.as_ref().map(|row| &row.record))?;
             Ok(Row {
@@ -103,11 +109,12 @@ impl Names {
         self.store_and_spread(name, replace).await
     }
 
-    /// Passes a record on once. It enters bounded caches only, so anyone may be allowed to call
-    /// this.
+    /// Forwards a record to the network once. The record enters only bounded caches, so untrusted
+    /// clients may call this.
     pub async fn put(&self, name: PeerId, bytes: Bytes) -> Result<(), NameError> {
         let record = Record::verified(&name, &bytes, time::unix_ms())?;
         check_replaces(&record, self.newest_known(name, None)?.as_ref())?;
+
         self.newest_known(name, Some(record.clone()))?;
         self.inner.cache.lock().forget(&Name::Key(name));
         self.spread(name, &record).await;
@@ -118,7 +125,12 @@ impl Names {
     /// with another.
     pub(super) async fn current(&self, name: PeerId) -> Result<Option<Record>, NameError> {
         let found = match self.routers() {
-            Some(routers) => routers.get(name, CHECK_TIMEOUT, GRACE).await.newest,
+            Some(routers) => {
+                routers
+                    .get(name, CHECK_TIMEOUT, NEWER_RECORD_TIMEOUT)
+                    .await
+                    .newest
+            }
             None => None,
         };
         self.newest_known(name, found)
@@ -141,6 +153,7 @@ impl Names {
             Ok(row.record)
         });
         let record = stored.await?;
+
         let copies = self.spread(name, &record).await;
         self.inner.schedule.note_copies(name, copies);
         Ok(Published {
@@ -150,6 +163,7 @@ impl Names {
         })
     }
 
+    /// Sends a record to the routers within this handle's reach.
     pub(super) async fn spread(&self, name: PeerId, record: &Record) -> Copies {
         match self.routers() {
             Some(routers) => routers.put(name, record).await,

@@ -8,7 +8,7 @@ use futures::{FutureExt, future::BoxFuture};
 use super::{
     ContentPath, Name, NameError, Names, Record, Root,
     cache::{Entry, Target},
-    routers::{Found, GRACE, ROUTING_TIMEOUT, Routers, dht_key, newest},
+    routers::{Lookup, NEWER_RECORD_TIMEOUT, ROUTING_TIMEOUT, Routers, dht_key, newest},
 };
 use crate::{
     base::{HasKind, Kind, PeerId, time},
@@ -65,15 +65,19 @@ impl Names {
                 }
                 Root::Name(name) => name.clone(),
             };
+
             if via.len() == MAX_DEPTH || via.contains(&name) {
                 let reason = format!(
-                    "recursion limit exceeded: its names form a circle, or are over {MAX_DEPTH}"
+                    "recursion limit exceeded: the names form a cycle, or a chain of more than \
+                     {MAX_DEPTH}"
                 );
                 return Err(NameError::unresolved(&via[0], Kind::Invalid, reason));
             }
+
             via.push(name);
             let (next, remaining) = self.step(path).await?;
-            (path, ttl) = (next, ttl.into_iter().chain(remaining).min());
+            path = next;
+            ttl = ttl.into_iter().chain(remaining).min();
         }
     }
 
@@ -86,12 +90,19 @@ impl Names {
         let Root::Name(name) = &path.root else {
             return Ok((path, None));
         };
+
         let (mut next, ttl) = match self.inner.fixed.get(name) {
             Some(fixed) => (fixed.clone(), None),
             None => {
-                let Entry { target, until, .. } = self.entry(name).await;
+                let Entry {
+                    target, expires_at, ..
+                } = self.entry(name).await;
                 let no_path = || {
-                    NameError::unresolved(name, Kind::Corrupt, "the value of its record is no path")
+                    NameError::unresolved(
+                        name,
+                        Kind::Corrupt,
+                        "its record does not contain a valid path",
+                    )
                 };
                 let next = match target? {
                     Target::Link(path) => path,
@@ -99,9 +110,10 @@ impl Names {
                         ContentPath::of_record(&record).ok_or_else(no_path)?
                     }
                 };
-                (next, Some(until.saturating_sub(time::since_boot())))
+                (next, Some(expires_at.saturating_sub(time::since_boot())))
             }
         };
+
         next.segments.extend(path.segments);
         Ok((next, ttl))
     }
@@ -114,10 +126,12 @@ impl Names {
         }
     }
 
+    /// The cached result for a name, after a lookup if there is none.
     async fn entry(&self, name: &Name) -> Entry {
         if self.fresh {
             self.inner.cache.lock().forget(name);
         }
+
         let held = if let Name::Key(id) = name {
             self.held(*id)
         } else {
@@ -131,7 +145,8 @@ impl Names {
         slot.get_or_init(|| self.look_up(name, held)).await.clone()
     }
 
-    /// Boxed: the future is large, and most callers find their name in the cache.
+    /// Looks a name up. The future is boxed, because it is large and most callers find their name
+    /// in the cache.
     fn look_up<'a>(&'a self, name: &'a Name, held: Option<Bytes>) -> BoxFuture<'a, Entry> {
         async move {
             let (target, ttl) = match name {
@@ -148,6 +163,7 @@ impl Names {
                     Err(error) => (Err(error), Duration::ZERO),
                 },
             };
+
             // The failure of `--nocache` must not hide a stale link from other callers.
             let ttl = if self.fresh && target.is_err() {
                 Duration::ZERO
@@ -156,7 +172,7 @@ impl Names {
             };
             Entry {
                 target,
-                until: time::since_boot() + ttl.min(self.max_ttl()),
+                expires_at: time::since_boot() + ttl.min(self.max_ttl()),
                 held,
             }
         }
@@ -182,21 +198,28 @@ impl Names {
             Some(routers) if self.fresh => {
                 routers.get(name, ROUTING_TIMEOUT, ROUTING_TIMEOUT).await
             }
-            // A stored record counts as the first answer. For another's name a walk of the DHT may
-            // finish, though.
+            // A stored record counts as the first answer, so only a newer one is awaited. For a
+            // name that was published elsewhere, the walk of the DHT gets the full time.
             Some(routers)
                 if row
                     .as_ref()
                     .is_some_and(|row| row.renewal.is_some() || routers.dht.is_alone()) =>
             {
-                routers.get(name, GRACE, GRACE).await
+                routers
+                    .get(name, NEWER_RECORD_TIMEOUT, NEWER_RECORD_TIMEOUT)
+                    .await
             }
-            Some(routers) => routers.get(name, ROUTING_TIMEOUT, GRACE).await,
-            None => Found::default(),
+            Some(routers) => {
+                routers
+                    .get(name, ROUTING_TIMEOUT, NEWER_RECORD_TIMEOUT)
+                    .await
+            }
+            None => Lookup::default(),
         };
+
         self.newest_known(name, found.newest)?.ok_or_else(|| {
             let searched = self.routers().as_ref().map_or(
-                "on this node, and the network was not asked",
+                "on this node, and the network was not searched",
                 Routers::searched,
             );
             let (kind, when) = if found.timed_out {
@@ -219,7 +242,7 @@ impl Names {
         found: Option<Record>,
     ) -> Result<Option<Record>, NameError> {
         let now_ms = time::unix_ms();
-        let kept = self
+        let stored = self
             .inner
             .table
             .get(name)?
@@ -228,11 +251,12 @@ impl Names {
         let held = self
             .held(name)
             .and_then(|bytes| Record::verified(&name, &bytes, now_ms).ok());
+
         Ok(self
             .inner
             .cache
             .lock()
-            .newest(name, newest([found, held, kept]), now_ms))
+            .newest(name, newest([found, held, stored]), now_ms))
     }
 
     /// The record that this node holds as a DHT server; it may have expired.

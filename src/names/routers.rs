@@ -19,17 +19,17 @@ use crate::{
 /// The time limit of a lookup, and of storing a record.
 pub(super) const ROUTING_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a lookup that has a record waits for a newer one.
-pub(super) const GRACE: Duration = Duration::from_secs(2);
+pub(super) const NEWER_RECORD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A place for IPNS records beside the DHT.
+/// A service that stores IPNS records beside the DHT.
 pub trait RecordRouter: Send + Sync {
-    /// The records that it has for a name, unverified.
+    /// The router's records for a name, unverified.
     fn get(&self, name: PeerId) -> BoxFuture<'_, Vec<Bytes>>;
-    /// Stores a record; returns how many servers have taken it.
+    /// Stores a record; returns how many servers accepted it.
     fn put(&self, name: PeerId, record: Bytes) -> BoxFuture<'_, usize>;
 }
 
-/// How many others have taken a record.
+/// How many other servers accepted a record.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Copies {
     pub dht_servers: usize,
@@ -38,7 +38,7 @@ pub struct Copies {
 
 /// The result of a lookup.
 #[derive(Default)]
-pub(super) struct Found {
+pub(super) struct Lookup {
     pub newest: Option<Record>,
     pub timed_out: bool,
 }
@@ -66,27 +66,24 @@ pub(super) fn newest(records: impl IntoIterator<Item = Option<Record>>) -> Optio
 }
 
 impl Routers {
-    /// Asks all at once, for at most `limit`, and for at most `grace` after the first valid record.
-    pub async fn get(&self, name: PeerId, limit: Duration, grace: Duration) -> Found {
+    /// Queries all routers at once, for at most `limit`, and for at most `grace` after the first
+    /// valid record.
+    pub async fn get(&self, name: PeerId, limit: Duration, grace: Duration) -> Lookup {
         let key = dht_key(name);
         let mut pending = FuturesUnordered::new();
         for router in &self.delegated {
             pending.push(router.get(name));
         }
-        // Alone, the DHT would end the wait for the routers with this node's own copy.
+        // A DHT without other servers would return this node's own copy, and so cut short the wait
+        // for the delegated routers.
         if !self.dht.is_alone() {
-            pending.push(
-                async {
-                    self.dht
-                        .get_value(&key)
-                        .await
-                        .into_iter()
-                        .map(Bytes::from)
-                        .collect()
-                }
-                .boxed(),
-            );
+            let from_dht = async {
+                let values = self.dht.get_value(&key).await;
+                values.into_iter().map(Bytes::from).collect()
+            };
+            pending.push(from_dht.boxed());
         }
+
         let mut deadline = time::timer_now() + limit;
         let mut best = None;
         while let Ok(Some(answers)) = timeout_at(deadline, pending.next()).await {
@@ -97,13 +94,14 @@ impl Routers {
                 deadline = deadline.min(time::timer_now() + grace);
             }
         }
-        Found {
+
+        Lookup {
             newest: best,
             timed_out: !pending.is_empty(),
         }
     }
 
-    /// Gives a record to all at once.
+    /// Sends a record to all routers at once.
     pub async fn put(&self, name: PeerId, record: &Record) -> Copies {
         let key = dht_key(name);
         let mut puts = Vec::new();
@@ -117,6 +115,7 @@ impl Routers {
             ROUTING_TIMEOUT,
             self.dht.put_value(&key, record.bytes().to_vec()),
         );
+
         let (dht, routers) = tokio::join!(dht, join_all(puts));
         Copies {
             dht_servers: dht.ok().and_then(Result::ok).unwrap_or(0),
@@ -124,7 +123,7 @@ impl Routers {
         }
     }
 
-    /// Says where a lookup has searched.
+    /// Describes where a lookup searches, for an error message.
     pub fn searched(&self) -> &'static str {
         match (self.dht.is_alone(), self.delegated.is_empty()) {
             (true, true) => "on this node, which knows no DHT server",

@@ -18,14 +18,15 @@ use crate::{
 const FIRST_INTERVAL: Duration = Duration::from_secs(60);
 const LONGEST_INTERVAL: Duration = Duration::from_secs(4 * 3600);
 /// The wait after a new peer appears, in which it enters the routing table and others join it.
-const SETTLE: Duration = Duration::from_secs(1);
+const NEW_PEER_DELAY: Duration = Duration::from_secs(1);
 const CONCURRENT_NAMES: usize = 8;
 
-struct Turn {
-    /// As time since boot.
+/// The republishing schedule of one name.
+struct Timer {
+    /// When the name is republished next, as time since boot.
     due: Duration,
     interval: Duration,
-    longest: Duration,
+    max_interval: Duration,
     /// Whether another DHT server has taken the record.
     in_dht: bool,
 }
@@ -33,25 +34,26 @@ struct Turn {
 /// When each name is republished next.
 #[derive(Default)]
 pub(super) struct Schedule {
-    turns: Mutex<HashMap<PeerId, Turn>>,
+    timers: Mutex<HashMap<PeerId, Timer>>,
     changed: Notify,
 }
 
-/// A third of the lifetime: a record outlasts one failed attempt.
+/// The longest interval for a record: at most a third of its lifetime, so that it outlasts one
+/// failed attempt.
 fn longest_interval(row: &Row) -> Duration {
     row.renewal.as_ref().map_or(LONGEST_INTERVAL, |renewal| {
         (renewal.lifetime / 3).min(LONGEST_INTERVAL)
     })
 }
 
-impl Turn {
+impl Timer {
     fn first(row: &Row) -> Self {
-        let longest = longest_interval(row);
-        let interval = FIRST_INTERVAL.min(longest);
-        Turn {
+        let max_interval = longest_interval(row);
+        let interval = FIRST_INTERVAL.min(max_interval);
+        Timer {
             due: time::since_boot() + interval,
             interval,
-            longest,
+            max_interval,
             in_dht: false,
         }
     }
@@ -59,61 +61,69 @@ impl Turn {
 
 impl Schedule {
     pub fn len(&self) -> usize {
-        self.turns.lock().len()
+        self.timers.lock().len()
     }
 
     /// Schedules a new record.
     pub fn restart(&self, name: PeerId, row: &Row) {
-        self.turns.lock().insert(name, Turn::first(row));
+        self.timers.lock().insert(name, Timer::first(row));
         self.changed.notify_one();
     }
 
     pub fn note_copies(&self, name: PeerId, copies: Copies) {
-        self.turns
+        self.timers
             .lock()
             .entry(name)
-            .and_modify(|turn| turn.in_dht = copies.dht_servers > 0);
+            .and_modify(|timer| timer.in_dht = copies.dht_servers > 0);
     }
 
     /// Brings forward the names that have found no server yet.
     fn peer_appeared(&self) {
-        let soon = time::since_boot() + SETTLE;
-        for turn in self.turns.lock().values_mut().filter(|turn| !turn.in_dht) {
-            (turn.due, turn.interval) = (turn.due.min(soon), turn.interval.min(FIRST_INTERVAL));
+        let soon = time::since_boot() + NEW_PEER_DELAY;
+        for timer in self
+            .timers
+            .lock()
+            .values_mut()
+            .filter(|timer| !timer.in_dht)
+        {
+            timer.due = timer.due.min(soon);
+            timer.interval = timer.interval.min(FIRST_INTERVAL);
         }
     }
 
-    /// Waits until a name that is not `running` is due, and schedules its next turn.
+    /// Waits until a name that is not `running` is due, and restarts its timer.
     async fn next_due(&self, running: &[PeerId]) -> PeerId {
         loop {
             let now = time::since_boot();
             let wait = {
-                let mut turns = self.turns.lock();
-                match turns
+                let mut timers = self.timers.lock();
+                let earliest = timers
                     .iter_mut()
                     .filter(|(name, _)| !running.contains(name))
-                    .min_by_key(|(_, turn)| turn.due)
-                {
-                    Some((name, turn)) if turn.due <= now => {
-                        turn.interval = (2 * turn.interval).min(turn.longest);
-                        turn.due = now + turn.interval;
+                    .min_by_key(|(_, timer)| timer.due);
+                match earliest {
+                    Some((name, timer)) if timer.due <= now => {
+                        timer.interval = (2 * timer.interval).min(timer.max_interval);
+                        timer.due = now + timer.interval;
                         return *name;
                     }
-                    // Timers stand still while the machine is suspended.
-                    Some((_, turn)) => (turn.due - now).min(FIRST_INTERVAL),
+                    // A sleep does not advance while the machine is suspended, so keep it short.
+                    Some((_, timer)) => (timer.due - now).min(FIRST_INTERVAL),
                     None => LONGEST_INTERVAL,
                 }
             };
+
             let _ = tokio::time::timeout(wait, self.changed.notified()).await;
         }
     }
 }
 
-/// Runs until the network stops.
+/// Republishes each name when it is due, until the network stops.
 pub(super) async fn run(names: Names, mut peers: broadcast::Receiver<PeerEvent>) {
     if let Err(error) = names.blocking(schedule_stored).await {
-        tracing::error!(%error, "the stored names cannot be read, and are not republished");
+        tracing::error!(%error, "failed to read the stored names; they will not be republished");
     }
+
     let schedule = &names.inner.schedule;
     let mut running = Vec::new();
     let mut pending = FuturesUnordered::new();
@@ -127,11 +137,13 @@ pub(super) async fn run(names: Names, mut peers: broadcast::Receiver<PeerEvent>)
             Some((name, result)) = pending.next() => {
                 running.retain(|other| *other != name);
                 if let Err(error) = result {
-                    tracing::warn!(name = %Name::Key(name), %error, "a name was not republished");
+                    tracing::warn!(name = %Name::Key(name), %error, "failed to republish a name");
                 }
             }
             event = peers.recv() => match event {
-                Ok(PeerEvent::Identified(_)) | Err(broadcast::error::RecvError::Lagged(_)) => schedule.peer_appeared(),
+                Ok(PeerEvent::Identified(_)) | Err(broadcast::error::RecvError::Lagged(_)) => {
+                    schedule.peer_appeared();
+                }
                 Ok(_) => {}
                 Err(broadcast::error::RecvError::Closed) => return,
             },
@@ -139,12 +151,13 @@ pub(super) async fn run(names: Names, mut peers: broadcast::Receiver<PeerEvent>)
     }
 }
 
+/// Makes the stored names due at once.
 fn schedule_stored(inner: &Inner) -> Result<(), NameError> {
     for name in inner.table.names()? {
         if let Some(row) = inner.table.get(name)? {
-            inner.schedule.turns.lock().entry(name).or_insert(Turn {
+            inner.schedule.timers.lock().entry(name).or_insert(Timer {
                 due: Duration::ZERO,
-                ..Turn::first(&row)
+                ..Timer::first(&row)
             });
         }
     }
@@ -158,11 +171,10 @@ async fn republish(names: &Names, name: PeerId) -> Result<(), NameError> {
             .table
             .update(name, |row| renew(inner, name, row, current))
     });
+
     if let Some(record) = renewed.await? {
-        names
-            .inner
-            .schedule
-            .note_copies(name, names.spread(name, &record).await);
+        let copies = names.spread(name, &record).await;
+        names.inner.schedule.note_copies(name, copies);
     }
     Ok(())
 }
@@ -182,6 +194,7 @@ pub(super) fn renew(
             row.record = newer;
             inner.cache.lock().forget(&Name::Key(name));
         }
+
         let old = &row.record;
         if let Some(renewal) = &row.renewal
             && old.remaining(now_ms) + longest_interval(row) / 2 < renewal.lifetime
@@ -197,12 +210,14 @@ pub(super) fn renew(
             };
             row.record = Record::sign(&key, draft)?;
         }
+
         if !row.has_expired(now_ms) {
             return Ok(Some(row.record.clone()));
         }
     }
+
     // The row of a removed key stays for its sequence number: the key may be imported again.
     stored.take_if(|row| row.renewal.is_none());
-    inner.schedule.turns.lock().remove(&name);
+    inner.schedule.timers.lock().remove(&name);
     Ok(None)
 }

@@ -12,15 +12,15 @@ use crate::{
     store::{Batch, Durability, Kv},
 };
 
-/// Its keys are peer IDs.
+/// The table of [`StoredRow`]s, keyed by peer ID.
 const TABLE: &str = "names";
 /// Rows read at a time.
-const PAGE: usize = 256;
+const PAGE_ROWS: usize = 256;
 
 /// How a record that was published here is signed again.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Renewal {
-    /// The name that the key had then.
+    /// The key's name at the time of publishing.
     pub key: String,
     pub lifetime: Duration,
 }
@@ -28,6 +28,7 @@ pub(super) struct Renewal {
 #[derive(Debug, Clone)]
 pub(super) struct Row {
     pub record: Record,
+    /// How to renew the record; `None` if the name was never published on this node.
     pub renewal: Option<Renewal>,
 }
 
@@ -71,11 +72,12 @@ impl Table {
         }
     }
 
-    /// A row that cannot be read counts as missing, so that publishing repairs it.
+    /// Reads a row. A damaged row counts as missing, so that publishing repairs it.
     pub fn get(&self, name: PeerId) -> Result<Option<Row>, NameError> {
         let Some(bytes) = self.kv.get(TABLE, &name.to_bytes())? else {
             return Ok(None);
         };
+
         let row = Row::decode(&bytes);
         if row.is_none() {
             tracing::warn!(%name, "the stored record of a name is damaged; publish the name again");
@@ -93,6 +95,7 @@ impl Table {
         let mut row = self.get(name)?;
         let before = row.as_ref().map(Row::encode);
         let result = change(&mut row)?;
+
         let mut batch = Batch::new();
         match row.as_ref().map(Row::encode) {
             same if same == before => return Ok(result),
@@ -107,13 +110,14 @@ impl Table {
         let mut names = Vec::new();
         let mut after = Vec::new();
         loop {
-            let mut page = self
-                .kv
-                .scan(TABLE, Bound::Excluded(&after), Bound::Unbounded, PAGE)?;
+            let mut page =
+                self.kv
+                    .scan(TABLE, Bound::Excluded(&after), Bound::Unbounded, PAGE_ROWS)?;
             names.extend(
                 page.iter()
                     .filter_map(|(key, _)| PeerId::from_bytes(key).ok()),
             );
+
             let Some((last, _)) = page.pop() else {
                 return Ok(names);
             };

@@ -1,4 +1,5 @@
-//! The IPNS records in a repo's export. They are public; the keys that renew them travel apart.
+//! The IPNS records in a repo's export. They are public; the keys that renew them are exported
+//! separately.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
