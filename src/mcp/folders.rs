@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 
 use super::ToolError;
 
-/// Canonical paths.
+/// The allowed folders and the node's repo, as canonical paths.
 pub(crate) struct Folders {
     allowed: Vec<PathBuf>,
     repo: Option<PathBuf>,
 }
 
 impl Folders {
-    /// Allows what is below `named`, except `repo` with its keys.
+    /// Allows everything below the `named` folders, except `repo`, which holds the node's keys.
     pub fn new(named: &[PathBuf], repo: &Path) -> Result<Folders, String> {
         let canonical = |path: &PathBuf| match path.canonicalize() {
             Ok(folder) if folder.is_dir() => Ok(folder),
@@ -24,21 +24,23 @@ impl Folders {
         })
     }
 
-    /// The file or folder at `path`, without links. One error for all refusals, so that it does not
-    /// tell what exists.
+    /// The canonical path of the file or folder at `path`. All refusals have the same error, so
+    /// that it does not reveal what exists.
     pub(super) fn resolve(&self, path: &str) -> Result<PathBuf, ToolError> {
         if self.allowed.is_empty() {
             return Err(ToolError::Refused(
-                "local files need 'ipfs-kit mcp --allow-folder FOLDER'".into(),
+                "adding local files requires `ipfs-kit mcp --allow-folder FOLDER`".into(),
             ));
         }
+
         let mut candidates = self
             .allowed
             .iter()
             .filter_map(|folder| folder.join(path).canonicalize().ok());
         candidates.find(|path| self.admits(path)).ok_or_else(|| {
             ToolError::Refused(format!(
-                "no such file or folder below {:?}; hidden names and folders with the node's repo are excluded",
+                "no such file or folder below {:?}; hidden names and folders with the node's repo \
+                 are excluded",
                 self.allowed
             ))
         })
@@ -49,13 +51,15 @@ impl Folders {
             rest.iter()
                 .all(|name| !name.as_encoded_bytes().starts_with(b"."))
         };
-        self.allowed
+        let is_allowed = self
+            .allowed
             .iter()
-            .any(|folder| path.strip_prefix(folder).is_ok_and(is_visible))
-            && !self
-                .repo
-                .as_ref()
-                .is_some_and(|repo| path.starts_with(repo) || repo.starts_with(path))
-            && (path.is_file() || path.is_dir())
+            .any(|folder| path.strip_prefix(folder).is_ok_and(is_visible));
+        let overlaps_repo = self
+            .repo
+            .as_ref()
+            .is_some_and(|repo| path.starts_with(repo) || repo.starts_with(path));
+
+        is_allowed && !overlaps_repo && (path.is_file() || path.is_dir())
     }
 }

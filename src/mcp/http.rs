@@ -21,7 +21,7 @@ use crate::{
 
 pub(crate) const PATH: &str = "/mcp";
 
-/// The checks before a request reaches the node, which has its own.
+/// The checks that a request must pass before it reaches the node, which then applies its own.
 #[derive(Clone, Copy)]
 pub(crate) struct Guards {
     pub requires_token: bool,
@@ -39,12 +39,15 @@ async fn respond(server: Server, guards: Guards, request: Request) -> Response {
     if guard::verdict(request.headers(), request.uri(), &trust).is_err() {
         return refusal(
             StatusCode::FORBIDDEN,
-            "web pages are refused, and without tokens any Host but loopback".into(),
+            "requests from web pages are refused, and `Host` must be a loopback address unless \
+             tokens are required"
+                .into(),
         );
     }
     if request.uri().path() != PATH {
         return refusal(StatusCode::NOT_FOUND, format!("MCP is served at {PATH}"));
     }
+
     let server = match authenticate(server.client, guards, request.headers()).await {
         Ok(client) => Server {
             client,
@@ -52,6 +55,7 @@ async fn respond(server: Server, guards: Guards, request: Request) -> Response {
         },
         Err((status, message)) => return refusal(status, message),
     };
+
     let config = StreamableHttpServerConfig::default()
         .disable_allowed_hosts()
         .with_legacy_session_mode(false)
@@ -79,7 +83,9 @@ async fn authenticate(
         }
         _ => Err((
             StatusCode::UNAUTHORIZED,
-            "send a token of 'ipfs-kit auth create' as Authorization: Bearer".into(),
+            "a valid token is required; create one with `ipfs-kit auth create`, and send it as \
+             `Authorization: Bearer TOKEN`"
+                .into(),
         )),
     }
 }

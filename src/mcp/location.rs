@@ -11,10 +11,10 @@ use crate::{
     registry::{Collection, Reference},
 };
 
-/// What is at a location.
+/// The file or folder at a location.
 pub(super) struct Found {
     pub stat: NodeStatReply,
-    /// Of the registry, for example that an alias may have moved.
+    /// The registry's warnings, for example that an alias may have moved.
     warnings: Vec<String>,
 }
 
@@ -35,7 +35,7 @@ impl Found {
     }
 }
 
-/// The path or reference that the node takes for `uri`.
+/// Converts a resource's URI to the path or reference that the node's API accepts.
 pub(super) fn of_uri(uri: &str) -> Option<String> {
     let (scheme, rest) = uri.split_once("://")?;
     let rest = percent_decode_str(rest).decode_utf8_lossy();
@@ -46,11 +46,12 @@ pub(super) fn of_uri(uri: &str) -> Option<String> {
     }
 }
 
-/// As [`of_uri`], for a text that need not be a URI.
+/// Converts `text` with [`of_uri`] if it is a URI, and otherwise returns it unchanged.
 pub(super) fn normalize(text: &str) -> String {
     of_uri(text).unwrap_or_else(|| text.to_owned())
 }
 
+/// Resolves a path, a URI or a registry reference.
 pub(super) async fn find(client: &Client, location: &str) -> Result<Found, ToolError> {
     let location = normalize(location);
     let Some((kind, reference)) = location
@@ -104,7 +105,8 @@ async fn version_and_path<'a>(
 
     let malformed = || {
         ToolError::Refused(format!(
-            "write {kind}:NAME, {kind}:NAME@VERSION or {kind}:NAME@VERSION/PATH"
+            "invalid reference: expected {kind}:NAME, {kind}:NAME@VERSION or \
+             {kind}:NAME@VERSION/PATH"
         ))
     };
     Err(missing.map_or_else(malformed, ToolError::Node))

@@ -1,5 +1,5 @@
-//! `ipfs://`, `ipns://`, `dataset://` and `model://` resources. The node's pins are the listed
-//! ones.
+//! `ipfs://`, `ipns://`, `dataset://` and `model://` resources. Listing them returns the node's
+//! pins.
 
 use data_encoding::BASE64;
 use rmcp::{
@@ -19,6 +19,7 @@ use crate::{
     http::Client,
 };
 
+/// Largest file that is served as a resource.
 const MAX_BYTES: u64 = 1024 * 1024;
 
 impl From<ToolError> for ErrorData {
@@ -41,7 +42,7 @@ pub(super) fn templates() -> ListResourceTemplatesResult {
         ResourceTemplate::new("ipfs://{+path}", "content")
             .with_description("A file or folder: CID or CID/name"),
         ResourceTemplate::new("ipns://{+path}", "named")
-            .with_description("The same below an IPNS name or a domain"),
+            .with_description("A file or folder below an IPNS name or a domain"),
         ResourceTemplate::new("dataset://{+path}", "dataset")
             .with_description("NAME@VERSION or NAME@VERSION/name"),
         ResourceTemplate::new("model://{+path}", "model")
@@ -53,24 +54,16 @@ pub(super) async fn list(
     client: &Client,
     cursor: Option<String>,
 ) -> Result<ListResourcesResult, ToolError> {
-    let page = pins::of_node(
-        client,
-        None,
-        &Paging {
-            cursor,
-            limit: None,
-        },
-    )
-    .await?;
+    let paging = Paging {
+        cursor,
+        limit: None,
+    };
+    let page = pins::of_node(client, None, &paging).await?;
+
     let resources = page.items.iter().filter_map(|pin| {
         let cid = pin["cid"].as_str()?;
-        Some(Resource::new(
-            format!("ipfs://{cid}"),
-            pin["name"]
-                .as_str()
-                .filter(|name| !name.is_empty())
-                .unwrap_or(cid),
-        ))
+        let name = pin["name"].as_str().filter(|name| !name.is_empty());
+        Some(Resource::new(format!("ipfs://{cid}"), name.unwrap_or(cid)))
     });
     let mut result = ListResourcesResult::with_all_items(resources.collect());
     result.next_cursor = page.next;
@@ -79,7 +72,7 @@ pub(super) async fn list(
 
 pub(super) async fn read(client: &Client, uri: &str) -> Result<ReadResourceResult, ToolError> {
     let path = location::of_uri(uri).ok_or_else(|| {
-        ToolError::Refused("use an ipfs://, ipns://, dataset:// or model:// URI".into())
+        ToolError::Refused("invalid URI: expected ipfs://, ipns://, dataset:// or model://".into())
     })?;
     let stat = location::find(client, &path).await?.stat;
 
@@ -91,7 +84,7 @@ pub(super) async fn read(client: &Client, uri: &str) -> Result<ReadResourceResul
         }
         Some(size) if size > MAX_BYTES => {
             return Err(ToolError::Refused(format!(
-                "a resource has at most 1 MiB, this file {size} bytes; use read_file"
+                "the file has {size} bytes, but a resource is limited to 1 MiB; use read_file"
             )));
         }
         Some(_) => {
@@ -100,15 +93,14 @@ pub(super) async fn read(client: &Client, uri: &str) -> Result<ReadResourceResul
                 .await?
                 .bytes()
                 .await?;
-            let known = mime_guess::from_path(&path)
+            let media_type = mime_guess::from_path(&path)
                 .first_raw()
                 .or(infer::get(&bytes).map(|found| found.mime_type()));
             match content::text(&bytes, false) {
-                Some(text) => {
-                    ResourceContents::text(text, uri).with_mime_type(known.unwrap_or("text/plain"))
-                }
+                Some(text) => ResourceContents::text(text, uri)
+                    .with_mime_type(media_type.unwrap_or("text/plain")),
                 None => ResourceContents::blob(BASE64.encode(&bytes), uri)
-                    .with_mime_type(known.unwrap_or("application/octet-stream")),
+                    .with_mime_type(media_type.unwrap_or("application/octet-stream")),
             }
         }
     };

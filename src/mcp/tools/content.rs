@@ -16,9 +16,10 @@ use crate::{
     mcp::location::{self, Found},
 };
 
+/// The bytes that `read_file` returns without a `limit`.
 const DEFAULT_BYTES: u64 = 16 * 1024;
 const MAX_BYTES: u64 = 64 * 1024;
-/// The longest character, so that every read advances.
+/// The length of the longest UTF-8 character, so that every read advances.
 const MIN_BYTES: u64 = 4;
 const PARALLEL_STATS: usize = 50;
 const MAX_IMAGE_BYTES: u64 = 1024 * 1024;
@@ -31,36 +32,63 @@ pub(super) fn tools() -> Vec<Tool> {
             "read_file",
             Effect::Reads,
             read,
-            "Read part of a file, from the network if need be. Gives `text`, or `base64` if it is not UTF-8 text, the \
-             file's `size`, and `next`: the offset of the rest, or null. Without `offset` and `limit`, an image of up to \
-             1 MiB is shown whole.",
-        ).gives(&[("cid", "string"), ("size", "integer"), ("text", "string"), ("base64", "string"), ("next", "integer?")]),
-        Tool::new("list_folder", Effect::Reads, list, "List the entries of a folder, with CID, type and size.").gives(&[("entries", "array"), ("next", "string?")]),
+            "Read part of a file, from the network if necessary. Returns `text`, or `base64` if \
+             it is not UTF-8 text, the file's `size`, and `next`: the offset of the rest, or null. \
+             Without `offset` and `limit`, an image of up to 1 MiB is shown whole.",
+        )
+        .with_output(&[
+            ("cid", "string"),
+            ("size", "integer"),
+            ("text", "string"),
+            ("base64", "string"),
+            ("next", "integer?"),
+        ]),
+        Tool::new(
+            "list_folder",
+            Effect::Reads,
+            list,
+            "List the entries of a folder, with CID, type and size.",
+        )
+        .with_output(&[("entries", "array"), ("next", "string?")]),
         Tool::new(
             "stat",
             Effect::Reads,
             stat,
-            "Show the CID, type and size of a path, and the metadata records about it. Also resolves an IPNS name.",
-        ).gives(&[("cid", "string"), ("type", "string"), ("size", "integer?"), ("records", "array"), ("next", "string?")]),
+            "Show the CID, type and size of a path, and the metadata records about it. Also \
+             resolves an IPNS name.",
+        )
+        .with_output(&[
+            ("cid", "string"),
+            ("type", "string"),
+            ("size", "integer?"),
+            ("records", "array"),
+            ("next", "string?"),
+        ]),
         Tool::new(
             "search",
             Effect::Reads,
             search,
-            "Find content by its metadata: name, title, description, tags, type, size, properties. It does not search \
-             inside files, and finds only content with a record.",
-        ).gives(&[("records", "array"), ("hints", "array"), ("next", "string?")]),
+            "Find content by its metadata: name, title, description, tags, type, size, \
+             properties. It does not search inside files, and finds only content with a record.",
+        )
+        .with_output(&[
+            ("records", "array"),
+            ("hints", "array"),
+            ("next", "string?"),
+        ]),
         Tool::new(
             "add",
             Effect::Adds,
             add,
-            "Store a text, or a local file or folder, pin it on this node and give its CID. Peers can then read it: \
-             add nothing secret.",
-        ).gives(&[("cid", "string"), ("uri", "string"), ("files", "integer")]),
+            "Store a text, or a local file or folder, pin it on this node and return its CID. \
+             Peers can then read it: add nothing secret.",
+        )
+        .with_output(&[("cid", "string"), ("uri", "string"), ("files", "integer")]),
     ]
 }
 
-/// `bytes` if they are text. If the file `continues`, an incomplete last character is left for the
-/// next read.
+/// Returns `bytes` as a string if they are text. If the file `continues`, an incomplete last
+/// character is left for the next read.
 pub fn text(bytes: &[u8], continues: bool) -> Option<&str> {
     let whole = match std::str::from_utf8(bytes) {
         Err(error) if continues && error.error_len().is_none() => &bytes[..error.valid_up_to()],
@@ -77,10 +105,10 @@ struct Read {
     /// CID, CID/name, /ipns/NAME/name, dataset:NAME@VERSION/name, the same with model:, or a
     /// resource's URI
     path: String,
-    /// The first byte
+    /// Offset of the first byte to read
     #[serde(default)]
     offset: u64,
-    /// Most bytes: 16384 by default, at most 65536
+    /// Maximum number of bytes: 16384 by default, at most 65536
     limit: Option<u64>,
 }
 
@@ -101,7 +129,9 @@ async fn read(Server { client, .. }: Server, args: Read) -> Result<Output, ToolE
         .await?
         .bytes()
         .await?;
-    let (key, value, length) = match text(&bytes, limit < size - offset) {
+
+    let as_text = text(&bytes, limit < size - offset);
+    let (key, value, length) = match as_text {
         Some(text) => ("text", text.to_owned(), text.len()),
         None => ("base64", BASE64.encode(&bytes), bytes.len()),
     };
@@ -111,7 +141,7 @@ async fn read(Server { client, .. }: Server, args: Read) -> Result<Output, ToolE
     let mut output = Output::from(found.annotate(answer));
 
     let may_show =
-        key == "base64" && offset == 0 && args.limit.is_none() && size <= MAX_IMAGE_BYTES;
+        as_text.is_none() && offset == 0 && args.limit.is_none() && size <= MAX_IMAGE_BYTES;
     let image_type = infer::get(&bytes)
         .map(|kind| kind.mime_type())
         .filter(|kind| IMAGE_TYPES.contains(kind));
@@ -158,7 +188,8 @@ async fn list(Server { client, .. }: Server, args: List) -> Answer {
     Ok(folder.annotate(page.answer("entries")))
 }
 
-/// Fetches only the entries of the page; one that cannot be fetched has an `error`.
+/// Lists one page of a folder. Only that page's entries are fetched; an entry that cannot be
+/// fetched has an `error`.
 pub(in crate::mcp) async fn entries(
     client: &Client,
     path: String,
@@ -166,12 +197,18 @@ pub(in crate::mcp) async fn entries(
 ) -> Result<Page, ToolError> {
     let mut page = Page::new(paging)?;
     let mut listing = client.ls(&[path], false).await?;
-    while let Some((_, link)) = listing.next().await?
-        && page.push(json!({"name": link.name, "cid": link.hash}))
-    {}
+    while let Some((_, link)) = listing.next().await? {
+        if !page.push(json!({"name": link.name, "cid": link.hash})) {
+            break;
+        }
+    }
+
     let describe = |mut entry: Value| async move {
         match client.stat(entry["cid"].as_str().unwrap_or_default()).await {
-            Ok(stat) => (entry["type"], entry["size"]) = (json!(stat.kind), json!(stat.size)),
+            Ok(stat) => {
+                entry["type"] = json!(stat.kind);
+                entry["size"] = json!(stat.size);
+            }
             Err(error) => entry["error"] = error.to_string().into(),
         }
         entry
@@ -190,8 +227,10 @@ async fn stat(Server { client, .. }: Server, args: List) -> Answer {
         .get_json("/api/v2/meta", &[("arg", &target.stat.cid)])
         .await?;
     let page = Page::new(&args.paging)?.fill(take_list(&mut found, "records"));
+
     let mut answer = target.annotate(json!(target.stat));
-    (answer["records"], answer["next"]) = (page.items.into(), page.next.into());
+    answer["records"] = page.items.into();
+    answer["next"] = page.next.into();
     Ok(answer)
 }
 
@@ -214,6 +253,7 @@ async fn search(Server { client, .. }: Server, args: Search) -> Answer {
             &[("q", &args.query), ("limit", &limit)],
         )
         .await?;
+
     let mut answer = page
         .fill(take_list(&mut found, "records"))
         .answer("records");
@@ -245,6 +285,7 @@ async fn add(
         ..AddOptions::default()
     };
     options.walk.recursive = true;
+
     let added = match (args.text, args.local_path) {
         (Some(text), None) => client.add_bytes(text.as_bytes(), &options).await?,
         (None, Some(path)) => {
@@ -252,7 +293,11 @@ async fn add(
                 .add(&permissions.folders.resolve(&path)?, &options, |_| ())
                 .await?
         }
-        _ => return Err(ToolError::Refused("give either text or local_path".into())),
+        _ => {
+            return Err(ToolError::Refused(
+                "pass either `text` or `local_path`".into(),
+            ));
+        }
     };
     Ok(json!({"cid": added.cid, "uri": format!("ipfs://{}", added.cid), "files": added.files}))
 }

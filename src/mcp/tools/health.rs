@@ -10,13 +10,21 @@ use super::{
 const MAX_WARNINGS: usize = 50;
 
 pub(super) fn tools() -> Vec<Tool> {
-    vec![Tool::new(
-        "cluster_health",
-        Effect::Reads,
-        health,
-        "Show this node and, if it is a member, its cluster: whether it is healthy, the leader, warnings that say what \
-         is wrong, and a page of the members.",
-    ).gives(&[("node", "object"), ("cluster", "object?"), ("members", "array"), ("next", "string?")])]
+    vec![
+        Tool::new(
+            "cluster_health",
+            Effect::Reads,
+            health,
+            "Show this node and, if it is a member, its cluster: whether it is healthy, the \
+         leader, warnings that say what is wrong, and a page of the members.",
+        )
+        .with_output(&[
+            ("node", "object"),
+            ("cluster", "object?"),
+            ("members", "array"),
+            ("next", "string?"),
+        ]),
+    ]
 }
 
 async fn health(Server { client, .. }: Server, paging: Paging) -> Answer {
@@ -37,12 +45,15 @@ async fn health(Server { client, .. }: Server, paging: Paging) -> Answer {
     if node["role"].is_null() {
         return Ok(json!({"node": node, "cluster": null}));
     }
+
     let mut cluster: Value = client.get_json("/api/v1/cluster/status", &[]).await?;
     let mut members = take_list(&mut cluster, "members");
-    members
-        .iter_mut()
-        .for_each(|member| drop(take_list(member, "addresses")));
+    for member in &mut members {
+        // Addresses are left out to keep the answer short.
+        take_list(member, "addresses");
+    }
     let warnings = take_list(&mut cluster, "warnings");
+
     let page = Page::new(&paging)?.fill(members);
     let cluster = json!({
         "healthy": cluster["healthy"],

@@ -9,6 +9,7 @@ use super::{Answer, Effect, Server, Tool, page::Paging, schema::Keys};
 use crate::mcp::location;
 
 const MAX_WAIT_SECONDS: u64 = 20;
+/// The keys of an answer that describes one job.
 const JOB: Keys = &[
     ("id", "string"),
     ("state", "string"),
@@ -21,29 +22,43 @@ const JOB: Keys = &[
 
 pub(super) fn tools() -> Vec<Tool> {
     vec![
-        Tool::new("list_jobs", Effect::Reads, list, "List the cluster's jobs with their progress, the newest first.").gives(&[("jobs", "array"), ("next", "string?")]),
+        Tool::new(
+            "list_jobs",
+            Effect::Reads,
+            list,
+            "List the cluster's jobs with their progress, the newest first.",
+        )
+        .with_output(&[("jobs", "array"), ("next", "string?")]),
         Tool::new(
             "job_status",
             Effect::Reads,
             status,
-            "Show a job: its state, the progress of each stage, and why entries failed. Once it is completed, `cid` is \
-             its result, for list_folder.",
-        ).gives(JOB),
+            "Show a job: its state, the progress of each stage, and why entries failed. Once it \
+             is completed, `cid` is its result, for list_folder.",
+        )
+        .with_output(JOB),
         Tool::new(
             "run_job",
             Effect::Adds,
             run,
-            "Run a kind of task over the entries of a folder, on the cluster's workers. Gives the job's `id` before the \
-             job ends: follow it with job_status.",
-        ).gives(JOB),
-        Tool::new("cancel_job", Effect::Removes, cancel, "Stop a job that has not ended, with its running tasks.").gives(JOB),
+            "Run a kind of task over the entries of a folder, on the cluster's workers. Returns \
+             the job's `id` before the job ends: follow it with job_status.",
+        )
+        .with_output(JOB),
+        Tool::new(
+            "cancel_job",
+            Effect::Removes,
+            cancel,
+            "Stop a job that has not ended, with its running tasks.",
+        )
+        .with_output(JOB),
     ]
 }
 
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct List {
-    /// Only jobs that are pending, running, completed, failed or cancelled
+    /// Only jobs in this state: pending, running, completed, failed or cancelled
     state: Option<String>,
     #[serde(flatten)]
     paging: Paging,
@@ -51,14 +66,9 @@ struct List {
 
 async fn list(Server { client, .. }: Server, args: List) -> Answer {
     let limit = args.paging.limit().to_string();
-    Ok(client
-        .get_json(
-            "/api/v1/jobs",
-            &args
-                .paging
-                .query(&limit, &[("state", args.state.as_deref())]),
-        )
-        .await?)
+    let filters = [("state", args.state.as_deref())];
+    let query = args.paging.query(&limit, &filters);
+    Ok(client.get_json("/api/v1/jobs", &query).await?)
 }
 
 #[derive(Deserialize, JsonSchema)]
@@ -66,7 +76,7 @@ async fn list(Server { client, .. }: Server, args: List) -> Answer {
 struct Status {
     /// The job's `id`
     id: String,
-    /// How long to wait for the job's end; at most 20
+    /// Seconds to wait for the job to end; at most 20
     #[serde(default)]
     wait_seconds: u64,
 }
@@ -84,14 +94,14 @@ async fn status(Server { client, .. }: Server, args: Status) -> Answer {
 #[derive(Deserialize, Serialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct Run {
-    /// A kind that the workers run; the error for an unknown one names the known ones
+    /// The kind of task to run; the error for an unknown kind lists the available ones
     kind: String,
     /// The input folder: a CID, a path, or dataset:NAME@VERSION
     over: String,
     /// Further inputs that every task gets, by name, such as model: model:NAME@VERSION
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     with: BTreeMap<String, String>,
-    /// dataset:NAME or model:NAME, whose next version the result becomes if every task completes
+    /// Push the result as the next version of dataset:NAME or model:NAME, if every task completes
     #[serde(skip_serializing_if = "Option::is_none")]
     push: Option<String>,
     /// Parameters of each task

@@ -21,12 +21,12 @@ use serde_json::Value;
 use super::{Permissions, Server, Service, ToolError};
 
 type Answer = Result<Value, ToolError>;
-type Running = BoxFuture<'static, Result<Output, ToolError>>;
+type ToolFuture = BoxFuture<'static, Result<Output, ToolError>>;
 
 /// The result of a tool.
 struct Output {
     answer: Value,
-    /// What the assistant is shown in place of the answer's text.
+    /// Content, such as an image, that the assistant is shown in place of the answer's text.
     content: Option<Vec<ContentBlock>>,
 }
 
@@ -39,6 +39,7 @@ impl From<Value> for Output {
     }
 }
 
+/// How a tool changes the node. It decides the tool's hints, and whether it needs `--allow-write`.
 #[derive(Clone, Copy, PartialEq)]
 enum Effect {
     Reads,
@@ -49,7 +50,7 @@ enum Effect {
 struct Tool {
     definition: model::Tool,
     effect: Effect,
-    run: Box<dyn Fn(Server, Value) -> serde_json::Result<Running> + Send + Sync>,
+    run: Box<dyn Fn(Server, Value) -> serde_json::Result<ToolFuture> + Send + Sync>,
 }
 
 static TOOLS: LazyLock<Vec<Tool>> = LazyLock::new(|| {
@@ -84,7 +85,7 @@ impl Tool {
             .annotate(hints);
         schema::make_portable(Arc::make_mut(&mut definition.input_schema));
 
-        let start = move |server: Server, arguments: Value| -> serde_json::Result<Running> {
+        let start = move |server: Server, arguments: Value| -> serde_json::Result<ToolFuture> {
             Ok(run(server, serde_json::from_value(arguments)?)
                 .map_ok(Into::<Output>::into)
                 .boxed())
@@ -97,7 +98,7 @@ impl Tool {
     }
 
     /// Declares the keys of the answer.
-    fn gives(mut self, keys: schema::Keys) -> Tool {
+    fn with_output(mut self, keys: schema::Keys) -> Tool {
         self.definition.output_schema = Some(Arc::new(schema::of_answer(keys)));
         self
     }
@@ -113,7 +114,7 @@ impl Tool {
     ) -> Result<CallToolResult, ToolError> {
         if !self.is_allowed(&service.permissions) {
             return Err(ToolError::Refused(
-                "this server only reads; the tool needs 'ipfs-kit mcp --allow-write'".into(),
+                "this server is read-only; the tool requires `ipfs-kit mcp --allow-write`".into(),
             ));
         }
 
@@ -124,7 +125,7 @@ impl Tool {
         schema::normalize_integers(&mut arguments);
         let running = (self.run)(server, Value::Object(arguments));
         let output = running
-            .map_err(|error| ToolError::Refused(format!("wrong arguments: {error}")))?
+            .map_err(|error| ToolError::Refused(format!("invalid arguments: {error}")))?
             .await?;
 
         let mut result = CallToolResult::structured(page::bounded(output.answer)?);
@@ -135,6 +136,7 @@ impl Tool {
     }
 }
 
+/// The definitions of the tools that `permissions` allow.
 pub(super) fn offered(permissions: &Permissions) -> Vec<model::Tool> {
     TOOLS
         .iter()
@@ -143,16 +145,17 @@ pub(super) fn offered(permissions: &Permissions) -> Vec<model::Tool> {
         .collect()
 }
 
-/// A tool's failure is a result, so that the assistant reads it and can correct its call.
+/// Runs a tool. Its failure is returned as a result, so that the assistant reads it and can correct
+/// its call.
 pub(super) async fn call(
     service: &Service,
     name: &str,
     arguments: JsonObject,
 ) -> Result<CallToolResult, ErrorData> {
     let tool = TOOLS.iter().find(|tool| tool.definition.name == name);
-    let tool = tool.ok_or_else(|| {
-        ErrorData::invalid_params(format!("there is no tool '{name:.100}'"), None)
-    })?;
+    let tool =
+        tool.ok_or_else(|| ErrorData::invalid_params(format!("unknown tool `{name:.100}`"), None))?;
+
     Ok(match tool.answer(service, arguments).await {
         Ok(result) => result,
         Err(error) => CallToolResult::error(vec![ContentBlock::text(format!(

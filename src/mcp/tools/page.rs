@@ -16,7 +16,7 @@ const MAX_ANSWER_BYTES: usize = 256 * 1024;
 pub struct Paging {
     /// `next` of the previous answer
     pub cursor: Option<String>,
-    /// Most items: 50 by default, at most 200
+    /// Maximum number of items: 50 by default, at most 200
     pub limit: Option<usize>,
 }
 
@@ -25,7 +25,7 @@ impl Paging {
         self.limit.unwrap_or(DEFAULT_ITEMS).clamp(1, MAX_ITEMS)
     }
 
-    /// The query of a route that pages by itself, with those of `filters` that are set.
+    /// The query for a route with its own pagination, including the `filters` that are set.
     pub fn query<'a>(
         &'a self,
         limit: &'a str,
@@ -55,7 +55,7 @@ impl Page {
     pub(super) fn new(paging: &Paging) -> Result<Page, ToolError> {
         let start = paging.cursor.as_deref().map_or(Ok(0), str::parse::<u32>);
         let start = start.map_err(|_| {
-            ToolError::Refused("the cursor is not `next` of an earlier answer".into())
+            ToolError::Refused("invalid cursor: expected `next` of an earlier answer".into())
         })? as usize;
         Ok(Page {
             start,
@@ -69,12 +69,13 @@ impl Page {
         self.end + 1
     }
 
-    /// Takes the list's next item; false once the page is complete.
+    /// Offers the list's next item. Returns false, without taking it, once the page is complete.
     pub fn push(&mut self, item: Value) -> bool {
         if self.position >= self.end || self.bytes >= PAGE_BYTES {
             self.next = Some(self.position.to_string());
             return false;
         }
+
         if self.position >= self.start {
             self.bytes += item.to_string().len();
             self.items.push(item);
@@ -84,7 +85,11 @@ impl Page {
     }
 
     pub fn fill(mut self, items: impl IntoIterator<Item = Value>) -> Page {
-        let _ = items.into_iter().all(|item| self.push(item));
+        for item in items {
+            if !self.push(item) {
+                break;
+            }
+        }
         self
     }
 
@@ -101,10 +106,11 @@ pub fn take_list(reply: &mut Value, key: &str) -> Vec<Value> {
     }
 }
 
+/// Refuses an answer that is larger than [`MAX_ANSWER_BYTES`].
 pub(super) fn bounded(answer: Value) -> Answer {
     if answer.to_string().len() > MAX_ANSWER_BYTES {
         return Err(ToolError::Refused(
-            "the answer would have more than 256 KiB; ask with a smaller limit".into(),
+            "the answer would exceed 256 KiB; retry with a smaller limit".into(),
         ));
     }
     Ok(answer)

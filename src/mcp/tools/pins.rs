@@ -19,24 +19,26 @@ pub(super) fn tools() -> Vec<Tool> {
             "list_pins",
             Effect::Reads,
             list,
-            "List the content that this node keeps, or that the cluster keeps, with the number of its complete copies.",
+            "List the pins of this node, or those of the cluster with the number of their \
+             complete copies.",
         )
-        .gives(&[("pins", "array"), ("next", "string?")]),
+        .with_output(&[("pins", "array"), ("next", "string?")]),
         Tool::new(
             "pin",
             Effect::Adds,
             pin,
-            "Keep content. On this node it waits for the download. In the cluster it answers at once, and members copy \
-             the content afterwards: list_pins shows how far they are.",
+            "Pin content, so that it is kept. On this node, the call waits for the download. In \
+             the cluster, it returns at once and members copy the content afterwards: list_pins \
+             shows their progress.",
         )
-        .gives(&[("cid", "string")]),
+        .with_output(&[("cid", "string")]),
         Tool::new(
             "unpin",
             Effect::Removes,
             unpin,
-            "Stop keeping content. Garbage collection may then delete its last copy.",
+            "Remove a pin. Garbage collection may then delete the last copy of its content.",
         )
-        .gives(&[("cid", "string")]),
+        .with_output(&[("cid", "string")]),
     ]
 }
 
@@ -46,7 +48,7 @@ struct List {
     /// The cluster's pins instead of this node's
     #[serde(default)]
     cluster: bool,
-    /// Only pins whose names contain this; in the cluster, begin with it
+    /// Only pins whose names contain this text; with `cluster`, whose names begin with it
     name: Option<String>,
     #[serde(flatten)]
     paging: Paging,
@@ -58,6 +60,7 @@ async fn list(Server { client, .. }: Server, args: List) -> Answer {
             .await?
             .answer("pins"));
     }
+
     let limit = args.paging.limit().to_string();
     let name = args.name.map(|name| name + "*");
     let query = args.paging.query(&limit, &[("name", name.as_deref())]);
@@ -65,6 +68,7 @@ async fn list(Server { client, .. }: Server, args: List) -> Answer {
     Ok(json!({"pins": take_list(&mut page, "pins"), "next": page["next"]}))
 }
 
+/// One page of the node's own recursive pins.
 pub(in crate::mcp) async fn of_node(
     client: &Client,
     name: Option<String>,
@@ -76,11 +80,14 @@ pub(in crate::mcp) async fn of_node(
         names: true,
         name,
     };
+
     let mut page = Page::new(paging)?;
     let mut pins = client.pins(&query).await?;
-    while let Some(pin) = pins.next::<Value>().await?
-        && page.push(json!({"cid": pin["Cid"], "name": pin["Name"]}))
-    {}
+    while let Some(pin) = pins.next::<Value>().await? {
+        if !page.push(json!({"cid": pin["Cid"], "name": pin["Name"]})) {
+            break;
+        }
+    }
     Ok(page)
 }
 
