@@ -5,18 +5,18 @@ use crate::{
     store::StoreError,
 };
 
-/// An error of metadata.
+/// Why metadata could not be stored, queried or exchanged.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum MetadataError {
     /// A record is beyond the limits.
-    #[error("the record cannot be used: {reason}")]
+    #[error("invalid record: {reason}")]
     Invalid {
         /// The reason.
         reason: String,
     },
     /// A query cannot be read.
-    #[error("the query cannot be read at character {at}: {reason}")]
+    #[error("invalid query at character {at}: {reason}")]
     Query {
         /// The position, counted from 1.
         at: usize,
@@ -24,7 +24,7 @@ pub enum MetadataError {
         reason: String,
     },
     /// A record's signature or time is wrong, or its author may not publish.
-    #[error("a record of {author} is refused: {reason}")]
+    #[error("refused a record from {author}: {reason}")]
     Refused {
         /// The author.
         author: PeerId,
@@ -32,20 +32,21 @@ pub enum MetadataError {
         reason: String,
     },
     /// The limit of records is reached.
-    #[error("there are {max} records already, and no more are stored")]
+    #[error("cannot store more records: the limit of {max} is reached")]
     Full {
         /// The limit.
         max: u64,
     },
     /// Another member broke the protocol.
-    #[error("metadata of another member cannot be read: {reason}")]
+    #[error("failed to exchange metadata with another member: {reason}")]
     Protocol {
         /// The reason.
         reason: String,
     },
     /// The stored metadata is damaged, or a newer version wrote it.
     #[error(
-        "the file metadata.redb cannot be used: {reason}; without it the node begins with the records of other members"
+        "failed to read metadata.redb: {reason}; if you move the file away, the node starts \
+         over with the records that other members have"
     )]
     Damaged {
         /// The reason.
@@ -56,7 +57,8 @@ pub enum MetadataError {
     Store(#[from] Box<StoreError>),
     /// The node is in no cluster and in no space.
     #[error(
-        "this node shares its records with no other one; it does so in a cluster, or with the setting metadata.space"
+        "this node does not share its records with other nodes; join a cluster, or set \
+         `metadata.space`"
     )]
     Alone,
     /// The node is stopping.

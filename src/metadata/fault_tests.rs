@@ -22,11 +22,13 @@ async fn five_nodes_hold_the_same_records_after_a_split() {
     for (a, b) in &pairs {
         nodes[*a].connect(&nodes[*b]).await;
     }
+
     let across = |(a, b): &&(usize, usize)| *a < 2 && *b >= 2;
     for (a, b) in pairs.iter().filter(across) {
         nodes[*a].net.peers().block(nodes[*b].net.local_peer());
         nodes[*b].net.peers().block(nodes[*a].net.local_peer());
     }
+
     // A record from a time when the clock was an hour ahead is replaced all the same.
     let key = nodes[0].metadata.inner.repo.keypair().clone();
     let ahead = time::unix_ms() + HOUR_MS;
@@ -45,6 +47,7 @@ async fn five_nodes_hold_the_same_records_after_a_split() {
         .with(move |store| store.insert(vec![early], &[], Durability::Immediate))
         .await
         .unwrap();
+
     for (n, node) in nodes.iter().enumerate() {
         for part in 0..10 {
             let named = |at: usize| {
@@ -61,6 +64,7 @@ async fn five_nodes_hold_the_same_records_after_a_split() {
             .await
             .unwrap();
     }
+
     let stopped = nodes.pop().unwrap().restart("faults").await;
     nodes.push(stopped);
     assert_ne!(
@@ -75,12 +79,14 @@ async fn five_nodes_hold_the_same_records_after_a_split() {
         nodes[*b].net.peers().unblock(nodes[*a].net.local_peer());
         nodes[*a].connect(&nodes[*b]).await;
     }
+
     // After one round the first node has the records of all; those compared early may still lack
     // the last ones.
     for node in nodes[1..].iter().chain(&nodes[1..]) {
         node.agrees(&nodes[0]).await;
     }
     tracing::info!(after = ?healed.elapsed(), "all nodes hold the same records");
+
     let totals = nodes[3].metadata.totals().await.unwrap();
     assert_eq!((totals.records, totals.removed), (5 * 99, 5));
     let found = nodes[4].metadata.get(cid("0 of 0")).await.unwrap();
@@ -88,6 +94,7 @@ async fn five_nodes_hold_the_same_records_after_a_split() {
         found[0].record.as_ref().unwrap().name.as_deref(),
         Some("0 of 0")
     );
+
     for node in nodes {
         node.tasks.shutdown(LIMIT).await;
     }

@@ -1,9 +1,9 @@
 //! The index of the entries, in segments of consecutive entry numbers.
 //!
-//! The newest segment is in memory, and is read from its entries at the start. A full one is sorted
-//! and written once, so that no write goes to a random place. A replaced entry only loses its bit
-//! in [`Segment::live`], until half of a segment is dead and it is written anew. All of it can be
-//! rebuilt from the entries.
+//! The newest segment is in memory, and is rebuilt from its entries at startup. A full segment is
+//! sorted and written once, which avoids random writes. A replaced entry only loses its bit in
+//! [`Segment::live`]; a segment is rewritten once over half of its entries are replaced. The whole
+//! index can be rebuilt from the entries.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,16 +26,18 @@ use crate::{
 
 /// The key of [`VERSION`] in the table [`META`].
 const VERSION_KEY: &[u8] = b"indexed";
-/// The format of the index, which is rebuilt when it is another one.
+/// The version of the index's format. An index with another version is rebuilt.
 const VERSION: u8 = 3;
 /// The tables of version 1.
 const FORMER_TABLES: [&str; 2] = ["numbers", "by_id"];
-/// Entry numbers of a segment.
+/// How many entry numbers a segment covers.
 const SLOTS: u64 = if cfg!(test) { 128 } else { 16_384 };
 /// A segment whose rows take this many bytes ends early.
 const MAX_ROW_BYTES: usize = 512 * SLOTS as usize;
 /// Bytes of rows in one value, which with its key fits a page of redb.
 const BLOCK_BYTES: usize = 3_900;
+/// Most blocks that a search reads in one scan.
+const MAX_SCAN_BLOCKS: usize = 16;
 /// Bytes of a row behind its term: stamp and slot.
 const SUFFIX_BYTES: usize = 8 + 4 + 2;
 /// Bytes of a summary: slot, hash of the CID, time, id.
@@ -52,8 +54,9 @@ pub struct Segment {
     /// A bit for each slot whose entry was not replaced.
     #[serde(with = "serde_bytes")]
     live: Vec<u8>,
-    /// Entries that have rows, and how many of them were replaced.
+    /// The number of entries that have rows in the segment.
     entries: u64,
+    /// How many of these entries were replaced.
     dead: u64,
 }
 
@@ -104,12 +107,12 @@ fn segment_key(segment: usize) -> [u8; 4] {
     (segment as u32).to_be_bytes()
 }
 
-/// Splits rows, each of which follows its length in one byte.
+/// Splits a block into its rows, each of which is prefixed by its length in one byte.
 fn rows(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = bytes.split_first()?;
-        let row;
-        (row, bytes) = rest.split_at_checked(usize::from(*length))?;
+        let (row, remaining) = rest.split_at_checked(usize::from(*length))?;
+        bytes = remaining;
         Some(row)
     })
 }
@@ -139,6 +142,7 @@ impl OpenSegment {
             rows.extend_from_slice(&term);
             rows.extend_from_slice(&suffix);
         }
+
         for part in [
             &slot[..],
             &cid_hash(&entry.cid),
@@ -147,18 +151,21 @@ impl OpenSegment {
         ] {
             self.summaries.extend_from_slice(part);
         }
+
         let segment = &mut self.segment;
-        (segment.oldest, segment.newest) = (segment.oldest.min(stamp), segment.newest.max(stamp));
+        segment.oldest = segment.oldest.min(stamp);
+        segment.newest = segment.newest.max(stamp);
         segment.entries += 1;
         segment.flip(number % SLOTS);
     }
 
-    /// Writes it as the segment `at`. The key of a block ends with its last row.
+    /// Sorts the rows, and writes them as the segment `at`. A block's key ends with its last row.
     fn seal(self, at: usize, batch: &mut Batch) -> Segment {
         let key = segment_key(at);
         for of_kind in self.rows.values() {
             let mut sorted: Vec<&[u8]> = rows(of_kind).collect();
             sorted.sort_unstable();
+
             let mut block = Vec::new();
             for (position, row) in sorted.iter().enumerate() {
                 block.push(row.len() as u8);
@@ -171,26 +178,28 @@ impl OpenSegment {
                 }
             }
         }
+
         batch.put(SUMMARIES, key, self.summaries);
         batch.put(SEGMENTS, key, cbor::to_vec(&self.segment));
         self.segment
     }
 }
 
-/// For each entry 24 bits of its CID's hash, then its number. Keys of replaced entries stay until
-/// the next merge.
+/// Finds entries by CID. Each key has 24 bits of the CID's hash, then the entry's number. Keys of
+/// replaced entries stay until the next merge.
 struct CidKeys {
     sorted: Vec<u64>,
-    /// Added since the last segment was sealed.
+    /// The keys added since the last segment was sealed.
     recent: BTreeSet<u64>,
 }
 
 impl CidKeys {
-    /// Merges in place, from the end.
+    /// Merges `recent` into `sorted`, in place and from the end.
     fn merge(&mut self, is_live: impl Fn(u64) -> bool) {
         self.sorted.retain(|key| is_live(key & NUMBER_MASK));
         let mut end = self.sorted.len();
         self.sorted.resize(end + self.recent.len(), 0);
+
         for (smaller, key) in std::mem::take(&mut self.recent)
             .into_iter()
             .enumerate()
@@ -198,10 +207,12 @@ impl CidKeys {
         {
             let at = self.sorted[..end].partition_point(|other| *other < key);
             self.sorted.copy_within(at..end, at + smaller + 1);
-            (self.sorted[at + smaller], end) = (key, at);
+            self.sorted[at + smaller] = key;
+            end = at;
         }
     }
 
+    /// The numbers of the entries whose keys begin with `bits`.
     fn numbers(&self, bits: u64) -> impl Iterator<Item = u64> {
         let from = &self.sorted[self.sorted.partition_point(|key| *key < bits)..];
         let keys = from
@@ -212,15 +223,15 @@ impl CidKeys {
     }
 }
 
-/// See the module. Changes go into a batch; if that is not committed, the index must be loaded
-/// again.
+/// The index of all entries. Changes go into a batch; if that is not committed, the index must be
+/// loaded again.
 #[derive(Default)]
 pub struct Index {
     sealed: Vec<Segment>,
     open: OpenSegment,
     /// The number after the last entry's.
     next: u64,
-    /// Read at the first lookup.
+    /// The keys for lookups by CID, which are loaded at the first lookup.
     by_cid: Option<CidKeys>,
     /// Keeps authors from choosing CIDs that share the bits of their keys.
     salt: RandomState,
@@ -231,19 +242,20 @@ impl Index {
     pub fn load(kv: &dyn Kv) -> Result<Self, MetadataError> {
         if kv.get(META, VERSION_KEY)?.as_deref() != Some(&[VERSION]) {
             let mut batch = Batch::new();
-            [TERMS, SUMMARIES, SEGMENTS]
-                .iter()
-                .chain(&FORMER_TABLES)
-                .for_each(|table| batch.clear(table));
+            for table in [TERMS, SUMMARIES, SEGMENTS].iter().chain(&FORMER_TABLES) {
+                batch.clear(table);
+            }
             batch.put(META, VERSION_KEY, [VERSION]);
             kv.commit(batch, Durability::Lazy)?;
         }
+
         let mut index = Index::default();
         while let Some(bytes) = kv.get(SEGMENTS, &segment_key(index.sealed.len()))? {
             index
                 .sealed
                 .push(cbor::from_slice(&bytes, SLOTS as usize + 256).map_err(damaged)?);
         }
+
         index.next = index.sealed.len() as u64 * SLOTS;
         tables::each_entry(kv, index.next..NUMBER_MASK, &mut |number, entry| {
             let mut batch = Batch::new();
@@ -287,6 +299,7 @@ impl Index {
         number
     }
 
+    /// Adds an entry under `number`, after sealing the segments before that number's.
     fn add_at(&mut self, number: u64, entry: &Entry, id: &[u8; 32], batch: &mut Batch) {
         while (self.sealed.len() as u64) < number / SLOTS {
             self.sealed
@@ -296,8 +309,10 @@ impl Index {
                 self.by_cid = Some(by_cid);
             }
         }
+
         self.open.add(number, entry, id);
         self.next = number + 1;
+
         let key = self.cid_bits(big_endian(&cid_hash(&entry.cid))) | number;
         if let Some(by_cid) = &mut self.by_cid {
             by_cid.recent.insert(key);
@@ -314,22 +329,20 @@ impl Index {
             segment.dead += 1;
             changed.insert(at);
         }
+
         for at in changed.range(..self.sealed.len()) {
             batch.put(SEGMENTS, segment_key(*at), cbor::to_vec(&self.sealed[*at]));
         }
     }
 
-    /// Writes the segments anew whose entries are mostly replaced.
+    /// Rewrites the segments in which most entries were replaced.
     pub fn compact(&mut self, kv: &dyn Kv) -> Result<(), MetadataError> {
-        for (at, segment) in self
-            .sealed
-            .iter_mut()
-            .enumerate()
-            .filter(|(_, s)| 2 * s.dead > s.entries)
-        {
+        for (at, segment) in self.sealed.iter_mut().enumerate() {
+            if 2 * segment.dead <= segment.entries {
+                continue;
+            }
+
             let mut batch = Batch::new();
-            let mut fresh = OpenSegment::default();
-            let first = at as u64 * SLOTS;
             let from = segment_key(at);
             let to = segment_key(at + 1);
             for (key, _) in kv.scan(
@@ -340,10 +353,14 @@ impl Index {
             )? {
                 batch.delete(TERMS, key);
             }
+
+            let mut fresh = OpenSegment::default();
+            let first = at as u64 * SLOTS;
             tables::each_entry(kv, first..first + SLOTS, &mut |number, entry| {
                 fresh.add(number, &entry, &entry.id());
                 Ok(())
             })?;
+
             let fresh = fresh.seal(at, &mut batch);
             kv.commit(batch, Durability::Lazy)?;
             *segment = fresh;
@@ -366,6 +383,7 @@ impl Index {
                 recent: BTreeSet::new(),
             });
         }
+
         let bits = self.cid_bits(big_endian(&cid_hash(cid)));
         let mut out = Vec::new();
         for number in self
@@ -389,12 +407,13 @@ impl Index {
         at: usize,
         each: &mut dyn FnMut(Summary),
     ) -> Result<(), MetadataError> {
-        let bytes = match at < self.sealed.len() {
-            true => &kv
-                .get(SUMMARIES, &segment_key(at))?
-                .ok_or_else(|| damaged("a part of the index is missing"))?,
-            false => &self.open.summaries,
+        let bytes = if at < self.sealed.len() {
+            &kv.get(SUMMARIES, &segment_key(at))?
+                .ok_or_else(|| damaged("a part of the index is missing"))?
+        } else {
+            &self.open.summaries
         };
+
         for summary in bytes.as_chunks::<SUMMARY_BYTES>().0 {
             let [slot, cid_hash, ms] = [0..2, 2..10, 10..18].map(|part| big_endian(&summary[part]));
             if self.segment(at).is_live(slot) {
@@ -424,16 +443,12 @@ impl Index {
             for suffix in within.filter_map(<[u8]>::last_chunk::<SUFFIX_BYTES>) {
                 let [ms, count, slot] = [0..8, 8..12, 12..14].map(|part| big_endian(&suffix[part]));
                 if self.segment(at).is_live(slot) {
-                    out.push((
-                        Stamp {
-                            ms,
-                            count: count as u32,
-                        },
-                        at as u64 * SLOTS + slot,
-                    ));
+                    let count = count as u32;
+                    out.push((Stamp { ms, count }, at as u64 * SLOTS + slot));
                 }
             }
         };
+
         if at >= self.sealed.len() {
             read(
                 self.open
@@ -443,6 +458,7 @@ impl Index {
             );
             return Ok(out);
         }
+
         let [mut from, to] =
             [&terms.start, &terms.end].map(|term| [&segment_key(at)[..], term].concat());
         // Most ranges lie within one block.
@@ -454,9 +470,13 @@ impl Index {
                 Bound::Excluded(&segment_key(at + 1)),
                 blocks,
             )?;
-            page.iter().for_each(|(_, block)| read(block));
+            for (_, block) in &page {
+                read(block);
+            }
+
             let Some((last, _)) = page.pop() else { break };
-            (from, blocks) = (last, (2 * blocks).min(16));
+            from = last;
+            blocks = (2 * blocks).min(MAX_SCAN_BLOCKS);
         }
         Ok(out)
     }

@@ -1,6 +1,6 @@
 //! Sans-IO: detects the media type of a file by its first bytes and its name.
 
-/// How many bytes of the file are enough.
+/// How many bytes at the start of a file [`detect`] needs.
 pub const HEAD_BYTES: u64 = 4096;
 
 /// The media type of a file that begins with `head`. The content decides where it has a signature,
@@ -17,6 +17,7 @@ pub fn detect(name: Option<&str>, head: &[u8]) -> String {
         _ => "text/plain",
     };
     let archive = || infer::get(head).map(|found| found.mime_type());
+
     by_content
         .or(by_name)
         .or_else(archive)

@@ -16,20 +16,26 @@ mod fault_tests;
 pub(crate) mod files;
 mod hints;
 mod index;
+#[doc(hidden)]
 pub mod media_type;
 mod names;
 pub mod query;
+#[doc(hidden)]
 pub mod record;
 mod replica;
 mod search;
 mod signature;
+#[doc(hidden)]
 pub mod sketch;
+#[doc(hidden)]
 pub mod store;
+#[doc(hidden)]
 pub mod sync;
 mod tables;
 #[cfg(test)]
 mod tests;
 mod transfer;
+#[doc(hidden)]
 pub mod wire;
 
 use std::sync::{Arc, OnceLock};
@@ -52,13 +58,13 @@ use store::Store;
 
 /// The file in the repo, without its extension.
 const FILE: &str = "metadata";
-/// Enough for the inner pages of a million records. Leaves are seldom read twice, and the kernel
-/// caches them.
+/// The size of the page cache: enough for the inner pages of a million records. Leaves are seldom
+/// read twice, and the kernel caches them.
 const CACHE_BYTES: usize = 4 * 1024 * 1024;
-/// Gathers records that arrive one by one; large batches go to the file at once.
+/// The size of the write buffer, which gathers single records. Large batches bypass it.
 const BUFFER_BYTES: usize = 256 * 1024;
-/// New records that wait for their publication; reconciliation finds those that are dropped.
-const QUEUE: usize = 1_024;
+/// Most new records that wait to be published. Reconciliation finds those that are dropped.
+const MAX_UNPUBLISHED: usize = 1_024;
 
 /// The metadata of one node. Cheap to clone; clones share it.
 #[derive(Clone)]
@@ -68,59 +74,74 @@ pub struct Metadata {
 
 struct Inner {
     repo: Repo,
-    /// Opened at the first use.
+    /// The store, which is opened at its first use.
     store: OnceLock<Store>,
     opening: Mutex<()>,
     /// The queue of [`Metadata::on_own_thread`], whose thread starts at the first use and ends with
     /// it.
     thread: OnceLock<Option<mpsc::Sender<Work>>>,
-    /// Boxed, because the queue takes the memory for all its slots at the start.
-    new: broadcast::Sender<Box<Entry>>,
-    /// Requests for a comparison with other members; the space that the node takes part in locks
-    /// the receiver.
-    requests: (
-        mpsc::Sender<SyncReply>,
-        tokio::sync::Mutex<mpsc::Receiver<SyncReply>>,
-    ),
+    /// This node's new entries, for publishing. They are boxed, because the channel allocates all
+    /// its slots at the start.
+    new_entries: broadcast::Sender<Box<Entry>>,
+    /// Requests from [`Metadata::sync`] for a comparison with other members.
+    sync_requests: mpsc::Sender<SyncReply>,
+    /// The receiver of `sync_requests`. It is locked while the node takes part in a space.
+    sync_receiver: tokio::sync::Mutex<mpsc::Receiver<SyncReply>>,
 }
 
 type Work = Box<dyn FnOnce() + Send>;
 
+/// Starts the thread of [`Metadata::on_own_thread`]. Returns its queue, or `None` if no thread
+/// could be started.
+fn spawn_worker() -> Option<mpsc::Sender<Work>> {
+    let (sender, mut receiver) = mpsc::channel::<Work>(1);
+    let run = move || {
+        while let Some(work) = receiver.blocking_recv() {
+            // As in the blocking pool, a panic ends its own work only.
+            let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
+        }
+    };
+
+    std::thread::Builder::new()
+        .name("metadata".into())
+        .spawn(run)
+        .ok()?;
+    Some(sender)
+}
+
 impl Inner {
     fn store(&self) -> Result<&Store, MetadataError> {
-        let _one = self.opening.lock();
+        let _opening = self.opening.lock();
         if let Some(store) = self.store.get() {
             return Ok(store);
         }
+
         let store = Store::open(self.repo.open_kv_sized(FILE, CACHE_BYTES, BUFFER_BYTES)?)?;
         Ok(self.store.get_or_init(|| store))
     }
 }
 
-/// Receives the number of members that were asked, and of records that were new.
+/// Receives the number of members that were reached, and of records that were new.
 type SyncReply = oneshot::Sender<(usize, usize)>;
 
 impl Metadata {
     /// The metadata in `repo`.
     pub fn new(repo: Repo) -> Self {
-        let store = OnceLock::new();
-        let opening = Mutex::default();
-        let new = broadcast::Sender::new(QUEUE);
-        let (request, asked) = mpsc::channel(1);
-        let requests = (request, tokio::sync::Mutex::new(asked));
+        let (sync_requests, sync_receiver) = mpsc::channel(1);
         Metadata {
             inner: Arc::new(Inner {
                 repo,
-                store,
-                opening,
+                store: OnceLock::new(),
+                opening: Mutex::default(),
                 thread: OnceLock::new(),
-                new,
-                requests,
+                new_entries: broadcast::Sender::new(MAX_UNPUBLISHED),
+                sync_requests,
+                sync_receiver: tokio::sync::Mutex::new(sync_receiver),
             }),
         }
     }
 
-    /// False until the first use in this repo. Asking does not open the store.
+    /// Whether metadata has ever been used in this repo. The check does not open the store.
     pub(crate) fn exists(&self) -> bool {
         self.inner.store.get().is_some()
             || self
@@ -149,23 +170,10 @@ impl Metadata {
         &self,
         work: impl FnOnce(&Store) -> Result<T, MetadataError> + Send + 'static,
     ) -> Result<T, MetadataError> {
-        let queue = self.inner.thread.get_or_init(|| {
-            let (queue, mut queued) = mpsc::channel::<Work>(1);
-            let working = move || {
-                while let Some(work) = queued.blocking_recv() {
-                    // As in the blocking pool, a panic ends its own work only.
-                    let _ = std::panic::catch_unwind(std::panic::AssertUnwindSafe(work));
-                }
-            };
-            std::thread::Builder::new()
-                .name("metadata".into())
-                .spawn(working)
-                .ok()
-                .map(|_| queue)
-        });
-        let Some(queue) = queue else {
+        let Some(queue) = self.inner.thread.get_or_init(spawn_worker) else {
             return self.with(work).await;
         };
+
         let inner = self.inner.clone();
         let (reply, done) = oneshot::channel();
         let work = Box::new(move || {
@@ -174,6 +182,7 @@ impl Metadata {
             drop(inner);
             let _ = reply.send(result);
         });
+
         queue.send(work).await.map_err(|_| MetadataError::Stopped)?;
         done.await.map_err(|_| MetadataError::Stopped)?
     }
@@ -202,14 +211,16 @@ impl Metadata {
             store.match_versions(&me, records.iter_mut().map(|(cid, _)| cid))?;
             let cids: Vec<Cid> = records.iter().map(|(cid, _)| *cid).collect();
             let stamps = store.stamps(&me, now_ms, &cids)?;
+
             let entries = signature::sign(&key, records.into_iter().zip(stamps))?;
             store.insert(entries.clone(), &[], Durability::Immediate)?;
             Ok(entries)
         });
         let entries = entries.await?;
-        if self.inner.new.receiver_count() > 0 {
+
+        if self.inner.new_entries.receiver_count() > 0 {
             for entry in &entries {
-                let _ = self.inner.new.send(Box::new(entry.clone()));
+                let _ = self.inner.new_entries.send(Box::new(entry.clone()));
             }
         }
         Ok(entries)
@@ -237,8 +248,8 @@ impl Metadata {
             .await
     }
 
-    /// The records after `after`, in the order in which they were stored, and what to ask for next
-    /// unless these are the last.
+    /// One page of the records after the cursor `after`, in the order in which they were stored,
+    /// and the cursor of the next page if there may be one.
     ///
     /// # Errors
     /// Errors of the disk.
@@ -253,14 +264,15 @@ impl Metadata {
     /// many records were new.
     ///
     /// # Errors
-    /// [`MetadataError::Alone`] when the node shares its records with no other one.
+    /// [`MetadataError::Alone`] when the node does not share its records with other nodes.
     pub async fn sync(&self) -> Result<(usize, usize), MetadataError> {
-        let (requests, space) = &self.inner.requests;
-        if space.try_lock().is_ok() {
+        if self.inner.sync_receiver.try_lock().is_ok() {
             return Err(MetadataError::Alone);
         }
+
         let (reply, done) = oneshot::channel();
-        requests
+        self.inner
+            .sync_requests
             .send(reply)
             .await
             .map_err(|_| MetadataError::Stopped)?;
@@ -284,12 +296,15 @@ pub(crate) fn fuzz(data: &[u8]) {
     {
         query.scan();
     }
+
     for entry in wire::Message::decode(data)
         .iter()
         .flat_map(|message| &message.entries)
     {
-        let _ = (entry.verify(), query::scan::terms(entry));
+        let _ = entry.verify();
+        let _ = query::scan::terms(entry);
     }
+
     if let Some(found) = sketch::Sketch::from_bytes(data) {
         let salt = found.salt();
         let _ = found.difference(&sketch::Sketch::new(salt));

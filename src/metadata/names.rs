@@ -1,6 +1,6 @@
 //! Sans-IO: the names by which files and queries refer to the parts of a record.
 
-/// Begins the name of a property that would otherwise mean something else.
+/// The prefix for a property whose name would otherwise mean something else, such as a [`Part`].
 pub const PROPERTY: &str = "property:";
 
 /// A part of a record other than a property.
@@ -58,7 +58,7 @@ fn find(names: &[(&str, Part)], name: &str) -> Option<Part> {
 }
 
 impl Part {
-    /// The part whose own name this is, in any case.
+    /// The part with this name, ignoring case.
     pub fn named(name: &str) -> Option<Part> {
         find(&PARTS, name)
     }

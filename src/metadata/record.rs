@@ -8,6 +8,7 @@ use sha2::{Digest, Sha256};
 use super::{MetadataError, signature};
 use crate::base::{Cid, Keypair, PeerId, cbor};
 
+/// Precedes the signed bytes of an entry, for domain separation.
 const TAG: &[u8] = b"ipfs-kit metadata v1\0";
 
 /// The largest encoded entry without its signature, in bytes.
@@ -81,13 +82,14 @@ impl Record {
             .map_err(|reason| MetadataError::Invalid { reason })
     }
 
-    /// Checks the limits of a record whose encoding has so many `bytes`.
+    /// Checks the limits of a record whose encoding is `bytes` long.
     fn check_with(&self, bytes: usize) -> Result<(), String> {
         if bytes > MAX_ENTRY_BYTES {
             return Err(format!(
-                "it takes {bytes} bytes, at most {MAX_ENTRY_BYTES} are allowed"
+                "its size is {bytes} bytes, at most {MAX_ENTRY_BYTES} are allowed"
             ));
         }
+
         let counts = [
             ("tags", self.tags.len()),
             ("sources", self.derived_from.len()),
@@ -99,13 +101,11 @@ impl Record {
                 "it has {count} {what}, at most {MAX_ITEMS} are allowed"
             ));
         }
-        let names = self.tags.iter().chain(self.properties.keys());
-        if let Some(name) = names
-            .into_iter()
-            .find(|name| name.is_empty() || name.len() > MAX_NAME_BYTES)
-        {
+
+        let mut names = self.tags.iter().chain(self.properties.keys());
+        if let Some(name) = names.find(|name| name.is_empty() || name.len() > MAX_NAME_BYTES) {
             return Err(format!(
-                "tags and names of properties have 1 to {MAX_NAME_BYTES} bytes, not {}",
+                "tags and property names must have 1 to {MAX_NAME_BYTES} bytes, not {}",
                 name.len()
             ));
         }
@@ -153,11 +153,11 @@ impl Stamp {
 pub struct Entry {
     /// The author.
     pub author: PeerId,
-    /// The CID that it describes.
+    /// The CID that the record describes.
     pub cid: Cid,
-    /// When.
+    /// When the author wrote the record.
     pub stamp: Stamp,
-    /// The record; `None` = the author has removed it.
+    /// The record, or `None` if the author has removed it.
     pub record: Option<Record>,
     /// The author's signature over all of the above, or over the root of its batch.
     #[serde(with = "serde_bytes")]
@@ -181,13 +181,13 @@ impl Entry {
     /// [`Entry::message`], if the entry is within the limits.
     pub(super) fn checked_message(&self) -> Result<Vec<u8>, MetadataError> {
         let message = self.message();
-        let checked = self
-            .record
-            .as_ref()
-            .map_or(Ok(()), |record| record.check_with(message.len()));
-        checked.map_err(|why| MetadataError::Invalid {
-            reason: format!("{why}; it is about {}", self.cid),
-        })?;
+        if let Some(record) = &self.record
+            && let Err(reason) = record.check_with(message.len())
+        {
+            return Err(MetadataError::Invalid {
+                reason: format!("{reason} (CID {})", self.cid),
+            });
+        }
         Ok(message)
     }
 
@@ -243,6 +243,7 @@ pub(super) mod tests {
             derived_from: vec![cid("source")],
             ..Record::default()
         };
+
         let entry = Entry::sign(&key, cid("a"), Stamp { ms: 5, count: 0 }, Some(record)).unwrap();
         let bytes = cbor::to_vec(&entry);
         assert_eq!(
@@ -250,6 +251,7 @@ pub(super) mod tests {
             entry
         );
         entry.verify().unwrap();
+
         for at in 0..bytes.len() {
             let mut bad = bytes.clone();
             bad[at] ^= 1;
@@ -265,6 +267,7 @@ pub(super) mod tests {
         let key = Keypair::ed25519_from_bytes([1; 32]).unwrap();
         let sign =
             |record: Record| Entry::sign(&key, cid("a"), Stamp::default(), Some(record)).map(drop);
+
         sign(Record {
             tags: (0..64).map(|n| n.to_string()).collect(),
             ..Record::default()
@@ -286,6 +289,7 @@ pub(super) mod tests {
         ] {
             assert!(matches!(sign(record), Err(MetadataError::Invalid { .. })));
         }
+
         assert_eq!(
             Stamp {
                 ms: 10,

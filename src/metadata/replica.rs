@@ -22,12 +22,12 @@ use crate::{
     store::Durability,
 };
 
-/// Bytes of a step of the comparison.
+/// Largest message of one step of negentropy.
 const STEP_BYTES: u64 = 64 * 1024;
 /// A member with this many fewer entries is far behind.
-const FAR_BEHIND: u64 = 1_000;
+const FAR_BEHIND_ENTRIES: u64 = 1_000;
 
-/// See the module.
+/// This node's replica of the space `name`.
 pub struct Replica {
     pub name: String,
     pub metadata: Metadata,
@@ -38,23 +38,32 @@ pub struct Replica {
 
 /// The result of storing a message's entries.
 pub struct Ingested {
+    /// The number of entries that were new here.
     pub new: usize,
-    /// Why some were left out. The others count, since members may differ in their clocks and lists
-    /// of authors.
+    /// Why some entries were left out. The others are still stored, since members may differ in
+    /// their clocks and lists of authors.
     pub refusal: Option<MetadataError>,
 }
 
-/// Digests of two members that compared their entries in vain: those that differ may not be shared.
+/// For each member, this node's digest and that member's at a comparison that yielded nothing new,
+/// as when the differing entries may not be shared. It is skipped while both stay the same.
 pub type FruitlessSyncs = HashMap<PeerId, ([u8; 32], [u8; 32])>;
 
-/// The first bytes of ids: those that only this node has, and those that only the other one has.
-type Differences = (Vec<ShortId>, Vec<ShortId>);
+/// The ids by which two members' entries differ.
+#[derive(Default)]
+struct Differences {
+    /// The ids that only this node has.
+    have: Vec<ShortId>,
+    /// The ids that only the other member has.
+    need: Vec<ShortId>,
+}
 
+/// The number of entries, including removed records.
 fn count(totals: &Totals) -> u64 {
     totals.records.saturating_add(totals.removed)
 }
 
-pub fn protocol(reason: impl ToString) -> MetadataError {
+pub fn protocol_error(reason: impl ToString) -> MetadataError {
     MetadataError::Protocol {
         reason: reason.to_string(),
     }
@@ -74,7 +83,7 @@ impl Replica {
 
     /// Checks and stores entries of others. Their authors had to be members when they wrote them,
     /// or at `at_ms`.
-    pub async fn take(
+    pub async fn ingest(
         &self,
         message: Message,
         at_ms: Option<u64>,
@@ -87,27 +96,31 @@ impl Replica {
         let members = self.members.clone();
         let verifier = self.verifier.clone();
         let now = time::unix_ms();
+
         let stored = self.metadata.on_own_thread(move |store| {
             let mut allowed = HashMap::new();
             let mut refusal = None;
             let allows = |(author, at_ms): &(PeerId, u64)| {
-                let shown = authors
+                let credential = authors
                     .iter()
                     .find(|(peer, _)| peer == author)
                     .map(|(_, credential)| credential);
-                shown.is_some_and(|shown| {
-                    shown.len() <= MAX_CREDENTIAL_BYTES
-                        && members.allows(author, shown, *at_ms, true)
+                credential.is_some_and(|credential| {
+                    credential.len() <= MAX_CREDENTIAL_BYTES
+                        && members.allows(author, credential, *at_ms, true)
                 })
             };
+
             entries.retain(|&Entry { author, stamp, .. }| {
-                let reason = match *allowed
+                let is_allowed = *allowed
                     .entry((author, at_ms.unwrap_or(stamp.ms)))
-                    .or_insert_with_key(allows)
-                {
-                    false => "its author may not publish here",
-                    true if stamp.ms > now + MAX_AHEAD_MS => "its time is more than a day ahead",
-                    true => return true,
+                    .or_insert_with_key(allows);
+                let reason = if !is_allowed {
+                    "its author may not publish here"
+                } else if stamp.ms > now + MAX_AHEAD_MS {
+                    "its time is more than a day ahead"
+                } else {
+                    return true;
                 };
                 refusal = Some(MetadataError::Refused {
                     author,
@@ -115,9 +128,10 @@ impl Replica {
                 });
                 false
             });
-            entries
-                .iter()
-                .try_for_each(|entry| verifier.lock().verify(entry))?;
+
+            for entry in &entries {
+                verifier.lock().verify(entry)?;
+            }
             Ok(Ingested {
                 new: store.insert(entries, &authors, Durability::Lazy)?,
                 refusal,
@@ -126,7 +140,7 @@ impl Replica {
         stored.await
     }
 
-    /// Messages with the entries that may be shared in this space.
+    /// Packs those of `entries` that may be shared in this space into messages.
     pub async fn messages(
         &self,
         entries: impl FnOnce(&Store) -> Result<Vec<Entry>, MetadataError> + Send + 'static,
@@ -139,6 +153,7 @@ impl Replica {
                 if let Some(credential) = checked.get(&(*author, stamp.ms)) {
                     return Ok(credential.clone());
                 }
+
                 let credential = if *author == me {
                     members.credential().map(ByteBuf::from)
                 } else {
@@ -180,8 +195,9 @@ impl Replica {
             vain,
         } = read(stream).await?
         else {
-            return Err(protocol("the first frame is not a handshake"));
+            return Err(protocol_error("the first frame is not a handshake"));
         };
+
         if *space != *self.name
             || !self
                 .members
@@ -189,7 +205,7 @@ impl Replica {
         {
             return Err(MetadataError::Refused {
                 author: *peer,
-                reason: "it is no member of this space".into(),
+                reason: "the peer is not a member of this space".into(),
             });
         }
         Ok((totals, vain))
@@ -203,47 +219,54 @@ impl Replica {
         &self,
         peer: PeerId,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
-        in_vain: &mut FruitlessSyncs,
+        fruitless: &mut FruitlessSyncs,
         requested: bool,
     ) -> Result<usize, MetadataError> {
         let own = self.metadata.totals().await?;
-        let vain = in_vain
+        let vain = fruitless
             .get(&peer)
             .filter(|(mine, _)| *mine == own.digest)
             .map(|(_, other)| *other);
+
         write(&mut stream, &self.hello(&own, vain)).await?;
         let (other, _) = self.read_hello(&peer, &mut stream).await?;
         if other.digest == own.digest || vain == Some(other.digest) {
             return Ok(0);
         }
+
         let Frame::Sketch(sketch) = read(&mut stream).await? else {
-            return Err(protocol("no summary follows"));
+            return Err(protocol_error("expected a sketch after the handshake"));
         };
-        if !requested && count(&own).saturating_sub(count(&other)) > FAR_BEHIND {
+        if !requested && count(&own).saturating_sub(count(&other)) > FAR_BEHIND_ENTRIES {
             return Ok(0);
         }
+
         let new = match self.few_differences(&sketch).await? {
             Some(found) => self.exchange(&mut stream, found, &mut None).await?,
             None => self.exchange_many(&mut stream).await?,
         };
         let _ = stream.close().await;
+
         if new == 0 {
-            in_vain.insert(peer, (own.digest, other.digest));
+            fruitless.insert(peer, (own.digest, other.digest));
         }
         Ok(new)
     }
 
-    /// The ids that only this node has, and those that only the other one has, by its summary.
+    /// Computes the differences from the other member's sketch. Returns `None` if there are too
+    /// many.
     async fn few_differences(&self, sketch: &[u8]) -> Result<Option<Differences>, MetadataError> {
         let Some(theirs) = Sketch::from_bytes(sketch) else {
             return Ok(None);
         };
+
         let salt = theirs.salt();
-        Ok(self
+        let ours = self
             .metadata
             .on_own_thread(move |store| store.sketch(salt))
-            .await?
-            .difference(&theirs))
+            .await?;
+        let difference = ours.difference(&theirs);
+        Ok(difference.map(|(have, need)| Differences { have, need }))
     }
 
     /// Finds any number of differences, in several steps, and exchanges them as they are found: on
@@ -254,30 +277,33 @@ impl Replica {
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     ) -> Result<usize, MetadataError> {
         let ids = self.metadata.on_own_thread(|store| store.ids()).await?;
-        let mut comparison = Negentropy::owned(ids, STEP_BYTES).map_err(protocol)?;
-        let mut step = Some(comparison.initiate().map_err(protocol)?);
+        let mut comparison = Negentropy::owned(ids, STEP_BYTES).map_err(protocol_error)?;
+        let mut step = Some(comparison.initiate().map_err(protocol_error)?);
         let mut found = Differences::default();
         let mut locator = None;
         let mut new = 0;
+
         while let Some(bytes) = step.take() {
             write(stream, &Frame::Compare(bytes.into())).await?;
             let Frame::Compare(answer) = read(stream).await? else {
-                return Err(protocol("no step follows"));
+                return Err(protocol_error("expected a reconciliation step"));
             };
-            // A step may sum all ids.
-            let stepping = self.metadata.on_own_thread(move |_| {
+
+            // A step may sum all ids, which is too slow for an async thread.
+            let reconcile = self.metadata.on_own_thread(move |_| {
                 let mut own = Vec::new();
                 let mut others = Vec::new();
                 let step = comparison
                     .reconcile_with_ids(&answer, &mut own, &mut others)
-                    .map_err(protocol)?;
+                    .map_err(protocol_error)?;
                 let short = |id: Id| -> ShortId { std::array::from_fn(|at| id.as_bytes()[at]) };
-                found.0.extend(own.into_iter().map(short));
-                found.1.extend(others.into_iter().map(short));
+                found.have.extend(own.into_iter().map(short));
+                found.need.extend(others.into_iter().map(short));
                 Ok((comparison, step, found))
             });
-            (comparison, step, found) = stepping.await?;
-            if step.is_none() || found.0.len() + found.1.len() >= MAX_WANTED {
+            (comparison, step, found) = reconcile.await?;
+
+            if step.is_none() || found.have.len() + found.need.len() >= MAX_WANTED {
                 new += self
                     .exchange(stream, std::mem::take(&mut found), &mut locator)
                     .await?;
@@ -291,24 +317,22 @@ impl Replica {
     async fn exchange(
         &self,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-        (have, need): Differences,
+        Differences { have, need }: Differences,
         locator: &mut Option<Locator>,
     ) -> Result<usize, MetadataError> {
         if !have.is_empty() {
             self.send(stream, &have, locator).await?;
         }
+
         let mut new = 0;
         for part in need.chunks(MAX_WANTED) {
-            write(
-                stream,
-                &Frame::Want(part.iter().cloned().map(ByteBuf::from).collect()),
-            )
-            .await?;
+            let ids = part.iter().cloned().map(ByteBuf::from).collect();
+            write(stream, &Frame::Want(ids)).await?;
             loop {
                 match read(stream).await? {
-                    Frame::Entries(message) => new += self.take(message, None).await?.new,
+                    Frame::Entries(message) => new += self.ingest(message, None).await?.new,
                     Frame::Done => break,
-                    _ => return Err(protocol("records were asked for")),
+                    _ => return Err(protocol_error("expected the requested records")),
                 }
             }
         }
@@ -326,6 +350,7 @@ impl Replica {
             Some(locator) => locator,
             none => none.insert(self.metadata.on_own_thread(Store::locator).await?),
         };
+
         for part in locator.numbers(ids).chunks(MAX_WANTED) {
             let part = part.to_vec();
             for message in self.messages(move |store| store.by_number(&part)).await? {
@@ -348,6 +373,7 @@ impl Replica {
         if other.digest == own.digest || vain.is_some_and(|digest| *digest == own.digest) {
             return Ok(());
         }
+
         let sketch = match count(&own).abs_diff(count(&other)) {
             0..=MAX_DIFFERENCE => {
                 self.metadata
@@ -357,59 +383,67 @@ impl Replica {
             _ => Vec::new(),
         };
         write(&mut stream, &Frame::Sketch(sketch.into())).await?;
+
+        self.answer_requests(&mut stream, on_new).await
+    }
+
+    /// Answers the frames that follow the handshake and the sketch, until the stream ends.
+    async fn answer_requests(
+        &self,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        on_new: impl Fn(),
+    ) -> Result<(), MetadataError> {
         let mut comparison = None;
         let mut locator = None;
-        loop {
-            let frame = match frame::read(&mut stream, MAX_FRAME_BYTES)
-                .await
-                .map_err(protocol)?
-            {
-                Some(frame) => frame,
-                None => return Ok(()),
-            };
+
+        while let Some(frame) = frame::read(&mut stream, MAX_FRAME_BYTES)
+            .await
+            .map_err(protocol_error)?
+        {
             match frame {
                 Frame::Compare(step) => {
-                    let stepping = self.metadata.on_own_thread(move |store| {
+                    let reconcile = self.metadata.on_own_thread(move |store| {
                         let begin =
-                            || Negentropy::owned(store.ids()?, STEP_BYTES).map_err(protocol);
+                            || Negentropy::owned(store.ids()?, STEP_BYTES).map_err(protocol_error);
                         let mut comparison = comparison.map_or_else(begin, Ok)?;
-                        Ok((
-                            comparison.reconcile(&step).map_err(protocol)?,
-                            Some(comparison),
-                        ))
+                        let answer = comparison.reconcile(&step).map_err(protocol_error)?;
+                        Ok((answer, comparison))
                     });
-                    let answer;
-                    (answer, comparison) = stepping.await?;
+                    let (answer, advanced) = reconcile.await?;
+                    comparison = Some(advanced);
                     write(&mut stream, &Frame::Compare(answer.into())).await?;
                 }
                 Frame::Entries(message) => {
-                    if self.take(message, None).await?.new > 0 {
+                    if self.ingest(message, None).await?.new > 0 {
                         on_new();
                     }
                 }
                 Frame::Want(ids) => {
                     if ids.len() > MAX_WANTED || ids.iter().any(|id| !(16..=32).contains(&id.len()))
                     {
-                        return Err(protocol("wrong ids"));
+                        return Err(protocol_error(
+                            "the request has too many ids, or an invalid one",
+                        ));
                     }
                     self.send(&mut stream, &ids, &mut locator).await?;
                     write(&mut stream, &Frame::Done).await?;
                 }
                 Frame::Hello { .. } | Frame::Sketch(_) | Frame::Done => {
-                    return Err(protocol("an unexpected frame"));
+                    return Err(protocol_error("unexpected frame"));
                 }
             }
         }
+        Ok(())
     }
 }
 
 async fn write(stream: &mut (impl AsyncWrite + Unpin), frame: &Frame) -> Result<(), MetadataError> {
-    frame::write(stream, frame).await.map_err(protocol)
+    frame::write(stream, frame).await.map_err(protocol_error)
 }
 
 async fn read(stream: &mut (impl AsyncRead + Unpin)) -> Result<Frame, MetadataError> {
     frame::read(stream, MAX_FRAME_BYTES)
         .await
-        .map_err(protocol)?
-        .ok_or_else(|| protocol("the stream ended early"))
+        .map_err(protocol_error)?
+        .ok_or_else(|| protocol_error("the stream ended early"))
 }

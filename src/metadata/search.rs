@@ -12,8 +12,9 @@ use super::{
 };
 use crate::{base::heavy, store::Kv};
 
-/// So few candidates of a segment are read, because a further index would cost more.
-const FEW: usize = if cfg!(test) { 4 } else { 32 };
+/// Up to this many candidates of a segment are simply read: narrowing them by a further index would
+/// cost more.
+const FEW_CANDIDATES: usize = if cfg!(test) { 4 } else { 32 };
 
 impl Store {
     /// The records that match a query.
@@ -27,6 +28,8 @@ impl Store {
             Order::Oldest => Some((ms, count)),
             Order::Name | Order::Largest => None,
         };
+
+        // The segments within the query's times, beginning with the one that may rank first.
         let mut segments: Vec<_> = self.with_index(|index| {
             let all = index.segments().enumerate();
             let within = all
@@ -36,31 +39,35 @@ impl Store {
                 .collect())
         })?;
         segments.sort_unstable();
+
         let mut found = Found {
             index: plan.to_string(),
             ..Found::default()
         };
         // The rank of the last result, once there are enough.
-        let mut last = None;
-        for (best, at) in segments {
-            if last.is_some() && best > last {
+        let mut last_rank = None;
+        for (best_rank, at) in segments {
+            if last_rank.is_some() && best_rank > last_rank {
                 break;
             }
+
             let mut candidates =
                 self.with_index(|index| candidates(index, &*self.kv, at, &plan))?;
             if query.order == Order::Newest {
                 candidates.reverse();
             }
+
             for (stamp, number) in candidates
                 .into_iter()
                 .filter(|(stamp, _)| times.contains(&stamp.ms))
             {
-                if last.is_some() && rank(stamp) > last {
+                if last_rank.is_some() && rank(stamp) > last_rank {
                     break;
                 }
                 if heavy::is_abandoned() {
                     return Err(MetadataError::Stopped);
                 }
+
                 // A record may change while the query runs.
                 let Some(entry) = tables::entry(&*self.kv, number)? else {
                     continue;
@@ -69,8 +76,8 @@ impl Store {
                 if query.condition.matches(&entry) {
                     found.entries.push(entry);
                     if found.entries.len().is_multiple_of(limit) {
-                        keep(&mut found.entries, query.order, limit);
-                        last = found
+                        sort_and_truncate(&mut found.entries, query.order, limit);
+                        last_rank = found
                             .entries
                             .get(limit - 1)
                             .and_then(|entry| rank(entry.stamp));
@@ -78,7 +85,8 @@ impl Store {
                 }
             }
         }
-        keep(&mut found.entries, query.order, limit);
+
+        sort_and_truncate(&mut found.entries, query.order, limit);
         Ok(found)
     }
 }
@@ -103,50 +111,45 @@ fn candidates(
         Scan::Intersection(first, others) => {
             out = candidates(index, kv, at, first)?;
             for scan in others {
-                if out.len() > FEW {
+                if out.len() > FEW_CANDIDATES {
                     let also = candidates(index, kv, at, scan)?;
                     out.retain(|candidate| also.binary_search(candidate).is_ok());
                 }
             }
         }
     }
+
     out.sort_unstable();
     out.dedup();
     Ok(out)
 }
 
-/// Sorts entries and keeps the first. One that was replaced during the query may have been read
-/// twice.
-fn keep(entries: &mut Vec<Entry>, order: Order, limit: usize) {
+/// Sorts entries and keeps the first `limit`. Also removes duplicates: an entry that was replaced
+/// during the query may have been read twice.
+fn sort_and_truncate(entries: &mut Vec<Entry>, order: Order, limit: usize) {
     let mut seen = HashSet::with_capacity(entries.len());
     entries.retain(|entry| seen.insert((entry.cid, entry.author)));
-    entries.sort_by_cached_key(
-        |Entry {
-             cid,
-             author,
-             stamp,
-             record,
-             ..
-         }| {
-            let record = record.as_ref();
-            let name = record
-                .filter(|_| order == Order::Name)
-                .and_then(|record| Some(record.name.as_ref()?.to_lowercase()));
-            let size = record
-                .filter(|_| order == Order::Largest)
-                .and_then(|record| record.size);
-            let oldest = (order == Order::Oldest).then_some(*stamp);
-            // Those without a name or size last; equal ones in the same order on every node.
-            (
-                name.is_none(),
-                name,
-                Reverse(size),
-                oldest,
-                Reverse(*stamp),
-                *cid,
-                *author,
-            )
-        },
-    );
+
+    entries.sort_by_cached_key(|entry| {
+        let record = entry.record.as_ref();
+        let name = record
+            .filter(|_| order == Order::Name)
+            .and_then(|record| Some(record.name.as_ref()?.to_lowercase()));
+        let size = record
+            .filter(|_| order == Order::Largest)
+            .and_then(|record| record.size);
+        let oldest = (order == Order::Oldest).then_some(entry.stamp);
+
+        // Entries without a name or size come last. Ties have the same order on every node.
+        (
+            name.is_none(),
+            name,
+            Reverse(size),
+            oldest,
+            Reverse(entry.stamp),
+            entry.cid,
+            entry.author,
+        )
+    });
     entries.truncate(limit);
 }

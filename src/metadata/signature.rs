@@ -10,23 +10,25 @@ use libp2p::identity::PublicKey;
 use sha2::{Digest, Sha256};
 
 use super::{Entry, MetadataError, Record, Stamp};
-use crate::base::{Cid, Keypair, PeerId};
+use crate::base::{Cid, Hash, Keypair, PeerId};
 
 const BATCH_TAG: &[u8] = b"ipfs-kit metadata batch v1\0";
 /// The longest path. One more level would halve the signatures, and add 32 bytes to every entry.
 const LEVELS: usize = 4;
 /// Most signatures that a [`Verifier`] remembers.
-const REMEMBERED: usize = 1_024;
+const MAX_REMEMBERED: usize = 1_024;
 
 /// The public key in a peer ID, which holds it unless the key is long.
 fn key_of(author: &PeerId) -> Option<PublicKey> {
     let hash = author.as_ref();
-    (hash.code() == 0)
-        .then(|| PublicKey::try_decode_protobuf(hash.digest()).ok())
-        .flatten()
+    if hash.code() != Hash::Identity.code() {
+        return None;
+    }
+    PublicKey::try_decode_protobuf(hash.digest()).ok()
 }
 
-/// The first byte tells an inner node from a leaf, whose bytes begin with a letter.
+/// The hash of an inner node. The leading 1 separates it from a leaf, whose bytes begin with a
+/// letter.
 fn parent(one: [u8; 32], other: [u8; 32]) -> [u8; 32] {
     Sha256::new()
         .chain_update([1])
@@ -41,12 +43,18 @@ fn tree(entries: &mut [Entry]) -> Result<[u8; 32], MetadataError> {
     if let [leaf] = entries {
         return Ok(Sha256::digest(leaf.checked_message()?).into());
     }
+
     let (left, right) = entries.split_at_mut(entries.len() / 2);
-    let one = tree(left)?;
-    let other = tree(right)?;
-    left.iter_mut().for_each(|entry| entry.path.extend(other));
-    right.iter_mut().for_each(|entry| entry.path.extend(one));
-    Ok(parent(one, other))
+    let left_root = tree(left)?;
+    let right_root = tree(right)?;
+
+    for entry in left {
+        entry.path.extend(right_root);
+    }
+    for entry in right {
+        entry.path.extend(left_root);
+    }
+    Ok(parent(left_root, right_root))
 }
 
 /// The signed bytes: the entry itself, or the root that its path leads to.
@@ -54,16 +62,13 @@ fn signed_bytes(entry: &Entry) -> Result<Vec<u8>, MetadataError> {
     let message = entry.checked_message()?;
     match entry.path.as_chunks() {
         ([], []) => Ok(message),
-        (path, []) if path.len() <= LEVELS => Ok([
-            BATCH_TAG,
-            &path
-                .iter()
-                .copied()
-                .fold(Sha256::digest(message).into(), parent),
-        ]
-        .concat()),
+        (path, []) if path.len() <= LEVELS => {
+            let leaf: [u8; 32] = Sha256::digest(message).into();
+            let root = path.iter().copied().fold(leaf, parent);
+            Ok([BATCH_TAG, &root].concat())
+        }
         _ => Err(MetadataError::Invalid {
-            reason: format!("its path has {} bytes", entry.path.len()),
+            reason: format!("invalid Merkle path of {} bytes", entry.path.len()),
         }),
     }
 }
@@ -82,6 +87,7 @@ pub fn sign(
             "this node has an RSA key, which its peer ID does not contain; an Ed25519 key is needed",
         ));
     }
+
     let unsigned = |((cid, record), stamp)| Entry {
         author,
         cid,
@@ -91,38 +97,53 @@ pub fn sign(
         path: vec![],
     };
     let mut entries: Vec<Entry> = records.into_iter().map(unsigned).collect();
+
     for batch in entries.chunks_mut(1 << LEVELS) {
         tree(batch)?;
         let signature = key
             .sign(&signed_bytes(&batch[0])?)
-            .map_err(|_| invalid("it cannot be signed"))?;
-        batch
-            .iter_mut()
-            .for_each(|entry| entry.signature.clone_from(&signature));
+            .map_err(|_| invalid("signing failed"))?;
+        for entry in batch {
+            entry.signature.clone_from(&signature);
+        }
     }
     Ok(entries)
+}
+
+/// A signature, with its author and the bytes that it covers.
+#[derive(PartialEq, Eq, Hash)]
+struct Claim {
+    author: PeerId,
+    message: Vec<u8>,
+    signature: Vec<u8>,
 }
 
 /// Verifies entries, and remembers the valid signatures of batches.
 #[derive(Default)]
 pub struct Verifier {
-    valid: HashSet<(PeerId, Vec<u8>, Vec<u8>)>,
+    valid: HashSet<Claim>,
 }
 
 impl Verifier {
     /// Checks limits and signature.
     pub fn verify(&mut self, entry: &Entry) -> Result<(), MetadataError> {
-        let claim = (entry.author, signed_bytes(entry)?, entry.signature.clone());
+        let claim = Claim {
+            author: entry.author,
+            message: signed_bytes(entry)?,
+            signature: entry.signature.clone(),
+        };
         if self.valid.contains(&claim) {
             return Ok(());
         }
-        if !key_of(&entry.author).is_some_and(|key| key.verify(&claim.1, &entry.signature)) {
+
+        if !key_of(&entry.author).is_some_and(|key| key.verify(&claim.message, &claim.signature)) {
             return Err(MetadataError::Refused {
                 author: entry.author,
-                reason: "its signature is wrong".into(),
+                reason: "its signature is invalid".into(),
             });
         }
-        if self.valid.len() == REMEMBERED {
+
+        if self.valid.len() == MAX_REMEMBERED {
             self.valid.clear();
         }
         if !entry.path.is_empty() {
@@ -154,10 +175,12 @@ mod tests {
                     .len(),
                 count.div_ceil(16)
             );
+
             let mut verifier = Verifier::default();
             for entry in entries {
                 entry.verify().unwrap();
                 verifier.verify(&entry).unwrap();
+
                 for forged in [
                     Entry {
                         cid: cid("other"),
@@ -192,6 +215,7 @@ mod tests {
             ..Record::default()
         });
         entry.signature = key.sign(&entry.message()).unwrap();
+
         assert!(matches!(entry.verify(), Err(MetadataError::Invalid { .. })));
     }
 }

@@ -5,11 +5,11 @@
 use std::array;
 
 /// Cells for each of the three hashes of an id.
-const PART: usize = 128;
-const CELLS: usize = 3 * PART;
+const CELLS_PER_HASH: usize = 128;
+const CELLS: usize = 3 * CELLS_PER_HASH;
 /// Bytes of an encoded cell: count, id, checksum.
 const CELL_BYTES: usize = 2 + 16 + 4;
-/// Differences up to which it succeeds 98 times of 100.
+/// The number of differences up to which [`Sketch::difference`] succeeds 98 times out of 100.
 pub const MAX_DIFFERENCE: u64 = 220;
 
 /// The first bytes of an id.
@@ -23,7 +23,7 @@ struct Cell {
     check: u32,
 }
 
-/// See the module.
+/// An invertible Bloom lookup table over a set of ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Sketch {
     salt: u64,
@@ -56,7 +56,9 @@ impl Sketch {
     }
 
     fn positions(&self, id: u128) -> [usize; 3] {
-        array::from_fn(|part| part * PART + (self.hash(id, part as u64) % PART as u64) as usize)
+        array::from_fn(|part| {
+            part * CELLS_PER_HASH + (self.hash(id, part as u64) % CELLS_PER_HASH as u64) as usize
+        })
     }
 
     fn check(&self, id: u128) -> u32 {
@@ -87,6 +89,7 @@ impl Sketch {
         if self.salt != other.salt {
             return None;
         }
+
         for (cell, other) in self.cells.iter_mut().zip(&other.cells) {
             let Cell { count, id, check } = *other;
             *cell = Cell {
@@ -95,12 +98,14 @@ impl Sketch {
                 check: cell.check ^ check,
             };
         }
+
         let mut own = Vec::new();
         let mut others = Vec::new();
-        let mut open: Vec<usize> = (0..CELLS).collect();
-        while let Some(at) = open.pop() {
+        let mut pending: Vec<usize> = (0..CELLS).collect();
+        while let Some(at) = pending.pop() {
             let Cell { count, id, check } = self.cells[at];
-            // A cell with one id shows it, and without that one other cells may have one left.
+            // A cell with exactly one id reveals it. Removing that id may leave other cells with
+            // one.
             if count.unsigned_abs() != 1
                 || check != self.check(id)
                 || !self.positions(id).contains(&at)
@@ -110,10 +115,16 @@ impl Sketch {
             if own.len() + others.len() == CELLS {
                 return None;
             }
-            if count == 1 { &mut own } else { &mut others }.push(id.to_be_bytes());
+
+            if count == 1 {
+                own.push(id.to_be_bytes());
+            } else {
+                others.push(id.to_be_bytes());
+            }
             self.change(id, -count);
-            open.extend(self.positions(id));
+            pending.extend(self.positions(id));
         }
+
         self.cells
             .iter()
             .all(|cell| *cell == Cell::default())
@@ -137,6 +148,7 @@ impl Sketch {
         if cells.len() != CELLS * CELL_BYTES {
             return None;
         }
+
         let cell = |bytes: &[u8]| {
             let (count, rest) = bytes.split_first_chunk()?;
             let (id, check) = rest.split_first_chunk()?;
@@ -174,6 +186,7 @@ mod tests {
         let one = sketch(7, 0..200_000);
         let two = sketch(7, 100..200_007);
         assert!(one.to_bytes().len() < 8_500);
+
         let (mut own, others) = one.difference(&two).unwrap();
         own.sort_unstable();
         let mut expected: Vec<_> = (0..100).map(id).collect();
@@ -189,6 +202,7 @@ mod tests {
         });
         // Two ids that share all three cells hide each other; then more steps find them.
         assert!(failed.count() <= 15);
+
         assert_eq!(sketch(1, 0..5_000).difference(&sketch(1, 0..0)), None);
         assert_eq!(sketch(1, 0..1).difference(&sketch(2, 0..0)), None);
         assert_eq!(
@@ -201,9 +215,11 @@ mod tests {
     fn damaged_bytes_are_refused_or_end_in_no_answer() {
         let bytes = sketch(3, 0..50).to_bytes();
         assert_eq!(Sketch::from_bytes(&bytes[1..]), None);
+
         let mut least = Sketch::new(3);
         least.cells[0].count = i16::MIN;
         assert_eq!(least.difference(&Sketch::new(3)), None);
+
         for at in (8..bytes.len()).step_by(97) {
             let mut bytes = bytes.clone();
             bytes[at] ^= 0x55;

@@ -8,7 +8,7 @@ use std::{
 };
 
 use negentropy::{Id, NegentropyStorageVector};
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use serde_bytes::ByteBuf;
 
@@ -24,22 +24,22 @@ use crate::{
     store::{Batch, Durability, Kv},
 };
 
-/// The key of [`Totals`], behind [`VERSION`].
+/// The key in [`META`] whose value is [`VERSION`], followed by the [`Totals`].
 const TOTALS: &[u8] = b"totals";
-/// The format of the entries and the totals. Version 2 is a part of it.
+/// The version of the format of the entries and the totals. Version 2 is a subset of it.
 const VERSION: u8 = 3;
 /// The longest credential, in bytes.
 pub const MAX_CREDENTIAL_BYTES: usize = 4096;
 /// Most entries; further ones are refused.
 const MAX_ENTRIES: u64 = 10_000_000;
 /// Most entries of one author, so that one author cannot fill the store.
-const MAX_OF_AUTHOR: u64 = if cfg!(test) { 3_000 } else { 2_000_000 };
+const MAX_ENTRIES_PER_AUTHOR: u64 = if cfg!(test) { 3_000 } else { 2_000_000 };
 
 /// Counts of the entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Totals {
-    /// Records.
+    /// The number of current records.
     pub records: u64,
     /// Removed records, which are kept so that no old copy returns.
     pub removed: u64,
@@ -72,7 +72,8 @@ pub struct Found {
 /// The stored metadata. Calls block.
 pub struct Store {
     pub(super) kv: Arc<dyn Kv>,
-    /// Loaded at its first use, and again after a failed change. Held during a change.
+    /// The index, loaded at its first use and again after a failed change. The lock is held during
+    /// a change.
     index: Mutex<Option<Index>>,
     totals: Mutex<Totals>,
     /// The last stamp that was given to an entry of this node.
@@ -86,7 +87,7 @@ type Usage = (u64, Stamp);
 #[derive(Default)]
 struct Changes {
     added: Vec<Entry>,
-    /// With their numbers.
+    /// The entries that are replaced, each with its entry number.
     replaced: Vec<(u64, Entry)>,
     usage: HashMap<PeerId, Usage>,
 }
@@ -107,13 +108,10 @@ impl Locator {
                     .map(|(_, number)| number),
             );
         }
+
         numbers.sort_unstable();
         numbers
     }
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock()
 }
 
 impl Store {
@@ -131,11 +129,14 @@ impl Store {
                     return Self::open(kv);
                 }
                 Some((version, _)) => {
-                    return Err(damaged(format!("it has version {version}, not {VERSION}")));
+                    return Err(damaged(format!(
+                        "unsupported version {version}, expected {VERSION}"
+                    )));
                 }
                 None => return Err(damaged("its totals are empty")),
             },
         };
+
         Ok(Store {
             kv,
             index: Mutex::default(),
@@ -149,19 +150,24 @@ impl Store {
         &self,
         work: impl FnOnce(&mut Index) -> Result<T, MetadataError>,
     ) -> Result<T, MetadataError> {
-        let mut held = locked(&self.index);
-        let mut index = held.take().map_or_else(|| Index::load(&*self.kv), Ok)?;
-        let done = work(&mut index);
-        // After an error of the disk it may be ahead of the tables.
-        if matches!(done, Ok(_) | Err(MetadataError::Full { .. })) {
-            *held = Some(index);
+        let mut guard = self.index.lock();
+        let mut index = match guard.take() {
+            Some(index) => index,
+            None => Index::load(&*self.kv)?,
+        };
+
+        let result = work(&mut index);
+
+        // After a disk error the index may be ahead of the tables, so it is dropped.
+        if matches!(result, Ok(_) | Err(MetadataError::Full { .. })) {
+            *guard = Some(index);
         }
-        done
+        result
     }
 
-    /// The counts.
+    /// The counts and the digest of all entries.
     pub fn totals(&self) -> Totals {
-        *locked(&self.totals)
+        *self.totals.lock()
     }
 
     /// Gives each CID the version under which `author` has a record already, so that a new record
@@ -193,11 +199,12 @@ impl Store {
         cids: &[Cid],
     ) -> Result<Vec<Stamp>, MetadataError> {
         let (_, newest) = self.usage(me)?;
-        let mut last = locked(&self.stamp);
+        let mut last = self.stamp.lock();
         *last = newest.max(*last);
         if last.ms > now_ms + MAX_AHEAD_MS {
             return self.stamps_by_cid(me, now_ms, cids);
         }
+
         let next = |_| {
             *last = last.next(now_ms);
             *last
@@ -205,8 +212,8 @@ impl Store {
         Ok(cids.iter().map(next).collect())
     }
 
-    /// Stamps that only exceed those about the same CID. After one write with a clock far ahead,
-    /// others would otherwise refuse all later ones until that time.
+    /// Stamps that exceed only the earlier stamp about the same CID. Otherwise, after one write
+    /// with a clock far ahead, other members would refuse all later entries until that time.
     fn stamps_by_cid(
         &self,
         me: &PeerId,
@@ -214,13 +221,13 @@ impl Store {
         cids: &[Cid],
     ) -> Result<Vec<Stamp>, MetadataError> {
         self.with_index(|index| {
-            let mut given: HashMap<Cid, Stamp> = HashMap::new();
+            let mut assigned: HashMap<Cid, Stamp> = HashMap::new();
             let next = |cid: &Cid| {
                 let stored = index
                     .about(&*self.kv, cid)?
                     .into_iter()
                     .find(|(_, old)| (old.author, old.cid) == (*me, *cid));
-                let last = given
+                let last = assigned
                     .entry(*cid)
                     .or_insert(stored.map(|(_, old)| old.stamp).unwrap_or_default());
                 *last = last.next(now_ms);
@@ -248,10 +255,12 @@ impl Store {
             if added.is_empty() {
                 return Ok(0);
             }
+
             index.compact(&*self.kv)?;
             let mut totals = self.totals();
             let mut batch = Batch::new();
             let segments = index.segments().count();
+
             index.remove(&replaced, &mut batch);
             for (number, old) in &replaced {
                 totals.count(old, &old.id(), false);
@@ -263,6 +272,7 @@ impl Store {
                 let number = index.add(entry, &id, &mut batch);
                 batch.put(ENTRIES, tables::key(number), cbor::to_vec(entry));
             }
+
             for (author, (count, newest)) in usage {
                 totals.newest = totals.newest.max(newest);
                 batch.put(
@@ -270,6 +280,7 @@ impl Store {
                     author.to_bytes(),
                     [&count.to_be_bytes()[..], &cbor::to_vec(&newest)].concat(),
                 );
+
                 // Only a credential that came with the newest entry was checked for its time.
                 if let Some((_, credential)) = authors.iter().find(|(peer, _)| *peer == author)
                     && added
@@ -284,28 +295,29 @@ impl Store {
                     batch.put(AUTHORS, author.to_bytes(), cbor::to_vec(&known));
                 }
             }
+
             batch.put(
                 META,
                 TOTALS,
                 [&[VERSION][..], &cbor::to_vec(&totals)].concat(),
             );
-            // A crash then costs one segment of others' entries at most.
+
+            // Syncing at each sealed segment limits a crash's loss to one segment of others'
+            // entries.
             let sealed = index.segments().count() > segments;
-            self.kv.commit(
-                batch,
-                if sealed {
-                    Durability::Immediate
-                } else {
-                    durability
-                },
-            )?;
-            *locked(&self.totals) = totals;
+            let durability = if sealed {
+                Durability::Immediate
+            } else {
+                durability
+            };
+            self.kv.commit(batch, durability)?;
+            *self.totals.lock() = totals;
             Ok(added.len())
         })
     }
 
-    /// Picks the entries that win. Beyond a quota `own` ones are an error, and those of others are
-    /// left out.
+    /// Picks the entries that are new, or replace a stored one. Beyond a quota, this node's `own`
+    /// entries are an error, and those of others are left out.
     fn changes(
         &self,
         index: &mut Index,
@@ -317,6 +329,7 @@ impl Store {
         let mut seen = HashSet::with_capacity(entries.len());
         let totals = self.totals();
         let mut stored = totals.records + totals.removed;
+
         for entry in entries
             .into_iter()
             .rev()
@@ -326,27 +339,35 @@ impl Store {
                 hash_map::Entry::Occupied(known) => known.into_mut(),
                 hash_map::Entry::Vacant(free) => free.insert(self.usage(&entry.author)?),
             };
-            let full = [(stored, MAX_ENTRIES), (*count, MAX_OF_AUTHOR)]
-                .into_iter()
-                .find(|(has, max)| has >= max);
+            let reached_quota = if stored >= MAX_ENTRIES {
+                Some(MAX_ENTRIES)
+            } else if *count >= MAX_ENTRIES_PER_AUTHOR {
+                Some(MAX_ENTRIES_PER_AUTHOR)
+            } else {
+                None
+            };
+
             let is_same =
                 |(_, old): &(u64, Entry)| (old.author, old.cid) == (entry.author, entry.cid);
-            match (
-                index
-                    .about(&*self.kv, &entry.cid)?
-                    .into_iter()
-                    .find(is_same),
-                full,
-            ) {
+            let previous = index
+                .about(&*self.kv, &entry.cid)?
+                .into_iter()
+                .find(is_same);
+            match (previous, reached_quota) {
                 (Some((_, old)), _) if precedence(&entry, &old).is_le() => continue,
                 (Some(old), _) => changes.replaced.push(old),
-                (None, Some((_, max))) if own => return Err(MetadataError::Full { max }),
+                (None, Some(max)) if own => return Err(MetadataError::Full { max }),
                 (None, Some(_)) => continue,
-                (None, None) => (stored, *count) = (stored + 1, *count + 1),
+                (None, None) => {
+                    stored += 1;
+                    *count += 1;
+                }
             }
+
             *newest = entry.stamp.max(*newest);
             changes.added.push(entry);
         }
+
         changes.added.reverse();
         Ok(changes)
     }
@@ -355,9 +376,10 @@ impl Store {
         let Some(bytes) = self.kv.get(COUNTS, &author.to_bytes())? else {
             return Ok(Usage::default());
         };
+
         let (count, newest) = bytes
             .split_first_chunk()
-            .ok_or_else(|| damaged("a count is cut"))?;
+            .ok_or_else(|| damaged("an author's count is truncated"))?;
         // Version 2 has the newest stamp of all authors only.
         let newest = if newest.is_empty() {
             self.totals().newest
@@ -397,7 +419,7 @@ impl Store {
     ) -> Result<(Vec<Entry>, Option<Vec<u8>>), MetadataError> {
         let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let mut rows = self.kv.scan(ENTRIES, from, Bound::Unbounded, PAGE)?;
-        let entries = rows
+        let mut entries = rows
             .iter()
             .map(|(_, bytes)| decode(bytes))
             .collect::<Result<Vec<_>, _>>()?;
@@ -405,16 +427,12 @@ impl Store {
             .pop()
             .filter(|_| entries.len() == PAGE)
             .map(|(key, _)| key);
-        Ok((
-            entries
-                .into_iter()
-                .filter(|entry| entry.record.is_some())
-                .collect(),
-            next,
-        ))
+
+        entries.retain(|entry| entry.record.is_some());
+        Ok((entries, next))
     }
 
-    /// Calls `each` for every entry. Changes continue between two segments.
+    /// Calls `each` for every entry. The index is unlocked between segments, so changes continue.
     fn summaries(&self, each: &mut dyn FnMut(Summary)) -> Result<(), MetadataError> {
         let segments = self.with_index(|index| Ok(index.segments().count()))?;
         (0..segments)
@@ -439,7 +457,7 @@ impl Store {
         Ok(sketch)
     }
 
-    /// Finds the present entries by their ids.
+    /// Builds a [`Locator`] for the current entries.
     pub fn locator(&self) -> Result<Locator, MetadataError> {
         let mut ids = tables::long_list();
         self.summaries(&mut |entry| {
@@ -467,6 +485,7 @@ fn precedence(one: &Entry, other: &Entry) -> std::cmp::Ordering {
 }
 
 impl Totals {
+    /// Updates the counts and the digest for an entry that is `added`, or else replaced.
     fn count(&mut self, entry: &Entry, id: &[u8; 32], added: bool) {
         let counter = if entry.record.is_some() {
             &mut self.records
@@ -478,9 +497,9 @@ impl Totals {
         } else {
             counter.saturating_sub(1)
         };
-        self.digest
-            .iter_mut()
-            .zip(id)
-            .for_each(|(all, byte)| *all ^= byte);
+
+        for (digest_byte, id_byte) in self.digest.iter_mut().zip(id) {
+            *digest_byte ^= id_byte;
+        }
     }
 }

@@ -10,30 +10,33 @@ use tokio::sync::{Notify, Semaphore, broadcast::error::RecvError, mpsc};
 use super::{
     Metadata, MetadataError,
     fair_queue::FairQueue,
-    replica::{FruitlessSyncs, Replica, protocol},
+    replica::{FruitlessSyncs, Replica, protocol_error},
     wire::{Message, PROTOCOL, topic},
 };
 use crate::{
-    base::{PeerId, cbor, random, time},
+    base::{
+        PeerId, cbor, random,
+        retry::{self, Retry},
+        time,
+    },
     net::{Class, Inbound, Incoming, Net, NetError},
 };
 
 /// How often entries are compared with those of another member.
-const COMPARE: Duration = Duration::from_secs(2);
+const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
 /// The shortest pause after a comparison that returned new entries: other members may lack them
 /// too.
-pub(super) const NEXT: Duration = Duration::from_millis(200);
-/// How much longer than the comparison itself that pause is.
-const REST: u32 = 4;
+pub(super) const MIN_COMPARE_INTERVAL: Duration = Duration::from_millis(200);
+/// The pause after a comparison that returned new entries, as a multiple of its duration.
+const PAUSE_FACTOR: u32 = 4;
 /// Time limit of a comparison.
 const COMPARE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Most members that are compared with on request.
-const MAX_ASKED: usize = 8;
+const MAX_COMPARED_ON_REQUEST: usize = 8;
 /// Comparisons served at once; more are refused.
 const MAX_SERVED: usize = 4;
 /// Messages of the topic that may wait.
-const QUEUE: usize = 256;
-const RETRY: Duration = Duration::from_secs(1);
+const MAX_QUEUED_MESSAGES: usize = 256;
 
 /// Decides who takes part in a space.
 pub trait Members: Send + Sync + 'static {
@@ -53,11 +56,13 @@ struct Space {
     received: Notify,
 }
 
-/// The pause after a comparison; `productive` has its duration if it brought new entries, `jitter`
+/// The pause after a comparison. `productive` is its duration if it returned new entries; `jitter`
 /// is from 0 to 1.
 pub(super) fn pause(productive: Option<Duration>, jitter: f64) -> Duration {
     productive
-        .map_or(COMPARE, |took| (took * REST).clamp(NEXT, COMPARE))
+        .map_or(COMPARE_INTERVAL, |took| {
+            (took * PAUSE_FACTOR).clamp(MIN_COMPARE_INTERVAL, COMPARE_INTERVAL)
+        })
         .mul_f64(0.75 + jitter / 2.0)
 }
 
@@ -69,6 +74,7 @@ pub async fn run(name: String, metadata: Metadata, net: Net, members: Arc<dyn Me
         net,
         received: Notify::new(),
     };
+
     // Accepted from the start, so that no early caller is refused.
     let inbound = space
         .net
@@ -83,81 +89,96 @@ pub async fn run(name: String, metadata: Metadata, net: Net, members: Arc<dyn Me
 }
 
 impl Space {
+    /// Subscribes to the topic and validates its messages, taking the publishers in turn.
     async fn receive(&self) {
+        let mut retry = Retry::new(retry::SERVICE);
         let mut incoming = loop {
-            match self.net.gossip().subscribe(&self.topic, QUEUE).await {
+            match self
+                .net
+                .gossip()
+                .subscribe(&self.topic, MAX_QUEUED_MESSAGES)
+                .await
+            {
                 Ok(incoming) => break incoming,
                 Err(NetError::Stopped) => return,
-                // An earlier membership may still have it.
-                Err(error) => tracing::debug!(%error, "the topic of metadata cannot be had yet"),
+                // The task of an earlier membership may still hold the subscription.
+                Err(error) => tracing::debug!(%error, "failed to subscribe to the metadata topic"),
             }
-            tokio::time::sleep(RETRY).await;
+            retry.wait().await;
         };
+
         while let Some(message) = incoming.recv().await {
             let mut waiting = FairQueue::new();
             let mut next = Some(message);
             while let Some(message) = next {
-                self.hear(message).await;
-                let arrived = std::iter::from_fn(|| incoming.try_recv().ok()).take(QUEUE);
+                self.validate(message).await;
+
+                let arrived =
+                    std::iter::from_fn(|| incoming.try_recv().ok()).take(MAX_QUEUED_MESSAGES);
                 // The comparison finds the entries of dropped messages.
-                arrived
-                    .filter_map(|message| waiting.push(message.author, message))
-                    .for_each(Incoming::ignore);
+                for message in arrived {
+                    if let Some(dropped) = waiting.push(message.author, message) {
+                        dropped.ignore();
+                    }
+                }
                 next = waiting.pop();
             }
         }
     }
 
-    async fn hear(&self, message: Incoming) {
-        // A removed member's certificate is still valid. The comparison finds the entries of a new
-        // member.
+    /// Stores the entries of a message, and tells gossipsub whether to forward it.
+    async fn validate(&self, message: Incoming) {
+        // A removed member's certificate is still valid, so the peer must be admitted too. The
+        // entries of a member that is not admitted yet arrive by comparison.
         if !self.net.filter().admitted().to_topics(&message.via) {
             return message.ignore();
         }
 
-        let taken = match Message::decode(&message.data) {
+        let ingested = match Message::decode(&message.data) {
             // A former member may publish nothing new.
-            Ok(message) => self.replica.take(message, Some(time::unix_ms())).await,
+            Ok(message) => self.replica.ingest(message, Some(time::unix_ms())).await,
             Err(error) => Err(error),
         };
-        match taken.and_then(|taken| taken.refusal.map_or(Ok(()), Err)) {
+        match ingested.and_then(|ingested| ingested.refusal.map_or(Ok(()), Err)) {
             Ok(()) => message.accept(),
             Err(
                 error @ (MetadataError::Refused { .. }
                 | MetadataError::Protocol { .. }
                 | MetadataError::Invalid { .. }),
             ) => {
-                tracing::debug!(via = %message.via, %error, "metadata is refused");
+                tracing::debug!(via = %message.via, %error, "rejected a metadata message");
                 message.reject();
             }
             Err(error) => {
-                tracing::warn!(%error, "metadata of others cannot be stored");
+                tracing::warn!(%error, "failed to store metadata from another member");
                 message.ignore();
             }
         }
     }
 
+    /// Publishes this node's new entries on the topic, in batches.
     async fn publish(&self) {
-        let mut new = self.replica.metadata.inner.new.subscribe();
+        let mut new = self.replica.metadata.inner.new_entries.subscribe();
         loop {
             let entry = match new.recv().await {
                 Ok(entry) => *entry,
-                // The comparison finds the others.
+                // Other members get the skipped entries by comparison.
                 Err(RecvError::Lagged(_)) => continue,
                 Err(RecvError::Closed) => return,
             };
             let mut entries = vec![entry];
-            entries.extend(
-                std::iter::from_fn(|| new.try_recv().ok().map(|entry| *entry)).take(super::QUEUE),
-            );
+            let queued = std::iter::from_fn(|| new.try_recv().ok().map(|entry| *entry));
+            entries.extend(queued.take(super::MAX_UNPUBLISHED));
+
             let messages = self
                 .replica
                 .messages(|_| Ok(entries))
                 .await
                 .unwrap_or_else(|error| {
-                    tracing::warn!(%error, "metadata was not published");
+                    tracing::warn!(%error, "failed to publish metadata");
                     Vec::new()
                 });
+
             for message in messages {
                 match self
                     .net
@@ -167,71 +188,71 @@ impl Space {
                 {
                     Ok(()) | Err(NetError::NoPeers { .. }) => {}
                     Err(error) => {
-                        tracing::debug!(%error, "metadata was not published; others find it by comparison")
+                        tracing::debug!(%error, "failed to publish metadata; it will be reconciled")
                     }
                 }
             }
         }
     }
 
+    /// Compares entries with a random member at intervals, and with several on request.
     async fn compare(&self) {
         const HOUR_MS: u64 = 3_600_000;
-        let mut in_vain = FruitlessSyncs::new();
+
+        let mut fruitless = FruitlessSyncs::new();
         let mut hour = 0;
-        let mut requests = self.replica.metadata.inner.requests.1.lock().await;
+        let mut requests = self.replica.metadata.inner.sync_receiver.lock().await;
         let mut productive = None;
+
         loop {
             let regular = tokio::time::sleep(pause(productive.take(), random::fraction()));
             let notified = async {
                 self.received.notified().await;
-                tokio::time::sleep(NEXT).await;
+                tokio::time::sleep(MIN_COMPARE_INTERVAL).await;
             };
-            let asked = tokio::select! {
-                asked = requests.recv() => asked,
+            let request = tokio::select! {
+                request = requests.recv() => request,
                 () = regular => None,
                 () = notified => None,
             };
             let others = self.net.gossip().subscribers(&self.topic).await;
-            // Entries that were refused as ahead are taken in time, or once this node's clock is
-            // set.
-            let same_hour = std::mem::replace(&mut hour, time::unix_ms() / HOUR_MS) == hour;
-            in_vain.retain(|peer, _| same_hour && others.contains(peer));
-            if let Some(reply) = asked {
-                in_vain.clear();
+
+            // Fruitless comparisons are forgotten every hour: entries that were refused as too far
+            // ahead become valid in time, or once this node's clock is set.
+            let current_hour = time::unix_ms() / HOUR_MS;
+            fruitless.retain(|peer, _| current_hour == hour && others.contains(peer));
+            hour = current_hour;
+
+            if let Some(reply) = request {
+                fruitless.clear();
                 let mut reached = 0;
                 let mut new = 0;
-                for peer in others.into_iter().take(MAX_ASKED) {
-                    if let Ok(Ok(more)) = tokio::time::timeout(
-                        COMPARE_TIMEOUT,
-                        self.compare_with(peer, &mut in_vain, true),
-                    )
-                    .await
-                    {
-                        (reached, new) = (reached + 1, new + more);
+                for peer in others.into_iter().take(MAX_COMPARED_ON_REQUEST) {
+                    let comparison = self.compare_with(peer, &mut fruitless, true);
+                    if let Ok(Ok(more)) = tokio::time::timeout(COMPARE_TIMEOUT, comparison).await {
+                        reached += 1;
+                        new += more;
                     }
                 }
                 // The caller may have gone.
                 let _ = reply.send((reached, new));
                 continue;
             }
+
             if others.is_empty() {
                 continue;
             }
             let peer = others[random::u64() as usize % others.len()];
             let began = time::now();
-            match tokio::time::timeout(
-                COMPARE_TIMEOUT,
-                self.compare_with(peer, &mut in_vain, false),
-            )
-            .await
-            {
+            let comparison = self.compare_with(peer, &mut fruitless, false);
+            match tokio::time::timeout(COMPARE_TIMEOUT, comparison).await {
                 Ok(Ok(0)) => {}
                 Ok(Ok(new)) => {
-                    tracing::debug!(%peer, new, "metadata that was missing here");
+                    tracing::debug!(%peer, new, "received missing metadata");
                     productive = Some(began.elapsed());
                 }
-                Ok(Err(error)) => tracing::debug!(%peer, %error, "metadata was not compared"),
-                Err(_) => tracing::debug!(%peer, "comparing metadata took too long"),
+                Ok(Err(error)) => tracing::debug!(%peer, %error, "failed to compare metadata"),
+                Err(_) => tracing::debug!(%peer, "comparing metadata timed out"),
             }
         }
     }
@@ -239,7 +260,7 @@ impl Space {
     async fn compare_with(
         &self,
         peer: PeerId,
-        in_vain: &mut FruitlessSyncs,
+        fruitless: &mut FruitlessSyncs,
         requested: bool,
     ) -> Result<usize, MetadataError> {
         let (_, stream) = self
@@ -247,10 +268,13 @@ impl Space {
             .streams()
             .open(peer, &[PROTOCOL], Class::Bulk)
             .await
-            .map_err(protocol)?;
-        self.replica.compare(peer, stream, in_vain, requested).await
+            .map_err(protocol_error)?;
+        self.replica
+            .compare(peer, stream, fruitless, requested)
+            .await
     }
 
+    /// Answers the comparisons that other members start.
     async fn serve(&self, mut inbound: mpsc::Receiver<Inbound>) {
         let slots = Arc::new(Semaphore::new(MAX_SERVED));
         let mut serving = futures::stream::FuturesUnordered::new();
@@ -262,10 +286,12 @@ impl Space {
                         continue;
                     }
                     let Ok(slot) = slots.clone().try_acquire_owned() else { continue };
+
                     serving.push(async move {
-                        let answering = self.replica.answer(peer, stream, || self.received.notify_one());
+                        let on_new = || self.received.notify_one();
+                        let answering = self.replica.answer(peer, stream, on_new);
                         if let Ok(Err(error)) = tokio::time::timeout(COMPARE_TIMEOUT, answering).await {
-                            tracing::debug!(%peer, %error, "metadata was not compared");
+                            tracing::debug!(%peer, %error, "failed to compare metadata");
                         }
                         drop(slot);
                     });

@@ -5,11 +5,11 @@ use std::ops::{Bound, Range};
 use super::{Entry, MetadataError, record::MAX_ENTRY_BYTES};
 use crate::{base::cbor, store::Kv};
 
-/// Entries by their numbers, which grow.
+/// The entries, keyed by their entry numbers, which only increase.
 pub const ENTRIES: &str = "records";
 /// For each author's peer id the number of its entries, and its newest stamp.
 pub const COUNTS: &str = "counts";
-/// The credentials by which authors were let in, by their peer ids.
+/// The credentials that allowed authors to publish, keyed by their peer ids.
 pub const AUTHORS: &str = "authors";
 /// Totals and versions.
 pub const META: &str = "meta";
@@ -71,12 +71,13 @@ pub fn each_entry(
         )?;
         for (key, bytes) in &page {
             let [a, b, c, d, e] = key[..] else {
-                return Err(damaged("an entry's number is cut"));
+                return Err(damaged("an entry's number is truncated"));
             };
             let number = u64::from_be_bytes([0, 0, 0, a, b, c, d, e]);
             each(number, decode(bytes)?)?;
             numbers.start = number + 1;
         }
+
         if page.len() < PAGE {
             return Ok(());
         }

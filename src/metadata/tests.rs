@@ -79,6 +79,7 @@ async fn records_are_found_replaced_removed_and_still_there_after_a_restart() {
         (cid("c"), Some(record("c", &[], 1))),
     ];
     metadata.put(records).await.unwrap();
+
     for (text, names) in [
         ("", &["c", "Trip.mp4", "a.pdf"][..]),
         ("tag=WORK", &["a.pdf"]),
@@ -99,6 +100,7 @@ async fn records_are_found_replaced_removed_and_still_there_after_a_restart() {
     ] {
         assert_eq!(found(&metadata, text).await, names, "{text}");
     }
+
     metadata
         .put(vec![
             (cid("a"), Some(record("new.pdf", &["report"], 70))),
@@ -108,6 +110,7 @@ async fn records_are_found_replaced_removed_and_still_there_after_a_restart() {
         .unwrap();
     let changed = metadata.totals().await.unwrap();
     assert_eq!((changed.records, changed.removed), (2, 1));
+
     drop(metadata);
     let metadata = new(&folder);
     assert_eq!(metadata.totals().await.unwrap(), changed);
@@ -119,6 +122,7 @@ async fn records_are_found_replaced_removed_and_still_there_after_a_restart() {
     assert!(metadata.get(cid("b")).await.unwrap().is_empty());
     let (all, next) = metadata.page(None).await.unwrap();
     assert_eq!((all.len(), next), (2, None));
+
     let long = Record {
         description: Some("x".repeat(20_000)),
         ..Record::default()
@@ -150,6 +154,7 @@ async fn every_index_finds_what_a_look_at_all_records_finds() {
         "re*",
     ];
     let random = |n: u64| n.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 40;
+
     let records = (0..1_200u64).map(|n| {
         let word = |salt| words[random(n * 7 + salt) as usize % words.len()];
         let record = Record {
@@ -175,6 +180,7 @@ async fn every_index_finds_what_a_look_at_all_records_finds() {
             stamp,
         )
     });
+
     let entries = signature::sign(&Keypair::generate_ed25519(), records).unwrap();
     let insert = |store: &Store, part: &[Entry]| {
         store
@@ -185,10 +191,12 @@ async fn every_index_finds_what_a_look_at_all_records_finds() {
         .with(move |store| entries.chunks(50).try_for_each(|part| insert(store, part)))
         .await
         .unwrap();
+
     drop(metadata);
     let metadata = new(&folder);
     let (all, _) = metadata.page(None).await.unwrap();
     let mut indexes = std::collections::BTreeSet::new();
+
     let fields = ["name", "title", "tag", "type", "p", "text", "description"];
     let texts = fields.iter().flat_map(|field| {
         let values = words
@@ -212,6 +220,7 @@ async fn every_index_finds_what_a_look_at_all_records_finds() {
         format!("cid={}", all[0].cid),
         format!("author={}", all[0].author),
     ];
+
     for text in texts
         .chain(numbers.map(str::to_owned))
         .chain(several.map(str::to_owned))
@@ -221,6 +230,7 @@ async fn every_index_finds_what_a_look_at_all_records_finds() {
         query.limit = 1_000;
         let found = metadata.find(query.clone()).await.unwrap();
         indexes.insert(found.index.split(' ').next().unwrap_or_default().to_owned());
+
         let mut expected: Vec<_> = all
             .iter()
             .filter(|entry| query.condition.matches(entry))
@@ -228,6 +238,7 @@ async fn every_index_finds_what_a_look_at_all_records_finds() {
             .collect();
         expected.sort_by_key(|entry| std::cmp::Reverse(entry.stamp));
         assert!(found.entries == expected, "{text} by {}", found.index);
+
         for order in [Order::Newest, Order::Oldest] {
             let first = metadata
                 .find(Query {
@@ -244,6 +255,7 @@ async fn every_index_finds_what_a_look_at_all_records_finds() {
             expected.reverse();
         }
     }
+
     assert!(indexes.len() >= 7, "{indexes:?}");
 }
 
@@ -271,11 +283,13 @@ impl Node {
                 opened => break opened.unwrap(),
             }
         };
+
         let mut options = NetOptions::new(repo.keypair().clone());
         options.kad_protocol = "/metadata/kad/1.0.0".into();
         let net = Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks)
             .await
             .unwrap();
+
         let metadata = Metadata::new(repo);
         tasks.spawn(
             "metadata",
@@ -334,12 +348,14 @@ async fn members_get_new_records_by_gossip_and_others_by_comparison() {
         let record = |n: usize| (cid(&format!("{of}{n}")), Some(record(of, &["x"], n as u64)));
         (0..n).map(record).collect::<Vec<_>>()
     };
+
     // More than one message and one request hold, before they know each other.
     one.metadata.put(many("one", 2_500)).await.unwrap();
     two.metadata.put(many("two", 300)).await.unwrap();
     one.connect(&two).await;
     one.agrees(&two).await;
     assert_eq!(one.metadata.totals().await.unwrap().records, 2_800);
+
     let removed = one.metadata.put(vec![(cid("one1"), None)]).await.unwrap();
     one.agrees(&two).await;
     assert!(two.metadata.get(cid("one1")).await.unwrap().is_empty());
@@ -355,12 +371,14 @@ async fn members_get_new_records_by_gossip_and_others_by_comparison() {
         three.metadata.get(cid("two7")).await.unwrap()[0].author,
         author
     );
+
     // An old copy of what was removed does not bring it back.
     let old = Entry {
         stamp: Stamp::default(),
         ..removed[0].clone()
     };
     assert!(old.verify().is_err(), "the stamp is signed");
+
     for node in [one, three] {
         node.tasks.shutdown(LIMIT).await;
     }
@@ -380,6 +398,7 @@ async fn a_lost_index_is_made_anew_from_the_records() {
     });
     metadata.put(records.collect()).await.unwrap();
     assert_eq!(found(&metadata, "size<2").await, ["1", "0"]);
+
     let kv = repo.open_kv(FILE).unwrap();
     // Also the totals and counts of version 2.
     let mut batch = crate::store::Batch::new();
@@ -396,10 +415,13 @@ async fn a_lost_index_is_made_anew_from_the_records() {
     );
     batch.clear("terms");
     kv.commit(batch, Durability::Immediate).unwrap();
+
     // The records are there, the rows that find them are not.
     assert_eq!(found(&metadata, "size<2").await, [""; 0]);
+
     let metadata = Metadata::new(repo);
     assert_eq!(found(&metadata, "size<2").await, ["1", "0"]);
+
     metadata.put_at(vec![(cid("1"), None)], 0).await.unwrap();
     assert_eq!(found(&metadata, "size<2").await, ["0"]);
     assert_eq!(
@@ -433,6 +455,7 @@ async fn a_common_term_costs_no_more_than_the_results_and_every_word_is_found() 
         )
         .await
         .unwrap();
+
     assert_eq!(found(&metadata, "w999").await, ["long"; 3]);
     for text in [
         "tag=common time>7d",
@@ -473,6 +496,7 @@ async fn one_author_cannot_fill_the_store() {
         )
         .unwrap()
     };
+
     let mut entries: Vec<Entry> = (0..3_100).map(|n| sign(&flood, n)).collect();
     entries.push(sign(&other, 1));
     let authors = [&flood, &other].map(|key| (key.public().to_peer_id(), ByteBuf::from("writer")));
@@ -481,6 +505,7 @@ async fn one_author_cannot_fill_the_store() {
         .await
         .unwrap();
     assert_eq!(stored, 3_001);
+
     // The newest were stored, and can still change.
     let newer = Entry::sign(
         &flood,
@@ -504,6 +529,7 @@ async fn one_author_cannot_fill_the_store() {
         ),
         (1, 0)
     );
+
     assert!(matches!(metadata.sync().await, Err(MetadataError::Alone)));
 }
 
@@ -514,6 +540,7 @@ async fn forged_and_foreign_records_are_refused() {
     peer.connect(&node).await;
     let topic = wire::topic("space");
     let mut heard = peer.net.gossip().subscribe(&topic, 8).await.unwrap();
+
     let now = time::unix_ms();
     let sign = |key: &Keypair, name: &str, ms| {
         Entry::sign(
@@ -529,6 +556,7 @@ async fn forged_and_foreign_records_are_refused() {
     let mut forged = sign(&writer, "forged", now);
     forged.cid = cid("other");
     let good = sign(&writer, "good", now);
+
     for (entry, credential) in [
         (forged, "writer"),
         (sign(&reader, "read", now), "reader"),
@@ -542,6 +570,7 @@ async fn forged_and_foreign_records_are_refused() {
             authors: vec![author],
             entries: vec![entry],
         });
+
         let began = time::now();
         while peer
             .net
@@ -554,6 +583,7 @@ async fn forged_and_foreign_records_are_refused() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
+
     let began = time::now();
     while node.metadata.get(good.cid).await.unwrap().is_empty() {
         assert!(began.elapsed() < LIMIT, "the good one arrives");
@@ -561,6 +591,7 @@ async fn forged_and_foreign_records_are_refused() {
     }
     assert_eq!(node.metadata.totals().await.unwrap().records, 1);
     assert!(heard.try_recv().is_err());
+
     for node in [node, peer] {
         node.tasks.shutdown(LIMIT).await;
     }

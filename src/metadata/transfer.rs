@@ -20,9 +20,10 @@ use crate::{
 /// Entries in a page; 8 MiB if all have the largest size.
 const PAGE: usize = 512;
 
+/// One page of the records in an export.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct RecordPage {
-    /// With the removals, so that no old copy of a record returns.
+    /// The entries, including removals, so that no old copy of a record returns.
     entries: Vec<Entry>,
     credentials: Vec<(PeerId, ByteBuf)>,
     /// The exported node, if it was in no cluster. Its records become those of the importing node,
@@ -40,8 +41,8 @@ impl RecordPage {
 }
 
 impl Metadata {
-    /// The page after a key, which is empty at first, and the page's last key. `certificate` is
-    /// this node's in its cluster.
+    /// Exports the page after the key `after`, which is empty for the first page, and returns it
+    /// with its last key. `certificate` is this node's cluster certificate, if it has one.
     pub(crate) async fn export_page(
         &self,
         after: Vec<u8>,
@@ -96,9 +97,9 @@ impl Metadata {
 
         let write = move |store: &Store| {
             let mut verifier = Verifier::default();
-            entries
-                .iter()
-                .try_for_each(|entry| verifier.verify(entry))?;
+            for entry in &entries {
+                verifier.verify(entry)?;
+            }
 
             let (inherited, others) = entries
                 .into_iter()
@@ -115,8 +116,8 @@ impl Metadata {
     }
 }
 
-/// Signs those entries anew, with their old times, about whose CIDs this node has no record of its
-/// own.
+/// Signs entries as this node's own, keeping their stamps. Skips removals, and CIDs about which
+/// this node already has a record.
 fn sign_as_own(
     store: &Store,
     key: &Keypair,

@@ -15,13 +15,15 @@ pub const MAX_MESSAGE_BYTES: usize = 60 * 1024;
 pub const MAX_FRAME_BYTES: usize = 256 * 1024;
 /// Most ids in one [`Frame::Want`].
 pub const MAX_WANTED: usize = 1_000;
+/// An upper bound for the encoding around an author's credential, and around a whole message.
+const OVERHEAD_BYTES: usize = 64;
 
 /// The topic of a space.
 pub fn topic(space: &str) -> String {
     format!("ipfs-kit/{space}/metadata")
 }
 
-/// Entries, with what proves that their authors may publish.
+/// Entries, with the credentials that allow their authors to publish.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Message {
@@ -39,12 +41,12 @@ impl Message {
     /// # Errors
     /// [`MetadataError::Protocol`].
     pub fn decode(bytes: &[u8]) -> Result<Self, MetadataError> {
-        let wrong = |reason: String| MetadataError::Protocol { reason };
+        let invalid = |reason: String| MetadataError::Protocol { reason };
         let message: Message =
-            cbor::from_slice(bytes, MAX_MESSAGE_BYTES).map_err(|e| wrong(e.to_string()))?;
+            cbor::from_slice(bytes, MAX_MESSAGE_BYTES).map_err(|e| invalid(e.to_string()))?;
         if message.v != 1 || message.entries.is_empty() {
-            return Err(wrong(format!(
-                "version {} with {} records",
+            return Err(invalid(format!(
+                "unsupported message: version {} with {} records",
                 message.v,
                 message.entries.len()
             )));
@@ -66,12 +68,12 @@ impl Message {
             let Some(credential) = credential(&entry)? else {
                 continue;
             };
+
             let bytes = cbor::to_vec(&entry).len();
-            let author_bytes = credential.len() + 64;
-            if out
-                .last()
-                .is_none_or(|(size, _)| size + bytes + author_bytes > MAX_MESSAGE_BYTES - 64)
-            {
+            let author_bytes = credential.len() + OVERHEAD_BYTES;
+            if out.last().is_none_or(|(size, _)| {
+                size + bytes + author_bytes > MAX_MESSAGE_BYTES - OVERHEAD_BYTES
+            }) {
                 out.push((
                     0,
                     Message {
@@ -80,6 +82,7 @@ impl Message {
                     },
                 ));
             }
+
             let Some((size, message)) = out.last_mut() else {
                 continue;
             };
@@ -94,6 +97,7 @@ impl Message {
             }
             message.entries.push(entry);
         }
+
         Ok(out.into_iter().map(|(_, message)| message).collect())
     }
 }
@@ -103,7 +107,7 @@ impl Message {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Frame {
-    /// The first frame of each side. With the same digests there is nothing more to say.
+    /// The first frame of each side. If the digests are equal, the comparison ends here.
     Hello {
         /// The space.
         space: String,
@@ -111,7 +115,8 @@ pub enum Frame {
         credential: ByteBuf,
         /// The sender's counts and digest.
         totals: Totals,
-        /// The receiver's digest with which the sender, as it is, has compared in vain.
+        /// The receiver's digest at an earlier comparison that gave the sender nothing new, if the
+        /// sender's entries have not changed since.
         vain: Option<ByteBuf>,
     },
     /// From the responder, right after its `Hello`, unless the digests are equal or were reconciled
@@ -149,6 +154,7 @@ mod tests {
         };
         let sketch = Frame::Sketch(Sketch::new(u64::MAX).to_bytes().into());
         let want = Frame::Want(vec![vec![0xff; 16].into(); 100]);
+
         let bytes: usize = [&hello, &hello, &sketch, &want]
             .iter()
             .map(|frame| 4 + cbor::to_vec(frame).len())

@@ -5,23 +5,25 @@ use std::collections::HashMap;
 
 use super::{
     Options, dates,
-    notes::Notes,
+    notes::{NoteKind, Notes},
     numbers,
     row::{Cell, Key, Row, property},
 };
 use crate::metadata::{Property, names::Part};
 
-/// Most columns that are tallied; in further ones each value stands for itself.
+/// Most columns that are tallied. In further columns, each value is read on its own.
 const MAX_COLUMNS: usize = 10_000;
-/// Stand for an unknown size.
+/// Cell values that mean an unknown size.
 const MISSING: [&str; 7] = ["nan", "na", "n/a", "#n/a", "null", "none", "-"];
 
-/// A text in its standard form, by each of two conventions that can read it.
+/// A text in its standard form under each of two conventions, or `None` where a convention cannot
+/// read it. The conventions are day first and month first, or decimal point and decimal comma.
 pub type Readings = [Option<String>; 2];
 
+/// The evidence that a set of values gives for each convention of [`Readings`].
 #[derive(Clone, Copy, Default)]
 struct Tally {
-    /// Values that a convention can read.
+    /// The number of values that at least one convention can read.
     readable: u64,
     /// For each convention, whether there is a value that only it can read.
     needed: [bool; 2],
@@ -31,7 +33,9 @@ impl Tally {
     fn count(&mut self, readings: &Readings) {
         let [first, second] = readings.each_ref().map(Option::is_some);
         self.readable += u64::from(first || second);
-        self.needed[usize::from(second)] |= first != second;
+        if first != second {
+            self.needed[usize::from(second)] = true;
+        }
     }
 
     /// Whether the values follow the second convention; `None` if they do not tell, or contradict
@@ -49,20 +53,21 @@ struct Column {
 }
 
 impl Column {
-    /// Whether at least half of the values are of this kind. A few of them among texts are texts.
+    /// Whether at least half of the column's values are of this kind. Otherwise they stay text.
     fn mostly(&self, kind: Tally) -> bool {
         kind.readable * 2 >= self.values
     }
 }
 
-/// The only reading, if there is one; an error has both.
-fn only(readings: Readings) -> Result<Option<String>, [String; 2]> {
+/// The reading, if the conventions do not disagree. If they do, the error has both readings.
+fn unambiguous(readings: Readings) -> Result<Option<String>, [String; 2]> {
     match readings {
         [Some(first), Some(second)] if first != second => Err([first, second]),
         [first, second] => Ok(first.or(second)),
     }
 }
 
+/// The conventions of a file's columns, which the first pass collects and the second applies.
 pub struct Columns {
     options: Options,
     separator: u8,
@@ -83,6 +88,7 @@ impl Columns {
         }
     }
 
+    /// Tallies the values of a row, in the first pass.
     pub fn observe(&mut self, row: &Row) {
         for (key, cell) in &row.cells {
             match (key, cell) {
@@ -118,6 +124,7 @@ impl Columns {
         if text.is_empty() || MISSING.iter().any(|word| word.eq_ignore_ascii_case(&text)) {
             return Ok(None);
         }
+
         // Bytes have no fractions, so the mark in `1.024` groups digits.
         let comma = !is_typed
             && self
@@ -125,14 +132,15 @@ impl Columns {
                 .decimal_comma
                 .or(self.sizes.is_second())
                 .unwrap_or(text.contains('.'));
-        let plain = only(numbers::readings(&text))
+        let plain = unambiguous(numbers::readings(&text))
             .unwrap_or_else(|both| Some(both[usize::from(comma)].clone()));
+
         let size = text
             .parse()
             .ok()
             .or_else(|| numbers::whole(&plain?)?.try_into().ok());
         size.map(Some)
-            .ok_or_else(|| format!("the size '{text}' is no number of bytes"))
+            .ok_or_else(|| format!("the size '{text}' is not a whole number of bytes"))
     }
 
     /// The value of the property `name`.
@@ -152,45 +160,53 @@ impl Columns {
             },
             Cell::Literal(_) | Cell::List(_) => Property::Text(cell.into_text()),
         };
+
         if matches!(value, Property::Number(number) if dates::is_serial(name, number)) {
             let remedy = "if it is a date, save it as 2026-12-31 (in pandas: date_format='iso')";
-            notes.add("serial", name, || {
+            notes.add(NoteKind::SerialDate, name, || {
                 format!("{value} is stored as a number; {remedy}")
             });
         }
         value
     }
 
+    /// The text as an ISO 8601 date, if the column holds dates and the reading is certain.
     fn date(&self, name: &str, column: &Column, text: &str, notes: &mut Notes) -> Option<String> {
         if !column.mostly(column.dates) {
             return None;
         }
+
         let month_first = self.options.month_first.or(column.dates.is_second());
-        let date = match (only(dates::readings(text, self.options.year)), month_first) {
+        let date = match (
+            unambiguous(dates::readings(text, self.options.year)),
+            month_first,
+        ) {
             (Ok(Some(date)), _) => date,
             (Err(both), Some(month_first)) => both[usize::from(month_first)].clone(),
             (Err([first, second]), None) => {
-                let remedy = "choose with --dates day-first or --dates month-first";
-                notes.add("order", name, || {
-                    format!("'{text}' may be {first} or {second}, and stays a text; {remedy}")
+                let remedy = "pass `--dates day-first` or `--dates month-first`";
+                notes.add(NoteKind::AmbiguousDate, name, || {
+                    format!("'{text}' may be {first} or {second}, and is stored as text; {remedy}")
                 });
                 return None;
             }
             (Ok(None), _) => {
-                notes.add("no date", name, || {
-                    format!("'{text}' is no date, so comparisons with days do not find it")
+                notes.add(NoteKind::NotADate, name, || {
+                    format!("'{text}' is not a date, so date comparisons do not find it")
                 });
                 return None;
             }
         };
+
         if date.get(..4).is_some_and(|year| !text.contains(year)) {
-            notes.add("century", name, || {
-                format!("'{text}' names no century, and is read as {date}")
+            notes.add(NoteKind::GuessedCentury, name, || {
+                format!("'{text}' has no century, and is read as {date}")
             });
         }
         Some(date)
     }
 
+    /// The text as a plain number, if the column holds numbers.
     fn number(&self, name: &str, column: &Column, text: &str, notes: &mut Notes) -> Option<String> {
         let is_numeric = column.mostly(column.numbers);
         let readings = if is_numeric {
@@ -198,30 +214,32 @@ impl Columns {
         } else {
             [None, None]
         };
-        let number = match (
-            only(readings),
-            self.options.decimal_comma.or(column.numbers.is_second()),
-        ) {
+
+        let decimal_comma = self.options.decimal_comma.or(column.numbers.is_second());
+        let number = match (unambiguous(readings), decimal_comma) {
             (Ok(Some(number)), _) => number,
             (Err(both), Some(comma)) => both[usize::from(comma)].clone(),
             (Err(both), None) => return Some(self.guess(name, text, &both, notes)),
             (Ok(None), _) => {
                 if is_numeric || numbers::has_unit(text) {
-                    notes.add("no number", name, || {
-                        format!("'{text}' is stored as a text, so < and > do not find it")
+                    notes.add(NoteKind::NotANumber, name, || {
+                        format!("'{text}' is stored as text, so < and > do not find it")
                     });
                 }
                 return None;
             }
         };
+
         if number != text {
-            notes.add("number", name, || format!("'{text}' is read as {number}"));
+            notes.add(NoteKind::ConvertedNumber, name, || {
+                format!("'{text}' is read as {number}")
+            });
         }
         Some(number)
     }
 
-    /// Chooses a reading by the rest of the file. Spreadsheets that write decimal commas put none
-    /// between cells.
+    /// Chooses between two readings by the rest of the file. Spreadsheets that write decimal commas
+    /// do not separate cells by commas.
     fn guess(&self, name: &str, text: &str, both: &[String; 2], notes: &mut Notes) -> String {
         let by_others = if self.separator == b',' {
             Some(false)
@@ -231,10 +249,11 @@ impl Columns {
         let comma = by_others.unwrap_or(self.separator == b';' && text.contains(','));
         let number = &both[usize::from(comma)];
         let other = &both[usize::from(!comma)];
+
         if number != text || by_others.is_none() || self.numbers.needed[1] {
             let mark = if comma { "point" } else { "comma" };
-            notes.add("mark", name, || {
-                format!("'{text}' is read as {number}; with --decimal {mark} it is {other}")
+            notes.add(NoteKind::GuessedDecimalMark, name, || {
+                format!("'{text}' is read as {number}; with `--decimal {mark}` it is {other}")
             });
         }
         number.clone()

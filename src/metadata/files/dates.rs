@@ -1,11 +1,11 @@
-//! Sans-IO: the spellings of dates become 2026-12-31, which queries can compare.
+//! Sans-IO: converts dates to the form 2026-12-31, which queries can compare.
 
 use jiff::civil::{Date, Time};
 
 use super::columns::Readings;
 
-/// Spellings with one meaning. `%d.%m.%y` is missing, because version numbers look like it.
-const CLEAR: [&str; 9] = [
+/// Formats with one meaning. `%d.%m.%y` is left out, because version numbers look like it.
+const UNAMBIGUOUS: [&str; 9] = [
     "%Y-%m-%d",
     "%Y/%m/%d",
     "%d.%m.%Y",
@@ -19,10 +19,10 @@ const CLEAR: [&str; 9] = [
 const DAY_FIRST: [&str; 3] = ["%d/%m/%Y", "%d/%m/%y", "%d-%m-%Y"];
 const MONTH_FIRST: [&str; 3] = ["%m/%d/%Y", "%m/%d/%y", "%m-%d-%Y"];
 const TIMES: [&str; 4] = ["%H:%M", "%H:%M:%S%.f", "%I:%M %p", "%I:%M:%S %p"];
-/// A year of two digits is at most so many years ahead, as in Java and ICU.
+/// A two-digit year is at most this many years in the future, as in Java and ICU.
 const YEARS_AHEAD: i16 = 20;
 
-/// The text as ISO 8601 writes it: with the day first, and with the month first.
+/// The text in ISO 8601, read with the day first and with the month first.
 pub fn readings(text: &str, this_year: i16) -> Readings {
     let count = |wanted: fn(&u8) -> bool| text.bytes().filter(wanted).count();
     // Most texts are ruled out here, at a fraction of the cost.
@@ -30,45 +30,44 @@ pub fn readings(text: &str, this_year: i16) -> Readings {
     {
         return [None, None];
     }
-    let read = |spellings: &[&str]| {
-        spellings
+
+    let read = |formats: &[&str]| {
+        formats
             .iter()
-            .find_map(|spelling| iso(text, spelling, this_year))
+            .find_map(|format| iso(text, format, this_year))
     };
     let is_iso = || {
         text.get(..10)
             .is_some_and(|day| day.parse::<Date>().is_ok())
     };
-    match read(&CLEAR).or_else(|| is_iso().then(|| text.to_owned())) {
+    match read(&UNAMBIGUOUS).or_else(|| is_iso().then(|| text.to_owned())) {
         Some(date) => [Some(date.clone()), Some(date)],
         None => [read(&DAY_FIRST), read(&MONTH_FIRST)],
     }
 }
 
-/// A day in this spelling, with or without a time behind it.
-fn iso(text: &str, spelling: &str, this_year: i16) -> Option<String> {
+/// Converts a date in `format`, optionally followed by a time, to ISO 8601.
+fn iso(text: &str, format: &str, this_year: i16) -> Option<String> {
     let (day, time) = match text.find(':') {
         Some(colon) => text.split_at(text[..colon].rfind(' ')?),
         None => (text, ""),
     };
-    let mut date = Date::strptime(spelling, day)
+
+    let mut date = Date::strptime(format, day)
         .ok()
         .filter(|date| date.year() >= 1000)?;
-    if spelling.ends_with("%y") {
+    if format.ends_with("%y") {
         let latest = this_year + YEARS_AHEAD;
-        date = Date::new(
-            latest - (latest - date.year()).rem_euclid(100),
-            date.month(),
-            date.day(),
-        )
-        .ok()?;
+        let year = latest - (latest - date.year()).rem_euclid(100);
+        date = Date::new(year, date.month(), date.day()).ok()?;
     }
+
     if time.is_empty() {
         return Some(date.to_string());
     }
     let time = TIMES
         .iter()
-        .find_map(|spelling| Time::strptime(spelling, time.trim()).ok())?;
+        .find_map(|format| Time::strptime(format, time.trim()).ok())?;
     Some(date.to_datetime(time).to_string())
 }
 
@@ -85,6 +84,7 @@ pub fn is_serial(column: &str, number: i64) -> bool {
         "updated",
         "due",
     ];
+
     matches!(number, 20_000..60_000 | 100_000_000_000..4_000_000_000_000)
         && NAMES
             .iter()

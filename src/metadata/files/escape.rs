@@ -8,7 +8,7 @@ use crate::metadata::Property;
 
 const MARK: char = '\'';
 /// Separates the items of a list.
-const INNER: &str = "|";
+const ITEM_SEPARATOR: &str = "|";
 
 /// Whether a spreadsheet may take the text for a formula. Japanese ones accept the signs in full
 /// width.
@@ -17,6 +17,7 @@ pub fn is_formula(text: &str) -> bool {
         .starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
 }
 
+/// Whether an export must mark the text, so that spreadsheets and imports leave it unchanged.
 fn needs_mark(text: &str, is_property: bool) -> bool {
     let text = text.trim_start_matches(MARK);
     if text.is_empty() || text != text.trim() {
@@ -25,6 +26,7 @@ fn needs_mark(text: &str, is_property: bool) -> bool {
     if !is_property {
         return is_formula(text);
     }
+
     let [with_point, with_comma] = numbers::property_readings(text);
     match with_point.or(with_comma) {
         _ if !matches!(property(text), Property::Text(_)) => true,
@@ -40,7 +42,7 @@ fn needs_mark(text: &str, is_property: bool) -> bool {
     }
 }
 
-/// The cell for a text.
+/// The cell for a text, with an apostrophe in front if it needs one.
 pub fn marked(text: &str, is_property: bool) -> String {
     if needs_mark(text, is_property) {
         format!("{MARK}{text}")
@@ -63,26 +65,24 @@ pub fn unmarked(cell: &str, is_property: bool, exported: bool) -> Option<&str> {
 
 /// The items of `a|b`, of `["a", "b"]`, or of a list as Python and NumPy print it.
 pub fn split(text: &str) -> Vec<String> {
-    let listed = || {
-        json::list(text)
-            .or_else(|| json::list(&text.replace("' '", "', '").replace("'\n '", "', '")))
-    };
-    let separated = || {
-        text.split(INNER)
-            .map(str::trim)
-            .filter(|item| !item.is_empty())
-            .map(Into::into)
-            .collect()
-    };
-    text.starts_with('[')
-        .then(listed)
-        .flatten()
-        .unwrap_or_else(separated)
+    if text.starts_with('[') {
+        // NumPy prints no commas between the items.
+        let with_commas = || text.replace("' '", "', '").replace("'\n '", "', '");
+        if let Some(items) = json::list(text).or_else(|| json::list(&with_commas())) {
+            return items;
+        }
+    }
+
+    text.split(ITEM_SEPARATOR)
+        .map(str::trim)
+        .filter(|item| !item.is_empty())
+        .map(Into::into)
+        .collect()
 }
 
 /// The reverse of [`split`]: `a|b` where that is unambiguous, else JSON.
 pub fn join(items: &[String]) -> String {
-    let plain = items.join(INNER);
+    let plain = items.join(ITEM_SEPARATOR);
     if split(&plain) == items {
         plain
     } else {

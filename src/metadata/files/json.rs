@@ -11,18 +11,20 @@ use serde_json::value::RawValue;
 use super::{
     Rows,
     json_objects::{Objects, as_json},
-    row::{Cell, Place, Row},
+    row::{Cell, Position, Row},
 };
 use crate::metadata::names::{PROPERTY, Part};
 
 /// Deepest nesting within a record.
 const MAX_DEPTH: usize = 8;
-/// More bytes than any name of a property has. Each value below a name gets a copy of it.
+/// Longest key, which exceeds any valid property name. It bounds memory, as each value below a key
+/// gets a copy of it.
 const MAX_NAME_BYTES: usize = 256;
 
 type Cells = Vec<(String, Cell)>;
 
-/// The members of an object. A map would drop repeated keys, and a parsed number its digits.
+/// The members of an object, with unparsed values. A map would drop repeated keys, and parsing a
+/// number could lose digits.
 #[derive(Default)]
 struct Members<'a>(Vec<(String, &'a RawValue)>);
 
@@ -68,32 +70,33 @@ fn check_name(name: &str) -> Result<(), String> {
     }
 }
 
+/// Reads the rows of a JSON file, one object at a time.
 pub fn rows<'a>(input: impl BufRead + 'a) -> Rows<'a> {
     let mut objects = Objects::new(input);
-    let mut place = Place { line: 0, record: 0 };
+    let mut position = Position { line: 0, record: 0 };
     let mut rows_of = move |line: u64, json: &str| {
-        let records = records(json).map_or_else(
-            |why| vec![Err(why)],
-            |all| all.into_iter().map(cells).collect(),
-        );
+        let records = match records(json) {
+            Ok(records) => records.into_iter().map(cells).collect(),
+            Err(reason) => vec![Err(reason)],
+        };
         let row = |cells: Result<Cells, String>| {
-            place = Place {
-                line,
-                record: if place.line == line {
-                    place.record + 1
-                } else {
-                    1
-                },
+            let record = if position.line == line {
+                position.record + 1
+            } else {
+                1
             };
+            position = Position { line, record };
             cells
-                .map(|cells| Row::new(place, cells))
-                .map_err(|why| format!("{place}: {why}"))
+                .map(|cells| Row::new(position, cells))
+                .map_err(|reason| format!("{position}: {reason}"))
         };
         records.into_iter().map(row).collect()
     };
+
     let objects = std::iter::from_fn(move || objects.next_object().transpose());
-    Box::new(objects.flat_map(move |object| {
-        object.map_or_else(|why| vec![Err(why)], |(line, json)| rows_of(line, &json))
+    Box::new(objects.flat_map(move |object| match object {
+        Ok((line, json)) => rows_of(line, &json),
+        Err(reason) => vec![Err(reason)],
     }))
 }
 
@@ -103,7 +106,7 @@ fn records(json: &str) -> Result<Vec<Members<'_>>, String> {
     let object: Members<'_> = parse(json)?;
     match (object.get("cid"), object.get("records")) {
         (None, Some(list)) => parse(list),
-        (None, None) => Err("it has no key 'cid'; pandas writes one with orient='records'".into()),
+        (None, None) => Err("the object has no key 'cid'; in pandas, use orient='records'".into()),
         (Some(cid), _) if cid.starts_with('{') => {
             let mut rows = Vec::new();
             let mut by_label = HashMap::new();
@@ -125,10 +128,9 @@ fn records(json: &str) -> Result<Vec<Members<'_>>, String> {
 
 fn cells(record: Members<'_>) -> Result<Cells, String> {
     let mut out = Vec::with_capacity(record.0.len());
-    record
-        .0
-        .into_iter()
-        .try_for_each(|(name, value)| flatten(name, value.get(), 0, &mut out))?;
+    for (name, value) in record.0 {
+        flatten(name, value.get(), 0, &mut out)?;
+    }
     Ok(out)
 }
 
@@ -140,6 +142,7 @@ fn flatten(name: String, json: &str, depth: usize, out: &mut Cells) -> Result<()
             "'{name}' is nested more than {MAX_DEPTH} levels deep"
         ));
     }
+
     let members = if json.starts_with('{') {
         let object: Members<'_> = parse(json)?;
         if name.starts_with("storage_locations.s3") {
@@ -150,7 +153,9 @@ fn flatten(name: String, json: &str, depth: usize, out: &mut Cells) -> Result<()
         out.extend(scalar(json)?.map(|cell| (name, cell)));
         return Ok(());
     } else if let Some(items) = scalars(json) {
-        out.extend((!items.is_empty()).then_some((name, Cell::List(items))));
+        if !items.is_empty() {
+            out.push((name, Cell::List(items)));
+        }
         return Ok(());
     } else {
         parse::<Vec<&RawValue>>(json)?
@@ -159,9 +164,11 @@ fn flatten(name: String, json: &str, depth: usize, out: &mut Cells) -> Result<()
             .map(|(at, item)| (at.to_string(), item))
             .collect()
     };
+
     if Part::named(&name).is_some_and(|part| !matches!(part, Part::Author | Part::Time)) {
         return Err(format!("'{name}' cannot hold objects"));
     }
+
     for (key, value) in members {
         let path = format!("{name}.{key}");
         let inner = match name.as_str() {
@@ -174,6 +181,7 @@ fn flatten(name: String, json: &str, depth: usize, out: &mut Cells) -> Result<()
     Ok(())
 }
 
+/// The URL of an S3 storage location in a record of `ipfs_kit_py`.
 fn s3_url(copy: &Members<'_>) -> Option<String> {
     let text = |key| parse::<String>(copy.get(key)?).ok();
     Some(format!("s3://{}/{}", text("bucket")?, text("key")?))
@@ -192,7 +200,10 @@ fn scalar(json: &str) -> Result<Option<Cell>, String> {
 fn scalars(json: &str) -> Option<Vec<String>> {
     let mut out = Vec::new();
     for item in parse::<Vec<&RawValue>>(json).ok()? {
-        let item = Some(item.get()).filter(|item| !item.starts_with(['[', '{']))?;
+        let item = item.get();
+        if item.starts_with(['[', '{']) {
+            return None;
+        }
         out.extend(scalar(item).ok()?.map(Cell::into_text));
     }
     Some(out)

@@ -1,5 +1,5 @@
-//! Cuts a file into its JSON objects, without holding more than one: on a line each, over several
-//! lines, or in an array.
+//! Splits a file into its JSON objects, holding one at a time. They may be on one line each, span
+//! several lines, or be in an array.
 //!
 //! What Python writes beyond JSON (`NaN`, `True`, `None`, single quotes) becomes JSON here;
 //! `serde_json` checks the rest.
@@ -8,6 +8,7 @@ use std::io::{BufRead, Bytes};
 
 /// The largest object, in bytes. One object may hold all records, as pandas writes them.
 const MAX_OBJECT_BYTES: usize = 64 << 20;
+/// Python's literals, with the JSON that replaces them.
 const PYTHON: [(&str, &str); 7] = [
     ("True", "true"),
     ("False", "false"),
@@ -25,7 +26,7 @@ pub struct Objects<R> {
     in_array: bool,
 }
 
-/// The JSON for a text that is one list or object.
+/// Converts a text that is exactly one list or object, in JSON or Python syntax, to JSON.
 pub fn as_json(text: &str) -> Option<String> {
     let mut input = Objects::new(text.trim().as_bytes());
     let first = input.byte().ok()?.filter(|byte| b"[{".contains(byte))?;
@@ -52,7 +53,7 @@ impl<R: BufRead> Objects<R> {
                     return self
                         .value(b'{')
                         .map(|text| Some((line, text)))
-                        .map_err(|why| format!("line {line}: {why}"));
+                        .map_err(|reason| format!("line {line}: {reason}"));
                 }
                 (Some(b'['), false) | (Some(b']'), true) => self.in_array = !self.in_array,
                 // The last three are a byte order mark.
@@ -66,7 +67,7 @@ impl<R: BufRead> Objects<R> {
                 (Some(other), _) => {
                     let found = other.escape_ascii();
                     return Err(format!(
-                        "line {line}: a record begins with '{{', not with '{found}'"
+                        "line {line}: expected '{{' at the start of a record, found '{found}'"
                     ));
                 }
             }
@@ -82,6 +83,7 @@ impl<R: BufRead> Objects<R> {
         else {
             return Ok(None);
         };
+
         self.line += u64::from(byte == b'\r' || (byte == b'\n' && self.previous != b'\r'));
         self.previous = byte;
         Ok(Some(byte))
@@ -90,7 +92,7 @@ impl<R: BufRead> Objects<R> {
     /// The next byte of a value that has `out` so far.
     fn inner_byte(&mut self, out: &[u8]) -> Result<u8, String> {
         if out.len() >= MAX_OBJECT_BYTES {
-            return Err("the object does not end within 64 MiB; write one record a line".into());
+            return Err("the object is larger than 64 MiB; write one record per line".into());
         }
         self.byte()?
             .ok_or_else(|| "a bracket or quote is not closed; the file may be cut off".into())
@@ -111,6 +113,7 @@ impl<R: BufRead> Objects<R> {
                 b'}' | b']' => depth -= 1,
                 _ => {}
             }
+
             out.push(byte);
             if byte.is_ascii_alphabetic()
                 && let Some((word, json)) = PYTHON
@@ -121,9 +124,11 @@ impl<R: BufRead> Objects<R> {
                 out.extend(json.bytes());
             }
         }
-        String::from_utf8(out).map_err(|_| "it is not UTF-8; save the file in that encoding".into())
+
+        String::from_utf8(out).map_err(|_| "the text is not UTF-8; save the file as UTF-8".into())
     }
 
+    /// Copies the string that `quote` opens to `out`, as a JSON string.
     fn string(&mut self, quote: u8, out: &mut Vec<u8>) -> Result<(), String> {
         out.push(b'"');
         loop {

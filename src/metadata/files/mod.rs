@@ -27,7 +27,12 @@ use std::{
 
 use encoding_rs::{Encoding, UTF_8, WINDOWS_1252};
 
-use self::{columns::Columns, notes::Notes, row::Row, table::Table};
+use self::{
+    columns::Columns,
+    notes::{NoteKind, Notes},
+    row::Row,
+    table::Table,
+};
 pub use self::{
     row::{column_name, property},
     table_writer::TableWriter,
@@ -37,11 +42,14 @@ use crate::base::Cid;
 
 /// The largest file that is read into memory, in bytes: a table, or JSON in UTF-16.
 const MAX_TEXT_BYTES: u64 = 1 << 30;
+/// The first bytes of formats that cannot be imported: ZIP (.xlsx), OLE (.xls), Parquet and gzip.
+const BINARY_SIGNATURES: [&[u8]; 4] =
+    [b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"PAR1\x15", b"\x1f\x8b"];
 
-/// How a file is read. `None` leaves a choice to its content.
+/// How a file is read. An option that is `None` is inferred from the file's content.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// Whether it is a table, or JSON.
+    /// Whether the file is a table rather than JSON.
     pub table: Option<bool>,
     /// Whether `3/4/2026` is in March.
     pub month_first: Option<bool>,
@@ -57,7 +65,7 @@ type Rows<'a> = Box<dyn Iterator<Item = Result<Row, String>> + 'a>;
 
 /// The records of a file, one for each CID. An error is the last item.
 pub struct Import<'a> {
-    /// `None` after the last row, or a bad one.
+    /// The rows of the second pass; `None` after the last row, or a bad one.
     rows: Option<Rows<'a>>,
     columns: Columns,
     /// Hashes of the CIDs with several rows. Only their records wait in `merged` for the end of the
@@ -73,19 +81,16 @@ impl<'a> Import<'a> {
     /// the bad one.
     pub fn open(mut input: impl BufRead + Seek + 'a, options: Options) -> Result<Self, String> {
         let head = input.fill_buf().map_err(|error| error.to_string())?;
-        if [
-            &b"PK\x03\x04"[..],
-            b"\xd0\xcf\x11\xe0",
-            b"PAR1\x15",
-            b"\x1f\x8b",
-        ]
-        .iter()
-        .any(|magic| head.starts_with(magic))
+        if BINARY_SIGNATURES
+            .iter()
+            .any(|magic| head.starts_with(magic))
         {
             return Err(
-                "it is a workbook, an archive or a Parquet file; save it as CSV or JSON".into(),
+                "cannot import a workbook, an archive or a Parquet file; save it as CSV or JSON"
+                    .into(),
             );
         }
+
         let is_utf16 = Encoding::for_bom(head).is_some_and(|(encoding, _)| encoding != UTF_8);
         let looks_like_table = || {
             decoded(head)
@@ -111,25 +116,30 @@ impl<'a> Import<'a> {
     fn of_table(table: &Table, options: Options) -> Result<Self, String> {
         let mut import = Self::survey(table.rows(), Columns::new(options, table.separator));
         if let Some(line) = table.header_below_title {
-            import.notes.add("title", "", || {
+            import.notes.add(NoteKind::SkippedTitle, "", || {
                 format!("line {line} names the columns; the lines above it are skipped")
             });
         }
+
+        // A dry run finds a bad row before any record is returned.
         import.rows = Some(table.rows());
         import.try_for_each(|record| record.map(drop))?;
         import.notes.close();
+
         Ok(Import {
             rows: Some(table.rows()),
             ..import
         })
     }
 
+    /// The first pass: tallies the columns, and finds the CIDs that have several rows.
     fn survey(rows: Rows<'_>, mut columns: Columns) -> Self {
         let mut hashes = Vec::new();
         for row in rows.map_while(Result::ok) {
             columns.observe(&row);
             hashes.extend(row.cid().ok().as_ref().map(hash));
         }
+
         hashes.sort_unstable();
         let repeated = hashes
             .windows(2)
@@ -154,25 +164,31 @@ impl<'a> Import<'a> {
     /// The record of a row, unless it waits for other rows about its CID.
     fn read(&mut self, row: Row) -> Result<Option<(Cid, Record)>, String> {
         let cid = row.cid()?;
-        let place = row.place;
+        let position = row.position;
         let record = row.into_record(&self.columns, &mut self.notes)?;
         record.check().map_err(|error| error.to_string())?;
         if !self.repeated.contains(&hash(&cid)) {
             return Ok(Some((cid, record)));
         }
+
         match self.merged.entry(as_v1(&cid)) {
-            btree_map::Entry::Vacant(first) => drop(first.insert((cid, record))),
-            btree_map::Entry::Occupied(mut earlier) => {
-                let both = merge(earlier.get().1.clone(), record);
-                both.check()
-                    .map_err(|error| format!("with the earlier rows about {cid}, {error}"))?;
-                earlier.get_mut().1 = both;
-                let note = || {
+            btree_map::Entry::Vacant(first) => {
+                first.insert((cid, record));
+            }
+            btree_map::Entry::Occupied(entry) => {
+                let (_, earlier) = entry.into_mut();
+                let merged = merge(earlier.clone(), record);
+                merged.check().map_err(|error| {
+                    format!("failed to merge with the earlier rows about {cid}: {error}")
+                })?;
+                *earlier = merged;
+
+                self.notes.add(NoteKind::RepeatedCid, "", || {
                     format!(
-                        "{place} repeats {cid}; the rows are merged, and a later value replaces an earlier one"
+                        "{position} repeats {cid}; the rows are merged, and a later value replaces \
+             an earlier one"
                     )
-                };
-                self.notes.add("repeated", "", note);
+                });
             }
         }
         Ok(None)
@@ -185,15 +201,20 @@ impl Iterator for Import<'_> {
     fn next(&mut self) -> Option<Parsed> {
         while let Some(row) = self.rows.as_mut().and_then(Iterator::next) {
             let read = row.and_then(|row| {
-                let place = row.place;
-                self.read(row).map_err(|why| format!("{place}: {why}"))
+                let position = row.position;
+                self.read(row)
+                    .map_err(|reason| format!("{position}: {reason}"))
             });
             match read {
                 Ok(Some(record)) => return Some(Ok(record)),
                 Ok(None) => {}
-                Err(why) => (self.rows, self.error) = (None, Some(why)),
+                Err(reason) => {
+                    self.rows = None;
+                    self.error = Some(reason);
+                }
             }
         }
+
         self.rows = None;
         self.merged
             .pop_first()
@@ -206,6 +227,7 @@ fn hash(cid: &Cid) -> u64 {
     BuildHasherDefault::<DefaultHasher>::default().hash_one(cid.hash().digest())
 }
 
+/// Merges two rows about one CID. Lists are joined; of other values, the later one wins.
 fn merge(mut earlier: Record, mut later: Record) -> Record {
     later
         .derived_from
@@ -214,6 +236,7 @@ fn merge(mut earlier: Record, mut later: Record) -> Record {
     earlier.tags.extend(later.tags);
     earlier.locations.extend(later.locations);
     earlier.properties.extend(later.properties);
+
     Record {
         name: later.name.or(earlier.name),
         title: later.title.or(earlier.title),
@@ -233,7 +256,7 @@ fn read_text(input: impl Read) -> Result<String, String> {
         .map_err(|error| error.to_string())?;
     if bytes.len() as u64 > MAX_TEXT_BYTES {
         return Err(
-            "it has more than 1 GiB; split it, or use JSON lines in UTF-8, which have no limit"
+            "the file exceeds 1 GiB; split it, or use JSON Lines in UTF-8, which has no limit"
                 .into(),
         );
     }
@@ -258,6 +281,7 @@ pub(crate) fn fuzz(data: &[u8]) {
         year: 2026,
         ..Options::default()
     };
+
     for (cid, record) in Import::open(Cursor::new(data), options)
         .into_iter()
         .flatten()

@@ -1,13 +1,45 @@
-//! Sans-IO: what an import tells its user, once for each kind of remark and column.
+//! Sans-IO: the notes that an import shows its user, one for each kind of note and column.
 
 /// Most notes; further remarks are only counted.
 const MAX_NOTES: usize = 100;
 
+/// What an import has assumed, merged or skipped.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum NoteKind {
+    AmbiguousDate,
+    ConvertedNumber,
+    GuessedCentury,
+    GuessedDecimalMark,
+    NotADate,
+    NotANumber,
+    RepeatedCid,
+    SerialDate,
+    SingleTag,
+    SkippedTitle,
+    TimeProperty,
+}
+
 struct Note {
-    kind: &'static str,
+    kind: NoteKind,
+    /// The column that the note is about; empty for the whole file.
     column: String,
+    /// The sentence about the first occurrence.
     first: String,
+    /// The number of further occurrences.
     more: u64,
+}
+
+impl Note {
+    fn sentence(&self) -> String {
+        let mut sentence = self.first.clone();
+        if !self.column.is_empty() {
+            sentence = format!("{}: {sentence}", self.column);
+        }
+        if self.more > 0 {
+            sentence = format!("{sentence} ({} more like it)", self.more);
+        }
+        sentence
+    }
 }
 
 #[derive(Default)]
@@ -18,10 +50,12 @@ pub struct Notes {
 }
 
 impl Notes {
-    pub fn add(&mut self, kind: &'static str, column: &str, sentence: impl FnOnce() -> String) {
+    /// Adds a note, or counts it if the column already has one of this kind.
+    pub fn add(&mut self, kind: NoteKind, column: &str, sentence: impl FnOnce() -> String) {
         if self.closed {
             return;
         }
+
         match self
             .notes
             .iter()
@@ -44,26 +78,12 @@ impl Notes {
     }
 
     pub fn sentences(&self) -> Vec<String> {
-        let sentence = |Note {
-                            column,
-                            first,
-                            more,
-                            ..
-                        }: &Note| {
-            let column = if column.is_empty() {
-                String::new()
-            } else {
-                format!("{column}: ")
-            };
-            let more = if *more == 0 {
-                String::new()
-            } else {
-                format!(" ({more} more like it)")
-            };
-            format!("{column}{first}{more}")
-        };
         let omitted =
             (self.omitted > 0).then(|| format!("{} more notes are left out", self.omitted));
-        self.notes.iter().map(sentence).chain(omitted).collect()
+        self.notes
+            .iter()
+            .map(Note::sentence)
+            .chain(omitted)
+            .collect()
     }
 }

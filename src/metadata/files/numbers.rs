@@ -1,20 +1,20 @@
-//! Sans-IO: the spellings of numbers become 1234.50, which queries can compare.
+//! Sans-IO: converts numbers to the form 1234.50, which queries can compare.
 
 use std::net::Ipv4Addr;
 
 use super::columns::Readings;
 
-/// What may stand between groups of digits.
+/// The characters that may separate groups of digits.
 const GROUP_MARKS: [char; 8] = [
     ',', '.', ' ', '\u{a0}', '\u{202f}', '\u{2009}', '\'', '\u{2019}',
 ];
 
-/// The text without group marks: if it has a decimal point, and if it has a decimal comma.
+/// The text as a plain number, read with a decimal point and with a decimal comma.
 pub fn readings(text: &str) -> Readings {
     ['.', ','].map(|mark| plain(text, mark))
 }
 
-/// As [`readings`], in a column that may hold anything.
+/// Like [`readings`], for a column that may hold anything: an IPv4 address is not a number.
 pub fn property_readings(text: &str) -> Readings {
     if text.parse::<Ipv4Addr>().is_ok() {
         [None, None]
@@ -27,6 +27,7 @@ fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
+/// The number in `text` with a decimal point and without group marks.
 fn plain(text: &str, decimal_mark: char) -> Option<String> {
     let (sign, rest) = text
         .strip_prefix(['-', '\u{2212}'])
@@ -39,7 +40,8 @@ fn plain(text: &str, decimal_mark: char) -> Option<String> {
         Some(mark) if exponent.is_empty() => ungrouped(whole, mark)?,
         _ => whole.to_owned(),
     };
-    // With a leading zero it is a code.
+
+    // Digits with a leading zero are a code, such as 0041.
     let is_number = is_digits(&digits)
         && (digits == "0" || !digits.starts_with('0'))
         && (point.is_empty() || is_digits(fraction))

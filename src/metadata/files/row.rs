@@ -2,7 +2,11 @@
 
 use std::fmt;
 
-use super::{columns::Columns, escape, notes::Notes};
+use super::{
+    columns::Columns,
+    escape,
+    notes::{NoteKind, Notes},
+};
 use crate::{
     base::{Cid, PeerId, cid, id_text},
     metadata::{
@@ -16,13 +20,13 @@ pub const NESTED: [&str; 3] = ["properties", "metadata", "storage_locations"];
 
 /// Where a row is in its file, counted from 1.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct Position {
     pub line: u64,
-    /// Among the records that begin in that line.
+    /// The row's number among the records that begin in `line`.
     pub record: u64,
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.record {
             1 => write!(f, "line {}", self.line),
@@ -31,6 +35,7 @@ impl fmt::Display for Place {
     }
 }
 
+/// A value as it was read, before its column's conventions are applied.
 #[derive(Debug)]
 pub enum Cell {
     /// From a table: it may spell a flag, a number or a date.
@@ -73,7 +78,7 @@ impl Cell {
     }
 }
 
-/// What a cell becomes.
+/// The part or property of a record that a cell is stored in.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Key {
     Part(Part),
@@ -81,7 +86,7 @@ pub enum Key {
 }
 
 pub struct Row {
-    pub place: Place,
+    pub position: Position,
     pub cells: Vec<(Key, Cell)>,
 }
 
@@ -115,15 +120,15 @@ pub fn property(text: &str) -> Property {
 impl Row {
     /// Gives named cells their meaning. Another tool's name for a part is a property if the row has
     /// that part already.
-    pub fn new(place: Place, named: Vec<(String, Cell)>) -> Row {
+    pub fn new(position: Position, named: Vec<(String, Cell)>) -> Row {
         let text = |part| {
-            named
+            let (_, cell) = named
                 .iter()
-                .find(|(name, _)| Part::named(name) == Some(part))?
-                .1
-                .text()
+                .find(|(name, _)| Part::named(name) == Some(part))?;
+            cell.text()
         };
         let exported = is_exported(text(Part::Author), text(Part::Time));
+
         let mut taken: Vec<Part> = named
             .iter()
             .filter_map(|(name, _)| Part::named(name))
@@ -137,7 +142,7 @@ impl Row {
                 Part::aliased(&name)
             };
             let key = match (own, alias) {
-                // The import has its own.
+                // An imported record gets a new author and time.
                 (Some(Part::Author | Part::Time), _) if exported => continue,
                 (_, Some(part)) if !exported && (part == Part::Tags || !taken.contains(&part)) => {
                     taken.push(part);
@@ -148,12 +153,13 @@ impl Row {
                 }
                 (Some(part), _) => Key::Part(part),
             };
+
             cells.push(match cell {
                 Cell::Text(text) if exported => (key, Cell::Literal(text)),
                 cell => (key, cell),
             });
         }
-        Row { place, cells }
+        Row { position, cells }
     }
 
     pub fn cid(&self) -> Result<Cid, String> {
@@ -163,9 +169,10 @@ impl Row {
             .filter(|(key, _)| *key == Key::Part(Part::Cid));
         match (cells.next().and_then(|(_, cell)| cell.text()), cells.next()) {
             (Some(text), None) => cid::parse(text).map_err(|error| error.to_string()),
-            (Some(_), Some(_)) => Err("it has 'cid' twice".into()),
+            (Some(_), Some(_)) => Err("the row has 'cid' twice".into()),
             (None, _) => Err(
-                "it has no CID; remove rows that are no records, such as units and totals".into(),
+                "the row has no CID; remove rows that are not records, such as units and totals"
+                    .into(),
             ),
         }
     }
@@ -175,16 +182,22 @@ impl Row {
         for (key, cell) in self.cells {
             match key {
                 Key::Part(Part::Cid | Part::Author | Part::Time) => {}
-                Key::Part(Part::Name) => once("name", record.name.replace(cell.into_text()))?,
-                Key::Part(Part::Title) => once("title", record.title.replace(cell.into_text()))?,
+                Key::Part(Part::Name) => {
+                    check_unset("name", record.name.replace(cell.into_text()))?
+                }
+                Key::Part(Part::Title) => {
+                    check_unset("title", record.title.replace(cell.into_text()))?
+                }
                 Key::Part(Part::Description) => {
-                    once("description", record.description.replace(cell.into_text()))?
+                    check_unset("description", record.description.replace(cell.into_text()))?
                 }
                 Key::Part(Part::Creator) => {
-                    once("creator", record.creator.replace(cell.into_text()))?
+                    check_unset("creator", record.creator.replace(cell.into_text()))?
                 }
-                Key::Part(Part::Type) => once("type", record.media_type.replace(cell.into_text()))?,
-                Key::Part(Part::Size) => once(
+                Key::Part(Part::Type) => {
+                    check_unset("type", record.media_type.replace(cell.into_text()))?
+                }
+                Key::Part(Part::Size) => check_unset(
                     "size",
                     std::mem::replace(&mut record.size, columns.size(cell)?),
                 )?,
@@ -193,8 +206,8 @@ impl Row {
                         .text()
                         .filter(|text| text.contains([',', ';']) && !text.contains(['|', '[']))
                     {
-                        notes.add("one tag", "tags", || {
-                            format!("'{text}' is one tag; a | separates several")
+                        notes.add(NoteKind::SingleTag, "tags", || {
+                            format!("'{text}' is one tag; separate several with |")
                         });
                     }
                     record.tags.extend(cell.into_list());
@@ -211,13 +224,15 @@ impl Row {
                     if Part::named(&name) == Some(Part::Time) {
                         let note = || {
                             format!(
-                                "queries name it {PROPERTY}time, since 'time' is when a record was written"
+                                "query it as `{PROPERTY}time`, because `time` is when a record was \
+                                 written"
                             )
                         };
-                        notes.add("time", &name, note);
+                        notes.add(NoteKind::TimeProperty, &name, note);
                     }
+
                     let value = columns.property(&name, cell, notes);
-                    once(&name, record.properties.get(&name))?;
+                    check_unset(&name, record.properties.get(&name))?;
                     record.properties.insert(name, value);
                 }
             }
@@ -226,8 +241,10 @@ impl Row {
     }
 }
 
-fn once<T>(name: &str, earlier: Option<T>) -> Result<(), String> {
-    earlier.map_or(Ok(()), |_| {
-        Err(format!("it has '{name}' twice; rename one"))
-    })
+/// Fails if an earlier cell of the row has already set `name`.
+fn check_unset<T>(name: &str, earlier: Option<T>) -> Result<(), String> {
+    match earlier {
+        Some(_) => Err(format!("the row has '{name}' twice; rename one")),
+        None => Ok(()),
+    }
 }

@@ -7,12 +7,13 @@ use csv::StringRecord;
 
 use super::{
     Rows, escape, json,
-    row::{Cell, NESTED, Place, Row, is_exported},
+    row::{Cell, NESTED, Position, Row, is_exported},
 };
 use crate::metadata::names::{PROPERTY, Part};
 
-/// The header is among so many lines, and within so many bytes.
+/// The number of lines that are searched for the header.
 const HEADER_LINES: usize = 50;
+/// Longest header.
 const HEADER_BYTES: usize = 4 << 20;
 /// Appended as a last line. If it does not come back as a row, an unclosed quote has swallowed it.
 const END: &str = "\0";
@@ -24,7 +25,7 @@ pub struct Table {
     pub header_below_title: Option<u64>,
     header_line: u64,
     names: Rc<[String]>,
-    /// From the header on.
+    /// The file from the header on, followed by [`END`].
     text: Bytes,
 }
 
@@ -50,14 +51,13 @@ pub fn is_unnamed(name: &str) -> bool {
 /// The separator and the cells of the header, if the text begins with one.
 fn header(text: &[u8]) -> Option<(u8, StringRecord)> {
     let read = |separator| {
-        Some((
-            separator,
-            records(Read::take(text, HEADER_BYTES as u64), separator)
-                .next()?
-                .ok()?,
-        ))
+        let cells = records(Read::take(text, HEADER_BYTES as u64), separator)
+            .next()?
+            .ok()?;
+        Some((separator, cells))
     };
     let names_cid = |cell: &str| Part::named(cell.trim().trim_matches('"')) == Some(Part::Cid);
+
     let mut readings = [b',', b';', b'\t'].into_iter().filter_map(read);
     readings
         .find(|(_, cells)| cells.iter().any(names_cid))
@@ -70,12 +70,18 @@ fn without_padding(text: &[u8], separator: u8) -> Vec<u8> {
     let mut at_start = true;
     let mut quoted_cell = false;
     let mut in_quotes = false;
+
     for &byte in text {
         if at_start && byte == b' ' {
             continue;
         }
-        quoted_cell = if at_start { byte == b'"' } else { quoted_cell };
-        in_quotes ^= quoted_cell && byte == b'"';
+
+        if at_start {
+            quoted_cell = byte == b'"';
+        }
+        if quoted_cell && byte == b'"' {
+            in_quotes = !in_quotes;
+        }
         at_start = !in_quotes && [separator, b'\r', b'\n'].contains(&byte);
         out.push(byte);
     }
@@ -92,23 +98,25 @@ impl Table {
         let found = starts
             .zip(1..)
             .find_map(|(start, line)| Some((start, line, header(&bytes[start..])?.0)));
-        let missing = || format!("its first {HEADER_LINES} lines name no column 'cid'");
+        let missing = || format!("found no column 'cid' in the first {HEADER_LINES} lines");
         let (start, header_line, separator) = found.ok_or_else(missing)?;
+
         // Excel may name the separator in a line of its own.
         let has_title = text[..start]
             .trim_start_matches("sep=")
             .contains(char::is_alphanumeric);
+
         let mut text = without_padding(&bytes[start..], separator);
         let (_, cells) = header(&text).ok_or_else(missing)?;
         let name = |cell: &str| {
             if cell.starts_with(PROPERTY) {
-                cell
+                cell.to_owned()
             } else {
-                cell.trim()
+                cell.trim().to_owned()
             }
-            .to_owned()
         };
         let names: Rc<[String]> = cells.iter().map(name).collect();
+
         let mut seen = BTreeSet::new();
         if let Some(name) = names
             .iter()
@@ -116,6 +124,7 @@ impl Table {
         {
             return Err(format!("two columns are named '{name}'; rename one"));
         }
+
         text.extend(["\n", END].concat().bytes());
         Ok(Table {
             separator,
@@ -126,6 +135,7 @@ impl Table {
         })
     }
 
+    /// The rows below the header, without the empty ones.
     pub fn rows(&self) -> Rows<'static> {
         let mut records = records(self.text.clone().reader(), self.separator)
             .enumerate()
@@ -133,12 +143,14 @@ impl Table {
         let table = self.clone();
         let mut line = self.header_line;
         let mut counted = 0;
+
         Box::new(std::iter::from_fn(move || {
             loop {
                 let (number, cells) = match records.next()? {
                     (number, Ok(cells)) => (number, cells),
                     (_, Err(error)) => return Some(Err(error.to_string())),
                 };
+
                 // The reader's own count misses empty lines and carriage returns.
                 let from = cells
                     .position()
@@ -150,11 +162,15 @@ impl Table {
                         .count();
                 line += line_ends(&table.text[counted..start]).count() as u64;
                 counted = start;
+
                 if records.peek().is_none() {
-                    let why = format!(
-                        "line {line} has a quote that is not closed; in a quoted cell, write a quote twice"
-                    );
-                    return (cells != [END][..]).then_some(Err(why));
+                    if cells == [END][..] {
+                        return None;
+                    }
+                    return Some(Err(format!(
+                        "line {line} has a quote that is not closed; in a quoted cell, write a \
+                     quote twice"
+                    )));
                 }
                 if number > 0 && cells.iter().any(|cell| !cell.trim().is_empty()) {
                     return Some(table.row(line, &cells));
@@ -172,6 +188,7 @@ impl Table {
             )
         };
         let exported = is_exported(cell_of(Part::Author), cell_of(Part::Time));
+
         let mut named = Vec::new();
         for (at, cell) in cells
             .iter()
@@ -182,9 +199,11 @@ impl Table {
                 let cells = cells.len();
                 let columns = self.names.len();
                 return Err(format!(
-                    "line {line} has {cells} cells for {columns} columns; quote cells that have the separator"
+                    "line {line} has {cells} cells for {columns} columns; quote cells that \
+                     contain the separator"
                 ));
             };
+
             // The index that pandas and R write in front: row numbers, or else labels.
             if self.names[..=at].iter().all(|name| is_unnamed(name)) {
                 if cell.trim().parse::<u64>().is_ok() {
@@ -197,20 +216,21 @@ impl Table {
                     at + 1
                 ));
             }
-            if let Some(nested) = NESTED
-                .contains(&name)
-                .then(|| json::nested(name, cell))
-                .flatten()
+
+            if NESTED.contains(&name)
+                && let Some(nested) = json::nested(name, cell)
             {
                 named.extend(nested);
                 continue;
             }
+
             let cell = match escape::unmarked(cell, Part::named(name).is_none(), exported) {
                 Some(text) => Cell::Literal(text.into()),
                 None => Cell::Untyped(cell.trim().into()),
             };
             named.push((name.to_owned(), cell));
         }
-        Ok(Row::new(Place { line, record: 1 }, named))
+
+        Ok(Row::new(Position { line, record: 1 }, named))
     }
 }

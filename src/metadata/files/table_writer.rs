@@ -11,7 +11,7 @@ use crate::{
     },
 };
 
-/// Writes a table with a column for each of some properties.
+/// Writes a table with a column for each part of a record, and for each of the given properties.
 pub struct TableWriter {
     properties: BTreeSet<String>,
 }
@@ -21,8 +21,7 @@ impl TableWriter {
         TableWriter { properties }
     }
 
-    /// The line with the names of the columns. It begins with the mark by which spreadsheets know
-    /// UTF-8.
+    /// The header line. It begins with a byte order mark, by which spreadsheets recognise UTF-8.
     pub fn header(&self) -> Vec<u8> {
         let column = |name: &String| {
             let special = escape::is_formula(name)
@@ -35,6 +34,7 @@ impl TableWriter {
                 column_name(name)
             }
         };
+
         let names = PARTS
             .iter()
             .map(|(name, _)| (*name).to_owned())
@@ -50,6 +50,7 @@ impl TableWriter {
                 .unwrap_or_default()
         };
         let list = |items: Vec<String>| text(&(!items.is_empty()).then(|| escape::join(&items)));
+
         let parts = [
             cid.to_string(),
             text(&record.name),
@@ -71,6 +72,7 @@ impl TableWriter {
                 Some(Property::Text(text)) => escape::marked(text, true),
                 other => other.map(Property::to_string).unwrap_or_default(),
             });
+
         line(parts.into_iter().chain(properties))
     }
 }

@@ -48,6 +48,7 @@ fn every_form_of_a_file_gives_the_same_record() {
     let table = "CID;name;Tags;Pages;size\r\n$A;\"Zürich; a, b\";a | b;12;1.5E+03\r\n;;;;\r\n";
     let expected = json!({"name": "Zürich; a, b", "tags": ["a", "b"], "size": 1500, "properties": {"Pages": 12}});
     let expected: [Record; 1] = [serde_json::from_value(expected).unwrap()];
+
     for file in [
         table,
         &format!("sep=;\r\n{table}"),
@@ -74,6 +75,7 @@ fn every_form_of_a_file_gives_the_same_record() {
             assert_eq!(read_with(&bytes, OPTIONS).unwrap().0, expected, "{file}");
         }
     }
+
     assert_eq!(
         read_with(&WINDOWS_1252.encode(&with_cids(table)).0, OPTIONS)
             .unwrap()
@@ -100,9 +102,10 @@ fn a_column_decides_how_its_dates_are_read_in_tables_and_in_json() {
         ),
         ("3/4/2026", "5/6/2026", "3/4/2026", "--dates"),
         ("1.2.10", "1.3.11", "1.2.10", ""),
-        ("03.04.2026", "soon", "2026-04-03", "'soon' is no date"),
+        ("03.04.2026", "soon", "2026-04-03", "'soon' is not a date"),
     ] {
         assert_first(&format!("cid;x\n$A;{first}\n$B;{second}\n"), value, note);
+
         let line = |cid, x| json!({"cid": cid, "properties": {"x": x}});
         assert_first(
             &format!("{}\n{}\n", line("$A", first), line("$B", second)),
@@ -124,13 +127,14 @@ fn a_column_decides_how_its_numbers_are_read() {
         ("1,5E+03", "1", "1.5E+03", "read as"),
         ("1,234", "5", "1.234", "--decimal point"),
         ("1.234", "5", "1.234", "--decimal comma"),
-        ("9,99", "n/a", "9.99", "'n/a' is stored as a text"),
-        ("9,99 €", "5 €", "9,99 €", "stored as a text"),
+        ("9,99", "n/a", "9.99", "'n/a' is stored as text"),
+        ("9,99 €", "5 €", "9,99 €", "stored as text"),
         ("192.168.100.200", "10.100.100.100", "192.168.100.200", ""),
         ("0041", "+4930", "0041", ""),
     ] {
         assert_first(&format!("cid;x\n$A;{first}\n$B;{second}\n"), value, note);
     }
+
     assert_first("cid,x\n$A,\"1,234\"", "1234", "--decimal comma");
     assert_first("cid,x\n$A,1.234", "1.234", "");
     assert_first("cid;x;y\n$A;1.234;0,5", "1234", "--decimal point");
@@ -162,6 +166,7 @@ fn options_decide_what_a_file_leaves_open() {
 fn a_second_name_for_a_part_loses_no_value() {
     let (records, _) =
         read(",cid,filename,name,author,creator,tag,tags,title\nfirst,$A,a,b,c,d,e,f,'90");
+
     let properties = json!({"index": "first", "filename": "a", "author": "c"});
     let expected = json!({"name": "b", "creator": "d", "tags": ["e", "f"], "title": "'90", "properties": properties});
     assert_eq!(records, [serde_json::from_value(expected).unwrap()]);
@@ -176,13 +181,13 @@ fn errors_name_the_line() {
             "line 5: the size 'big'",
         ),
         ("cid,size\r$A,1\r$B,1.5\r", "line 3: the size"),
-        ("cid,name\n,b\n", "line 2: it has no CID"),
+        ("cid,name\n,b\n", "line 2: the row has no CID"),
         ("cid,,name\n$A,a,b\n", "column 2, which has no name"),
         ("cid,\"name\n$A,b\n", "line 1 has a quote"),
         ("PK\x03\x04", "workbook"),
         (
             "{\"cid\":\"$A\"}\r{\"cid\":\"$B\",\"x\":1,\"x\":2}",
-            "line 2: it has 'x' twice",
+            "line 2: the row has 'x' twice",
         ),
         (
             r#"[{"cid":"$A"},{"cid":"$B","size":1.024}]"#,
@@ -213,15 +218,22 @@ proptest! {
         let [title, tag, other, name, value] = texts;
         let mut exported = json!({"title": title, "tags": [tag, other], "properties": {name.clone(): value}});
         let record: Record = serde_json::from_value(exported.clone()).unwrap();
-        let (author, time) = ("12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8", "2026-12-31T10:00:00Z");
-        (exported["cid"], exported["author"], exported["time"]) = ("bafkqaaa".into(), author.into(), time.into());
+        let author = "12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8";
+        let time = "2026-12-31T10:00:00Z";
+        exported["cid"] = "bafkqaaa".into();
+        exported["author"] = author.into();
+        exported["time"] = time.into();
+
         let writer = TableWriter::new([name].into());
-        let table = [writer.header(), writer.line(&"bafkqaaa".parse().unwrap(), &record, author, time)].concat();
+        let line = writer.line(&"bafkqaaa".parse().unwrap(), &record, author, time);
+        let table = [writer.header(), line].concat();
+
         for row in csv::ReaderBuilder::new().has_headers(false).from_reader(&table[..]).records() {
             for cell in &row.unwrap() {
                 prop_assert!(!cell.starts_with(['=', '+', '-', '@', '\t', '\r']) || cell.parse::<f64>().is_ok(), "{cell}");
             }
         }
+
         for file in [table, exported.to_string().into_bytes()] {
             prop_assert_eq!(&read_with(&file, OPTIONS).unwrap().0, std::slice::from_ref(&record));
         }

@@ -17,6 +17,8 @@ pub use scan::Scan;
 
 /// Most records that a query returns.
 pub const MAX_LIMIT: usize = 10_000;
+/// The limit of a query that sets none.
+const DEFAULT_LIMIT: usize = 100;
 
 /// A part of a record that conditions name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,33 +58,33 @@ pub enum Operator {
     Words,
     /// Less than a number or a time.
     Less,
-    /// Not greater.
+    /// Less than or equal to a number or a time.
     LessOrEqual,
-    /// Greater.
+    /// Greater than a number or a time.
     Greater,
-    /// Not less.
+    /// Greater than or equal to a number or a time.
     GreaterOrEqual,
 }
 
 /// A condition on a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// All of them; none is always true.
+    /// All of these conditions hold. An empty list matches every record.
     All(Vec<Condition>),
-    /// One of them.
+    /// At least one of these conditions holds.
     Any(Vec<Condition>),
-    /// Not this.
+    /// This condition does not hold.
     Not(Box<Condition>),
     /// A comparison.
     Compare {
         /// The part that is compared.
         field: Field,
-        /// How.
+        /// How the field is compared.
         operator: Operator,
-        /// With what; in lower case for [`Operator::Equal`], except for peer ids, and CIDs in
-        /// version 1.
+        /// The value to compare with. For [`Operator::Equal`] it is in lower case, except for peer
+        /// ids, and a CID is in version 1.
         text: String,
-        /// The same as a number, where that is possible.
+        /// The value as a number, if it is one.
         number: Option<Number>,
     },
 }
@@ -131,7 +133,7 @@ impl Query {
         Ok(Query {
             condition: parse::condition(text, now_ms)?,
             order: Order::default(),
-            limit: 100,
+            limit: DEFAULT_LIMIT,
         })
     }
 
@@ -144,13 +146,30 @@ impl Query {
 /// The words of a text, in lower case. Chinese and Japanese have no spaces, so each of their
 /// characters is a word.
 pub fn words(text: &str) -> impl Iterator<Item = String> {
-    let is_word = |c: char| matches!(c, '\u{3040}'..='\u{30ff}' | '\u{3400}'..='\u{9fff}' | '\u{20000}'..='\u{3ffff}');
     let parts = text
         .split(|c: char| !c.is_alphanumeric())
-        .flat_map(move |run| run.split_inclusive(is_word));
-    let words = parts
-        .flat_map(move |part| <[_; 2]>::from(part.split_at(part.trim_end_matches(is_word).len())));
+        .flat_map(|run| run.split_inclusive(is_cjk));
+    let words = parts.flat_map(|part| {
+        let (word, character) = part.split_at(part.trim_end_matches(is_cjk).len());
+        [word, character]
+    });
     words.filter(|word| !word.is_empty()).map(str::to_lowercase)
+}
+
+/// Whether a character is kana or a Han ideograph.
+fn is_cjk(c: char) -> bool {
+    matches!(c, '\u{3040}'..='\u{30ff}' | '\u{3400}'..='\u{9fff}' | '\u{20000}'..='\u{3ffff}')
+}
+
+/// The patterns of a word search: the words of `text`, with its trailing `*` on the last one.
+fn word_patterns(text: &str) -> Vec<String> {
+    let mut patterns: Vec<String> = words(text).collect();
+    if text.ends_with('*')
+        && let Some(last) = patterns.last_mut()
+    {
+        last.push('*');
+    }
+    patterns
 }
 
 /// The values of the properties whose name is `name` in lower case.
@@ -163,11 +182,12 @@ pub(super) fn properties<'r>(record: &'r Record, name: &str) -> impl Iterator<It
 }
 
 impl Field {
-    /// The texts of this part.
+    /// The values of this field in an entry, as text.
     fn texts(&self, entry: &Entry) -> Vec<String> {
         let Some(record) = &entry.record else {
             return Vec::new();
         };
+
         let one = |text: &Option<String>| text.iter().cloned().collect::<Vec<_>>();
         match self {
             Field::Text => record.texts().cloned().collect(),
@@ -188,10 +208,12 @@ impl Field {
         }
     }
 
+    /// The values of this field in an entry that are numbers.
     fn numbers(&self, entry: &Entry) -> Vec<Number> {
         let Some(record) = &entry.record else {
             return Vec::new();
         };
+
         let whole = |number: Option<u64>| {
             Vec::from_iter(number.and_then(|n| i64::try_from(n).ok()).map(Number::from))
         };
@@ -215,7 +237,7 @@ impl std::fmt::Display for Property {
 }
 
 impl Condition {
-    /// Whether an entry fulfils it.
+    /// Whether an entry fulfils the condition.
     pub fn matches(&self, entry: &Entry) -> bool {
         match self {
             Condition::All(all) => all.iter().all(|condition| condition.matches(entry)),
@@ -239,20 +261,16 @@ impl Condition {
                 Operator::Equal => field
                     .texts(entry)
                     .iter()
-                    .any(|found| fits(&found.to_lowercase(), text)),
+                    .any(|found| matches_pattern(&found.to_lowercase(), text)),
                 Operator::Words => {
                     let found: Vec<String> = field
                         .texts(entry)
                         .iter()
                         .flat_map(|text| words(text))
                         .collect();
-                    let mut wanted: Vec<String> = words(text).collect();
-                    if let Some(last) = wanted.last_mut().filter(|_| text.ends_with('*')) {
-                        last.push('*');
-                    }
-                    wanted
+                    word_patterns(text)
                         .iter()
-                        .all(|word| found.iter().any(|found| fits(found, word)))
+                        .all(|word| found.iter().any(|found| matches_pattern(found, word)))
                 }
                 _ => {
                     let orders: Vec<_> = match number {
@@ -267,6 +285,7 @@ impl Condition {
                             .filter_map(|found| Some(day(found)?.cmp(&day(text)?)))
                             .collect(),
                     };
+
                     orders.iter().any(|order| match operator {
                         Operator::Less => order.is_lt(),
                         Operator::LessOrEqual => order.is_le(),
@@ -284,12 +303,13 @@ pub(super) fn day(text: &str) -> Option<jiff::civil::Date> {
     text.get(..10)?.parse().ok()
 }
 
-/// Whether a text is the pattern, in which each `*` stands for any text.
-pub(super) fn fits(text: &str, pattern: &str) -> bool {
+/// Whether `text` matches `pattern`, in which each `*` stands for any text.
+pub(super) fn matches_pattern(text: &str, pattern: &str) -> bool {
     let mut parts = pattern.split('*');
     let (Some(first), Some(last)) = (parts.next(), parts.next_back()) else {
         return text == pattern;
     };
+
     let middle = text
         .strip_prefix(first)
         .and_then(|rest| rest.strip_suffix(last));

@@ -6,9 +6,9 @@ use crate::metadata::Property;
 /// A whole or decimal number. The index has only its floor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Number {
-    /// The greatest whole number that is not greater.
+    /// The number, rounded down.
     pub floor: i64,
-    /// The rest, in units of 2^-64.
+    /// The fractional part, in units of 2^-64.
     fraction: u64,
 }
 
@@ -22,14 +22,16 @@ impl Number {
     /// `factor` times the number in `text`. Texts such as `+4930` and `0041` are codes, not
     /// numbers.
     pub(super) fn parse(text: &str, factor: i64) -> Option<Number> {
-        if let [b'0', b'0'..=b'9', ..] | [..b'0' | b':'.., ..] =
-            text.strip_prefix('-').unwrap_or(text).as_bytes()
-        {
+        let unsigned = text.strip_prefix('-').unwrap_or(text);
+        let has_leading_zero = matches!(unsigned.as_bytes(), [b'0', b'0'..=b'9', ..]);
+        if has_leading_zero || !unsigned.starts_with(|c: char| c.is_ascii_digit()) {
             return None;
         }
+
         if let Ok(whole) = text.parse::<i64>() {
             return whole.checked_mul(factor).map(Number::from);
         }
+
         let value = text.parse::<f64>().ok()? * factor as f64;
         let floor = value.floor() as i64;
         let fraction = ((value - value.floor()) * u64::MAX as f64) as u64;

@@ -21,6 +21,7 @@ const MAX_BYTES: usize = 4096;
 /// Deepest nesting of parentheses and `not`.
 const MAX_DEPTH: usize = 32;
 
+/// The spellings of the operators, each before its own prefixes. `None` means "not equal".
 const OPERATORS: [(&str, Option<Operator>); 11] = [
     ("===", Some(Operator::Equal)),
     ("==", Some(Operator::Equal)),
@@ -35,8 +36,10 @@ const OPERATORS: [(&str, Option<Operator>); 11] = [
     (">", Some(Operator::Greater)),
 ];
 
+/// A recursive descent parser.
 struct Parser<'a> {
     text: &'a str,
+    /// The byte offset of the next token.
     at: usize,
     now_ms: u64,
     depth: usize,
@@ -51,11 +54,12 @@ pub fn condition(text: &str, now_ms: u64) -> Result<Condition, MetadataError> {
         depth: 0,
     };
     if text.len() > MAX_BYTES {
-        return Err(parser.wrong(format!(
-            "it has {} bytes, at most {MAX_BYTES} are allowed",
+        return Err(parser.error(format!(
+            "the query has {} bytes, at most {MAX_BYTES} are allowed",
             text.len()
         )));
     }
+
     if parser
         .rest()
         .strip_prefix('[')
@@ -63,34 +67,39 @@ pub fn condition(text: &str, now_ms: u64) -> Result<Condition, MetadataError> {
     {
         return parser.filters();
     }
+
     let condition = parser.any()?;
-    match parser.rest().is_empty() {
-        true => Ok(condition),
-        false => Err(parser.wrong("a ')' without its '('")),
+    if !parser.rest().is_empty() {
+        return Err(parser.error("a ')' without its '('"));
     }
+    Ok(condition)
 }
 
 impl<'a> Parser<'a> {
-    fn wrong(&self, reason: impl Into<String>) -> MetadataError {
+    fn error(&self, reason: impl Into<String>) -> MetadataError {
         MetadataError::Query {
             at: self.text[..self.at].chars().count() + 1,
             reason: reason.into(),
         }
     }
 
+    /// Skips whitespace, and returns the unread text.
     fn rest(&mut self) -> &'a str {
         let rest = self.text[self.at..].trim_start();
         self.at = self.text.len() - rest.len();
         rest
     }
 
-    /// Takes a word that stands alone.
+    /// Consumes `word` if it is next, ignoring case. A keyword must not be the start of a longer
+    /// word.
     fn take(&mut self, word: &str) -> bool {
         let Some((start, after)) = self.rest().split_at_checked(word.len()) else {
             return false;
         };
-        let alone =
-            !word.starts_with(char::is_alphabetic) || after.is_empty() || after.starts_with(ends);
+
+        let alone = !word.starts_with(char::is_alphabetic)
+            || after.is_empty()
+            || after.starts_with(ends_value);
         let found = alone && start.eq_ignore_ascii_case(word);
         if found {
             self.at += word.len();
@@ -98,25 +107,28 @@ impl<'a> Parser<'a> {
         found
     }
 
+    /// Parses conditions that are joined by `or`.
     fn any(&mut self) -> Result<Condition, MetadataError> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
-            return Err(self.wrong(format!("more than {MAX_DEPTH} levels")));
+            return Err(self.error(format!("nested more than {MAX_DEPTH} levels deep")));
         }
+
         let mut any = vec![self.all()?];
         while self.take("or") {
             any.push(self.all()?);
         }
+
         // An empty part would match every record.
-        match (
-            any.contains(&Condition::All(Vec::new())),
-            any.len(),
-            self.depth,
-        ) {
-            (true, 2.., _) => return Err(self.wrong("'or' needs a condition on both sides")),
-            (true, _, 2..) => return Err(self.wrong("the parentheses are empty")),
-            _ => {}
+        if any.contains(&Condition::All(Vec::new())) {
+            if any.len() > 1 {
+                return Err(self.error("'or' needs a condition on both sides"));
+            }
+            if self.depth > 1 {
+                return Err(self.error("the parentheses are empty"));
+            }
         }
+
         self.depth -= 1;
         Ok(if any.len() == 1 {
             any.remove(0)
@@ -125,6 +137,7 @@ impl<'a> Parser<'a> {
         })
     }
 
+    /// Parses conditions that are joined by `and` or by spaces.
     fn all(&mut self) -> Result<Condition, MetadataError> {
         let mut all = Vec::new();
         loop {
@@ -132,17 +145,20 @@ impl<'a> Parser<'a> {
             if rest.is_empty() || rest.starts_with(')') {
                 break;
             }
+
             let before = self.at;
             if self.take("or") {
                 self.at = before;
                 break;
             }
+
             let joined = self.take("and");
             if joined && (all.is_empty() || self.rest().is_empty()) {
-                return Err(self.wrong("'and' needs a condition on both sides"));
+                return Err(self.error("'and' needs a condition on both sides"));
             }
             all.push(self.one()?);
         }
+
         Ok(if all.len() == 1 {
             all.remove(0)
         } else {
@@ -150,30 +166,34 @@ impl<'a> Parser<'a> {
         })
     }
 
+    /// Parses a negation, a condition in parentheses, or a comparison.
     fn one(&mut self) -> Result<Condition, MetadataError> {
         if self.take("not") {
             self.depth += 1;
             if self.depth > MAX_DEPTH || self.rest().is_empty() {
-                return Err(self.wrong("'not' needs a condition"));
+                return Err(self.error("'not' needs a condition"));
             }
             let condition = self.one()?;
             self.depth -= 1;
             return Ok(Condition::Not(Box::new(condition)));
         }
+
         if self.take("(") {
             let inner = self.any()?;
             return if self.take(")") {
                 Ok(inner)
             } else {
-                Err(self.wrong("a ')' is missing"))
+                Err(self.error("a ')' is missing"))
             };
         }
+
         self.compare()
     }
 
     /// Reads `[(name, operator, value), …]`, all of which must hold.
     fn filters(&mut self) -> Result<Condition, MetadataError> {
-        const FORM: &str = r#"a list of filters is written as [("type", "==", "text/plain"), ("size", "<", 1000)]"#;
+        const FORM: &str = r#"expected a list of filters such as [("type", "==", "text/plain"), ("size", "<", 1000)]"#;
+
         let mut all = Vec::new();
         self.take("[");
         while self.take("(") || self.take("[") {
@@ -182,28 +202,31 @@ impl<'a> Parser<'a> {
             let (_, operator) = OPERATORS
                 .iter()
                 .find(|(known, _)| *known == sign)
-                .ok_or_else(|| self.wrong(FORM))?;
+                .ok_or_else(|| self.error(FORM))?;
             let value = self.item()?;
             all.push(self.comparison(&name, *operator, &value)?);
             if !self.take(")") && !self.take("]") {
-                return Err(self.wrong(FORM));
+                return Err(self.error(FORM));
             }
             self.take(",");
         }
+
         if self.take("]") && self.rest().is_empty() {
             Ok(Condition::All(all))
         } else {
-            Err(self.wrong(FORM))
+            Err(self.error(FORM))
         }
     }
 
+    /// Parses one item of a filter, and the comma after it.
     fn item(&mut self) -> Result<String, MetadataError> {
         self.rest();
-        let item = self.value(|c| ends(c) || c == ',' || c == ']')?;
+        let item = self.value(|c| ends_value(c) || c == ',' || c == ']')?;
         self.take(",");
         Ok(item)
     }
 
+    /// Parses `FIELD OPERATOR VALUE`, or a value alone.
     fn compare(&mut self) -> Result<Condition, MetadataError> {
         let rest = self.rest();
         let (name, after) = quoted(rest).unwrap_or_else(|| {
@@ -211,17 +234,20 @@ impl<'a> Parser<'a> {
             let after = bare.trim_start_matches(|c: char| c.is_alphanumeric() || "_-.".contains(c));
             rest.split_at(rest.len() - after.len())
         });
+
         let Some((sign, operator)) = OPERATORS.iter().find(|(sign, _)| after.starts_with(sign))
         else {
-            let text = self.value(ends)?;
+            let text = self.value(ends_value)?;
             return self.comparison("text", Some(Operator::Words), &text);
         };
         if name.is_empty() {
-            return Err(self.wrong("write a comparison without spaces, as in size>10"));
+            return Err(self.error("write a comparison without spaces, as in size>10"));
         }
+
         self.at = self.text.len() - after.len() + sign.len();
         let start = self.at;
-        let value = self.value(ends)?;
+        let value = self.value(ends_value)?;
+
         // Errors point at the value.
         let end = std::mem::replace(&mut self.at, start);
         let condition = self.comparison(name, *operator, &value)?;
@@ -229,7 +255,7 @@ impl<'a> Parser<'a> {
         Ok(condition)
     }
 
-    /// Compares every field that `name` may mean. No operator stands for `!=`.
+    /// The condition on every field that `name` may mean. An `operator` of `None` means `!=`.
     fn comparison(
         &self,
         name: &str,
@@ -246,6 +272,7 @@ impl<'a> Parser<'a> {
                 }
             }
         }
+
         let condition = match (any.len(), error) {
             (0, Some(error)) => return Err(error),
             (1, _) => any.remove(0),
@@ -258,6 +285,7 @@ impl<'a> Parser<'a> {
         })
     }
 
+    /// The comparison of one field, with the value normalised and checked for that field.
     fn of_field(
         &self,
         field: Field,
@@ -266,7 +294,7 @@ impl<'a> Parser<'a> {
     ) -> Result<Condition, MetadataError> {
         if operator == Operator::Words {
             if words(&text).next().is_none() {
-                return Err(self.wrong(format!("'{text}' has no word to search for")));
+                return Err(self.error(format!("'{text}' has no word to search for")));
             }
             return Ok(Condition::Compare {
                 field,
@@ -275,34 +303,46 @@ impl<'a> Parser<'a> {
                 number: None,
             });
         }
+
         let text = match (&field, text) {
             (Field::Cid, text) => {
-                as_v1(&cid::parse(&text).map_err(|_| self.wrong(format!("'{text}' is no CID")))?)
-                    .to_string()
+                let cid =
+                    cid::parse(&text).map_err(|_| self.error(format!("'{text}' is not a CID")))?;
+                as_v1(&cid).to_string()
             }
             (Field::Author, text) => text,
             (_, text) => text.to_lowercase(),
         };
-        let compares = operator != Operator::Equal;
-        // The version 1.10 is not 1.1.
-        let is_spelling = !compares && matches!(field, Field::Property(_)) && text.contains('.');
+
+        let is_ordering = operator != Operator::Equal;
+        // With `=`, a property's decimals are compared as text: version 1.10 is not 1.1.
+        let is_spelling = !is_ordering && matches!(field, Field::Property(_)) && text.contains('.');
         let number = self.number(&field, &text).filter(|_| !is_spelling);
-        // Only where a number is needed: after `=`, 12e3 may be a code.
-        let number =
-            number.or_else(|| Number::parse(&text, 1).filter(|_| compares && field != Field::Time));
+        // An exponent is read only where a number is needed: after `=`, 12e3 may be a code.
+        let number = number
+            .or_else(|| Number::parse(&text, 1).filter(|_| is_ordering && field != Field::Time));
+
         let is_day =
             matches!(field, Field::Property(_)) && text.len() == 10 && super::day(&text).is_some();
-        if number.is_none() && !is_day && (compares || field == Field::Size || field == Field::Time)
+        if number.is_none()
+            && !is_day
+            && (is_ordering || field == Field::Size || field == Field::Time)
         {
-            return Err(self.wrong(match field {
-                Field::Time => "a time is written as 2026-12-31, 2026-12-31T10:00:00Z or, back from now, as 12h or 7d",
-                Field::Property(_) => "a number is needed, such as 100 or 10MiB, or a day such as 2026-12-31",
+            return Err(self.error(match field {
+                Field::Time => {
+                    "expected a time such as 2026-12-31 or 2026-12-31T10:00:00Z, or an age such \
+                 as 12h or 7d"
+                }
+                Field::Property(_) => {
+                    "a number is needed, such as 100 or 10MiB, or a date such as 2026-12-31"
+                }
                 _ => "a number is needed, such as 100 or 10MiB",
             }));
         }
-        if field == Field::Time && !compares {
-            return Err(self.wrong("times are compared by <, <=, > and >="));
+        if field == Field::Time && !is_ordering {
+            return Err(self.error("times are compared by <, <=, > and >="));
         }
+
         Ok(Condition::Compare {
             field,
             operator,
@@ -311,14 +351,14 @@ impl<'a> Parser<'a> {
         })
     }
 
-    /// A value in quotes, or up to the next character that `ends` it.
-    fn value(&mut self, ends: fn(char) -> bool) -> Result<String, MetadataError> {
+    /// Parses a value in quotes, or up to the next character for which `ends_value` is true.
+    fn value(&mut self, ends_value: fn(char) -> bool) -> Result<String, MetadataError> {
         let rest = &self.text[self.at..];
-        let (value, after) = match (quoted(rest), rest.find(ends).unwrap_or(rest.len())) {
+        let (value, after) = match (quoted(rest), rest.find(ends_value).unwrap_or(rest.len())) {
             (Some(found), _) => found,
-            (None, 0) => return Err(self.wrong("a value is missing")),
+            (None, 0) => return Err(self.error("a value is missing")),
             (None, _) if rest.starts_with('"') => {
-                return Err(self.wrong("a closing '\"' is missing"));
+                return Err(self.error("a closing '\"' is missing"));
             }
             (None, end) => rest.split_at(end),
         };
@@ -326,11 +366,14 @@ impl<'a> Parser<'a> {
         Ok(value.to_owned())
     }
 
+    /// Reads a number with an optional size unit or, for `time`, a date or an age, which becomes
+    /// milliseconds since 1970.
     fn number(&self, field: &Field, text: &str) -> Option<Number> {
         let digits = text
             .find(|c: char| !c.is_ascii_digit() && !"-.".contains(c))
             .unwrap_or(text.len());
         let (number, unit) = text.split_at(digits);
+
         if *field != Field::Time {
             let factor = match unit {
                 "" | "b" => 1,
@@ -342,6 +385,7 @@ impl<'a> Parser<'a> {
             };
             return Number::parse(number, factor);
         }
+
         let seconds = match unit {
             "s" => 1,
             "m" | "min" => 60,
@@ -360,6 +404,7 @@ impl<'a> Parser<'a> {
                 return Some(at.as_millisecond().into());
             }
         };
+
         let ago = number
             .parse::<i64>()
             .ok()?
@@ -372,7 +417,7 @@ impl<'a> Parser<'a> {
     }
 }
 
-/// What is within the quotes that a text begins with, and what follows them.
+/// Splits a text that begins with a quote into the quoted part and the rest.
 fn quoted(text: &str) -> Option<(&str, &str)> {
     const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
     QUOTES.into_iter().find_map(|(open, close)| {
@@ -380,7 +425,7 @@ fn quoted(text: &str) -> Option<(&str, &str)> {
         let mut splits = inner
             .match_indices(close)
             .map(|(at, mark)| (&inner[..at], &inner[at + mark.len()..]));
-        // Within a word it is an apostrophe.
+        // Within a word, a single quote is an apostrophe.
         splits.find(|(_, after)| open == '"' || !after.starts_with(char::is_alphanumeric))
     })
 }
@@ -391,7 +436,7 @@ fn fields(name: &str, value: &str) -> Vec<Field> {
     let property = Field::Property(name.strip_prefix(PROPERTY).unwrap_or(name).to_owned());
     let field = match Part::named(name).or_else(|| Part::aliased(name)) {
         _ if name == "text" => Field::Text,
-        // An import stores a person in one of the last two.
+        // An import stores an author that is a person as the creator, or as a property.
         Some(Part::Author) if id_text::decode::<PeerId>(value).is_err() => {
             return vec![Field::Author, Field::Creator, property];
         }
@@ -407,6 +452,7 @@ fn fields(name: &str, value: &str) -> Vec<Field> {
         Some(Part::Time) => Field::Time,
         Some(Part::DerivedFrom | Part::Locations) | None => return vec![property],
     };
+
     // A record has `tags`, and a condition is about one `tag`.
     let is_alias = if field == Field::Tag {
         name == "tags"
@@ -430,7 +476,7 @@ fn spellings(text: &str, operator: Option<Operator>) -> BTreeSet<String> {
     [text.to_owned(), text.nfc().collect(), text.nfd().collect()].into()
 }
 
-fn ends(c: char) -> bool {
+fn ends_value(c: char) -> bool {
     c.is_whitespace() || c == '(' || c == ')'
 }
 
@@ -461,6 +507,7 @@ mod tests {
             Condition::Compare { number, .. } => number.unwrap().floor,
             other => panic!("{other:?}"),
         };
+
         assert_eq!(number("size>10MiB"), 10 << 20);
         assert_eq!(number("size>1.5k"), 1_536);
         assert_eq!(number("pages>=7"), 7);
@@ -503,6 +550,7 @@ mod tests {
                 other => panic!("{text}: {other:?}"),
             }
         }
+
         assert!(
             condition(&"(".repeat(1_000), 0).is_err()
                 && condition(&"not ".repeat(1_000), 0).is_err()

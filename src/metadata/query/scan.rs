@@ -9,7 +9,7 @@ use std::{
 
 use sha2::{Digest, Sha256};
 
-use super::{Condition, Field, Number, Operator, words};
+use super::{Condition, Field, Number, Operator, word_patterns, words};
 use crate::{
     base::{Cid, PeerId, id_text},
     metadata::record::Entry,
@@ -17,8 +17,10 @@ use crate::{
 
 /// Longest term of a text, in bytes; longer ones are cut, so every candidate is checked anyway.
 const MAX_TERM_BYTES: usize = 64;
+/// Added to the cost of a scan over many terms, which makes it cost more than any exact one.
+const WIDE_SCAN_COST: u8 = 10;
 
-/// The kinds of terms, in their first byte. Lower ones promise fewer records.
+/// The kind of a term, which is its first byte. Lower kinds are usually more selective.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 enum Kind {
@@ -77,6 +79,7 @@ pub fn terms(entry: &Entry) -> Vec<Vec<u8>> {
     let Some(record) = &entry.record else {
         return Vec::new();
     };
+
     let mut out = Vec::with_capacity(24);
     out.extend([
         author_term(&entry.author),
@@ -90,10 +93,12 @@ pub fn terms(entry: &Entry) -> Vec<Vec<u8>> {
     ] {
         out.extend(text.iter().map(|text| text_term(kind, text)));
     }
+
     for (name, value) in &record.properties {
         out.push(text_term(Kind::Property, &format!("{name}={value}")));
         out.extend(Number::of(value).map(|number| number_term(Kind::Number, name, number.floor)));
     }
+
     out.extend(
         Field::Size
             .numbers(entry)
@@ -106,6 +111,7 @@ pub fn terms(entry: &Entry) -> Vec<Vec<u8>> {
             .flat_map(|text| words(text))
             .map(|word| text_term(Kind::Word, &word)),
     );
+
     out.sort_unstable();
     out.dedup();
     out
@@ -120,7 +126,7 @@ pub enum Scan {
         range: Range<Vec<u8>>,
         /// A description for users.
         about: String,
-        /// Lower for fewer records.
+        /// A rank of the scan's cost, which is lower when it is likely to find fewer records.
         cost: u8,
     },
     /// The records that any of these finds.
@@ -136,8 +142,9 @@ impl Scan {
         let kept = last.iter().rposition(|byte| *byte != u8::MAX).unwrap_or(0);
         let mut after = last[..=kept].to_vec();
         after[kept] += 1;
+
         Scan::Terms {
-            cost: first[0] + 10 * u8::from(wide),
+            cost: first[0] + if wide { WIDE_SCAN_COST } else { 0 },
             range: first..after,
             about,
         }
@@ -161,6 +168,7 @@ impl fmt::Display for Scan {
                 .collect::<Vec<_>>()
                 .join(by)
         };
+
         match self {
             Scan::Terms { about, .. } => f.write_str(about),
             Scan::Union(scans) => write!(f, "({})", joined(scans, " or ")),
@@ -178,13 +186,13 @@ pub fn choose(condition: &Condition) -> Scan {
     } else {
         "time"
     };
-    // Every record has one author.
+    // Every record has one author, so the terms of all authors cover all records.
     let any = [Kind::Author as u8];
     indexed(condition).unwrap_or_else(|| Scan::between(any.into(), &any, about.into(), true))
 }
 
-/// The times in which matching records were written, in milliseconds. Every row of the index has
-/// its record's.
+/// The range of times in which matching records were written, in milliseconds. It narrows any scan,
+/// as every row of the index has its record's time.
 pub fn times(condition: &Condition) -> RangeInclusive<u64> {
     match condition {
         Condition::All(all) => all.iter().map(times).fold(0..=u64::MAX, |a, b| {
@@ -196,8 +204,8 @@ pub fn times(condition: &Condition) -> RangeInclusive<u64> {
             number: Some(ms),
             ..
         } => {
-            let (least, most) = bounds(&Field::Time, *operator, *ms);
-            least.max(0) as u64..=most.max(0) as u64
+            let (lower, upper) = bounds(&Field::Time, *operator, *ms);
+            lower.max(0) as u64..=upper.max(0) as u64
         }
         _ => 0..=u64::MAX,
     }
@@ -219,6 +227,7 @@ fn bounds(field: &Field, operator: Operator, number: Number) -> (i64, i64) {
     }
 }
 
+/// The scan for a condition, or `None` if no index covers it.
 fn indexed(condition: &Condition) -> Option<Scan> {
     match condition {
         Condition::All(all) => intersection(all.iter().filter_map(indexed).collect()),
@@ -246,7 +255,7 @@ fn intersection(mut scans: Vec<Scan>) -> Option<Scan> {
     }
 }
 
-/// The term of a text, or those that begin with what is before its first `*`.
+/// The scan for the term of `text` or, if it has a `*`, for all terms with the prefix before it.
 fn pattern(kind: Kind, text: &str, about: String) -> Scan {
     let start = text.split_once('*').map(|(start, _)| start);
     let mut term = text_term(kind, start.unwrap_or(text));
@@ -256,18 +265,20 @@ fn pattern(kind: Kind, text: &str, about: String) -> Scan {
     Scan::between(term.clone(), &term, about, start.is_some())
 }
 
+/// The scan for one comparison, or `None` if no index covers it.
 fn compare(field: &Field, operator: Operator, text: &str, number: Option<Number>) -> Option<Scan> {
     let exact =
         |term: Vec<u8>, name| Scan::between(term.clone(), &term, format!("{name} {text}"), false);
     let numbers = |kind, name: &str, about: &str| {
-        let (least, most) = bounds(field, operator, number?);
+        let (lower, upper) = bounds(field, operator, number?);
         Some(Scan::between(
-            number_term(kind, name, least),
-            &number_term(kind, name, most),
+            number_term(kind, name, lower),
+            &number_term(kind, name, upper),
             about.into(),
-            least < most,
+            lower < upper,
         ))
     };
+
     Some(match (field, operator) {
         (Field::Cid, Operator::Equal) => exact(
             hash_term(Kind::Cid, cid_hash(&id_text::decode(text).ok()?)),
@@ -304,11 +315,8 @@ fn compare(field: &Field, operator: Operator, text: &str, number: Option<Number>
             | Field::Tag,
             Operator::Words,
         ) => {
-            let mut all: Vec<String> = words(text).collect();
-            if let Some(last) = all.last_mut().filter(|_| text.ends_with('*')) {
-                last.push('*');
-            }
             // The longest word is in the fewest records.
+            let mut all = word_patterns(text);
             all.sort_by_key(|word| std::cmp::Reverse(word.len()));
             intersection(
                 all.iter()

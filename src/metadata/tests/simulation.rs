@@ -17,7 +17,7 @@ use crate::base::{Keypair, PeerId, cbor};
 use crate::metadata::{
     record::tests::cid,
     replica::{FruitlessSyncs, Replica},
-    sync::{NEXT, pause},
+    sync::{MIN_COMPARE_INTERVAL, pause},
     tests::{Open, new, record},
     wire::Message,
     *,
@@ -40,10 +40,14 @@ fn peer(replica: &Replica) -> PeerId {
 }
 
 /// Returns whether the caller and the called member got new entries.
-async fn compare(caller: &Replica, called: &Replica, in_vain: &mut FruitlessSyncs) -> (bool, bool) {
+async fn compare(
+    caller: &Replica,
+    called: &Replica,
+    fruitless: &mut FruitlessSyncs,
+) -> (bool, bool) {
     let (near, far) = tokio::io::duplex(64 * 1024);
     let received = Cell::new(false);
-    let calling = caller.compare(peer(called), near.compat(), in_vain, false);
+    let calling = caller.compare(peer(called), near.compat(), fruitless, false);
     let (new, ()) = tokio::try_join!(
         calling,
         called.answer(peer(caller), far.compat(), || received.set(true))
@@ -60,18 +64,20 @@ async fn fifty_members_hold_the_same_records_ten_seconds_after_a_split() {
     let start_ms = time::unix_ms();
     let folders: Vec<_> = (0..MEMBERS).map(|_| tempfile::tempdir().unwrap()).collect();
     let mut members: Vec<_> = folders.iter().map(|folder| replica(new(folder))).collect();
-    let mut in_vain = vec![FruitlessSyncs::new(); MEMBERS];
+    let mut fruitless = vec![FruitlessSyncs::new(); MEMBERS];
     let mut due: Vec<u64> = (0..MEMBERS)
         .map(|_| random.random_range(0..4_000))
         .collect();
     let mut gossip = Vec::<(u64, usize, Message)>::new();
     let mut expected = BTreeMap::new();
+
     for now in (0..).step_by(STEP_MS as usize) {
         let reachable = |from: usize| -> Vec<usize> {
             (0..MEMBERS)
                 .filter(|to| *to != from && (!SPLIT_MS.contains(&now) || to % 3 == from % 3))
                 .collect()
         };
+
         if now < SPLIT_MS.end && random.random_bool(0.15) {
             let author = random.random_range(0..MEMBERS);
             let about = cid(&random.random_range(0..3).to_string());
@@ -85,11 +91,12 @@ async fn fifty_members_hold_the_same_records_ten_seconds_after_a_split() {
                 .await
                 .unwrap();
             expected.insert((peer(&members[author]), about), written);
+
             if random.random_bool(0.2) {
                 // It restarts before it has published the entry.
                 members[author] =
                     replica(Metadata::new(members[author].metadata.inner.repo.clone()));
-                in_vain[author].clear();
+                fruitless[author].clear();
             } else {
                 let message = members[author]
                     .messages(|_| Ok(entries))
@@ -103,30 +110,34 @@ async fn fifty_members_hold_the_same_records_ten_seconds_after_a_split() {
                 }
             }
         }
+
         for (_, to, message) in gossip.extract_if(.., |(at, ..)| *at <= now) {
             assert!(
                 members[to]
-                    .take(message, Some(start_ms + now))
+                    .ingest(message, Some(start_ms + now))
                     .await
                     .unwrap()
                     .refusal
                     .is_none()
             );
         }
+
         for caller in 0..MEMBERS {
             if due[caller] <= now {
                 let others = reachable(caller);
                 let called = others[random.random_range(0..others.len())];
                 let (got, gave) =
-                    compare(&members[caller], &members[called], &mut in_vain[caller]).await;
+                    compare(&members[caller], &members[called], &mut fruitless[caller]).await;
                 due[caller] = now
                     + (COMPARISON + pause(got.then_some(COMPARISON), random.random())).as_millis()
                         as u64;
                 if gave {
-                    due[called] = due[called].min(now + (COMPARISON + NEXT).as_millis() as u64);
+                    due[called] = due[called]
+                        .min(now + (COMPARISON + MIN_COMPARE_INTERVAL).as_millis() as u64);
                 }
             }
         }
+
         let Some(healed_ms) = now.checked_sub(SPLIT_MS.end) else {
             continue;
         };
@@ -145,6 +156,7 @@ async fn fifty_members_hold_the_same_records_ten_seconds_after_a_split() {
             digests.len()
         );
     }
+
     expected.retain(|_, record| record.is_some());
     for member in &members {
         let found = member
@@ -167,7 +179,7 @@ async fn fifty_members_hold_the_same_records_ten_seconds_after_a_split() {
     }
 }
 
-/// `RECORDS=1000000` is the size of the goal.
+/// `RECORDS` sets the number of shared records, for example to 1000000.
 #[tokio::test]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_hundred_differences_cost_two_round_trips_and_16_kib_besides_the_records() {
@@ -186,6 +198,7 @@ async fn a_hundred_differences_cost_two_round_trips_and_16_kib_besides_the_recor
                 .unwrap();
         }
     }
+
     // A summary with a random salt fails about once in 400 comparisons, which then take more steps.
     for _ in 0..3 {
         let mut payload = 0;
@@ -193,17 +206,19 @@ async fn a_hundred_differences_cost_two_round_trips_and_16_kib_besides_the_recor
             payload +=
                 cbor::to_vec(&member.metadata.put(records(50).collect()).await.unwrap()).len();
         }
+
         let (near, far) = tokio::io::duplex(64 * 1024);
         let traffic = RefCell::new(Vec::new());
         let near = InspectWriter::new(near, |bytes| traffic.borrow_mut().push((true, bytes.len())));
         let far = InspectWriter::new(far, |bytes| traffic.borrow_mut().push((false, bytes.len())));
-        let mut in_vain = FruitlessSyncs::new();
-        let calling = caller.compare(peer(&called), near.compat(), &mut in_vain, false);
+        let mut fruitless = FruitlessSyncs::new();
+        let calling = caller.compare(peer(&called), near.compat(), &mut fruitless, false);
         tokio::try_join!(calling, called.answer(peer(&caller), far.compat(), || ())).unwrap();
         assert_eq!(
             caller.metadata.totals().await.unwrap(),
             called.metadata.totals().await.unwrap()
         );
+
         let traffic = traffic.into_inner();
         let bytes = traffic.iter().map(|(_, bytes)| bytes).sum::<usize>() - payload;
         let round_trips = traffic
@@ -217,6 +232,7 @@ async fn a_hundred_differences_cost_two_round_trips_and_16_kib_besides_the_recor
             return;
         }
     }
+
     panic!("every comparison cost more");
 }
 
@@ -233,12 +249,14 @@ async fn a_wrong_clock_neither_ends_a_comparison_nor_moves_the_time_of_others() 
             .unwrap();
     }
     right.metadata.put(one("own")).await.unwrap();
+
     assert_eq!(
         compare(&wrong, &right, &mut FruitlessSyncs::new()).await,
         (true, true)
     );
     assert_eq!(right.metadata.totals().await.unwrap().records, 2);
     assert!(right.metadata.put(one("later")).await.unwrap()[0].stamp.ms <= time::unix_ms());
+
     // The clock is right again.
     wrong.metadata.put(one("after")).await.unwrap();
     wrong
@@ -246,6 +264,7 @@ async fn a_wrong_clock_neither_ends_a_comparison_nor_moves_the_time_of_others() 
         .put(vec![(cid("taken"), None), (cid("refused"), None)])
         .await
         .unwrap();
+
     compare(&wrong, &right, &mut FruitlessSyncs::new()).await;
     for member in [&wrong, &right] {
         for (name, records) in [("after", 1), ("taken", 0), ("refused", 0)] {
@@ -269,6 +288,7 @@ async fn a_member_that_is_far_behind_is_sent_only_what_it_asks_for() {
             .await
             .unwrap();
     }
+
     assert_eq!(
         compare(&ahead, &behind, &mut FruitlessSyncs::new()).await,
         (false, false)
@@ -292,13 +312,15 @@ async fn a_comparison_that_is_cut_off_has_brought_records() {
         .put((0..3_000).map(|n| (cid(&n.to_string()), None)).collect())
         .await
         .unwrap();
+
     // Less than all ids and one message of records.
     let (near, far) = tokio::io::duplex(64 * 1024);
     let bytes = 140_000;
     let (reader, writer) = tokio::io::split(near);
     let near = tokio::io::join(tokio::io::AsyncReadExt::take(reader, bytes), writer);
-    let mut in_vain = FruitlessSyncs::new();
-    let calling = behind.compare(peer(&ahead), near.compat(), &mut in_vain, false);
+    let mut fruitless = FruitlessSyncs::new();
+    let calling = behind.compare(peer(&ahead), near.compat(), &mut fruitless, false);
     tokio::try_join!(calling, ahead.answer(peer(&behind), far.compat(), || ())).unwrap_err();
+
     assert!(behind.metadata.totals().await.unwrap().removed > 0);
 }
