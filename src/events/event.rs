@@ -5,7 +5,9 @@ use std::str::FromStr;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// What a reader can choose.
+use crate::base::units::plural;
+
+/// A category of events that a reader can subscribe to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 #[schemars(rename = "EventTopic")]
@@ -41,7 +43,7 @@ impl FromStr for Topic {
         let found = Topic::ALL.into_iter().find(|topic| topic.name() == name);
         found.ok_or_else(|| {
             format!(
-                "there are no events of '{name}'; use {}",
+                "unknown event topic `{name}`: expected one of {}",
                 Topic::NAMES.join(", ")
             )
         })
@@ -53,18 +55,18 @@ impl FromStr for Topic {
 pub struct Event<D = Details> {
     /// Position in this node's events, after which a reader can resume
     pub id: u64,
-    /// When this node learned of it, as `2026-12-31T10:00:00.000Z`
+    /// When this node learned of the event, such as `2026-12-31T10:00:00.000Z`
     pub time: String,
-    /// What happened, such as `pin.added`; `missed` stands for events that were lost
+    /// The event's type, such as `pin.added`; `missed` replaces events that were lost
     #[serde(rename = "type")]
     pub kind: String,
-    /// The facts in a line of text
+    /// A one-line summary of the event
     pub message: String,
-    /// The facts by name, which depend on the type
+    /// The event's details, whose fields depend on its type
     pub data: D,
 }
 
-/// The facts of an event; those that its type does not have are left out.
+/// The details of an event. Fields that do not apply to its type are omitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "EventData")]
 pub struct Details {
@@ -98,7 +100,7 @@ pub struct Details {
     /// The topic whose events were missed
     #[serde(skip_serializing_if = "Option::is_none")]
     pub topic: Option<Topic>,
-    /// How many were missed, if that is known
+    /// How many events were missed, if known
     #[serde(skip_serializing_if = "Option::is_none")]
     pub count: Option<u64>,
     /// The longest time from a heartbeat to the next event, in milliseconds
@@ -116,9 +118,9 @@ pub struct Notice {
 }
 
 impl Notice {
-    /// A notice whose message lists its facts.
+    /// A notice whose message lists its details.
     pub fn new(topic: Topic, kind: &str, data: Details) -> Self {
-        let facts = [
+        let details = [
             &data.job,
             &data.task,
             &data.kind,
@@ -129,12 +131,13 @@ impl Notice {
             &data.name,
             &data.error,
         ];
-        let message = facts
+        let message = details
             .into_iter()
             .flatten()
             .map(String::as_str)
             .collect::<Vec<_>>()
             .join(" ");
+
         Notice {
             topic,
             kind: kind.into(),
@@ -143,11 +146,20 @@ impl Notice {
         }
     }
 
-    pub fn missed(topic: Topic, count: Option<u64>, why: &str) -> Self {
+    /// A notice that events of `topic` were lost, with their `count` if it is known.
+    pub fn missed(topic: Topic, count: Option<u64>, reason: &str) -> Self {
         let message = match count {
-            Some(count) => format!("{count} events of {} are missing: {why}", topic.name()),
-            None => format!("events of {} may be missing: {why}", topic.name()),
+            Some(count) => format!(
+                "missed {} of topic `{}`: {reason}",
+                plural(count, "event"),
+                topic.name()
+            ),
+            None => format!(
+                "events of topic `{}` may be missing: {reason}",
+                topic.name()
+            ),
         };
+
         Notice {
             topic,
             kind: "missed".into(),
@@ -160,6 +172,7 @@ impl Notice {
         }
     }
 
+    /// Turns the notice into an event with this id and time.
     pub fn at(self, id: u64, now_ms: u64) -> Event {
         Event {
             id,
@@ -168,6 +181,15 @@ impl Notice {
             message: self.message,
             data: self.data,
         }
+    }
+}
+
+/// The type of the events that only show that a stream is alive.
+const HEARTBEAT: &str = "heartbeat";
+
+impl<D> Event<D> {
+    pub(crate) fn is_heartbeat(&self) -> bool {
+        self.kind == HEARTBEAT
     }
 }
 
@@ -180,7 +202,7 @@ impl Event {
         Event {
             id,
             time: timestamp(now_ms),
-            kind: "heartbeat".into(),
+            kind: HEARTBEAT.into(),
             message: String::new(),
             data,
         }

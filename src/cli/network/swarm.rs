@@ -348,25 +348,30 @@ async fn disconnect(peers: &[String], context: &Context) -> Result<(), Failure> 
         .strings
         .into_iter()
         .partition(|line| line.ends_with(" success"));
-    let peers = |lines: &[String]| {
-        lines
-            .iter()
-            .filter_map(|line| Some(line.split(' ').nth(1)?.to_owned()))
-            .collect()
-    };
-    let disconnected = peers(&succeeded);
-    let absent: Vec<String> = peers(&failed);
+    let disconnected = succeeded
+        .iter()
+        .filter_map(|line| Some(line.split(' ').nth(1)?.to_owned()))
+        .collect();
 
     if !succeeded.is_empty() {
         context.show(&DisconnectOutput { disconnected }, || succeeded.join("\n"))?;
     }
-    if absent.is_empty() {
-        Ok(())
-    } else {
-        Err(Failure::new(format!(
-            "there is no connection to {}",
-            absent.join(", ")
-        )))
+    if failed.is_empty() {
+        return Ok(());
+    }
+
+    let reasons: Vec<_> = failed.iter().map(|line| disconnect_error(line)).collect();
+    Err(Failure::new(reasons.join("\n")))
+}
+
+/// Turns the daemon's line "disconnect PEER failure: REASON" into an error message.
+fn disconnect_error(line: &str) -> String {
+    let parts = line
+        .strip_prefix("disconnect ")
+        .and_then(|rest| rest.split_once(" failure: "));
+    match parts {
+        Some((peer, reason)) => format!("failed to disconnect from {peer}: {reason}"),
+        None => line.to_owned(),
     }
 }
 

@@ -71,7 +71,7 @@ pub async fn run(args: EventsArgs, context: &Context) -> Result<(), Failure> {
                 };
 
             last_id = Some(event.id);
-            if event.kind != "heartbeat" {
+            if !event.is_heartbeat() {
                 return follow::show(context, &event, || {
                     printable(&format!("{} {} {}", event.time, event.kind, event.message))
                 });

@@ -306,16 +306,16 @@ fn warn_if_versioned(tier: &Tier, context: &Context) {
 }
 
 fn amount(blocks: u64, size: u64) -> String {
-    format!("{blocks} block(s), {}", bytes(size))
+    format!("{}, {}", plural(blocks, "block"), bytes(size))
 }
 
 fn line(tier: &Tier) -> String {
     format!(
-        "{}  {}/{}  {} pack(s), {}",
+        "{}  {}/{}  {}, {}",
         tier.spec.name,
         tier.spec.url.trim_end_matches('/'),
         tier.folder,
-        tier.packs,
+        plural(tier.packs, "pack"),
         bytes(tier.bytes)
     )
 }
@@ -334,7 +334,7 @@ fn summary(status: &TierStatus) -> String {
     ];
 
     if status.lost_blocks > 0 {
-        lines.push(format!("lost      {} block(s)", status.lost_blocks));
+        lines.push(format!("lost      {}", plural(status.lost_blocks, "block")));
     }
     for cid in &status.incomplete {
         lines.push(format!(
@@ -349,9 +349,9 @@ fn summary(status: &TierStatus) -> String {
 
 fn report_check(check: &TierCheck, context: &Context) -> Result<(), Failure> {
     let mut lines = vec![format!(
-        "checked {} pack(s) in {} request(s); read the data of {} ({})",
-        check.packs,
-        check.requests,
+        "checked {} in {}; read the data of {} ({})",
+        plural(check.packs, "pack"),
+        plural(check.requests, "request"),
         check.read_packs,
         bytes(check.read_bytes)
     )];
@@ -360,8 +360,10 @@ fn report_check(check: &TierCheck, context: &Context) -> Result<(), Failure> {
     }
     for pack in &check.damaged {
         lines.push(format!(
-            "damaged {}: {}; {} block(s)",
-            pack.object, pack.reason, pack.blocks
+            "damaged {}: {}; {}",
+            pack.object,
+            pack.reason,
+            plural(pack.blocks, "block")
         ));
     }
     lines.extend(check.affected.iter().map(|pin| pin.describe("affected")));
@@ -389,8 +391,8 @@ fn report_check(check: &TierCheck, context: &Context) -> Result<(), Failure> {
 
 fn report_recovery(recovery: &TierRecovery, context: &Context) -> Result<(), Failure> {
     let mut lines = vec![format!(
-        "recovered {} pin(s) and {} from {}",
-        recovery.pins,
+        "recovered {} and {} from {}",
+        plural(recovery.pins, "pin"),
         amount(recovery.blocks, recovery.bytes),
         recovery.folder
     )];
@@ -407,10 +409,10 @@ fn report_recovery(recovery: &TierRecovery, context: &Context) -> Result<(), Fai
     for reason in &recovery.damaged {
         lines.push(format!("skipped: {reason}"));
     }
-    if recovery.unlisted_blocks > 0 {
+    if plural(recovery.unlisted_blocks, "block") > 0 {
         lines.push(format!(
-            "{} block(s) belong to no listed pin, and garbage collection removes them",
-            recovery.unlisted_blocks
+            "garbage collection will remove {} that no listed pin needs",
+            plural(recovery.unlisted_blocks, "block")
         ));
     }
     context.show(recovery, || lines.join("\n"))?;

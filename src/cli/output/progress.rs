@@ -68,6 +68,8 @@ enum Display {
 
 struct State {
     verb: &'static str,
+    /// The value of `what` in JSON events.
+    json_verb: &'static str,
     display: Display,
     started: Instant,
     last_shown: Option<Instant>,
@@ -102,6 +104,7 @@ impl Progress {
         let state = display.map(|display| {
             Mutex::new(State {
                 verb,
+                json_verb: verb,
                 display,
                 started: time::now(),
                 last_shown: None,
@@ -114,6 +117,14 @@ impl Progress {
             })
         });
         Progress { state }
+    }
+
+    /// Gives JSON events their own verb, for a value that scripts rely on.
+    pub fn with_json_verb(self, verb: &'static str) -> Self {
+        if let Some(mut state) = self.state() {
+            state.json_verb = verb;
+        }
+        self
     }
 
     /// Whether anything is shown.
@@ -268,7 +279,7 @@ impl State {
         let elapsed = now.saturating_duration_since(self.started).as_secs_f64();
         let succeeded = self.completed - self.failed;
         json!({
-            "what": self.verb,
+            "what": self.json_verb,
             "total": self.total,
             "completed": self.completed,
             "failed": self.failed,
@@ -319,6 +330,7 @@ mod tests {
     fn state(total: usize) -> State {
         State {
             verb: "added",
+            json_verb: "added",
             display: Display::Json,
             started: time::now(),
             last_shown: None,

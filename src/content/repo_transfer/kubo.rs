@@ -296,7 +296,7 @@ impl KuboKeys {
             match read() {
                 Ok(key) => keys.push(key),
                 Err(reason) => skipped.push(Skipped {
-                    what: "key".into(),
+                    what: Skipped::KEY.into(),
                     name: name.clone().unwrap_or(file),
                     reason,
                 }),

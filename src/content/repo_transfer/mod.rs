@@ -136,10 +136,19 @@ pub struct Skipped {
     pub reason: String,
 }
 
+impl Skipped {
+    /// The value of `what` for a key.
+    pub(crate) const KEY: &str = "key";
+
+    pub(crate) fn is_key(&self) -> bool {
+        self.what == Self::KEY
+    }
+}
+
 /// Skipped items for keys that the import does not include.
 fn skipped_keys(names: Vec<String>) -> Vec<Skipped> {
     let skipped = |name| Skipped {
-        what: "key".into(),
+        what: Skipped::KEY.into(),
         name,
         reason: "pass `--with-keys` to import it".into(),
     };

@@ -244,7 +244,7 @@ impl Filesystem for Mounted {
         let waiting = self.shared.waiting.lock().get(&id).cloned();
         // After `EAGAIN`, fuser asks again.
         let (_, interrupt) = waiting
-            .filter(|(thread, _)| platform::is_told_to_end(*thread))
+            .filter(|(thread, _)| platform::has_pending_termination(*thread))
             .ok_or(Errno::EAGAIN)?;
         interrupt.cancel();
         Ok(())

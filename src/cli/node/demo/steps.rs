@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::{
@@ -11,7 +12,11 @@ use super::{
     reporter::took,
     workload::Workload,
 };
-use crate::{base::time, cli::node::ui::dashboard_url, cluster::replication::PinState};
+use crate::{
+    base::time,
+    cli::node::ui::dashboard_url,
+    cluster::{TaskState, model::MemberState, replication::PinState},
+};
 
 const MASTERS: [&str; 3] = ["master-1", "master-2", "master-3"];
 const WORKERS: [&str; 2] = ["worker-1", "worker-2"];
@@ -231,7 +236,7 @@ async fn count(daemons: &Daemons, cid: &str, title: &str) -> Result<(), String> 
         ));
     }
 
-    if state != "completed" {
+    if TaskState::deserialize(&task["state"]).ok() != Some(TaskState::Completed) {
         return Err(format!(
             "task {id} ended as {state}: {}",
             task["error"].as_str().unwrap_or("no reason given")
@@ -359,7 +364,8 @@ async fn check_health(daemons: &Daemons, master: &str) -> Result<(), String> {
 /// Whether the cluster has a leader, all its members are alive, and all masters vote.
 fn is_complete(status: &Value) -> bool {
     let alive = items(status, "members")
-        .filter(|member| member["state"] == "alive")
+        .filter_map(|member| MemberState::deserialize(&member["state"]).ok())
+        .filter(|state| *state == MemberState::Alive)
         .count();
     let voters = items(status, "members")
         .filter(|member| member["voter"] == true)

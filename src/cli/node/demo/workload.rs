@@ -3,6 +3,7 @@
 
 use std::fs;
 
+use serde::Deserialize;
 use serde_json::Value;
 
 use super::{
@@ -11,7 +12,7 @@ use super::{
     model,
     steps::LEECHER,
 };
-use crate::cluster::replication::ReplicaState;
+use crate::{cluster::replication::ReplicaState, jobs::JobState};
 
 const MODEL: &str = "next-byte";
 const ADDED_LINE: &str = "\nThe demo has added this line.\n";
@@ -261,13 +262,14 @@ impl Workload<'_> {
         let id = text(&self.call(&run).await?, "id")?;
         step.say(format!("job {id}"));
 
+        let state_of = |job: &Value| JobState::deserialize(&job["state"]).ok();
         let mut ended_tasks = 0;
         let has_ended = |job: &Value| {
             if let Some(ended) = job["ended"].as_u64().filter(|ended| *ended > ended_tasks) {
                 ended_tasks = ended;
                 self.daemons.reporter.progress.advance();
             }
-            job["state"] != "pending" && job["state"] != "running"
+            state_of(job).is_none_or(JobState::has_ended)
         };
         let job = self
             .daemons
@@ -278,7 +280,7 @@ impl Workload<'_> {
                 has_ended,
             )
             .await?;
-        if job["state"] != "completed" {
+        if state_of(&job) != Some(JobState::Completed) {
             let reason = job["error"].as_str().unwrap_or("no reason given");
             return Err(format!(
                 "job {id} ended as {}: {reason}",

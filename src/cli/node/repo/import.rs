@@ -143,7 +143,7 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
         without_files: args.without_files,
         keys_taken: args.with_keys,
     };
-    let progress = Progress::new(context, args.progress, "brought", 1);
+    let progress = Progress::new(context, args.progress, "imported", 1).with_json_verb("brought");
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let mut events = client.repo_import(&request).await?;
 
@@ -153,7 +153,7 @@ pub async fn run(args: ImportArgs, context: &Context) -> Result<(), Failure> {
         match event {
             ImportLine::Progress(counts) => progress.blocks(counts.blocks, counts.bytes),
             ImportLine::LeftBehind(item) => {
-                is_incomplete |= item.what != "key" || args.with_keys;
+                is_incomplete |= !item.is_key() || args.with_keys;
                 report_skipped(&item);
                 if skipped.len() < MAX_LISTED_SKIPS {
                     skipped.push(item);
@@ -354,7 +354,7 @@ fn import_keys(
         match ours.put(&name, &key) {
             Ok(_) => names.push(name),
             Err(error) => skipped.push(Skipped {
-                what: "key".into(),
+                what: Skipped::KEY.into(),
                 name,
                 reason: error.to_string(),
             }),

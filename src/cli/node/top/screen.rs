@@ -17,6 +17,7 @@ use super::sample::{Cluster, Member, Node, Sample, Traffic};
 use crate::{
     base::time::span,
     cli::output::{bytes, printable::printable},
+    cluster::{model::MemberState, view::ShownState},
 };
 
 /// Number of traffic samples to keep: more than the columns of a chart, which is half a terminal
@@ -271,9 +272,9 @@ impl Screen {
             ]);
         }
 
-        row(&cells).fg(match member.state.as_str() {
-            "alive" => Color::Reset,
-            "lost" => Color::Red,
+        row(&cells).fg(match ShownState::parse(&member.state) {
+            Some(ShownState::Logged(MemberState::Alive)) => Color::Reset,
+            Some(ShownState::Logged(MemberState::Lost)) => Color::Red,
             _ => Color::Yellow,
         })
     }
