@@ -409,7 +409,7 @@ fn report_recovery(recovery: &TierRecovery, context: &Context) -> Result<(), Fai
     for reason in &recovery.damaged {
         lines.push(format!("skipped: {reason}"));
     }
-    if plural(recovery.unlisted_blocks, "block") > 0 {
+    if recovery.unlisted_blocks > 0 {
         lines.push(format!(
             "garbage collection will remove {} that no listed pin needs",
             plural(recovery.unlisted_blocks, "block")
