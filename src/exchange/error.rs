@@ -11,8 +11,8 @@ pub enum ExchangeError {
     /// No peer delivered the block in time. Kubo's clients recognise a timeout by the last words of
     /// the message.
     #[error(
-        "{cid} was not found locally; asked {asked} connected peers ({refused} said they do not have it) and routing \
-         named {providers} providers within {} s (context deadline exceeded)",
+        "{cid} was not found locally; asked {asked} connected peers ({refused} said they do not \
+         have it) and found {providers} providers within {} s (context deadline exceeded)",
         waited.as_secs_f64().round()
     )]
     NotFound {
@@ -20,24 +20,22 @@ pub enum ExchangeError {
         cid: Box<Cid>,
         /// Peers that got a request for it.
         asked: usize,
-        /// Those of them that replied DONT_HAVE.
+        /// Peers that replied DONT_HAVE.
         refused: usize,
         /// Providers that routing found for the session.
         providers: usize,
-        /// Time until the fetch was given up.
+        /// How long the fetch waited.
         waited: Duration,
     },
     /// The block is larger than the limit.
-    #[error(
-        "{cid} is a block of {bytes} bytes, and blocks of over {MAX_BLOCK_BYTES} bytes are not accepted"
-    )]
+    #[error("block {cid} is too large: {bytes} bytes exceed the limit of {MAX_BLOCK_BYTES} bytes")]
     TooLarge {
         /// The wanted block.
         cid: Box<Cid>,
-        /// Its size, or that of the message it came in.
+        /// The size of the block, or of the message that contained it.
         bytes: u64,
     },
-    /// The CID is malformed or its hash function is not admitted.
+    /// The CID is malformed or its hash function is not allowed.
     #[error("this CID cannot be fetched: {0}")]
     Cid(#[from] crate::base::CidError),
     /// The block store failed.
@@ -70,8 +68,9 @@ pub enum ExchangeError {
     },
     /// No member delivered the block in time, and a private node asks no one else.
     #[error(
-        "{at_members}; this node is private and asks only the members that a leader has named (see 'ipfs-kit doctor'); \
-         for public content, run 'ipfs-kit pin add --outside CID'"
+        "{at_members}; this node is private and asks only known cluster members. If the cluster \
+         has this content, its holders may be down: check `ipfs-kit cluster pin status CID` and \
+         `ipfs-kit doctor`. For public content, run `ipfs-kit pin add --outside CID`"
     )]
     #[non_exhaustive]
     NotFoundAtMembers {

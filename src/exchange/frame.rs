@@ -8,17 +8,19 @@ use super::message::MAX_MESSAGE_BYTES;
 /// The buffer of a body grows in steps of this size, so that a long length without data takes
 /// little memory.
 pub const STEP_BYTES: usize = 128 * 1024;
+/// Maximum capacity allocated for a body before its first byte is read.
+const INITIAL_CAPACITY: usize = 8 * STEP_BYTES;
 
 /// A message over the size limit.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("a message of {bytes} bytes is over the limit of {MAX_MESSAGE_BYTES}")]
 pub struct TooLong {
-    /// The length it declares.
+    /// The declared length of the message.
     pub bytes: usize,
 }
 
-/// Reads a message's length; `None` when the stream ended cleanly before it. Longer than the limit
-/// is an error ([`TooLong`]).
+/// Reads a message's length; `None` if the stream ended cleanly before it. A length over the limit
+/// fails with [`TooLong`].
 pub async fn read_length<R: AsyncRead + Unpin>(io: &mut R) -> std::io::Result<Option<usize>> {
     let mut value = 0usize;
     for n in 0..4 {
@@ -30,6 +32,7 @@ pub async fn read_length<R: AsyncRead + Unpin>(io: &mut R) -> std::io::Result<Op
                 Err(std::io::ErrorKind::UnexpectedEof.into())
             };
         }
+
         value |= usize::from(byte[0] & 0x7f) << (7 * n);
         if byte[0] & 0x80 == 0 {
             if value > MAX_MESSAGE_BYTES {
@@ -38,8 +41,9 @@ pub async fn read_length<R: AsyncRead + Unpin>(io: &mut R) -> std::io::Result<Op
             return Ok(Some(value));
         }
     }
+
     Err(invalid(format!(
-        "a message's length has more than four bytes; the limit is {MAX_MESSAGE_BYTES}"
+        "message length prefix exceeds four bytes; messages are limited to {MAX_MESSAGE_BYTES} bytes"
     )))
 }
 
@@ -60,7 +64,7 @@ pub async fn read_step<R: AsyncRead + Unpin>(
 ) -> std::io::Result<()> {
     let start = body.len();
     if start == 0 {
-        body.reserve_exact(length.min(8 * STEP_BYTES));
+        body.reserve_exact(length.min(INITIAL_CAPACITY));
     }
     body.resize(length.min(start + STEP_BYTES), 0);
     io.read_exact(&mut body[start..]).await
@@ -86,12 +90,12 @@ impl Body {
         self.received
     }
 
-    pub(super) fn is_whole(&self) -> bool {
+    pub(super) fn is_complete(&self) -> bool {
         self.received == self.length
     }
 
     /// The bytes of memory to reserve before the next read; 0 while the buffer has capacity.
-    pub(super) fn needs(&self) -> usize {
+    pub(super) fn bytes_to_reserve(&self) -> usize {
         if self.received < self.data.len() {
             0
         } else {
@@ -101,11 +105,12 @@ impl Body {
 
     /// Reads the available bytes; waits for at least one.
     pub(super) async fn read<R: AsyncRead + Unpin>(&mut self, io: &mut R) -> std::io::Result<()> {
-        let more = self.needs();
+        let more = self.bytes_to_reserve();
         if self.data.is_empty() {
-            self.data.reserve_exact(self.length.min(8 * STEP_BYTES));
+            self.data.reserve_exact(self.length.min(INITIAL_CAPACITY));
         }
         self.data.resize(self.data.len() + more, 0);
+
         match io.read(&mut self.data[self.received..]).await? {
             0 => Err(std::io::ErrorKind::UnexpectedEof.into()),
             count => {
@@ -152,6 +157,7 @@ mod tests {
                     .unwrap(),
                 Some(MAX_MESSAGE_BYTES)
             );
+
             for bad in [
                 &[0x80][..],
                 &[0x81, 0x80, 0x80, 0x04],
@@ -159,13 +165,15 @@ mod tests {
             ] {
                 assert!(read_length(&mut &bad[..]).await.is_err(), "{bad:?}");
             }
+
             assert_eq!(read_body(&mut &b"hello"[..], 5).await.unwrap(), "hello");
             assert!(read_body(&mut &b"hell"[..], 5).await.is_err());
             let long = vec![7u8; STEP_BYTES * 2 + 5];
             assert_eq!(read_body(&mut &long[..], long.len()).await.unwrap(), long);
+
             let mut body = Body::new(long.len());
             let mut io = &long[..];
-            while !body.is_whole() {
+            while !body.is_complete() {
                 body.read(&mut io).await.unwrap();
             }
             assert_eq!(body.into_bytes(), long);

@@ -16,11 +16,11 @@ fn body(segments: &[Bytes]) -> Bytes {
         let mut stream = &whole[..];
         let len = frame::read_length(&mut stream)
             .await
-            .expect("it has a length")
-            .expect("it is there");
+            .expect("the length is valid")
+            .expect("the message is not empty");
         let body = frame::read_body(&mut stream, len)
             .await
-            .expect("it is as long as it says");
+            .expect("the body has the declared length");
         assert!(stream.is_empty());
         body
     })
@@ -34,6 +34,7 @@ pub fn bitswap(data: &[u8]) {
         message(Bytes::copy_from_slice(input.0));
         return;
     }
+
     let mut stream = input.0;
     while let Ok(Some(len)) = block_on(frame::read_length(&mut stream)) {
         let Ok(body) = block_on(frame::read_body(&mut stream, len)) else {
@@ -48,18 +49,20 @@ fn message(bytes: Bytes) {
     let Ok(incoming) = message::decode(bytes) else {
         return;
     };
+
     if !incoming.entries.is_empty() || incoming.full {
-        let again = message::decode(body(&[message::encode_wants(
+        let decoded = message::decode(body(&[message::encode_wants(
             &incoming.entries,
             incoming.full,
             Version::V1_2,
         )]));
-        let again = again.expect("what was written is read");
+        let decoded = decoded.expect("an encoded wantlist decodes");
         assert_eq!(
-            (again.entries, again.full),
+            (decoded.entries, decoded.full),
             (incoming.entries, incoming.full)
         );
     }
+
     let blocks: Vec<_> = incoming
         .blocks
         .into_iter()
@@ -73,10 +76,11 @@ fn message(bytes: Bytes) {
         presences: incoming.presences,
         pending_bytes: 0,
     };
+
     for version in [Version::V1_0, Version::V1_1, Version::V1_2] {
-        let again =
-            message::decode(body(&reply.encode(version))).expect("what was written is read");
-        let data: Vec<_> = again
+        let decoded =
+            message::decode(body(&reply.encode(version))).expect("an encoded reply decodes");
+        let data: Vec<_> = decoded
             .blocks
             .iter()
             .map(|block| block.data.clone())
@@ -88,12 +92,13 @@ fn message(bytes: Bytes) {
                 .map(|block| block.data().clone())
                 .collect::<Vec<_>>()
         );
+
         if version == Version::V1_2 {
-            assert_eq!(again.presences, reply.presences);
-            let hashed: Vec<_> = again
+            assert_eq!(decoded.presences, reply.presences);
+            let hashed: Vec<_> = decoded
                 .blocks
                 .into_iter()
-                .map(|b| b.hash().expect("its own prefix"))
+                .map(|block| block.hash().expect("an encoded prefix is valid"))
                 .collect();
             assert_eq!(hashed, blocks);
         }

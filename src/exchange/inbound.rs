@@ -30,21 +30,22 @@ use crate::{
 };
 
 /// Read timeout of a message without any progress.
-const SILENCE: Duration = Duration::from_secs(30);
-/// The same while other messages wait for memory.
-const SILENCE_IN_NEED: Duration = Duration::from_secs(10);
-/// After this time a message must have arrived at `SLOWEST` bytes per second or more.
-const JUDGED_AFTER: Duration = Duration::from_secs(60);
-const SLOWEST: usize = 1000;
+const READ_TIMEOUT: Duration = Duration::from_secs(30);
+/// The read timeout while other messages wait for memory.
+const CONTENDED_READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// After this time, a message must have averaged at least [`MIN_BYTES_PER_SECOND`].
+const RATE_CHECK_DELAY: Duration = Duration::from_secs(60);
+const MIN_BYTES_PER_SECOND: usize = 1000;
 /// Larger messages contain blocks; their progress is reported to the client.
-const SMALL_BYTES: usize = 16 * 1024;
-/// Progress is reported after so many bytes or this time.
-const REPORT_EVERY: (usize, Duration) = (128 * 1024, Duration::from_millis(100));
+const SMALL_MESSAGE_BYTES: usize = 16 * 1024;
+/// Progress is reported after this many bytes or after [`REPORT_INTERVAL`], whichever is first.
+const REPORT_BYTES: usize = 128 * 1024;
+const REPORT_INTERVAL: Duration = Duration::from_millis(100);
 /// Blocks of at most this many bytes in total are hashed in the stream's task.
-const HASH_HERE_BYTES: usize = 32 * 1024;
-/// A sync begins after this many bytes: the disk works during a fetch, which would otherwise wait
-/// at every full segment.
-const SYNC_EVERY: u64 = 16 * 1024 * 1024;
+const INLINE_HASH_BYTES: usize = 32 * 1024;
+/// A background sync starts after this many fetched bytes. Otherwise a fetch would wait for the
+/// disk at every full segment.
+const BYTES_PER_SYNC: u64 = 16 * 1024 * 1024;
 
 /// Accepts inbound streams.
 pub(super) async fn accept(inner: Arc<Inner>, mut incoming: mpsc::Receiver<Inbound>) {
@@ -55,16 +56,18 @@ pub(super) async fn accept(inner: Arc<Inner>, mut incoming: mpsc::Receiver<Inbou
     }) = incoming.recv().await
     {
         let Some(permit) = inner.inbound_limits.enter(peer) else {
-            tracing::debug!(%peer, "too many inbound bitswap streams; the new one is closed");
+            tracing::debug!(%peer, "rejected a bitswap stream: too many inbound streams");
             continue;
         };
+
         super::replies::prepare(&inner, peer);
         let inner = inner.clone();
         inner.tasks.clone().spawn("bitswap stream", async move {
             if let Err(error) = read(&inner, &permit, Version::of(protocol), stream).await {
-                tracing::debug!(%peer, %error, "reading a bitswap stream failed");
+                tracing::debug!(%peer, %error, "failed to read a bitswap stream");
             }
-            // Its last wantlist may have been processed after the disconnect event.
+
+            // The peer's last wantlist may have been processed after the disconnect event.
             if !inner.net.peers().is_connected(&peer) {
                 inner.server().gone(&peer);
             }
@@ -72,6 +75,7 @@ pub(super) async fn accept(inner: Arc<Inner>, mut incoming: mpsc::Receiver<Inbou
     }
 }
 
+/// Reads and handles a stream's messages until it ends.
 async fn read(
     inner: &Arc<Inner>,
     permit: &StreamPermit,
@@ -93,8 +97,12 @@ async fn read(
                 return Err(error);
             }
         };
-        let arrival =
-            (length > SMALL_BYTES).then(|| ReceiveGuard::begin(inner, permit.peer, length));
+
+        let arrival = if length > SMALL_MESSAGE_BYTES {
+            Some(ReceiveGuard::begin(inner, permit.peer, length))
+        } else {
+            None
+        };
         let mut reservation = permit.reservation();
         let body = read_body(
             inner,
@@ -105,6 +113,7 @@ async fn read(
             length,
         )
         .await?;
+
         let at = time::now();
         inner.counters.messages_received.fetch_add(1, Relaxed);
         let message = decode_all(body)
@@ -130,40 +139,49 @@ async fn read_body(
     stream: &mut Stream,
     length: usize,
 ) -> std::io::Result<Bytes> {
-    let late = || std::io::Error::from(std::io::ErrorKind::TimedOut);
+    let timed_out = || std::io::Error::from(std::io::ErrorKind::TimedOut);
     let began = time::now();
     let mut body = Body::new(length);
     let mut reported = 0;
     let mut reported_at = began;
-    while !body.is_whole() {
-        reservation.grow(body.needs()).await;
+
+    while !body.is_complete() {
+        reservation.grow(body.bytes_to_reserve()).await;
+
         let mut silent = Duration::ZERO;
         loop {
-            if let Ok(read) = tokio::time::timeout(SILENCE_IN_NEED, body.read(stream)).await {
+            if let Ok(read) = tokio::time::timeout(CONTENDED_READ_TIMEOUT, body.read(stream)).await
+            {
                 break read?;
             }
-            silent += SILENCE_IN_NEED;
-            if silent >= SILENCE || permit.others_wait() {
-                return Err(late());
+            silent += CONTENDED_READ_TIMEOUT;
+            if silent >= READ_TIMEOUT || permit.is_contended() {
+                return Err(timed_out());
             }
         }
+
         let now = time::now();
         let received = body.received();
-        let taken = now.saturating_duration_since(began);
-        if taken > JUDGED_AFTER && received < taken.as_secs() as usize * SLOWEST {
-            return Err(late());
-        }
-        if received - reported >= REPORT_EVERY.0
-            || now.saturating_duration_since(reported_at) >= REPORT_EVERY.1
-            || body.is_whole()
+        let elapsed = now.saturating_duration_since(began);
+        if elapsed > RATE_CHECK_DELAY
+            && received < elapsed.as_secs() as usize * MIN_BYTES_PER_SECOND
         {
-            (reported, reported_at) = (received, now);
+            return Err(timed_out());
+        }
+
+        if received - reported >= REPORT_BYTES
+            || now.saturating_duration_since(reported_at) >= REPORT_INTERVAL
+            || body.is_complete()
+        {
+            reported = received;
+            reported_at = now;
             match arrival {
                 Some(arrival) => arrival.progress(received, now),
                 None => inner.fetching().client.heard(&permit.peer, now),
             }
         }
     }
+
     Ok(body.into_bytes())
 }
 
@@ -205,32 +223,34 @@ impl Drop for ReceiveGuard {
     }
 }
 
-/// Processes a message. `held` is dropped when its blocks are stored.
+/// Processes a message. `guards` are dropped when its blocks are stored.
 async fn handle(
     inner: &Arc<Inner>,
     peer: PeerId,
     version: Version,
     (message, oversized): (IncomingMessage, Vec<RawBlock>),
     at: Instant,
-    held: (MemoryReservation, Option<ReceiveGuard>),
+    guards: (MemoryReservation, Option<ReceiveGuard>),
 ) {
     if !message.presences.is_empty() {
         // Only the first presence of each CID counts, which bounds the work for a message that
         // contradicts itself.
-        let mut said = HashSet::new();
+        let mut seen = HashSet::new();
         inner.with_client(|client, now| {
             for (cid, have) in message
                 .presences
                 .iter()
-                .filter(|(cid, _)| said.insert(*cid))
+                .filter(|(cid, _)| seen.insert(*cid))
             {
                 client.presence(peer, cid, *have, now);
             }
         });
     }
+
     if message.full || !message.entries.is_empty() {
-        take_wants(inner, peer, version, message.full, message.entries).await;
+        handle_wants(inner, peer, version, message.full, message.entries).await;
     }
+
     if message.blocks.is_empty() && oversized.is_empty() {
         return;
     }
@@ -249,11 +269,13 @@ async fn handle(
         inner.with_client(|client, now| client.charge(peer, bytes as u64, now));
         return;
     }
-    if bytes <= HASH_HERE_BYTES {
+
+    if bytes <= INLINE_HASH_BYTES {
         let hashed = hash(message.blocks);
-        take_blocks(inner, peer, hashed, at).await;
+        handle_blocks(inner, peer, hashed, at).await;
         return;
     }
+
     let work = inner.clone();
     inner.tasks.spawn("bitswap blocks", async move {
         let hashing = move || {
@@ -265,28 +287,29 @@ async fn handle(
         let Ok((hashed, oversized)) = crate::base::spawn_blocking(hashing).await else {
             return;
         };
-        refuse_large(&work, peer, oversized);
-        take_blocks(&work, peer, hashed, at).await;
-        drop(held);
+        reject_oversized(&work, peer, oversized);
+        handle_blocks(&work, peer, hashed, at).await;
+        drop(guards);
     });
 }
 
 /// Handles blocks over the size limit. A requested one ends the fetch and is not charged to the
 /// peer.
-fn refuse_large(
+fn reject_oversized(
     inner: &Arc<Inner>,
     peer: PeerId,
     oversized: Vec<(Result<Cid, BlockError>, usize)>,
 ) {
     for (cid, bytes) in oversized {
-        let judged = inner.with_client(|client, now| match &cid {
+        let verdict = inner.with_client(|client, now| match &cid {
             Ok(cid) => client.inspect(peer, cid, bytes, now),
             Err(_) => {
                 client.charge(peer, bytes as u64, now);
                 Verdict::Unasked
             }
         });
-        match judged {
+
+        match verdict {
             Verdict::Wanted(cid) => {
                 tracing::info!(%peer, %cid, bytes, "a wanted block is too large to be accepted");
                 let error = ExchangeError::TooLarge {
@@ -302,7 +325,7 @@ fn refuse_large(
 }
 
 /// Looks up the sizes of wanted blocks in the store and passes the wantlist to the server.
-async fn take_wants(
+async fn handle_wants(
     inner: &Arc<Inner>,
     peer: PeerId,
     version: Version,
@@ -311,21 +334,25 @@ async fn take_wants(
 ) {
     let before = inner.stored_blocks.load(Acquire);
     let is_served = inner.serves(&peer);
-    let mut asked = Vec::with_capacity(entries.len());
+
+    let mut sized_entries = Vec::with_capacity(entries.len());
     for entry in entries {
         let size = if entry.cancel || !is_served {
             None
         } else {
             inner.served_size(&entry.cid).await
         };
-        asked.push(SizedEntry { entry, size });
+        sized_entries.push(SizedEntry { entry, size });
     }
-    let missing: Vec<Cid> = asked
+
+    let missing: Vec<Cid> = sized_entries
         .iter()
         .filter(|a| a.size.is_none() && !a.entry.cancel)
         .map(|a| a.entry.cid)
         .collect();
-    inner.server().wants(peer, version, full, asked);
+    inner.server().wants(peer, version, full, sized_entries);
+
+    // Look again if a block was stored, or the peer was admitted, during the lookups.
     if inner.serves(&peer) && (!is_served || inner.stored_blocks.load(Acquire) != before) {
         for cid in missing {
             if let Some(size) = inner.served_size(&cid).await {
@@ -336,10 +363,13 @@ async fn take_wants(
     inner.to_serve.notify_one();
 }
 
+/// A block and its links, which are `None` if the block is malformed.
+type LinkedBlock = (Block, Option<Vec<Cid>>);
+
+/// A received block after hashing.
 pub(super) struct Hashed {
-    /// `None` when the prefix names an inadmissible CID; the links are `None` when the block is
-    /// malformed.
-    block: Option<(Block, Option<Vec<Cid>>)>,
+    /// `None` if the block's CID prefix is invalid or not allowed.
+    block: Option<LinkedBlock>,
     bytes: usize,
 }
 
@@ -364,19 +394,21 @@ fn hash(blocks: Vec<RawBlock>) -> Vec<Hashed> {
 
 fn links(block: &Block) -> Option<Vec<Cid>> {
     dag::links(block.cid(), block.data())
-        .inspect_err(|error| tracing::debug!(cid = %block.cid(), %error, "a malformed block is kept as raw bytes"))
+        .inspect_err(|error| {
+            tracing::debug!(cid = %block.cid(), %error, "storing a malformed block as raw bytes");
+        })
         .ok()
 }
 
 /// Checks hashed blocks against the wantlist, stores the wanted ones and delivers them to waiting
 /// sessions.
-pub(super) async fn take_blocks(
+pub(super) async fn handle_blocks(
     inner: &Arc<Inner>,
     peer: PeerId,
     hashed: Vec<Hashed>,
     at: Instant,
 ) {
-    let mut wanted: HashMap<Cid, (Block, Option<Vec<Cid>>)> = HashMap::new();
+    let mut wanted: HashMap<Cid, LinkedBlock> = HashMap::new();
     let mut storing: Vec<Cid> = Vec::new();
     inner.with_client(|client, now| {
         for Hashed { block, bytes } in hashed {
@@ -401,23 +433,36 @@ pub(super) async fn take_blocks(
     if wanted.is_empty() {
         return;
     }
+
     inner
         .fetching()
         .storing
         .extend(storing.iter().map(|cid| *cid.hash()));
+    store_and_deliver(inner, peer, wanted, at).await;
+}
+
+/// Stores blocks under the CIDs by which they are wanted, and delivers them to their waiters.
+async fn store_and_deliver(
+    inner: &Arc<Inner>,
+    peer: PeerId,
+    wanted: HashMap<Cid, LinkedBlock>,
+    at: Instant,
+) {
     let mut blocks = Vec::with_capacity(wanted.len());
     let mut data: Vec<(Cid, Bytes)> = Vec::with_capacity(wanted.len());
-    for (cid, mut new) in wanted {
-        if cid != *new.0.cid() {
+    for (cid, (mut block, mut block_links)) in wanted {
+        if cid != *block.cid() {
             // Wanted under another CID with the same multihash, whose codec determines the links.
-            heavy::step(dag::decoding_cost(&cid, new.0.data())).await;
-            let Ok(block) = Block::verify(cid, new.0.into_data()) else {
+            heavy::step(dag::decoding_cost(&cid, block.data())).await;
+            let Ok(verified) = Block::verify(cid, block.into_data()) else {
                 inner.fetching().storing.remove(cid.hash());
                 continue;
             };
-            new = (block.clone(), links(&block));
+            block = verified;
+            block_links = links(&block);
         }
-        let Ok(new) = dag::with_links(new.0, new.1) else {
+
+        let Ok(new) = dag::with_links(block, block_links) else {
             inner.fetching().storing.remove(cid.hash());
             continue;
         };
@@ -430,26 +475,32 @@ pub(super) async fn take_blocks(
         data.push((cid, new.block.data().clone()));
         blocks.push(new);
     }
+
     match inner.blocks.put_fetched(blocks).await {
         Ok(()) => {}
         // Sessions still get the blocks; a pin fails later because they are missing.
         Err(error @ StoreError::Limit { .. }) => {
-            tracing::debug!(%error, "fetched blocks are not stored")
+            tracing::debug!(%error, "fetched blocks were not stored: storage is full")
         }
-        Err(error) => tracing::error!(%error, "fetched blocks could not be stored"),
+        Err(error) => tracing::error!(%error, "failed to store fetched blocks"),
     }
+
     let count = data.len();
     let bytes = data.iter().map(|(_, d)| d.len() as u64).sum();
-    let fresh = inner.deliver(peer, data, at);
+    let still_wanted = inner.deliver(peer, data, at);
+
     inner.counters.received.add(count as u64, bytes);
-    if inner.fetched_bytes.fetch_add(bytes, Relaxed) % SYNC_EVERY + bytes >= SYNC_EVERY {
+    if inner.fetched_bytes.fetch_add(bytes, Relaxed) % BYTES_PER_SYNC + bytes >= BYTES_PER_SYNC {
         inner.blocks.begin_sync();
     }
     inner
         .counters
         .ledgers
         .change(peer, |ledger| ledger.received_bytes += bytes);
-    if fresh < count {
-        inner.counters.duplicates.add((count - fresh) as u64, 0);
+    if still_wanted < count {
+        inner
+            .counters
+            .duplicates
+            .add((count - still_wanted) as u64, 0);
     }
 }

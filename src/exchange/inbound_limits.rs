@@ -18,30 +18,29 @@ use crate::base::PeerId;
 /// Inbound streams; further ones are closed. The minimum is what a Go node needs, which opens a
 /// stream for every reply.
 const STREAMS: Limit = Limit {
-    all: 4096,
-    least: 16,
+    total: 4096,
+    per_peer: 16,
 };
 /// Bytes of messages being read, hashed and stored; further messages wait.
 const BYTES: Limit = Limit {
-    all: 128 * 1024 * 1024,
-    least: 128 * 1024,
+    total: 128 * 1024 * 1024,
+    per_peer: 128 * 1024,
 };
 /// Messages that may exceed the memory limit, one per peer. Without them, partly read messages that
 /// each need more memory could deadlock.
-const FINISHING: usize = 8;
+const MAX_OVER_LIMIT: usize = 8;
 
 struct Limit {
-    /// For all peers together; each may exceed it up to `least`.
-    all: usize,
-    /// Guaranteed to every peer.
-    least: usize,
+    /// The limit for all peers together. Their guaranteed shares may exceed it.
+    total: usize,
+    /// The share guaranteed to every peer.
+    per_peer: usize,
 }
 
 impl Limit {
-    /// Whether a peer that uses `held` of `taken` in all may use `more`: its share is an eighth of
-    /// what is free.
-    fn admits(&self, held: usize, more: usize, taken: usize) -> bool {
-        held + more <= (self.all.saturating_sub(taken) / 8).max(self.least)
+    /// Whether a peer may use `more`. Its share is an eighth of what is free.
+    fn admits(&self, peer_used: usize, more: usize, total_used: usize) -> bool {
+        peer_used + more <= (self.total.saturating_sub(total_used) / 8).max(self.per_peer)
     }
 }
 
@@ -50,17 +49,17 @@ pub(super) struct InboundLimits {
     held: Mutex<Usage>,
     /// Notified when memory is released.
     freed: Notify,
-    finishing: Arc<Semaphore>,
+    over_limit: Arc<Semaphore>,
+    /// The number of messages that wait for memory.
     waiting: AtomicUsize,
 }
 
 impl Default for InboundLimits {
     fn default() -> Self {
-        let finishing = Arc::new(Semaphore::new(FINISHING));
         InboundLimits {
             held: Mutex::default(),
             freed: Notify::new(),
-            finishing,
+            over_limit: Arc::new(Semaphore::new(MAX_OVER_LIMIT)),
             waiting: AtomicUsize::new(0),
         }
     }
@@ -88,10 +87,11 @@ impl InboundLimits {
     /// A permit for one more stream of `peer`, if its share allows it.
     pub(super) fn enter(self: &Arc<Self>, peer: PeerId) -> Option<StreamPermit> {
         let mut held = self.held();
-        let has = held.peers.get(&peer).map_or(0, |usage| usage.streams);
-        if !STREAMS.admits(has, 1, held.streams) {
+        let peer_used = held.peers.get(&peer).map_or(0, |usage| usage.streams);
+        if !STREAMS.admits(peer_used, 1, held.streams) {
             return None;
         }
+
         held.streams += 1;
         let usage = held.peers.entry(peer).or_default();
         usage.streams += 1;
@@ -102,11 +102,11 @@ impl InboundLimits {
         })
     }
 
-    /// Reserves memory if the peer's share allows it, or `regardless` of that.
-    fn take(&self, peer: PeerId, bytes: usize, regardless: bool) -> bool {
+    /// Reserves memory if the peer's share allows it, or if `force` is set.
+    fn try_reserve(&self, peer: PeerId, bytes: usize, force: bool) -> bool {
         let mut held = self.held();
-        let has = held.peers.get(&peer).map_or(0, |usage| usage.bytes);
-        let admitted = regardless || BYTES.admits(has, bytes, held.bytes);
+        let peer_used = held.peers.get(&peer).map_or(0, |usage| usage.bytes);
+        let admitted = force || BYTES.admits(peer_used, bytes, held.bytes);
         if admitted {
             held.bytes += bytes;
             held.peers.entry(peer).or_default().bytes += bytes;
@@ -114,10 +114,11 @@ impl InboundLimits {
         admitted
     }
 
-    fn give_back(&self, peer: &PeerId, streams: usize, bytes: usize) {
+    fn release(&self, peer: &PeerId, streams: usize, bytes: usize) {
         let mut held = self.held();
         held.streams -= streams;
         held.bytes -= bytes;
+
         if let Some(usage) = held.peers.get_mut(peer) {
             usage.streams -= streams;
             usage.bytes -= bytes;
@@ -138,26 +139,24 @@ pub(super) struct StreamPermit {
 impl StreamPermit {
     /// An empty reservation for one message.
     pub(super) fn reservation(&self) -> MemoryReservation {
-        let limits = self.limits.clone();
-        let queue_lock = self.queue_lock.clone();
         MemoryReservation {
-            limits,
+            limits: self.limits.clone(),
             peer: self.peer,
             bytes: 0,
-            queue_lock,
-            finishing: None,
+            queue_lock: self.queue_lock.clone(),
+            over_limit: None,
         }
     }
 
     /// Whether messages wait for memory.
-    pub(super) fn others_wait(&self) -> bool {
+    pub(super) fn is_contended(&self) -> bool {
         self.limits.waiting.load(Relaxed) > 0
     }
 }
 
 impl Drop for StreamPermit {
     fn drop(&mut self) {
-        self.limits.give_back(&self.peer, 1, 0);
+        self.limits.release(&self.peer, 1, 0);
     }
 }
 
@@ -167,47 +166,53 @@ pub(super) struct MemoryReservation {
     peer: PeerId,
     bytes: usize,
     queue_lock: Arc<AsyncMutex<()>>,
-    /// Set when the message may exceed the limit (see [`FINISHING`]).
-    finishing: Option<(OwnedMutexGuard<()>, OwnedSemaphorePermit)>,
+    /// Set when the message may exceed the limit (see [`MAX_OVER_LIMIT`]).
+    over_limit: Option<(OwnedMutexGuard<()>, OwnedSemaphorePermit)>,
 }
 
 impl MemoryReservation {
     /// Waits until `bytes` more can be reserved. Memory is reserved as the message arrives, so that
     /// a declared length without data takes none.
     pub(super) async fn grow(&mut self, bytes: usize) {
-        if bytes == 0 || self.take(bytes) {
+        if bytes == 0 || self.try_reserve(bytes) {
             return;
         }
+
         let _waiting = Waiting::begin(&self.limits);
-        // Of each peer only one message at a time waits for released memory.
+        // Only one message per peer waits for released memory at a time.
         let queue_lock = self.queue_lock.clone().lock_owned().await;
         let limits = self.limits.clone();
+
         loop {
             let freed = limits.freed.notified();
-            if self.take(bytes) {
+            if self.try_reserve(bytes) {
                 return;
             }
             tokio::select! {
                 () = freed => {}
-                Ok(permit) = limits.finishing.clone().acquire_owned() => {
-                    self.finishing = Some((queue_lock, permit));
-                    self.take(bytes);
+                Ok(permit) = limits.over_limit.clone().acquire_owned() => {
+                    self.over_limit = Some((queue_lock, permit));
+                    self.try_reserve(bytes);
                     return;
                 }
             }
         }
     }
 
-    fn take(&mut self, bytes: usize) -> bool {
-        let taken = self.limits.take(self.peer, bytes, self.finishing.is_some());
-        self.bytes += if taken { bytes } else { 0 };
-        taken
+    fn try_reserve(&mut self, bytes: usize) -> bool {
+        let reserved = self
+            .limits
+            .try_reserve(self.peer, bytes, self.over_limit.is_some());
+        if reserved {
+            self.bytes += bytes;
+        }
+        reserved
     }
 }
 
 impl Drop for MemoryReservation {
     fn drop(&mut self) {
-        self.limits.give_back(&self.peer, 0, self.bytes);
+        self.limits.release(&self.peer, 0, self.bytes);
         self.limits.freed.notify_waiters();
     }
 }
@@ -248,12 +253,13 @@ mod tests {
         for greedy in [1, 8, 60, 1000] {
             let limits = Arc::new(InboundLimits::default());
             // All permits to exceed the limit are in use.
-            let finishing = limits
-                .finishing
+            let over_limit = limits
+                .over_limit
                 .clone()
-                .acquire_many_owned(FINISHING as u32)
+                .acquire_many_owned(MAX_OVER_LIMIT as u32)
                 .await
                 .unwrap();
+
             let mut permits = Vec::new();
             let mut reservations = Vec::new();
             for _ in 0..greedy {
@@ -264,24 +270,27 @@ mod tests {
                     reservations.extend(std::iter::from_fn(|| message(permit, bytes)));
                 }
             }
+
             let new_peer = PeerId::random();
             let streams: Vec<StreamPermit> =
                 std::iter::from_fn(|| limits.enter(new_peer)).collect();
             assert!(
-                streams.len() >= if greedy <= 8 { 128 } else { STREAMS.least },
+                streams.len() >= if greedy <= 8 { 128 } else { STREAMS.per_peer },
                 "{} streams",
                 streams.len()
             );
-            let bytes = if greedy <= 8 { 4 << 20 } else { BYTES.least };
+            let bytes = if greedy <= 8 { 4 << 20 } else { BYTES.per_peer };
             assert!(
                 message(&streams[0], bytes).is_some(),
                 "no memory beside {greedy}"
             );
-            drop(finishing);
+
+            drop(over_limit);
             assert!(
                 message(&streams[0], 4 << 20).is_some(),
                 "it cannot be finished beside {greedy}"
             );
+
             drop((permits, reservations, streams));
             let held = limits.held();
             assert_eq!((held.peers.len(), held.streams, held.bytes), (0, 0, 0));
@@ -296,12 +305,15 @@ mod tests {
             let permit = limits.enter(PeerId::random()).unwrap();
             // Only the first piece of each has arrived.
             announced.extend(
-                std::iter::repeat_with(|| message(&permit, BYTES.least / 4).unwrap()).take(4),
+                std::iter::repeat_with(|| message(&permit, BYTES.per_peer / 4).unwrap()).take(4),
             );
         }
+
         let honest = limits.enter(PeerId::random()).unwrap();
         let whole = message(&honest, 8 << 20).expect("the largest message fits");
-        assert!(whole.finishing.is_none() && announced.iter().all(|part| part.finishing.is_none()));
+        assert!(
+            whole.over_limit.is_none() && announced.iter().all(|part| part.over_limit.is_none())
+        );
     }
 
     #[tokio::test]
@@ -309,16 +321,18 @@ mod tests {
         let limits = Arc::new(InboundLimits::default());
         let permit = limits.enter(PeerId::random()).unwrap();
         let mut parts: Vec<MemoryReservation> = Vec::new();
-        while parts.last().is_none_or(|last| last.finishing.is_none()) {
+        while parts.last().is_none_or(|last| last.over_limit.is_none()) {
             parts.push(message(&permit, 4 << 20).expect("one of them may be finished"));
         }
+
         // One message of the peer may exceed the limit, the next one waits for it.
         let mut next = permit.reservation();
         let mut waiting = Box::pin(next.grow(4 << 20));
-        assert!(futures::poll!(&mut waiting).is_pending() && permit.others_wait());
+        assert!(futures::poll!(&mut waiting).is_pending() && permit.is_contended());
+
         parts.last_mut().unwrap().grow(64 << 20).await;
         drop(parts.pop());
         waiting.await;
-        assert!(!permit.others_wait());
+        assert!(!permit.is_contended());
     }
 }

@@ -20,7 +20,8 @@ mod pb {
 /// [`MAX_BLOCK_BYTES`] with its headers, and a block over that limit can be named in an error only
 /// after it was read.
 pub const MAX_MESSAGE_BYTES: usize = 2 * MAX_BLOCK_BYTES;
-/// Most entries read of one message; further ones are ignored.
+/// Maximum number of wantlist entries, and of presences, read from one message. The rest are
+/// ignored.
 pub const MAX_ENTRIES: usize = 16_384;
 
 /// Data below this is copied next to its header; larger data becomes a segment of its own.
@@ -29,6 +30,13 @@ const INLINE_BYTES: usize = 4 * 1024;
 /// alive.
 const DETACH_BYTES: usize = 64 * 1024;
 
+// Protobuf tags of the fields that are encoded by hand: the field number, then wire type 2
+// (length-delimited).
+const MESSAGE_BLOCKS_TAG: u8 = 2 << 3 | 2;
+const MESSAGE_PAYLOAD_TAG: u8 = 3 << 3 | 2;
+const BLOCK_PREFIX_TAG: u8 = 1 << 3 | 2;
+const BLOCK_DATA_TAG: u8 = 2 << 3 | 2;
+
 /// A protocol version; newer ones compare greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Version {
@@ -36,7 +44,7 @@ pub enum Version {
     V1_0,
     /// `/ipfs/bitswap/1.1.0`: blocks with their CID's prefix.
     V1_1,
-    /// `/ipfs/bitswap/1.2.0`: HAVE and DONT_HAVE besides.
+    /// `/ipfs/bitswap/1.2.0`: adds HAVE and DONT_HAVE.
     V1_2,
 }
 
@@ -58,7 +66,7 @@ impl Version {
         }
     }
 
-    /// Whether it has HAVE and DONT_HAVE.
+    /// Whether this version supports HAVE and DONT_HAVE.
     pub fn has_presences(self) -> bool {
         self >= Version::V1_2
     }
@@ -78,7 +86,7 @@ pub enum WantKind {
 pub struct WantlistEntry {
     /// The wanted block.
     pub cid: Cid,
-    /// Greater is sooner.
+    /// Entries with a higher priority are served first.
     pub priority: i32,
     /// Block or presence.
     pub kind: WantKind,
@@ -112,13 +120,15 @@ impl RawBlock {
         if version == 0 {
             return Block::new_v0(self.data);
         }
+
         let block = Block::new(Codec::from(codec), Hash::from_code(function)?, self.data)?;
         let digest = block.cid().hash().digest();
         if length == digest.len() as u64 {
             return Ok(block);
         }
+
         Block::verify(
-            Cid::new_v1(codec, shortened(function, digest, length)?),
+            Cid::new_v1(codec, truncated(function, digest, length)?),
             block.into_data(),
         )
     }
@@ -128,6 +138,7 @@ impl RawBlock {
         let v0 = || -> Result<Cid, BlockError> {
             Cid::new_v0(Hash::Sha2_256.digest(&self.data)?).map_err(|_| malformed())
         };
+
         let Some(prefix) = &self.prefix else {
             return v0();
         };
@@ -140,10 +151,11 @@ impl RawBlock {
         if version == 0 {
             return v0();
         }
+
         let hash = Hash::from_code(function)?.digest(&self.data)?;
         Ok(Cid::new_v1(
             codec,
-            shortened(function, hash.digest(), length)?,
+            truncated(function, hash.digest(), length)?,
         ))
     }
 }
@@ -169,6 +181,8 @@ impl Prefix {
             function: next()?,
             length: next()?,
         };
+
+        // A CIDv0 is always dag-pb with a full SHA2-256 digest.
         match prefix {
             Prefix {
                 version: 0,
@@ -185,12 +199,12 @@ impl Prefix {
 fn malformed() -> BlockError {
     BlockError::Cid(CidError::Malformed {
         text: "<prefix>".into(),
-        reason: "not four varints (version, codec, hash function, digest length)".into(),
+        reason: "expected four varints (version, codec, hash function, digest length)".into(),
     })
 }
 
 /// The digest truncated to `length` bytes, which CIDs allow.
-fn shortened(function: u64, digest: &[u8], length: u64) -> Result<cid::Multihash, BlockError> {
+fn truncated(function: u64, digest: &[u8], length: u64) -> Result<cid::Multihash, BlockError> {
     let short = usize::try_from(length)
         .ok()
         .and_then(|length| digest.get(..length))
@@ -221,12 +235,13 @@ pub fn decode(body: Bytes) -> Result<IncomingMessage, prost::DecodeError> {
     Ok(decode_all(body)?.0)
 }
 
-/// As [`decode`], with the blocks over the size limit.
+/// Like [`decode`], but also returns the blocks over the size limit.
 pub fn decode_all(body: Bytes) -> Result<(IncomingMessage, Vec<RawBlock>), prost::DecodeError> {
-    let whole = body.len();
+    let body_len = body.len();
     let mut oversized = Vec::new();
     let message = pb::Message::decode(body)?;
     let mut out = IncomingMessage::default();
+
     if let Some(list) = message.wantlist {
         out.full = list.full;
         for entry in list.entries.into_iter().take(MAX_ENTRIES) {
@@ -248,22 +263,20 @@ pub fn decode_all(body: Bytes) -> Result<(IncomingMessage, Vec<RawBlock>), prost
             });
         }
     }
+
     let with_prefix = message
         .payload
         .into_iter()
         .map(|b| (Some(b.prefix), b.data));
-    for (prefix, data) in message
-        .blocks
-        .into_iter()
-        .map(|data| (None, data))
-        .chain(with_prefix)
-    {
+    let bare = message.blocks.into_iter().map(|data| (None, data));
+    for (prefix, data) in bare.chain(with_prefix) {
         if data.len() > MAX_BLOCK_BYTES {
             out.oversized_bytes += data.len() as u64;
             oversized.push(RawBlock { prefix, data });
             continue;
         }
-        let small = data.len() < DETACH_BYTES && data.len() * 2 < whole;
+
+        let small = data.len() < DETACH_BYTES && data.len() * 2 < body_len;
         let data = if small {
             Bytes::copy_from_slice(&data)
         } else {
@@ -271,6 +284,7 @@ pub fn decode_all(body: Bytes) -> Result<(IncomingMessage, Vec<RawBlock>), prost
         };
         out.blocks.push(RawBlock { prefix, data });
     }
+
     for presence in message.block_presences.into_iter().take(MAX_ENTRIES) {
         match cid::decode(&presence.cid) {
             Ok(cid) => out.presences.push((
@@ -280,6 +294,7 @@ pub fn decode_all(body: Bytes) -> Result<(IncomingMessage, Vec<RawBlock>), prost
             Err(_) => out.malformed += 1,
         }
     }
+
     Ok((out, oversized))
 }
 
@@ -301,9 +316,10 @@ pub fn encode_wants(entries: &[WantlistEntry], full: bool, version: Version) -> 
         wantlist: Some(pb::message::Wantlist { entries, full }),
         ..Default::default()
     };
-    let body = message.encoded_len();
-    let mut out = BytesMut::with_capacity(body + 5);
-    put_varint(&mut out, body as u64);
+
+    let body_len = message.encoded_len();
+    let mut out = BytesMut::with_capacity(body_len + 5);
+    put_varint(&mut out, body_len as u64);
     message
         .encode(&mut out)
         .expect("the buffer grows as needed");
@@ -352,8 +368,9 @@ impl Reply {
             },
             ..Default::default()
         };
+
         let prefixes: Vec<Vec<u8>> = self.blocks.iter().map(|(cid, _)| prefix_of(cid)).collect();
-        let body: usize = head.encoded_len()
+        let body_len: usize = head.encoded_len()
             + self
                 .blocks
                 .iter()
@@ -363,41 +380,46 @@ impl Reply {
                     _ => field_len(field_len(prefix.len()) + field_len(data.len())),
                 })
                 .sum::<usize>();
-        let mut out = Vec::new();
-        let mut small =
+
+        let mut segments = Vec::new();
+        let mut buffer =
             BytesMut::with_capacity(head.encoded_len() + 64 * self.blocks.len().min(64) + 16);
-        put_varint(&mut small, body as u64);
-        head.encode(&mut small).expect("the buffer grows as needed");
+        put_varint(&mut buffer, body_len as u64);
+        head.encode(&mut buffer)
+            .expect("the buffer grows as needed");
+
         for ((_, data), prefix) in self.blocks.iter().zip(&prefixes) {
             if version == Version::V1_0 {
-                small.put_u8(2 << 3 | 2);
+                buffer.put_u8(MESSAGE_BLOCKS_TAG);
             } else {
-                small.put_u8(3 << 3 | 2);
+                buffer.put_u8(MESSAGE_PAYLOAD_TAG);
                 put_varint(
-                    &mut small,
+                    &mut buffer,
                     (field_len(prefix.len()) + field_len(data.len())) as u64,
                 );
-                small.put_u8(1 << 3 | 2);
-                put_varint(&mut small, prefix.len() as u64);
-                small.put_slice(prefix);
-                small.put_u8(2 << 3 | 2);
+                buffer.put_u8(BLOCK_PREFIX_TAG);
+                put_varint(&mut buffer, prefix.len() as u64);
+                buffer.put_slice(prefix);
+                buffer.put_u8(BLOCK_DATA_TAG);
             }
-            put_varint(&mut small, data.len() as u64);
+
+            put_varint(&mut buffer, data.len() as u64);
             if data.len() < INLINE_BYTES {
-                small.put_slice(data);
+                buffer.put_slice(data);
             } else {
-                out.push(small.split().freeze());
-                out.push(data.clone());
+                segments.push(buffer.split().freeze());
+                segments.push(data.clone());
             }
         }
-        if !small.is_empty() {
-            out.push(small.freeze());
+
+        if !buffer.is_empty() {
+            segments.push(buffer.freeze());
         }
-        out
+        segments
     }
 }
 
-/// Most bytes that a block adds to a message besides its data.
+/// The maximum overhead of a block in a message, in bytes.
 pub const BLOCK_OVERHEAD: usize = 64;
 
 fn prefix_of(cid: &Cid) -> Vec<u8> {
@@ -458,6 +480,7 @@ mod tests {
             presences: vec![(*a.cid(), true), (*b.cid(), false)],
             pending_bytes: 7,
         };
+
         for version in [Version::V1_2, Version::V1_1] {
             let got = decode(body(&reply.encode(version))).unwrap();
             let cids: Vec<Cid> = got
@@ -471,6 +494,7 @@ mod tests {
                 if version == Version::V1_2 { 2 } else { 0 }
             );
         }
+
         let got = decode(body(&reply.encode(Version::V1_0))).unwrap();
         assert!(got.blocks.iter().all(|b| b.prefix.is_none()));
         assert_eq!(got.blocks[0].clone().hash().unwrap().cid(), v0.cid());
@@ -486,8 +510,10 @@ mod tests {
             cancel: false,
             send_dont_have: true,
         };
+
         let got = decode(body(&[encode_wants(&[entry], true, Version::V1_2)])).unwrap();
         assert_eq!((got.entries, got.full), (vec![entry], true));
+
         let got = decode(body(&[encode_wants(&[entry], false, Version::V1_1)])).unwrap();
         assert_eq!(
             got.entries,
@@ -513,11 +539,13 @@ mod tests {
             cancel: false,
             send_dont_have: true,
         };
+
         let bytes = encode_wants(&[entry], false, Version::V1_2);
         let mut expected = vec![46u8, 0x0a, 44, 0x0a, 42, 0x0a, 36];
         expected.extend(cid.to_bytes());
         expected.extend([0x10, 1, 0x28, 1]);
         assert_eq!(bytes, expected);
+
         assert_eq!(prefix_of(&cid), [1, 0x55, 0x12, 0x20]);
         assert_eq!(
             prefix_of(Block::new_v0(&b"x"[..]).unwrap().cid()),
@@ -532,9 +560,11 @@ mod tests {
             prefix: Some(Bytes::from_static(prefix)),
             data: data.clone(),
         };
+
         let short = raw(&[1, 0x55, 0x12, 20]).hash().unwrap();
         assert_eq!(short.cid().hash().digest().len(), 20);
         assert_eq!(raw(&[1, 0x55, 0x12, 20]).cid().unwrap(), *short.cid());
+
         for bad in [
             &[][..],
             &[1],
@@ -567,12 +597,14 @@ mod tests {
             }],
             ..Default::default()
         };
+
         let (got, oversized) = decode_all(message.encode_to_vec().into()).unwrap();
         assert!(got.blocks.is_empty() && got.entries.is_empty());
         assert_eq!(
             (got.oversized_bytes, got.malformed),
             (MAX_BLOCK_BYTES as u64 + 1, 1)
         );
+
         let hash = Hash::Sha2_256
             .digest(&vec![0; MAX_BLOCK_BYTES + 1])
             .unwrap();
@@ -593,12 +625,15 @@ mod tests {
         }
 
         #[test]
-        fn any_reply_round_trips(blocks in proptest::collection::vec((any::<u8>(), 0usize..9000), 0..20)) {
+        fn any_reply_round_trips(
+            blocks in proptest::collection::vec((any::<u8>(), 0usize..9000), 0..20),
+        ) {
             let blocks: Vec<Block> = blocks.into_iter().map(|(n, len)| block(n, len)).collect();
             let reply = Reply {
                 blocks: blocks.iter().map(|b| (*b.cid(), b.data().clone())).collect(),
                 ..Default::default()
             };
+
             let got = decode(body(&reply.encode(Version::V1_2))).unwrap();
             prop_assert_eq!(got.blocks.len(), blocks.len());
             for (got, block) in got.blocks.into_iter().zip(blocks) {

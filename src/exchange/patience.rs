@@ -11,37 +11,38 @@ use futures::{AsyncWrite, AsyncWriteExt};
 
 use crate::base::time;
 
-/// Time limit without any progress, and the age from which a reply must have been written at
-/// [`SLOWEST`].
-const PATIENCE: Duration = Duration::from_secs(300);
-/// The same two while replies exceed their memory limit.
-pub(super) const SILENCE_IN_NEED: Duration = Duration::from_secs(10);
-const JUDGED_IN_NEED: Duration = Duration::from_secs(60);
-/// In bytes a second.
-const SLOWEST: usize = 1000;
+/// Timeout for a write without progress. After this time, a reply must also have averaged at least
+/// [`MIN_BYTES_PER_SECOND`].
+const WRITE_TIMEOUT: Duration = Duration::from_secs(300);
+/// Timeout for a write without progress while replies exceed their memory limit.
+pub(super) const CONTENDED_WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// When the rate check starts while replies exceed their memory limit.
+const CONTENDED_RATE_CHECK_DELAY: Duration = Duration::from_secs(60);
+const MIN_BYTES_PER_SECOND: usize = 1000;
 
 /// Why a reply was not written.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Unwritten {
+pub(super) enum WriteError {
     Closed,
-    /// The peer has not read it within this time.
-    Late(Duration),
+    /// The peer did not read the reply within this time.
+    TimedOut(Duration),
 }
 
-/// Awaits one step of a write; `crowded` tells whether replies exceed their memory limit.
+/// Awaits one step of a write; `is_contended` tells whether replies exceed their memory limit.
 pub(super) async fn step<T>(
     step: impl Future<Output = io::Result<T>>,
-    crowded: impl Fn() -> bool,
-) -> Result<T, Unwritten> {
+    is_contended: impl Fn() -> bool,
+) -> Result<T, WriteError> {
     let mut step = pin!(step);
     let mut silent = Duration::ZERO;
     loop {
-        if let Ok(done) = tokio::time::timeout(SILENCE_IN_NEED, &mut step).await {
-            return done.map_err(|_| Unwritten::Closed);
+        if let Ok(done) = tokio::time::timeout(CONTENDED_WRITE_TIMEOUT, &mut step).await {
+            return done.map_err(|_| WriteError::Closed);
         }
-        silent += SILENCE_IN_NEED;
-        if silent >= PATIENCE || crowded() {
-            return Err(Unwritten::Late(silent));
+
+        silent += CONTENDED_WRITE_TIMEOUT;
+        if silent >= WRITE_TIMEOUT || is_contended() {
+            return Err(WriteError::TimedOut(silent));
         }
     }
 }
@@ -50,24 +51,31 @@ pub(super) async fn step<T>(
 pub(super) async fn write(
     io: &mut (impl AsyncWrite + Unpin),
     segments: &[Bytes],
-    crowded: impl Fn() -> bool,
-) -> Result<(), Unwritten> {
+    is_contended: impl Fn() -> bool,
+) -> Result<(), WriteError> {
     let began = time::timer_now();
     let mut written = 0;
+
     for segment in segments {
         let mut rest = &segment[..];
         while !rest.is_empty() {
-            let count @ 1.. = step(io.write(rest), &crowded).await? else {
-                return Err(Unwritten::Closed);
+            let count @ 1.. = step(io.write(rest), &is_contended).await? else {
+                return Err(WriteError::Closed);
             };
-            (rest, written) = (&rest[count..], written + count);
-            let taken = time::timer_now() - began;
-            let too_slow = written < taken.as_secs() as usize * SLOWEST;
-            if too_slow && (taken > PATIENCE || (taken > JUDGED_IN_NEED && crowded())) {
-                return Err(Unwritten::Late(taken));
+            rest = &rest[count..];
+            written += count;
+
+            let elapsed = time::timer_now() - began;
+            let too_slow = written < elapsed.as_secs() as usize * MIN_BYTES_PER_SECOND;
+            if too_slow
+                && (elapsed > WRITE_TIMEOUT
+                    || (elapsed > CONTENDED_RATE_CHECK_DELAY && is_contended()))
+            {
+                return Err(WriteError::TimedOut(elapsed));
             }
         }
     }
+
     Ok(())
 }
 
@@ -80,7 +88,7 @@ mod tests {
 
     /// Writes 1 MiB to a peer that grants `credit` bytes after each pause. Returns the seconds
     /// after which it gave up.
-    async fn given_up(credit: usize, pause_s: u64, crowded: bool) -> Option<u64> {
+    async fn given_up(credit: usize, pause_s: u64, is_contended: bool) -> Option<u64> {
         let (near, mut far) = tokio::io::duplex(credit);
         let reading = async {
             loop {
@@ -88,15 +96,17 @@ mod tests {
                 far.read_exact(&mut vec![0; credit]).await.unwrap();
             }
         };
+
         let mut near = near.compat_write();
         let reply = [Bytes::from(vec![0; 1 << 20])];
         let written = tokio::select! {
-            written = write(&mut near, &reply, || crowded) => written,
+            written = write(&mut near, &reply, || is_contended) => written,
             never = reading => never,
         };
-        written.err().map(|unwritten| match unwritten {
-            Unwritten::Late(after) => after.as_secs(),
-            Unwritten::Closed => panic!("the stream is open"),
+
+        written.err().map(|error| match error {
+            WriteError::TimedOut(after) => after.as_secs(),
+            WriteError::Closed => panic!("the stream is open"),
         })
     }
 

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 
 use super::{
     message::{PROTOCOLS, Reply, Version},
-    patience::{self, SILENCE_IN_NEED, Unwritten},
+    patience::{self, CONTENDED_WRITE_TIMEOUT, WriteError},
     server::ReplyJob,
     service::Inner,
 };
@@ -26,14 +26,14 @@ use crate::{
 /// Blocks of one reply read concurrently.
 const READ_AHEAD: usize = 4;
 /// Capacity of a peer's queue of replies; the server has fewer outstanding per peer.
-const READY: usize = 64;
+const QUEUE_CAPACITY: usize = 64;
 /// An idle stream is closed after this time.
-const IDLE: Duration = Duration::from_secs(60);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A reply with its blocks, ready to be written.
 pub(super) struct ReadyReply {
     reply: Reply,
-    /// The size of its [`ReplyJob`], to be released in the server.
+    /// The size of the [`ReplyJob`], to be released in the server.
     bytes: usize,
 }
 
@@ -47,6 +47,7 @@ pub(super) async fn assemble(inner: Arc<Inner>) {
         };
         // Another worker may take the next job.
         inner.to_serve.notify_one();
+
         // A slow archive must not hold up local blocks. The server's limit of outstanding bytes
         // bounds these tasks.
         if inner.blocks.has_archive()
@@ -67,6 +68,7 @@ pub(super) async fn assemble(inner: Arc<Inner>) {
     }
 }
 
+/// Reads a job's blocks and queues the reply.
 async fn answer(inner: &Arc<Inner>, job: ReplyJob) {
     let peer = job.peer;
     let bytes = job.bytes;
@@ -76,19 +78,23 @@ async fn answer(inner: &Arc<Inner>, job: ReplyJob) {
 
     let reply = read(inner, job).await;
     let empty = reply.is_empty();
-    if empty || !hand_over(inner, peer, ReadyReply { reply, bytes }) {
+    if empty || !enqueue(inner, peer, ReadyReply { reply, bytes }) {
         release(inner, &peer, bytes, empty);
     }
 }
 
-fn release(inner: &Inner, peer: &PeerId, bytes: usize, well: bool) {
-    match well {
-        true => inner.server().sent(peer, bytes),
-        false => inner.server().failed(peer, bytes),
+/// Returns a reply's outstanding bytes to the server, which may then have another reply to send.
+fn release(inner: &Inner, peer: &PeerId, bytes: usize, succeeded: bool) {
+    if succeeded {
+        inner.server().sent(peer, bytes);
+    } else {
+        inner.server().failed(peer, bytes);
     }
     inner.to_serve.notify_one();
 }
 
+/// Builds a job's reply from the store. An unavailable block becomes a DONT_HAVE, if the peer asked
+/// for one.
 async fn read(inner: &Inner, job: ReplyJob) -> Reply {
     let peer = job.peer;
     let before = inner.stored_blocks.load(Acquire);
@@ -97,13 +103,14 @@ async fn read(inner: &Inner, job: ReplyJob) -> Reply {
         presences: job.presences,
         pending_bytes: job.pending_bytes,
     };
+
     let read = |(cid, send_dont_have): (Cid, bool)| async move {
         (cid, send_dont_have, inner.blocks.get_served(&cid).await)
     };
     let mut blocks = stream::iter(job.blocks).map(read).buffered(READ_AHEAD);
     while let Some((cid, send_dont_have, data)) = blocks.next().await {
         match data {
-            // A list may have changed since the want came.
+            // A deny list may have changed since the want arrived.
             Ok(Some(data)) if inner.deny.check_block(&cid).is_ok() => {
                 reply.blocks.push((cid, data))
             }
@@ -111,6 +118,7 @@ async fn read(inner: &Inner, job: ReplyJob) -> Reply {
                 if send_dont_have {
                     reply.presences.push((cid, false));
                 }
+
                 // The block was removed after its lookup. The peer gets it when it is stored again,
                 // which may have just happened.
                 inner.server().vanished(&peer, &cid);
@@ -121,19 +129,22 @@ async fn read(inner: &Inner, job: ReplyJob) -> Reply {
                 }
             }
             Err(error) => {
-                tracing::warn!(%cid, %error, "a block could not be read for a peer");
+                tracing::warn!(%cid, %error, "failed to read a block for a peer");
                 if send_dont_have {
                     reply.presences.push((cid, false));
                 }
             }
         }
     }
+
     reply
 }
 
-fn hand_over(inner: &Arc<Inner>, peer: PeerId, ready: ReadyReply) -> bool {
-    let mut repliers = inner.repliers.lock();
-    repliers
+/// Queues a reply for the peer's writer, which is started if needed. Returns false if the queue is
+/// full or closed.
+fn enqueue(inner: &Arc<Inner>, peer: PeerId, ready: ReadyReply) -> bool {
+    let mut reply_writers = inner.reply_writers.lock();
+    reply_writers
         .entry(peer)
         .or_insert_with(|| start_writer(inner, peer, false))
         .try_send(ready)
@@ -145,30 +156,31 @@ fn hand_over(inner: &Arc<Inner>, peer: PeerId, ready: ReadyReply) -> bool {
 pub(super) fn prepare(inner: &Arc<Inner>, peer: PeerId) {
     // A peer that got this node's wants has most likely opened its stream to reply.
     if !inner.want_writers.lock().contains_key(&peer) {
-        let mut repliers = inner.repliers.lock();
-        repliers
+        let mut reply_writers = inner.reply_writers.lock();
+        reply_writers
             .entry(peer)
             .or_insert_with(|| start_writer(inner, peer, true));
     }
 }
 
-fn start_writer(inner: &Arc<Inner>, peer: PeerId, early: bool) -> mpsc::Sender<ReadyReply> {
-    let (sender, queue) = mpsc::channel(READY);
+fn start_writer(inner: &Arc<Inner>, peer: PeerId, open_now: bool) -> mpsc::Sender<ReadyReply> {
+    let (sender, queue) = mpsc::channel(QUEUE_CAPACITY);
     inner.tasks.spawn(
         "bitswap reply stream",
-        write(inner.clone(), peer, early, queue),
+        write(inner.clone(), peer, open_now, queue),
     );
     sender
 }
 
+/// Writes a peer's queued replies until the queue has been empty for [`IDLE_TIMEOUT`].
 async fn write(
     inner: Arc<Inner>,
     peer: PeerId,
-    early: bool,
+    open_now: bool,
     mut queue: mpsc::Receiver<ReadyReply>,
 ) {
     let mut stream: Option<(Version, Stream)> = None;
-    if early
+    if open_now
         && let Some(io) = inner
             .net
             .streams()
@@ -177,15 +189,16 @@ async fn write(
     {
         stream = Some((Version::of(PROTOCOLS[0]), io));
     }
+
     loop {
-        let ready = match tokio::time::timeout(IDLE, queue.recv()).await {
+        let ready = match tokio::time::timeout(IDLE_TIMEOUT, queue.recv()).await {
             Ok(Some(ready)) => ready,
             Ok(None) => break,
             Err(_) => {
                 // The lock keeps new replies out of the queue.
-                let mut repliers = inner.repliers.lock();
+                let mut reply_writers = inner.reply_writers.lock();
                 if queue.is_empty() {
-                    repliers.remove(&peer);
+                    reply_writers.remove(&peer);
                     break;
                 }
                 continue;
@@ -195,6 +208,7 @@ async fn write(
             release(&inner, &peer, ready.bytes, true);
             continue;
         }
+
         // A peer that has restarted asks on a new connection, and what is written to the former one
         // is lost.
         let superseded =
@@ -204,6 +218,7 @@ async fn write(
                 .tasks
                 .spawn("former bitswap reply stream", close(former));
         }
+
         let flush = queue.is_empty();
         let mut result = send(&inner, peer, &mut stream, &ready.reply, flush).await;
         if matches!(result, Err(NetError::Closed { .. })) && stream.take().is_some() {
@@ -211,9 +226,10 @@ async fn write(
             // on a new one.
             result = send(&inner, peer, &mut stream, &ready.reply, flush).await;
         }
-        let well = result.is_ok();
+
+        let succeeded = result.is_ok();
         if let Err(error) = result {
-            tracing::debug!(%peer, %error, "a reply could not be sent");
+            tracing::debug!(%peer, %error, "failed to send a bitswap reply");
             stream = None;
             // A peer sends its wantlist again only after it reconnects.
             if !inner.net.peers().is_connected(&peer) {
@@ -227,15 +243,16 @@ async fn write(
                 }
             }
         }
-        release(&inner, &peer, ready.bytes, well);
+        release(&inner, &peer, ready.bytes, succeeded);
     }
+
     if let Some((_, stream)) = stream {
         close(stream).await;
     }
 }
 
 async fn close(mut stream: Stream) {
-    let _ = tokio::time::timeout(SILENCE_IN_NEED, stream.close()).await;
+    let _ = tokio::time::timeout(CONTENDED_WRITE_TIMEOUT, stream.close()).await;
 }
 
 async fn send(
@@ -249,8 +266,10 @@ async fn send(
     if reply.blocks.is_empty() && !version.has_presences() {
         return Ok(());
     }
+
     let segments = reply.encode(*version);
-    write_steadily(inner, peer, io, &segments, flush).await?;
+    write_with_timeouts(inner, peer, io, &segments, flush).await?;
+
     let data: u64 = reply.blocks.iter().map(|(_, data)| data.len() as u64).sum();
     inner.counters.sent.add(reply.blocks.len() as u64, data);
     if data > 0 {
@@ -268,26 +287,27 @@ async fn send(
 }
 
 /// Writes a reply while the peer reads it.
-async fn write_steadily(
+async fn write_with_timeouts(
     inner: &Inner,
     peer: PeerId,
     io: &mut Stream,
     segments: &[Bytes],
     flush: bool,
 ) -> Result<(), NetError> {
-    let crowded = || inner.server().is_crowded();
+    let is_contended = || inner.server().is_crowded();
     let writing = async {
-        patience::write(io, segments, crowded).await?;
-        patience::step(io.confirm(), crowded).await?;
+        patience::write(io, segments, is_contended).await?;
+        patience::step(io.confirm(), is_contended).await?;
         if flush {
-            patience::step(io.flush(), crowded).await
+            patience::step(io.flush(), is_contended).await
         } else {
             Ok(())
         }
     };
-    writing.await.map_err(|unwritten| match unwritten {
-        Unwritten::Closed => NetError::Closed { peer },
-        Unwritten::Late(limit) => NetError::Timeout {
+
+    writing.await.map_err(|error| match error {
+        WriteError::Closed => NetError::Closed { peer },
+        WriteError::TimedOut(limit) => NetError::Timeout {
             what: "writing a reply",
             limit,
         },

@@ -20,30 +20,41 @@ use crate::{
     routing::{Candidate, CandidateSource, Observation},
 };
 
-/// Concurrent dials of one provider search: those younger than [`SLOW_DIAL`], and all. Departed
-/// providers take until the timeout.
-const DIALS: (usize, usize) = (8, 32);
-const SLOW_DIAL: Duration = Duration::from_secs(1);
-/// A search ends when it has dialled and reached so many providers.
-const ENOUGH: usize = 32;
+/// Maximum concurrent dials of one provider search.
+const MAX_DIALS: usize = 32;
+/// Maximum concurrent dials that are younger than [`SLOW_DIAL_DELAY`].
+const MAX_RECENT_DIALS: usize = 8;
+/// After this time a dial lets the next one start: a dial to a departed provider lasts until its
+/// timeout.
+const SLOW_DIAL_DELAY: Duration = Duration::from_secs(1);
+/// A search ends when it has connected to this many providers.
+const TARGET_PROVIDERS: usize = 32;
 /// With more sessions than this, connected peers get a head start on a search.
 const MANY_SESSIONS: usize = 8;
-/// A head start lasts this long; and up to the second time while the first block waits behind
-/// others that do arrive.
-const HEAD_START: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(5));
+/// A head start ends after this time without progress towards the session's first block.
+const HEAD_START_TIMEOUT: Duration = Duration::from_secs(1);
+/// A head start ends after this time even if there is progress.
+const MAX_HEAD_START_TIMEOUT: Duration = Duration::from_secs(5);
 /// A head start is checked at this interval.
-const HEAD_START_STEP: Duration = Duration::from_millis(50);
-/// Most provider candidates stored per session, for [`Session::found`](super::Session::found).
-const FOUND: usize = 64;
+const HEAD_START_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Maximum candidates kept per session, for [`Session::found`](super::Session::found).
+const MAX_CANDIDATES: usize = 64;
 /// How often a provider search checks that its session still wants blocks.
-const WANTED_EVERY: Duration = Duration::from_millis(250);
+const WANT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Searches providers for a session and connects to them; ends early when the session wants no more
+/// The permits for [`MAX_RECENT_DIALS`] and [`MAX_DIALS`].
+struct DialSlots {
+    recent: Semaphore,
+    all: Semaphore,
+}
+
+/// Finds providers for a session and connects to them. Ends early when the session wants no more
 /// blocks.
 pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
     let _disclosed = inner.disclose(session, &cid);
     let repeated = inner.fetching().client.report(session).searches > 1;
-    let many = inner.fetching().client.open_sessions() > MANY_SESSIONS;
+    let has_many_sessions = inner.fetching().client.open_sessions() > MANY_SESSIONS;
+
     let candidates = if repeated {
         inner.net.peers().want_more();
         inner.routing.find(&cid)
@@ -51,7 +62,7 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
         inner
             .routing
             .find_gated(&cid, head_start(inner.clone(), session).boxed())
-    } else if !many || head_start(inner.clone(), session).await {
+    } else if !has_many_sessions || head_start(inner.clone(), session).await {
         inner.routing.find(&cid)
     } else {
         return inner.with_client(|client, now| client.search_done(session, now));
@@ -60,33 +71,40 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
         .boxed()
         .flatten_stream();
     let mut candidates = stream::select(ReceiverStream::new(candidates), members);
-    let slots = (Semaphore::new(DIALS.0), Semaphore::new(DIALS.1));
+
+    let slots = DialSlots {
+        recent: Semaphore::new(MAX_RECENT_DIALS),
+        all: Semaphore::new(MAX_DIALS),
+    };
     let mut reached = 0;
     // Routing bounds the candidates of a search.
     let mut dials = FuturesUnordered::new();
     let mut open = true;
-    let mut look = tokio::time::interval(WANTED_EVERY);
-    while reached < ENOUGH && (open || !dials.is_empty()) {
+    let mut want_check = tokio::time::interval(WANT_CHECK_INTERVAL);
+    while reached < TARGET_PROVIDERS && (open || !dials.is_empty()) {
         tokio::select! {
-            _ = look.tick() => if !inner.is_waiting(session) {
+            _ = want_check.tick() => if !inner.is_waiting(session) {
                 return;
             },
             candidate = candidates.next(), if open => match candidate {
                 Some(candidate) => {
-                    if !inner.take_candidate(session, &candidate) {
+                    if !inner.record_candidate(session, &candidate) {
                         return;
                     }
                     inner.add_dht_provider(session, &candidate.addrs);
+
                     // A peer that only delivered other blocks before gets a want-have like the
                     // rest.
                     if candidate.source == CandidateSource::Connected {
                         continue;
                     }
-                    if inner.net.peers().is_connected(&candidate.peer) {
-                        inner.with_client(|client, now| client.provider(session, candidate.peer, now));
+
+                    let peer = candidate.peer;
+                    if inner.net.peers().is_connected(&peer) {
+                        inner.with_client(|client, now| client.provider(session, peer, now));
                     } else {
-                        let peer = candidate.peer;
-                        dials.push(connect(&inner.net, candidate, &slots).map(move |dialled| (peer, dialled)));
+                        let dial = connect(&inner.net, candidate, &slots);
+                        dials.push(dial.map(move |dialled| (peer, dialled)));
                     }
                 }
                 None => open = false,
@@ -95,21 +113,22 @@ pub(super) async fn search(inner: Arc<Inner>, session: SessionId, cid: Cid) {
                 Ok(()) => {
                     reached += 1;
                     // The connection's event may not have been processed yet.
-                    inner.joined(peer);
+                    inner.peer_connected(peer);
                     inner.with_client(|client, now| client.provider(session, peer, now));
                 }
                 Err(error) => {
-                    tracing::debug!(%peer, %error, "a provider could not be reached");
+                    tracing::debug!(%peer, %error, "failed to connect to a provider");
                     inner.routing.note(peer, Observation::DialFailed);
                 }
             },
         }
     }
+
     inner.with_client(|client, now| client.search_done(session, now));
 }
 
-/// The candidates that this node's cluster names. A read that connected peers answer at once costs
-/// the leader nothing.
+/// Asks this node's cluster which members hold the block. Connected peers get a head start, so that
+/// a read which they answer at once costs the leader nothing.
 async fn members(
     inner: Arc<Inner>,
     session: SessionId,
@@ -126,31 +145,28 @@ async fn members(
     found.unwrap_or_else(|| stream::empty().boxed())
 }
 
-/// Connects to a provider, also when it has left the addresses of its record. The semaphores are
-/// those of [`DIALS`].
-async fn connect(
-    net: &Net,
-    candidate: Candidate,
-    (young, all): &(Semaphore, Semaphore),
-) -> Result<(), NetError> {
+/// Connects to a provider. Falls back to the DHT if its record's addresses are stale.
+async fn connect(net: &Net, candidate: Candidate, slots: &DialSlots) -> Result<(), NetError> {
     let Candidate {
         peer,
         addrs,
         source,
     } = candidate;
-    let slot = all.acquire().await;
-    let young = young.acquire().await;
+
+    let slot = slots.all.acquire().await;
+    let recent_slot = slots.recent.acquire().await;
     let mut dial = Box::pin(net.peers().reach(peer, addrs.clone()));
     let dial = async move {
         let _slot = slot;
-        let early = tokio::time::timeout(SLOW_DIAL, &mut dial).await;
-        drop(young);
+        let early = tokio::time::timeout(SLOW_DIAL_DELAY, &mut dial).await;
+        drop(recent_slot);
         if let Ok(dialled) = early {
             dialled
         } else {
             dial.await
         }
     };
+
     let was_looked_up = addrs.is_empty() && matches!(source, CandidateSource::Dht { .. });
     if was_looked_up {
         dial.await
@@ -164,7 +180,7 @@ async fn connect(
 async fn head_start(inner: Arc<Inner>, session: SessionId) -> bool {
     let began = time::now();
     loop {
-        tokio::time::sleep(HEAD_START_STEP).await;
+        tokio::time::sleep(HEAD_START_CHECK_INTERVAL).await;
         let client = &inner.fetching().client;
         if !client.is_waiting(session) {
             return false;
@@ -177,9 +193,10 @@ async fn head_start(inner: Arc<Inner>, session: SessionId) -> bool {
     }
 }
 
-/// When a head start ends, if the first block last came closer at `progress`.
+/// When a head start ends, given the last `progress` towards the session's first block.
 fn head_start_end(began: Instant, progress: Option<Instant>) -> Instant {
-    (progress.map_or(began, |at| at.max(began)) + HEAD_START.0).min(began + HEAD_START.1)
+    let last_progress = progress.map_or(began, |at| at.max(began));
+    (last_progress + HEAD_START_TIMEOUT).min(began + MAX_HEAD_START_TIMEOUT)
 }
 
 impl Inner {
@@ -194,19 +211,20 @@ impl Inner {
     }
 
     /// Records a provider candidate; false when the session wants no more blocks.
-    fn take_candidate(&self, session: SessionId, candidate: &Candidate) -> bool {
+    fn record_candidate(&self, session: SessionId, candidate: &Candidate) -> bool {
         if !self.is_waiting(session) {
             return false;
         }
+
         let mut fetching = self.fetching();
         let found = fetching.found.entry(session).or_default();
-        if found.len() < FOUND && !found.contains(candidate) {
+        if found.len() < MAX_CANDIDATES && !found.contains(candidate) {
             let provides = |known: &Candidate| {
                 known.peer == candidate.peer && known.source != CandidateSource::Connected
             };
-            let new = provides(candidate) && !found.iter().any(provides);
+            let is_new = provides(candidate) && !found.iter().any(provides);
             found.push(candidate.clone());
-            if new {
+            if is_new {
                 fetching.client.provider_found(session);
             }
         }

@@ -37,13 +37,19 @@ use crate::{
 };
 
 /// Capacity of the queue of inbound streams.
-const INBOUND: usize = 256;
+const INBOUND_QUEUE_CAPACITY: usize = 256;
 /// Tasks that assemble replies.
 const REPLY_WORKERS: usize = 4;
 /// Longest interval between checks of timeouts while blocks are wanted.
-const TICK: Duration = Duration::from_millis(20);
+const MAX_TICK_INTERVAL: Duration = Duration::from_millis(20);
+/// Shortest interval between checks of timeouts.
+const MIN_TICK_INTERVAL: Duration = Duration::from_millis(2);
 /// How often the client gets new scores of peers while blocks are wanted.
-const RATE_EVERY: Duration = Duration::from_secs(1);
+const SCORE_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
+/// The highest score of a peer in backoff, which makes it the last choice.
+const BACKOFF_SCORE: f64 = 0.1;
+/// Blocks that [`Inner::recheck`] looks up before it yields to other tasks.
+const RECHECK_BATCH: usize = 256;
 
 /// Fetches and serves blocks. Cheap to clone; all clones are the same service.
 #[derive(Clone)]
@@ -67,13 +73,13 @@ pub(super) struct Inner {
     /// Notified when the first block is wanted, to start the timer.
     clock: Notify,
     pub(super) want_writers: Mutex<HashMap<PeerId, Arc<Notify>>>,
-    pub(super) repliers: Mutex<HashMap<PeerId, mpsc::Sender<replies::ReadyReply>>>,
+    pub(super) reply_writers: Mutex<HashMap<PeerId, mpsc::Sender<replies::ReadyReply>>>,
     pub(super) inbound_limits: Arc<InboundLimits>,
     pub(super) counters: Counters,
-    /// Incremented with every stored block: a wantlist whose lookup overlapped with one is looked
-    /// up again.
+    /// Incremented whenever blocks are stored. If it changes during a wantlist's lookup, the lookup
+    /// is repeated.
     pub(super) stored_blocks: AtomicU64,
-    /// Bytes of all fetched blocks, by which syncs are begun.
+    /// Total bytes fetched, which determines when a background sync starts.
     pub(super) fetched_bytes: AtomicU64,
 }
 
@@ -83,6 +89,7 @@ pub(super) struct Fetching {
     waiters: Waiters,
     /// Received blocks that are being stored; the storing task delivers them.
     pub(super) storing: HashSet<Multihash>,
+    /// The provider candidates of each session.
     pub(super) found: HashMap<SessionId, Vec<Candidate>>,
 }
 
@@ -90,7 +97,7 @@ impl Exchange {
     /// Starts fetching and serving on `net`.
     pub fn start(net: Net, routing: Routing, blocks: Blocks, tasks: &Tasks) -> Exchange {
         let http = HttpRouting::new(net.clone(), routing.clone(), HttpOptions::default())
-            .expect("no file is read");
+            .expect("the default options read no file");
         Exchange::start_with(net, routing, http, blocks, DenyList::default(), tasks)
     }
 
@@ -103,9 +110,12 @@ impl Exchange {
         deny: DenyList,
         tasks: &Tasks,
     ) -> Exchange {
-        let incoming = net.streams().accept(PROTOCOLS, Class::Bulk, INBOUND);
+        let incoming = net
+            .streams()
+            .accept(PROTOCOLS, Class::Bulk, INBOUND_QUEUE_CAPACITY);
         let events = net.peers().subscribe();
         let stored = blocks.subscribe();
+
         let inner = Arc::new(Inner {
             net,
             routing,
@@ -123,13 +133,14 @@ impl Exchange {
             to_serve: Notify::new(),
             clock: Notify::new(),
             want_writers: Mutex::default(),
-            repliers: Mutex::default(),
+            reply_writers: Mutex::default(),
             inbound_limits: Arc::default(),
             counters: Counters::default(),
             fetched_bytes: AtomicU64::new(0),
             stored_blocks: AtomicU64::new(0),
         });
         inner.with_client(|client, now| client.set_admitted(inner.net.filter().admitted(), now));
+
         tasks.spawn("bitswap filter", admission::follow_filter(inner.clone()));
         tasks.spawn("bitswap inbound", inbound::accept(inner.clone(), incoming));
         tasks.spawn("bitswap peers", watch_peers(inner.clone(), events));
@@ -138,6 +149,7 @@ impl Exchange {
         for _ in 0..REPLY_WORKERS {
             tasks.spawn("bitswap replies", replies::assemble(inner.clone()));
         }
+
         Exchange {
             inner,
             asks_outside: false,
@@ -156,13 +168,15 @@ impl Exchange {
         if self.asks_outside {
             self.inner.fetching().client.allow_outside(id);
         }
-        // Before the first want, which would go to all connected peers otherwise.
+
+        // Add hinted providers now, or the first want would go to all connected peers.
         for (peer, _) in self.inner.routing.hints(root) {
             if self.inner.net.peers().is_connected(&peer) && self.inner.routing.usable(&peer) {
                 self.inner
                     .with_client(|client, now| client.provider(id, peer, now));
             }
         }
+
         Session::new(self.inner.clone(), id)
     }
 
@@ -192,18 +206,17 @@ impl Exchange {
         self.session(cid).get_within(cid, timeout).await
     }
 
-    /// Counters and current numbers.
+    /// The exchange's counters and gauges.
     pub fn stat(&self) -> ExchangeStat {
         let mut stat = self.inner.counters.read();
         let fetching = self.inner.fetching();
-        (stat.wants, stat.hedges) = (fetching.client.wants() as u64, fetching.client.hedges());
+        stat.wants = fetching.client.wants() as u64;
+        stat.hedges = fetching.client.hedges();
         drop(fetching);
         stat.partners = self.inner.server().partners() as u64;
         stat
     }
-}
 
-impl Exchange {
     /// The Bitswap traffic with a peer.
     pub fn ledger(&self, peer: &PeerId) -> Ledger {
         self.inner.counters.ledgers.of(peer)
@@ -244,11 +257,11 @@ impl Inner {
             let result = call(&mut fetching.client, time::now());
             (result, fetching.client.take_actions())
         };
-        self.act(actions);
+        self.run_actions(actions);
         result
     }
 
-    fn act(self: &Arc<Self>, actions: Vec<Action>) {
+    fn run_actions(self: &Arc<Self>, actions: Vec<Action>) {
         for action in actions {
             match action {
                 Action::Wake(peer) if is_endpoint(&peer) => self.http.wake(&peer),
@@ -271,14 +284,12 @@ impl Inner {
     pub(super) fn rating(&self, peer: &PeerId) -> (f64, bool) {
         let score = self.routing.score(peer);
         let banned = score.banned_until_ms.is_some();
-        (
-            if self.routing.usable(peer) {
-                score.value
-            } else {
-                score.value.min(0.1)
-            },
-            !banned,
-        )
+        let value = if self.routing.usable(peer) {
+            score.value
+        } else {
+            score.value.min(BACKOFF_SCORE)
+        };
+        (value, !banned)
     }
 
     /// Registers a waiter for a block. Dropping the guard removes it.
@@ -298,10 +309,12 @@ impl Inner {
             let (id, arrived) = fetching.waiters.add(session, *cid);
             (id, arrived, fetching.client.take_actions(), first)
         };
-        self.act(actions);
+
+        self.run_actions(actions);
         if first {
             self.clock.notify_one();
         }
+
         Ok((
             arrived,
             WaitGuard {
@@ -313,7 +326,7 @@ impl Inner {
         ))
     }
 
-    fn unwait(self: &Arc<Self>, session: SessionId, cid: &Cid, id: u64) {
+    fn remove_waiter(self: &Arc<Self>, session: SessionId, cid: &Cid, id: u64) {
         let actions = {
             let mut fetching = self.fetching();
             if !fetching.waiters.remove(session, cid, id) {
@@ -322,7 +335,7 @@ impl Inner {
             fetching.client.unwant(session, cid);
             fetching.client.take_actions()
         };
-        self.act(actions);
+        self.run_actions(actions);
     }
 
     /// Delivers stored blocks from `peer` to their waiters. Returns how many were still wanted.
@@ -336,44 +349,51 @@ impl Inner {
             .iter()
             .map(|(cid, data)| (*cid, data.len() as u32))
             .collect();
-        let (fresh, waiters, actions) = {
+
+        let (still_wanted, waiters, actions) = {
             let mut fetching = self.fetching();
-            let fresh = fetching.client.arrived(peer, &sizes, at, time::now());
+            let still_wanted = fetching.client.arrived(peer, &sizes, at, time::now());
             let mut waiters = Vec::with_capacity(blocks.len());
             for (cid, _) in &blocks {
                 fetching.storing.remove(cid.hash());
-                waiters.push(fetching.satisfied(cid));
+                waiters.push(fetching.take_waiters(cid));
             }
-            (fresh, waiters, fetching.client.take_actions())
+            (still_wanted, waiters, fetching.client.take_actions())
         };
-        // Requests first, so that the peer works while the blocks are delivered here.
-        self.act(actions);
+
+        // Send the next requests first, so that the peer works while the blocks are delivered here.
+        self.run_actions(actions);
         for ((_, data), waiters) in blocks.into_iter().zip(waiters) {
             waiters.notify(&Ok(data));
         }
-        fresh.into_iter().filter(|f| *f).count()
+        still_wanted.into_iter().filter(|f| *f).count()
     }
 
     /// Delivers blocks that were stored, by any task, to the peers and sessions that want them.
     pub(super) async fn stored(self: &Arc<Self>, cids: &[Cid]) {
         self.stored_blocks
             .fetch_add(1, std::sync::atomic::Ordering::AcqRel);
-        let awaited = self.server().is_awaited();
-        let waited: Vec<Cid> = {
+
+        let peers_are_waiting = self.server().is_awaited();
+        let wanted: Vec<Cid> = {
             let fetching = self.fetching();
             // Blocks received from a peer are delivered by the storing task, which also credits
             // that peer.
-            let waited = |cid: &&Cid| {
+            let wanted = |cid: &&Cid| {
                 fetching.waiters.has(cid.hash()) && !fetching.storing.contains(cid.hash())
             };
-            cids.iter().filter(waited).copied().collect()
+            cids.iter().filter(wanted).copied().collect()
         };
-        for cid in cids.iter().filter(|_| awaited) {
-            if let Some(size) = self.served_size(cid).await {
-                self.serve_arrival(cid, size);
+
+        if peers_are_waiting {
+            for cid in cids {
+                if let Some(size) = self.served_size(cid).await {
+                    self.serve_arrival(cid, size);
+                }
             }
         }
-        for cid in waited {
+
+        for cid in wanted {
             if let Ok(Some(data)) = self.blocks.get(&cid).await {
                 self.end_waiting(&cid, Ok(data));
             }
@@ -382,17 +402,19 @@ impl Inner {
 
     /// Looks up all blocks that sessions and peers want.
     async fn recheck(self: &Arc<Self>) {
-        // Makes wantlists whose lookup is running be looked up again.
+        // Forces wantlist lookups that are in progress to repeat.
         self.stored_blocks
             .fetch_add(1, std::sync::atomic::Ordering::AcqRel);
-        let mut waited: HashSet<Cid> = self.fetching().waiters.cids().collect();
+
+        let mut wanted: HashSet<Cid> = self.fetching().waiters.cids().collect();
         let peers = self.server().peers();
         for peer in peers {
-            waited.extend(self.server().missing(&peer));
+            wanted.extend(self.server().missing(&peer));
         }
-        let waited: Vec<Cid> = waited.into_iter().collect();
-        for some in waited.chunks(256) {
-            self.stored(some).await;
+
+        let wanted: Vec<Cid> = wanted.into_iter().collect();
+        for batch in wanted.chunks(RECHECK_BATCH) {
+            self.stored(batch).await;
             tokio::task::yield_now().await;
         }
     }
@@ -403,13 +425,13 @@ impl Inner {
         let (waiters, actions) = {
             let mut fetching = self.fetching();
             fetching.client.came(cid, time::now());
-            (fetching.satisfied(cid), fetching.client.take_actions())
+            (fetching.take_waiters(cid), fetching.client.take_actions())
         };
-        self.act(actions);
+        self.run_actions(actions);
         waiters.notify(&outcome);
     }
 
-    /// The size of a stored block that peers may have.
+    /// The size of a block; `None` if it is missing or must not be served to peers.
     pub(super) async fn served_size(&self, cid: &Cid) -> Option<u32> {
         self.blocks
             .served_size(cid)
@@ -428,9 +450,9 @@ impl Inner {
     pub(super) async fn stream<'a>(
         &self,
         peer: PeerId,
-        kept: &'a mut Option<(Version, Stream)>,
+        cached: &'a mut Option<(Version, Stream)>,
     ) -> Result<&'a mut (Version, Stream), NetError> {
-        match kept {
+        match cached {
             Some(open) => Ok(open),
             None => {
                 let (protocol, io) = self
@@ -438,7 +460,7 @@ impl Inner {
                     .streams()
                     .open(peer, PROTOCOLS, Class::Bulk)
                     .await?;
-                Ok(kept.insert((Version::of(protocol), io)))
+                Ok(cached.insert((Version::of(protocol), io)))
             }
         }
     }
@@ -458,15 +480,15 @@ impl Inner {
             fetching.client.close(session);
             fetching.client.take_actions()
         };
-        self.act(actions);
+        self.run_actions(actions);
     }
 
-    pub(super) fn joined(self: &Arc<Self>, peer: PeerId) {
+    pub(super) fn peer_connected(self: &Arc<Self>, peer: PeerId) {
         let (score, usable) = self.rating(&peer);
         self.with_client(|client, now| client.connected(peer, score, usable, now));
     }
 
-    fn left(self: &Arc<Self>, peer: PeerId) {
+    fn peer_disconnected(self: &Arc<Self>, peer: PeerId) {
         if self.net.peers().is_connected(&peer) {
             return;
         }
@@ -477,7 +499,7 @@ impl Inner {
 
 impl Fetching {
     /// Removes the waiters for a CID's multihash, under any CID, and its wants.
-    fn satisfied(&mut self, cid: &Cid) -> RemovedWaiters {
+    fn take_waiters(&mut self, cid: &Cid) -> RemovedWaiters {
         let waiters = self.waiters.take(cid.hash());
         for cid in waiters.cids() {
             self.client.came(cid, time::now());
@@ -496,7 +518,7 @@ pub(super) struct WaitGuard {
 
 impl Drop for WaitGuard {
     fn drop(&mut self) {
-        self.inner.unwait(self.session, &self.cid, self.id);
+        self.inner.remove_waiter(self.session, &self.cid, self.id);
     }
 }
 
@@ -506,28 +528,33 @@ async fn watch_peers(inner: Arc<Inner>, mut events: broadcast::Receiver<PeerEven
     let mut resync = true;
     loop {
         if std::mem::take(&mut resync) {
-            let now: HashSet<PeerId> = inner
+            let connected: HashSet<PeerId> = inner
                 .net
                 .peers()
                 .connected()
                 .into_iter()
                 .map(|p| p.peer)
                 .collect();
-            now.difference(&known).for_each(|p| inner.joined(*p));
-            known.difference(&now).for_each(|p| inner.left(*p));
-            known = now;
+            for peer in connected.difference(&known) {
+                inner.peer_connected(*peer);
+            }
+            for peer in known.difference(&connected) {
+                inner.peer_disconnected(*peer);
+            }
+            known = connected;
         }
+
         match events.recv().await {
             Ok(PeerEvent::Connected(peer)) => {
                 known.insert(peer);
-                inner.joined(peer);
+                inner.peer_connected(peer);
             }
             Ok(PeerEvent::Disconnected(peer)) => {
                 known.remove(&peer);
-                inner.left(peer);
+                inner.peer_disconnected(peer);
             }
-            // Its list of protocols may have changed.
-            Ok(PeerEvent::Identified(peer)) => inner.joined(peer),
+            // The peer's list of protocols may have changed.
+            Ok(PeerEvent::Identified(peer)) => inner.peer_connected(peer),
             Err(broadcast::error::RecvError::Lagged(_)) => resync = true,
             Err(broadcast::error::RecvError::Closed) => return,
         }
@@ -552,27 +579,35 @@ async fn watch_store(inner: Arc<Inner>, mut stored: broadcast::Receiver<Arc<[Cid
 
 /// Calls [`BitswapClient::tick`] while blocks are wanted.
 async fn run_clock(inner: Arc<Inner>) {
-    let mut rated = time::now();
+    let mut last_refresh = time::now();
     loop {
         if inner.fetching().client.wants() == 0 {
             inner.clock.notified().await;
             continue;
         }
+
         let deadline = inner.fetching().client.next_deadline();
         let wait = deadline
-            .map_or(TICK, |at| at.saturating_duration_since(time::now()))
-            .min(TICK);
-        tokio::time::sleep(wait.max(Duration::from_millis(2))).await;
+            .map_or(MAX_TICK_INTERVAL, |at| {
+                at.saturating_duration_since(time::now())
+            })
+            .min(MAX_TICK_INTERVAL);
+        tokio::time::sleep(wait.max(MIN_TICK_INTERVAL)).await;
+
         inner.with_client(|client, now| client.tick(now));
         inner.fall_back();
-        if rated.elapsed() >= RATE_EVERY {
-            rated = time::now();
+
+        if last_refresh.elapsed() >= SCORE_REFRESH_INTERVAL {
+            last_refresh = time::now();
             for peer in inner.net.peers().connected() {
                 let (score, usable) = inner.rating(&peer.peer);
                 // A peer whose streams failed is tried again while it stays connected.
-                inner.with_client(|client, now| match client.knows(&peer.peer) {
-                    true => client.rate(&peer.peer, score, usable),
-                    false => client.connected(peer.peer, score, usable, now),
+                inner.with_client(|client, now| {
+                    if client.knows(&peer.peer) {
+                        client.rate(&peer.peer, score, usable);
+                    } else {
+                        client.connected(peer.peer, score, usable, now);
+                    }
                 });
             }
         }

@@ -17,11 +17,12 @@ use crate::{
     routing::Candidate,
 };
 
-/// Bytes of blocks that one [`Session::get_many`] wants at once, and bounds of their number.
+/// Bytes of blocks that one [`Session::get_many`] wants at once.
 const AHEAD_BYTES: usize = 48 * 1024 * 1024;
+/// Bounds of the number of blocks that one [`Session::get_many`] wants at once.
 const AHEAD_BLOCKS: std::ops::RangeInclusive<usize> = 16..=1024;
 /// Capacity of the result channel of [`Session::get_many`].
-const RESULTS: usize = 32;
+const RESULT_CAPACITY: usize = 32;
 
 /// Related fetches. Cheap to clone; the session and its wants end when the last clone is dropped.
 #[derive(Clone)]
@@ -53,9 +54,10 @@ impl Session {
     pub async fn get(&self, cid: &Cid) -> Result<Bytes, ExchangeError> {
         cid::admit(cid)?;
         let inner = &self.handle.inner;
-        if let Some(data) = local(inner, cid).await? {
+        if let Some(data) = read_local(inner, cid).await? {
             return Ok(data);
         }
+
         inner
             .deny
             .check_block(cid)
@@ -63,16 +65,18 @@ impl Session {
                 cid: Box::new(*cid),
             })?;
         let (arrived, guard) = inner.want(self.handle.id, cid)?;
+
         // The block may have been stored between the lookup and the registration.
         if inner
             .blocks
             .has(cid)
             .await
             .map_err(|e| ExchangeError::Store(e.to_string()))?
-            && let Some(data) = local(inner, cid).await?
+            && let Some(data) = read_local(inner, cid).await?
         {
             return Ok(data);
         }
+
         let result = tokio::select! {
             outcome = arrived => outcome.unwrap_or(Err(ExchangeError::Stopping)),
             () = inner.tasks.stopped() => Err(ExchangeError::Stopping),
@@ -85,20 +89,21 @@ impl Session {
     /// counts from the last progress, so a block may wait for its turn behind others on a slow
     /// link.
     pub async fn get_within(&self, cid: &Cid, timeout: Duration) -> Result<Bytes, ExchangeError> {
-        let mut getting = std::pin::pin!(self.get(cid));
-        let mut left = timeout;
+        let mut fetch = std::pin::pin!(self.get(cid));
+        let mut time_left = timeout;
         loop {
-            if let Ok(result) = tokio::time::timeout(left, &mut getting).await {
+            if let Ok(result) = tokio::time::timeout(time_left, &mut fetch).await {
                 return result;
             }
+
             let progress = self
                 .handle
                 .inner
                 .fetching()
                 .client
                 .last_progress(self.handle.id, cid);
-            left = progress.map_or(Duration::ZERO, |at| timeout.saturating_sub(at.elapsed()));
-            if left.is_zero() {
+            time_left = progress.map_or(Duration::ZERO, |at| timeout.saturating_sub(at.elapsed()));
+            if time_left.is_zero() {
                 return Err(self.reason(cid, timeout));
             }
         }
@@ -107,34 +112,36 @@ impl Session {
     /// Returns blocks as they arrive, in any order, each once. About 48 MiB of them are wanted at
     /// once; dropping the receiver cancels the wants. The first error ends it.
     pub fn get_many(&self, cids: Vec<Cid>) -> mpsc::Receiver<Result<(Cid, Bytes), ExchangeError>> {
-        let (out, results) = mpsc::channel(RESULTS);
+        let (out, results) = mpsc::channel(RESULT_CAPACITY);
         let session = self.clone();
         self.handle.inner.tasks.spawn("fetch many", async move {
             let closed = out.clone();
             tokio::select! {
                 () = closed.closed() => {}
-                () = session.pump(cids.into(), out) => {}
+                () = session.fetch_all(cids.into(), out) => {}
             }
         });
         results
     }
 
-    async fn pump(
+    /// Fetches `cids` in a sliding window and sends the results, until the first error.
+    async fn fetch_all(
         &self,
         mut cids: VecDeque<Cid>,
         out: mpsc::Sender<Result<(Cid, Bytes), ExchangeError>>,
     ) {
-        let mut under_way = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         loop {
             let ahead = (AHEAD_BYTES / self.block_bytes())
                 .clamp(*AHEAD_BLOCKS.start(), *AHEAD_BLOCKS.end());
-            while under_way.len() < ahead
+            while in_flight.len() < ahead
                 && let Some(cid) = cids.pop_front()
             {
                 let session = self;
-                under_way.push(async move { session.get(&cid).await.map(|data| (cid, data)) });
+                in_flight.push(async move { session.get(&cid).await.map(|data| (cid, data)) });
             }
-            let Some(result) = under_way.next().await else {
+
+            let Some(result) = in_flight.next().await else {
                 return;
             };
             let failed = result.is_err();
@@ -180,6 +187,7 @@ impl Session {
                 bytes,
             };
         }
+
         let Report {
             asked,
             refused,
@@ -193,6 +201,7 @@ impl Session {
             providers,
             waited,
         };
+
         if self
             .handle
             .inner
@@ -213,7 +222,7 @@ impl Session {
         }
     }
 
-    /// The numbers of requested peers and of found providers.
+    /// How many peers the session has asked, and how many providers it has found.
     pub fn report(&self) -> Report {
         self.handle.inner.fetching().client.report(self.handle.id)
     }
@@ -232,7 +241,8 @@ impl Session {
     }
 }
 
-async fn local(inner: &Inner, cid: &Cid) -> Result<Option<Bytes>, ExchangeError> {
+/// Reads a block from the store. A corrupt block counts as missing, so that it is fetched again.
+async fn read_local(inner: &Inner, cid: &Cid) -> Result<Option<Bytes>, ExchangeError> {
     if inner.blocks.is_broken(cid) {
         return Ok(None);
     }

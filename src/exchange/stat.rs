@@ -11,27 +11,27 @@ use serde::Serialize;
 
 use crate::base::PeerId;
 
-/// Peers with a ledger.
+/// Maximum number of peers with a ledger.
 const MAX_LEDGERS: NonZeroUsize = NonZeroUsize::new(1024).expect("it is not zero");
 
-/// Counters since the start, and current numbers.
+/// The exchange's counters since the node started, and its gauges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct ExchangeStat {
     /// Wanted blocks received.
     pub blocks_received: u64,
-    /// Their bytes.
+    /// Bytes of the wanted blocks received.
     pub bytes_received: u64,
     /// Blocks received that were already stored or no longer wanted.
     pub duplicate_blocks: u64,
-    /// Their bytes.
+    /// Bytes of the duplicate blocks.
     pub duplicate_bytes: u64,
     /// Unrequested blocks received, which are dropped.
     pub unasked_blocks: u64,
-    /// Their bytes.
+    /// Bytes of the unrequested blocks.
     pub unasked_bytes: u64,
     /// Blocks sent to peers.
     pub blocks_sent: u64,
-    /// Their bytes.
+    /// Bytes of the blocks sent.
     pub bytes_sent: u64,
     /// HAVE and DONT_HAVE sent to peers.
     pub presences_sent: u64,
@@ -50,10 +50,10 @@ pub struct ExchangeStat {
 /// The counters behind [`ExchangeStat`].
 #[derive(Debug, Default)]
 pub(super) struct Counters {
-    pub(super) received: Pair,
-    pub(super) duplicates: Pair,
-    pub(super) unasked: Pair,
-    pub(super) sent: Pair,
+    pub(super) received: BlockCounter,
+    pub(super) duplicates: BlockCounter,
+    pub(super) unasked: BlockCounter,
+    pub(super) sent: BlockCounter,
     pub(super) presences_sent: AtomicU64,
     pub(super) messages_received: AtomicU64,
     pub(super) messages_sent: AtomicU64,
@@ -63,15 +63,15 @@ pub(super) struct Counters {
 /// The Bitswap traffic with one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ledger {
-    /// Bytes of blocks sent to it.
+    /// Bytes of blocks sent to the peer.
     pub sent_bytes: u64,
-    /// Bytes of wanted blocks received from it.
+    /// Bytes of wanted blocks received from the peer.
     pub received_bytes: u64,
     /// Messages with blocks, both ways.
     pub exchanges: u64,
 }
 
-/// The ledgers of the peers that exchanged blocks last.
+/// The ledgers of the peers that exchanged blocks most recently.
 #[derive(Debug)]
 pub(super) struct Ledgers(Mutex<LruCache<PeerId, Ledger>>);
 
@@ -82,6 +82,7 @@ impl Default for Ledgers {
 }
 
 impl Ledgers {
+    /// Counts one exchange with `peer`, and applies `change` to its ledger.
     pub(super) fn change(&self, peer: PeerId, change: impl FnOnce(&mut Ledger)) {
         let mut all = self.0.lock();
         let ledger = all.get_or_insert_mut(peer, Ledger::default);
@@ -94,14 +95,14 @@ impl Ledgers {
     }
 }
 
-/// A number of blocks and of their bytes.
+/// Counts blocks and their bytes.
 #[derive(Debug, Default)]
-pub(super) struct Pair {
+pub(super) struct BlockCounter {
     blocks: AtomicU64,
     bytes: AtomicU64,
 }
 
-impl Pair {
+impl BlockCounter {
     pub(super) fn add(&self, blocks: u64, bytes: u64) {
         self.blocks.fetch_add(blocks, Relaxed);
         self.bytes.fetch_add(bytes, Relaxed);
@@ -109,13 +110,14 @@ impl Pair {
 }
 
 impl Counters {
-    /// The counters; the current numbers are 0.
+    /// Reads the counters. The caller fills in `hedges`, `wants` and `partners`.
     pub(super) fn read(&self) -> ExchangeStat {
-        let pair = |p: &Pair| (p.blocks.load(Relaxed), p.bytes.load(Relaxed));
+        let pair = |p: &BlockCounter| (p.blocks.load(Relaxed), p.bytes.load(Relaxed));
         let (blocks_received, bytes_received) = pair(&self.received);
         let (duplicate_blocks, duplicate_bytes) = pair(&self.duplicates);
         let (unasked_blocks, unasked_bytes) = pair(&self.unasked);
         let (blocks_sent, bytes_sent) = pair(&self.sent);
+
         ExchangeStat {
             blocks_received,
             bytes_received,

@@ -1,14 +1,13 @@
 //! Tests with real nodes on loopback, and with mock peers that behave like other implementations or
 //! maliciously.
 
-mod search;
-
 use std::{future::Future, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use futures::AsyncWriteExt;
 use tokio::sync::{broadcast, mpsc};
 
+use self::raw::Raw;
 use super::{
     frame,
     message::{
@@ -29,6 +28,8 @@ mod http;
 mod large;
 mod progress;
 mod providers;
+mod raw;
+mod search;
 
 /// A timeout against hanging tests; it measures nothing.
 async fn soon<F: Future>(what: &str, future: F) -> F::Output {
@@ -140,6 +141,7 @@ async fn fetch_all(session: &Session, want: &[Block]) {
     let mut results = session.get_many(cids(want));
     let mut left: std::collections::HashMap<Cid, Bytes> =
         want.iter().map(|b| (*b.cid(), b.data().clone())).collect();
+
     while let Some(result) = soon("a block", results.recv()).await {
         let (cid, data) = result.unwrap();
         assert_eq!(left.remove(&cid), Some(data));
@@ -157,8 +159,10 @@ async fn hundreds_of_blocks_come_verified_and_stored() {
         .collect();
     a.hold(&want).await;
     meet(&b.net, &a.net).await;
+
     let session = b.exchange.session(want[0].cid());
     fetch_all(&session, &want).await;
+
     for block in &want {
         assert!(b.blocks.has(block.cid()).await.unwrap());
     }
@@ -186,8 +190,10 @@ async fn an_unconnected_provider_is_found_through_the_dht() {
     let root = *want[0].cid();
     holder.routing.provide(&root).await;
     meet(&seeker.net, &router.net).await;
+
     let session = seeker.exchange.session(&root);
     fetch_all(&session, &want).await;
+
     let found = session.found();
     let record = found
         .iter()
@@ -207,6 +213,7 @@ async fn a_missing_block_times_out_with_a_reason_and_arrives_once_stored() {
     meet(&b.net, &a.net).await;
     let late = blocks(1, 5000);
     let cid = *late[0].cid();
+
     let error = b
         .exchange
         .fetch(&cid, Duration::from_millis(400))
@@ -242,65 +249,6 @@ async fn a_missing_block_times_out_with_a_reason_and_arrives_once_stored() {
     assert_eq!(got.unwrap(), late[0].data());
 }
 
-/// A mock peer: forwards received messages to the test, which writes the replies.
-struct Raw {
-    net: Net,
-    messages: mpsc::Receiver<(PeerId, IncomingMessage)>,
-    tasks: Tasks,
-}
-
-impl Raw {
-    async fn new(protocols: &'static [&'static str]) -> Raw {
-        let tasks = Tasks::new();
-        let net = net(&tasks).await;
-        let mut inbound = net.streams().accept(protocols, Class::Bulk, 64);
-        let (out, messages) = mpsc::channel(1024);
-        let group = tasks.clone();
-        tasks.spawn("raw", async move {
-            while let Some(mut inbound) = inbound.recv().await {
-                let out = out.clone();
-                group.spawn("raw stream", async move {
-                    while let Ok(Some(length)) = frame::read_length(&mut inbound.stream).await {
-                        let Ok(body) = frame::read_body(&mut inbound.stream, length).await else {
-                            return;
-                        };
-                        let _ = out.send((inbound.peer, decode(body).unwrap())).await;
-                    }
-                });
-            }
-        });
-        Raw {
-            net,
-            messages,
-            tasks,
-        }
-    }
-
-    /// Sends a message on a new stream, as Go nodes do.
-    async fn send(&self, to: PeerId, protocols: &[&'static str], segments: Vec<Bytes>) {
-        let (_, mut stream) = soon("open", self.net.streams().open(to, protocols, Class::Bulk))
-            .await
-            .unwrap();
-        frame::write_segments(&mut stream, &segments).await.unwrap();
-        stream.close().await.unwrap();
-    }
-
-    async fn next_wants(&mut self) -> (PeerId, Vec<WantlistEntry>) {
-        loop {
-            let (peer, message) = soon("a message", self.messages.recv()).await.unwrap();
-            if !message.entries.is_empty() {
-                return (peer, message.entries);
-            }
-        }
-    }
-}
-
-impl Drop for Raw {
-    fn drop(&mut self) {
-        self.tasks.stop();
-    }
-}
-
 fn reply(blocks: &[Block], presences: &[(Cid, bool)], version: Version) -> Vec<Bytes> {
     let blocks = blocks
         .iter()
@@ -320,6 +268,7 @@ async fn a_stream_for_every_reply_is_fine() {
     let mut peer = Raw::new(PROTOCOLS).await;
     let want = blocks(60, 3000);
     meet(&node.net, &peer.net).await;
+
     let session = node.exchange.session(want[0].cid());
     let fetching = fetch_all(&session, &want);
     let serving = async {
@@ -343,6 +292,7 @@ async fn a_stream_for_every_reply_is_fine() {
             }
         }
     };
+
     tokio::join!(fetching, serving);
     assert_eq!(node.exchange.stat().unasked_blocks, 0);
 }
@@ -354,6 +304,7 @@ async fn serve_like_boxo(peer: &mut Raw, all: &[Block], reset: usize) {
         all.iter().map(|b| (*b.cid(), b.clone())).collect();
     let workers = Arc::new(tokio::sync::Semaphore::new(8));
     let mut count = 0;
+
     loop {
         let (from, entries) = peer.next_wants().await;
         for entry in entries.into_iter().filter(|e| !e.cancel) {
@@ -363,6 +314,7 @@ async fn serve_like_boxo(peer: &mut Raw, all: &[Block], reset: usize) {
                     reply(std::slice::from_ref(&all[&entry.cid]), &[], Version::V1_2)
                 }
             };
+
             count += 1;
             let lost = reset > 0 && count % reset == 0;
             let permit = workers.clone().acquire_owned().await.unwrap();
@@ -392,11 +344,13 @@ async fn a_large_file_is_fetched_from_a_peer_that_replies_like_boxo() {
     let mut peer = Raw::new(PROTOCOLS).await;
     let want = blocks(240, 131_072);
     meet(&node.net, &peer.net).await;
+
     let session = node.exchange.session(want[0].cid());
     tokio::select! {
         () = fetch_all(&session, &want) => {}
         () = serve_like_boxo(&mut peer, &want, 0) => {}
     }
+
     let stat = node.exchange.stat();
     assert_eq!(
         (stat.blocks_received, stat.wants, stat.unasked_blocks),
@@ -412,6 +366,7 @@ async fn reset_replies_are_requested_again_also_after_a_failed_fetch() {
     let mut peer = Raw::new(PROTOCOLS).await;
     let want = blocks(90, 20_000);
     meet(&node.net, &peer.net).await;
+
     // Without replies the fetch fails, which must not exclude the only peer.
     let failed = node
         .exchange
@@ -421,6 +376,7 @@ async fn reset_replies_are_requested_again_also_after_a_failed_fetch() {
         matches!(failed, Err(ExchangeError::NotFound { asked: 1, .. })),
         "{failed:?}"
     );
+
     let session = node.exchange.session(want[0].cid());
     tokio::select! {
         () = fetch_all(&session, &want) => {}
@@ -442,6 +398,7 @@ async fn old_versions_fetch_and_serve() {
         let ours = Block::new_v0(vec![8u8; 2000]).unwrap();
         node.hold(std::slice::from_ref(&ours)).await;
         meet(&node.net, &peer.net).await;
+
         let session = node.exchange.session(theirs.cid());
         let fetching = async { soon("the block", session.get(theirs.cid())).await.unwrap() };
         let serving = async {
@@ -471,6 +428,7 @@ async fn old_versions_fetch_and_serve() {
         let absent = blocks(1, 9);
         let wants = encode_wants(&[entry(absent[0].cid()), entry(ours.cid())], true, version);
         peer.send(node.net.local_peer(), name, vec![wants]).await;
+
         let message = loop {
             let (_, message) = soon("the reply", peer.messages.recv()).await.unwrap();
             assert!(message.presences.is_empty());
@@ -488,6 +446,7 @@ async fn an_absent_cid_answers_dont_have() {
     let mut peer = Raw::new(PROTOCOLS).await;
     meet(&peer.net, &node.net).await;
     let absent = *blocks(1, 50)[0].cid();
+
     for kind in [WantKind::Block, WantKind::Have] {
         let entry = WantlistEntry {
             cid: absent,
@@ -515,6 +474,7 @@ async fn a_malicious_peer_is_charged_and_its_blocks_are_dropped() {
     let want = blocks(30, 20_000);
     honest.hold(&want).await;
     meet(&node.net, &liar.net).await;
+
     // Unrequested blocks, before any is wanted.
     let junk = blocks(40, 7777);
     liar.send(
@@ -523,6 +483,7 @@ async fn a_malicious_peer_is_charged_and_its_blocks_are_dropped() {
         reply(&junk[30..], &[], Version::V1_2),
     )
     .await;
+
     let session = node.exchange.session(want[0].cid());
     let lying = async {
         // It sends HAVE, then other blocks than the requested ones.
@@ -546,6 +507,7 @@ async fn a_malicious_peer_is_charged_and_its_blocks_are_dropped() {
         session.add_provider(honest.net.local_peer());
     };
     tokio::join!(fetch_all(&session, &want), lying);
+
     let stat = node.exchange.stat();
     assert!(stat.unasked_blocks >= 11, "{stat:?}");
     for block in &junk {
@@ -574,6 +536,7 @@ async fn malformed_messages_close_only_their_stream() {
         b"\x05\xff\xff\xff\xff\xff".to_vec(),
         vec![0xff; 100_000],
     ];
+
     for protocol in PROTOCOLS.chunks(1) {
         for payload in &payloads {
             let opening =
@@ -594,6 +557,7 @@ async fn malformed_messages_close_only_their_stream() {
             assert!(answer.is_empty(), "{protocol:?}: {answer:?}");
         }
     }
+
     let want = blocks(10, 5000);
     honest.hold(&want).await;
     meet(&node.net, &honest.net).await;
@@ -612,6 +576,7 @@ async fn the_wantlist_of_a_disconnected_peer_is_removed() {
         send_dont_have: false,
     };
     let entries: Vec<WantlistEntry> = blocks(1000, 9).iter().map(|b| entry(b.cid())).collect();
+
     for _ in 0..20 {
         let peer = Raw::new(PROTOCOLS).await;
         meet(&peer.net, &node.net).await;
@@ -629,6 +594,7 @@ async fn the_wantlist_of_a_disconnected_peer_is_removed() {
         })
         .await;
     }
+
     soon("all to be forgotten", async {
         while node.exchange.stat().partners > 0 {
             tokio::task::yield_now().await;
@@ -642,10 +608,12 @@ async fn wanted_blocks_are_delivered_after_lost_store_events() {
     let node = Node::new().await;
     let mut peer = Raw::new(PROTOCOLS).await;
     meet(&peer.net, &node.net).await;
+
     // So large that each write takes few blocks, which gives more events than a receiver may lag
     // behind.
     let many = blocks(48, 1 << 20);
-    let (first, last) = (*many[0].cid(), many[47].cid());
+    let first = *many[0].cid();
+    let last = many[47].cid();
     let entry = WantlistEntry {
         cid: first,
         priority: 1,
@@ -659,6 +627,7 @@ async fn wanted_blocks_are_delivered_after_lost_store_events() {
         vec![encode_wants(&[entry], true, Version::V1_2)],
     )
     .await;
+
     let session = node.exchange.session(&first);
     let storing = async {
         soon("the wants", async {
@@ -681,6 +650,7 @@ async fn wanted_blocks_are_delivered_after_lost_store_events() {
         }
         storing.await;
     };
+
     let (got, ()) = tokio::join!(soon("the block here", session.get(&first)), storing);
     assert_eq!(got.unwrap(), many[0].data());
     while soon("the block there", peer.messages.recv())
@@ -703,6 +673,7 @@ async fn a_stalling_provider_ranks_last_also_after_a_restart() {
     meet(&node.net, &good.net).await;
     let bad = stalling.net.local_peer();
     let best = good.net.local_peer();
+
     let session = node.exchange.session(want[0].cid());
     session.add_provider(bad);
     session.add_provider(best);
@@ -731,6 +702,7 @@ async fn a_stalling_provider_ranks_last_also_after_a_restart() {
         }
     })
     .await;
+
     let tasks = Tasks::new();
     let net = net(&tasks).await;
     let routing = Routing::start(net.clone(), repo.soft().clone(), &tasks);
@@ -750,6 +722,7 @@ async fn a_stalling_provider_ranks_last_also_after_a_restart() {
     session.add_provider(bad);
     session.add_provider(best);
     fetch_all(&session, &more).await;
+
     assert_eq!(exchange.stat().blocks_received, 20);
     // On a busy machine the good peer may be late, and some blocks are hedged.
     let late = exchange.stat().hedges > 0;

@@ -22,7 +22,7 @@ struct Waiter {
 #[derive(Default)]
 pub(super) struct Waiters {
     waiting: HashMap<Multihash, Vec<Waiter>>,
-    next: u64,
+    last_id: u64,
 }
 
 impl Waiters {
@@ -33,14 +33,14 @@ impl Waiters {
         cid: Cid,
     ) -> (u64, oneshot::Receiver<Outcome>) {
         let (done, outcome) = oneshot::channel();
-        self.next += 1;
+        self.last_id += 1;
         self.waiting.entry(*cid.hash()).or_default().push(Waiter {
-            id: self.next,
+            id: self.last_id,
             session,
             cid,
             done,
         });
-        (self.next, outcome)
+        (self.last_id, outcome)
     }
 
     /// Removes a waiter. True when no other waiter of its session wants this CID.
@@ -48,6 +48,7 @@ impl Waiters {
         let Some(waiters) = self.waiting.get_mut(cid.hash()) else {
             return false;
         };
+
         waiters.retain(|waiter| waiter.id != id);
         let last = !waiters
             .iter()
@@ -78,12 +79,12 @@ impl Waiters {
 pub(super) struct RemovedWaiters(Vec<Waiter>);
 
 impl RemovedWaiters {
-    /// Their CIDs.
+    /// The CIDs under which the waiters want the block.
     pub(super) fn cids(&self) -> impl Iterator<Item = &Cid> {
         self.0.iter().map(|waiter| &waiter.cid)
     }
 
-    /// Sends them the outcome.
+    /// Sends the outcome to every waiter.
     pub(super) fn notify(self, outcome: &Outcome) {
         for waiter in self.0 {
             let _ = waiter.done.send(outcome.clone());

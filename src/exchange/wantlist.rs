@@ -10,21 +10,20 @@ use super::{
     service::Inner,
 };
 use crate::{
-    base::{PeerId, backoff::Backoff, random},
+    base::{
+        PeerId,
+        retry::{self, Retry},
+    },
     net::{Class, NetError, Stream},
     routing::Observation,
 };
 
-/// Most entries in one message.
+/// Maximum number of entries in one message.
 const MAX_ENTRIES: usize = 512;
 /// Write timeout of a message.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// An idle stream is closed after this time if the peer's wantlist is empty.
-const IDLE: Duration = Duration::from_secs(60);
-const RETRY: Backoff = Backoff {
-    base: Duration::from_millis(100),
-    max: Duration::from_secs(5),
-};
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Failures in a row after which the peer counts as disconnected.
 const MAX_FAILURES: u32 = 4;
 
@@ -41,41 +40,54 @@ pub(super) fn wake(inner: &Arc<Inner>, peer: PeerId) {
     notify.notify_one();
 }
 
+/// Writes a peer's wantlist entries as they are queued, until the writer is retired.
 async fn write(inner: Arc<Inner>, peer: PeerId, notify: Arc<Notify>) {
     let mut stream: Option<(Version, Stream)> = None;
     let mut failures = 0;
+    let mut retry = Retry::new(retry::CONNECT);
+
     loop {
         // Lets concurrent fetches add their entries to the same message.
         tokio::task::yield_now().await;
         let Some((entries, full)) = inner.with_client(|client, _| client.drain(&peer, MAX_ENTRIES))
         else {
-            if tokio::time::timeout(IDLE, notify.notified()).await.is_err() && retire(&inner, &peer)
+            if tokio::time::timeout(IDLE_TIMEOUT, notify.notified())
+                .await
+                .is_err()
+                && retire(&inner, &peer)
             {
                 break;
             }
             continue;
         };
+
         let result = send(&inner, peer, &mut stream, &entries, full).await;
         match result {
-            Ok(()) => failures = 0,
+            Ok(()) => {
+                failures = 0;
+                retry.reset();
+            }
             Err(NetError::Unsupported { .. }) => {
                 inner.with_client(|client, now| client.unsupported(&peer, now));
             }
             Err(error) => {
-                tracing::debug!(%peer, %error, "writing wants failed");
+                tracing::debug!(%peer, %error, "failed to send the wantlist");
                 stream = None;
                 failures += 1;
                 if failures >= MAX_FAILURES || !inner.net.peers().is_connected(&peer) {
                     failures = 0;
+                    retry.reset();
                     inner.routing.note(peer, Observation::DialFailed);
                     inner.with_client(|client, now| client.disconnected(&peer, now));
                     continue;
                 }
+
                 inner.with_client(|client, _| client.stream_lost(&peer));
-                tokio::time::sleep(RETRY.wait(failures, random::fraction())).await;
+                retry.wait().await;
             }
         }
     }
+
     if let Some((_, mut stream)) = stream {
         let _ = tokio::time::timeout(WRITE_TIMEOUT, stream.close()).await;
     }
@@ -91,6 +103,7 @@ fn retire(inner: &Arc<Inner>, peer: &PeerId) -> bool {
     idle
 }
 
+/// Sends one wantlist message, and opens a stream first if there is none.
 async fn send(
     inner: &Arc<Inner>,
     peer: PeerId,
@@ -112,6 +125,7 @@ async fn send(
             done => return done,
         }
     }
+
     write_message(inner, peer, stream, entries, full).await
 }
 
@@ -129,6 +143,7 @@ async fn write_message(
         io.flush().await?;
         io.confirm().await
     });
+
     match written.await {
         Ok(Ok(())) => {
             inner

@@ -8,51 +8,54 @@ use crate::base::PeerId;
 
 /// A peer that completes no block for this long counts as silent, even if its messages make
 /// progress.
-pub(super) const LONGEST: Duration = Duration::from_secs(60);
+pub(super) const BLOCK_TIMEOUT: Duration = Duration::from_secs(60);
 /// A message's transfer rate is checked after this time.
-const JUDGED_AFTER: Duration = Duration::from_secs(5);
-/// Most bytes between two reads: encrypted data becomes readable in pieces of up to 64 KiB.
+const RATE_CHECK_DELAY: Duration = Duration::from_secs(5);
+/// Maximum bytes between two reads: encrypted data becomes readable in pieces of up to 64 KiB.
 const PIECE_BYTES: f64 = 128.0 * 1024.0;
-/// Bounds of the time for such a piece.
-const PAUSE: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+/// Bounds of the time that the next [`PIECE_BYTES`] may take.
+const MIN_PIECE_TIMEOUT: Duration = Duration::from_secs(1);
+const MAX_PIECE_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// The progress of one inbound message, in bytes.
 #[derive(Debug)]
 struct Arrival {
     id: u64,
     length: usize,
     received: usize,
-    began: Instant,
+    started: Instant,
     /// When the last bytes were received.
-    heard: Instant,
+    last_read: Instant,
 }
 
 impl Arrival {
-    /// Bytes per second, once some were received.
-    fn pace(&self) -> Option<f64> {
-        let taken = self
-            .heard
-            .saturating_duration_since(self.began)
+    /// The transfer rate in bytes per second; `None` before the first byte.
+    fn rate(&self) -> Option<f64> {
+        let elapsed = self
+            .last_read
+            .saturating_duration_since(self.started)
             .as_secs_f64();
-        (self.received > 0 && taken > 0.0).then(|| self.received as f64 / taken)
+        (self.received > 0 && elapsed > 0.0).then(|| self.received as f64 / elapsed)
     }
 
-    /// Since when the message counts as stalled; `None` when it is too slow to wait for.
+    /// When the message starts to count as stalled; `None` if it is too slow to wait for.
     fn silent_from(&self) -> Option<Instant> {
         if self.received >= self.length {
             // Received completely; storing it is not the peer's delay.
-            return Some(self.heard + LONGEST);
+            return Some(self.last_read + BLOCK_TIMEOUT);
         }
-        let Some(pace) = self.pace() else {
-            return Some(self.heard + PAUSE.0);
+
+        let Some(rate) = self.rate() else {
+            return Some(self.last_read + MIN_PIECE_TIMEOUT);
         };
-        let judged = self.heard.saturating_duration_since(self.began) >= JUDGED_AFTER;
-        if judged && self.length as f64 / pace > LONGEST.as_secs_f64() {
+        let rate_is_reliable =
+            self.last_read.saturating_duration_since(self.started) >= RATE_CHECK_DELAY;
+        if rate_is_reliable && self.length as f64 / rate > BLOCK_TIMEOUT.as_secs_f64() {
             return None;
         }
-        Some(
-            self.heard
-                + Duration::from_secs_f64(PIECE_BYTES / pace.max(1.0)).clamp(PAUSE.0, PAUSE.1),
-        )
+
+        let piece_time = Duration::from_secs_f64(PIECE_BYTES / rate.max(1.0));
+        Some(self.last_read + piece_time.clamp(MIN_PIECE_TIMEOUT, MAX_PIECE_TIMEOUT))
     }
 }
 
@@ -60,27 +63,28 @@ impl Arrival {
 #[derive(Debug, Default)]
 pub(super) struct Arrivals {
     list: Vec<Arrival>,
-    next: u64,
+    last_id: u64,
 }
 
 impl Arrivals {
     /// Adds a message of `length` bytes; returns its id.
     pub(super) fn begin(&mut self, length: usize, now: Instant) -> u64 {
-        self.next += 1;
+        self.last_id += 1;
         self.list.push(Arrival {
-            id: self.next,
+            id: self.last_id,
             length,
             received: 0,
-            began: now,
-            heard: now,
+            started: now,
+            last_read: now,
         });
-        self.next
+        self.last_id
     }
 
     /// Updates the received bytes of a message.
-    pub(super) fn heard(&mut self, id: u64, received: usize, now: Instant) {
+    pub(super) fn set_received(&mut self, id: u64, received: usize, now: Instant) {
         if let Some(arrival) = self.list.iter_mut().find(|a| a.id == id) {
-            (arrival.received, arrival.heard) = (received, now);
+            arrival.received = received;
+            arrival.last_read = now;
         }
     }
 
@@ -107,24 +111,25 @@ impl Arrivals {
         self.list.iter().map(|a| a.received).sum()
     }
 
-    /// Total bytes per second, once some were received.
-    pub(super) fn pace(&self) -> Option<f64> {
-        let paces = self
+    /// The combined rate of the unfinished messages in bytes per second; `None` before the first
+    /// byte.
+    pub(super) fn rate(&self) -> Option<f64> {
+        let rates = self
             .list
             .iter()
             .filter(|a| a.received < a.length)
-            .filter_map(Arrival::pace);
-        paces.reduce(|sum, pace| sum + pace)
+            .filter_map(Arrival::rate);
+        rates.reduce(|sum, rate| sum + rate)
     }
 
-    /// Since when the peer counts as stalled; `None` without a message worth waiting for.
+    /// When the peer starts to count as stalled; `None` without a message worth waiting for.
     pub(super) fn silent_from(&self) -> Option<Instant> {
         self.list.iter().filter_map(Arrival::silent_from).max()
     }
 }
 
 impl BitswapClient {
-    /// A peer starts to send a message that may contain blocks; returns its id.
+    /// Reports the start of a message that may contain blocks, and returns the message's id.
     pub fn message_started(&mut self, id: &PeerId, length: usize, now: Instant) -> u64 {
         self.peers
             .get_mut(id)
@@ -134,11 +139,11 @@ impl BitswapClient {
     /// Reports the received bytes of a message.
     pub fn message_progress(&mut self, id: &PeerId, message: u64, received: usize, now: Instant) {
         if let Some(peer) = self.peers.get_mut(id) {
-            peer.arrivals.heard(message, received, now);
+            peer.arrivals.set_received(message, received, now);
         }
     }
 
-    /// A message was processed or failed.
+    /// Reports that a message was processed or has failed.
     pub fn message_ended(&mut self, id: &PeerId, message: u64) {
         if let Some(peer) = self.peers.get_mut(id) {
             peer.arrivals.end(message);
@@ -156,22 +161,27 @@ mod tests {
         let start = time::now();
         let at = |seconds: u64| start + Duration::from_secs(seconds);
         let mut arrivals = Arrivals::default();
+
         let id = arrivals.begin(1 << 20, start);
         assert_eq!(arrivals.silent_from(), Some(at(1)));
-        arrivals.heard(id, 200_000, at(10));
-        assert_eq!(arrivals.pace(), Some(20_000.0));
+
+        arrivals.set_received(id, 200_000, at(10));
+        assert_eq!(arrivals.rate(), Some(20_000.0));
         assert!(
             arrivals.silent_from() > Some(at(16)),
             "64 KiB take three seconds"
         );
-        arrivals.heard(id, 200_100, at(20));
+
+        arrivals.set_received(id, 200_100, at(20));
         assert_eq!(
             arrivals.silent_from(),
             None,
             "the rest would take over a minute"
         );
-        arrivals.heard(id, 1 << 20, at(21));
-        assert_eq!(arrivals.silent_from(), Some(at(21) + LONGEST));
+
+        arrivals.set_received(id, 1 << 20, at(21));
+        assert_eq!(arrivals.silent_from(), Some(at(21) + BLOCK_TIMEOUT));
+
         arrivals.end(id);
         assert!(arrivals.is_empty() && arrivals.silent_from().is_none());
     }

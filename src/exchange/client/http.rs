@@ -13,18 +13,21 @@ use super::{
     session::{MAX_REPORTED, SessionState},
 };
 use crate::{
-    base::{Cid, PeerId},
+    base::{Cid, PeerId, backoff::Backoff},
     exchange::message::WantKind,
     net::Privacy,
 };
 
 /// How long connected peers have to offer a block before the routers are asked.
-const ROUTERS_AFTER: Duration = Duration::from_millis(250);
+const ROUTER_DELAY: Duration = Duration::from_millis(250);
 /// How long peers, the DHT and the routers have before the gateways are asked.
-const GATEWAYS_AFTER: Duration = Duration::from_millis(750);
-/// The first and the longest pause between lookups at the routers.
-const LOOKUP_PAUSE: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(60));
-/// Most HTTP providers of a session.
+const GATEWAY_DELAY: Duration = Duration::from_millis(750);
+/// The wait between a session's lookups. It grows long because routers are shared services.
+const LOOKUP_BACKOFF: Backoff = Backoff {
+    base: Duration::from_secs(2),
+    max: Duration::from_secs(60),
+};
+/// Maximum number of HTTP providers per session.
 const MAX_PROVIDERS: usize = 16;
 
 /// A session's use of HTTP services.
@@ -32,8 +35,8 @@ const MAX_PROVIDERS: usize = 16;
 pub(super) struct HttpState {
     gateways: Vec<PeerId>,
     providers: Vec<PeerId>,
-    /// The providers that routers have named.
-    pub named: HashSet<PeerId>,
+    /// The providers that routers have returned, for the session's report.
+    pub router_providers: HashSet<PeerId>,
     lookups: u32,
     is_looking_up: bool,
     next_lookup: Option<Instant>,
@@ -45,7 +48,7 @@ impl HttpState {
     }
 }
 
-/// Where else a session is to look.
+/// Where a session looks for a block that no peer offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fallback {
     /// Ask the routers for providers, then call [`BitswapClient::lookup_done`].
@@ -55,11 +58,11 @@ pub(crate) enum Fallback {
 }
 
 impl BitswapClient {
-    /// The fallbacks that are due, of those that the node has, with the block to look for.
+    /// Returns the fallbacks that are due, each with its session and the block to look for.
     pub(crate) fn due_fallbacks(
         &mut self,
-        routers: bool,
-        gateways: bool,
+        has_routers: bool,
+        has_gateways: bool,
         now: Instant,
     ) -> Vec<(SessionId, Fallback, Cid)> {
         let mut due = Vec::new();
@@ -71,55 +74,55 @@ impl BitswapClient {
             let Some((&missing, want)) = stuck.and_then(|cid| self.wants.get_key_value(cid)) else {
                 continue;
             };
+
             let http = &mut session.http;
             let waited = now.saturating_duration_since(want.since);
             let all_refused = want.sent_to.iter().all(|peer| want.refused.contains(peer));
             let may_look_up =
-                routers && !http.is_looking_up && http.next_lookup.is_none_or(|at| at <= now);
-            if may_look_up && (all_refused || waited >= ROUTERS_AFTER) {
+                has_routers && !http.is_looking_up && http.next_lookup.is_none_or(|at| at <= now);
+            if may_look_up && (all_refused || waited >= ROUTER_DELAY) {
                 // Many providers announce roots only.
-                due.push((
-                    id,
-                    Fallback::Routers,
-                    if http.lookups.is_multiple_of(2) {
-                        session.root
-                    } else {
-                        missing
-                    },
-                ));
-                (http.is_looking_up, http.lookups) = (true, http.lookups + 1);
+                let cid = if http.lookups.is_multiple_of(2) {
+                    session.root
+                } else {
+                    missing
+                };
+                due.push((id, Fallback::Routers, cid));
+                http.is_looking_up = true;
+                http.lookups += 1;
             }
+
             let is_exhausted = all_refused && !session.searching && !http.is_looking_up;
-            if gateways && http.gateways.is_empty() && (is_exhausted || waited >= GATEWAYS_AFTER) {
+            if has_gateways && http.gateways.is_empty() && (is_exhausted || waited >= GATEWAY_DELAY)
+            {
                 due.push((id, Fallback::Gateways, missing));
             }
         }
+
         due
     }
 
-    /// Counts a provider that a router has named for the session.
-    pub(crate) fn router_named(&mut self, id: SessionId, peer: PeerId) {
-        if let Some(session) = self
-            .sessions
-            .get_mut(&id)
-            .filter(|session| session.http.named.len() < MAX_REPORTED)
+    /// Counts a provider that a router has returned for the session.
+    pub(crate) fn record_router_provider(&mut self, id: SessionId, peer: PeerId) {
+        if let Some(session) = self.sessions.get_mut(&id)
+            && session.http.router_providers.len() < MAX_REPORTED
         {
-            session.http.named.insert(peer);
+            session.http.router_providers.insert(peer);
         }
     }
 
-    /// Whether the source has answered a request for a block since then.
+    /// Whether the source has answered a block request after `since`.
     pub(crate) fn has_answered_since(&self, source: &PeerId, since: Instant) -> bool {
         self.peers
             .get(source)
             .is_some_and(|peer| peer.last_progress > Some(since))
     }
 
-    /// The session's lookup at the routers has ended.
+    /// Reports the end of the session's router lookup, and sets the earliest time of the next.
     pub(crate) fn lookup_done(&mut self, id: SessionId, now: Instant) {
         if let Some(SessionState { http, .. }) = self.sessions.get_mut(&id) {
-            let pause = SessionState::wait(LOOKUP_PAUSE.0, LOOKUP_PAUSE.1, http.lookups);
-            (http.is_looking_up, http.next_lookup) = (false, Some(now + pause));
+            http.is_looking_up = false;
+            http.next_lookup = Some(now + LOOKUP_BACKOFF.wait(http.lookups.max(1), 0.0));
         }
     }
 
@@ -131,9 +134,9 @@ impl BitswapClient {
         let Some(SessionState { http, stuck, .. }) = self.sessions.get_mut(&id) else {
             return false;
         };
+
         if !is_gateway && http.providers.len() >= MAX_PROVIDERS {
-            // Those that have failed or lack the block give way, since records outlive their
-            // providers.
+            // Records outlive their providers, so drop those that have failed or lack the block.
             let refused = stuck
                 .first()
                 .and_then(|cid| self.wants.get(cid))
@@ -142,6 +145,7 @@ impl BitswapClient {
                 !refused.contains(id) && self.peers.get(id).is_some_and(|peer| peer.reachable())
             });
         }
+
         let (list, limit) = if is_gateway {
             (&mut http.gateways, usize::MAX)
         } else {
@@ -175,9 +179,9 @@ impl BitswapClient {
             .get(&id)
             .map(|session| session.stuck.clone())
             .unwrap_or_default();
-        stuck
-            .into_iter()
-            .for_each(|cid| self.probe_sources(id, cid));
+        for cid in stuck {
+            self.probe_sources(id, cid);
+        }
     }
 
     /// Sends a want-have to the session's sources that have no entry for the block.
@@ -193,8 +197,8 @@ impl BitswapClient {
         }
     }
 
-    /// Looks for a second source, by one block of each session, for late blocks that could not be
-    /// hedged.
+    /// Looks for a second source for late blocks that could not be hedged. Probes with one block
+    /// per session.
     pub(super) fn probe_for_hedges(&mut self, late: &[Cid]) {
         let mut probed = HashSet::new();
         for cid in late {
@@ -211,13 +215,14 @@ impl BitswapClient {
     /// once.
     pub(crate) fn source_presence(&mut self, source: PeerId, cid: &Cid, have: bool, now: Instant) {
         self.presence(source, cid, have, now);
-        let asked = self
-            .wants
-            .get(cid)
-            .filter(|_| have)
-            .map(|want| want.requests.clone())
-            .unwrap_or_default();
-        for id in asked {
+        if !have {
+            return;
+        }
+        let Some(want) = self.wants.get(cid) else {
+            return;
+        };
+
+        for id in want.requests.clone() {
             if self
                 .peers
                 .get(&id)
@@ -246,6 +251,7 @@ mod tests {
         [peer, source]
             .into_iter()
             .for_each(|id| client.connected(id, 0.5, true, start));
+
         let [(_, offered), (session, missing)] = ["offered", "missing"].map(|data| {
             let cid = *Block::new(Codec::Raw, Hash::Sha2_256, data).unwrap().cid();
             let session = client.open(cid);
@@ -253,13 +259,14 @@ mod tests {
             (session, cid)
         });
         client.presence(peer, &offered, true, start);
+
         assert_eq!(client.due_fallbacks(true, true, start), []);
         assert_eq!(
-            client.due_fallbacks(true, true, start + ROUTERS_AFTER),
+            client.due_fallbacks(true, true, start + ROUTER_DELAY),
             [(session, Fallback::Routers, missing)]
         );
         assert_eq!(
-            client.due_fallbacks(true, true, start + GATEWAYS_AFTER),
+            client.due_fallbacks(true, true, start + GATEWAY_DELAY),
             [(session, Fallback::Gateways, missing)]
         );
         assert_eq!(client.drain(&source, 9), None);
@@ -274,6 +281,7 @@ mod tests {
                 .collect::<Vec<_>>(),
             [(missing, WantKind::Have)]
         );
+
         client.close(session);
         assert!(!client.uses_source(source));
     }

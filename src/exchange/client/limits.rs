@@ -5,45 +5,43 @@ use std::time::Duration;
 /// Limits and timeouts of [`BitswapClient`](super::BitswapClient).
 #[derive(Clone, Copy, Debug)]
 pub struct ClientLimits {
-    /// Most wanted blocks of all sessions together.
+    /// Maximum number of wanted blocks, across all sessions.
     pub wants: usize,
-    /// Bounds of a peer's window: bytes of its pending requests.
+    /// Minimum size of a peer's window, which limits the bytes of its pending requests.
     pub window_floor: usize,
-    /// See `window_floor`.
+    /// Maximum size of a peer's window, in bytes.
     pub window_ceiling: usize,
-    /// Most pending requests per peer (Kubo stores 1024 wantlist entries of a peer).
+    /// Maximum number of pending requests per peer. Kubo keeps 1024 wantlist entries per peer.
     pub asks_per_peer: usize,
-    /// Connected peers that get a want-have at first, and how many more after each `probe_wait`
-    /// without a HAVE.
+    /// Number of connected peers that get the first want-have for a block.
     pub probe_first: usize,
-    /// See `probe_first`.
+    /// Number of additional peers that get a want-have after each `probe_wait`.
     pub probe_step: usize,
-    /// See `probe_first`.
+    /// How long to wait for a HAVE before more peers are asked.
     pub probe_wait: Duration,
-    /// Most blocks per round of want-haves.
+    /// Maximum number of blocks per round of want-haves.
     pub probe_blocks: usize,
-    /// Bounds of the time after which a silent peer counts as late, and its value for an unknown
-    /// peer.
+    /// Minimum time before a silent peer counts as late.
     pub late_floor: Duration,
-    /// See `late_floor`.
+    /// Maximum time before a silent peer counts as late.
     pub late_ceiling: Duration,
-    /// See `late_floor`.
+    /// Time before a silent peer counts as late, if its latency is unknown.
     pub late_unknown: Duration,
-    /// Bounds of the timeout of a silent peer.
+    /// Minimum timeout for a silent peer.
     pub timeout_floor: Duration,
-    /// See `timeout_floor`.
+    /// Maximum first timeout for a silent peer. Repeated timeouts grow to twice this value.
     pub timeout_ceiling: Duration,
     /// Shortest timeout of a single request while the peer answers others.
     pub age_floor: Duration,
-    /// First and longest interval between provider searches.
+    /// Initial interval between provider searches. It doubles after each search.
     pub search_base: Duration,
-    /// See `search_base`.
+    /// Maximum interval between provider searches.
     pub search_ceiling: Duration,
-    /// First and longest interval before peers get a want again after a DONT_HAVE.
+    /// Initial delay before a want is sent again after a DONT_HAVE. It doubles after each round.
     pub round_base: Duration,
-    /// See `round_base`.
+    /// Maximum delay before a want is sent again after a DONT_HAVE.
     pub round_ceiling: Duration,
-    /// Most known peers.
+    /// Number of tracked peers at which disconnected ones are forgotten.
     pub peers: usize,
 }
 

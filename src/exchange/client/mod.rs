@@ -4,6 +4,10 @@
 //! The caller reports events to [`BitswapClient`], executes [`BitswapClient::take_actions`] and
 //! writes the entries of [`BitswapClient::drain`]. Sessions share their wants: a block that several
 //! want is requested once.
+//!
+//! A session's *partners* are the peers known to have some of its blocks. A *probe* is a want-have,
+//! and a *refusal* is a DONT_HAVE. A *hedge* is a second request for a block whose first request is
+//! late. To *charge* a peer is to lower its reputation.
 
 mod arrivals;
 mod first_blocks;
@@ -65,7 +69,7 @@ pub enum Verdict {
     Wanted(Cid),
     /// Requested from this peer, but already stored or no longer wanted.
     Late,
-    /// Never requested from this peer, which has been charged for it: to be dropped.
+    /// Never requested from this peer. The peer has been charged, and the block must be dropped.
     Unasked,
 }
 
@@ -79,9 +83,11 @@ struct Want {
     requests: SmallVec<[PeerId; 2]>,
     /// Peers that got a wantlist entry for it.
     sent_to: SmallVec<[PeerId; 4]>,
+    /// Peers that sent HAVE.
     have: SmallVec<[PeerId; 2]>,
+    /// Peers that sent DONT_HAVE.
     refused: SmallVec<[PeerId; 4]>,
-    /// Whether refusals of it have expired.
+    /// Whether earlier DONT_HAVEs for the block have expired.
     refused_before: bool,
     /// Peers that skipped the request and sent other blocks.
     skipped: SmallVec<[PeerId; 2]>,
@@ -89,10 +95,27 @@ struct Want {
     timeouts: SmallVec<[(PeerId, u8); 2]>,
     /// Peers whose block is too large; they get no further requests for it.
     oversized_at: SmallVec<[PeerId; 1]>,
+    /// When the block was first wanted.
     since: Instant,
 }
 
 impl Want {
+    fn new(now: Instant) -> Want {
+        Want {
+            sessions: SmallVec::new(),
+            priority: None,
+            requests: SmallVec::new(),
+            sent_to: SmallVec::new(),
+            have: SmallVec::new(),
+            refused: SmallVec::new(),
+            refused_before: false,
+            skipped: SmallVec::new(),
+            timeouts: SmallVec::new(),
+            oversized_at: SmallVec::new(),
+            since: now,
+        }
+    }
+
     /// Records that a peer did not deliver the block in time.
     fn note_timeout(&mut self, id: PeerId) {
         self.have.retain(|peer| *peer != id);
@@ -165,20 +188,22 @@ impl BitswapClient {
         id
     }
 
-    /// Ends a session and cancels the wants of no other session.
+    /// Ends a session, and cancels the wants that no other session shares.
     pub fn close(&mut self, id: SessionId) {
         let Some(session) = self.sessions.get(&id) else {
             return;
         };
+
         let wants: Vec<Cid> = session.wants.iter().copied().collect();
         for cid in wants {
             self.unwant(id, &cid);
         }
+
         self.sessions.remove(&id);
         self.blocked.retain(|s| *s != id);
     }
 
-    /// The session's requested peers and found providers so far.
+    /// How many peers the session has asked, and how many providers it has found.
     pub fn report(&self, id: SessionId) -> Report {
         self.sessions
             .get(&id)
@@ -198,45 +223,40 @@ impl BitswapClient {
             .map_or(first_blocks::CHUNK_BYTES, SessionState::block_bytes)
     }
 
-    /// Adds a want of a session. False when there are too many.
+    /// Adds a want to a session. Returns false if there are too many wants or the session has
+    /// ended.
     pub fn want(&mut self, id: SessionId, cid: Cid, now: Instant) -> bool {
         let Some(session) = self.sessions.get_mut(&id) else {
             return false;
         };
+
         if !session.wants.contains(&cid) {
             if !self.wants.contains_key(&cid) && self.wants.len() >= self.limits.wants {
                 return false;
             }
+
             session.wants.insert(cid);
             session.queue.push_back(cid);
-            let want = self.wants.entry(cid).or_insert_with(|| Want {
-                sessions: SmallVec::new(),
-                priority: None,
-                requests: SmallVec::new(),
-                sent_to: SmallVec::new(),
-                have: SmallVec::new(),
-                refused: SmallVec::new(),
-                refused_before: false,
-                skipped: SmallVec::new(),
-                timeouts: SmallVec::new(),
-                oversized_at: SmallVec::new(),
-                since: now,
-            });
+            let want = self.wants.entry(cid).or_insert_with(|| Want::new(now));
             want.sessions.push(id);
+
             // Peers that sent HAVE to another session are useful partners here too.
             for peer in want.have.iter().chain(&want.requests) {
                 session.add_partner(*peer);
             }
         }
+
         self.start_search(id);
         self.schedule(id, now);
         true
     }
 
+    /// Starts the session's first provider search, unless it has had one.
     fn start_search(&mut self, id: SessionId) {
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
         };
+
         if session.searches == 0 {
             session.searches = 1;
             session.searching = true;
@@ -255,6 +275,7 @@ impl BitswapClient {
         if !session.wants.remove(cid) {
             return;
         }
+
         let Some(want) = self.wants.get_mut(cid) else {
             return;
         };
@@ -266,13 +287,15 @@ impl BitswapClient {
         }
     }
 
-    /// The block was stored by another task: cancels all requests for it.
+    /// Cancels all requests for a block that another task has stored.
     pub fn came(&mut self, cid: &Cid, now: Instant) {
         let Some(want) = self.wants.remove(cid) else {
             return;
         };
+
         self.withdraw(cid, &want, None);
         self.schedule_blocked(now);
+
         for id in &want.sessions {
             if let Some(session) = self.sessions.get_mut(id) {
                 session.wants.remove(cid);
@@ -288,7 +311,7 @@ impl BitswapClient {
         }
     }
 
-    /// Whether the client has the peer as connected.
+    /// Whether the client considers the peer connected.
     pub fn knows(&self, id: &PeerId) -> bool {
         self.peers.get(id).is_some_and(|p| p.connected)
     }
@@ -311,6 +334,7 @@ impl BitswapClient {
         if self.peers.len() >= self.limits.peers {
             self.peers.retain(|_, p| p.connected);
         }
+
         let limits = self.limits;
         let peer = self
             .peers
@@ -318,7 +342,9 @@ impl BitswapClient {
             .or_insert_with(|| PeerState::new(&limits));
         peer.connected = true;
         peer.unsupported = false;
-        (peer.score, peer.usable) = (score, usable);
+        peer.score = score;
+        peer.usable = usable;
+
         // Sessions without a peer for some of their blocks try the new one at once.
         let stuck: Vec<SessionId> = self
             .sessions
@@ -334,33 +360,39 @@ impl BitswapClient {
     /// Updates a peer's reputation.
     pub fn rate(&mut self, id: &PeerId, score: f64, usable: bool) {
         if let Some(peer) = self.peers.get_mut(id) {
-            (peer.score, peer.usable) = (score, usable);
+            peer.score = score;
+            peer.usable = usable;
         }
     }
 
-    /// The last connection to a peer closed: its pending requests go to others.
+    /// Reports that the last connection to a peer has closed. Its pending requests go to other
+    /// peers.
     pub fn disconnected(&mut self, id: &PeerId, now: Instant) {
         let Some(peer) = self.peers.get_mut(id) else {
             return;
         };
+
         peer.connected = false;
         let pending: Vec<Cid> = peer.requests.keys().copied().collect();
         let listed = peer.reset();
         if !peer.owes_anything() {
             self.peers.remove(id);
         }
+
         for cid in &listed {
             if let Some(want) = self.wants.get_mut(cid) {
                 want.sent_to.retain(|p| p != id);
                 want.have.retain(|p| p != id);
             }
         }
+
         self.requeue(id, &pending, now);
     }
 
-    /// A connected peer does not support Bitswap.
+    /// Reports that a connected peer does not support Bitswap.
     pub fn unsupported(&mut self, id: &PeerId, now: Instant) {
         self.disconnected(id, now);
+
         let limits = self.limits;
         let peer = self
             .peers
@@ -370,7 +402,8 @@ impl BitswapClient {
         peer.unsupported = true;
     }
 
-    /// The wantlist stream to a connected peer failed: the next one starts with the full wantlist.
+    /// Reports that the wantlist stream to a connected peer has failed. The next stream starts with
+    /// the full wantlist.
     pub fn stream_lost(&mut self, id: &PeerId) {
         if let Some(peer) = self.peers.get_mut(id) {
             peer.resend = true;
@@ -406,7 +439,7 @@ impl BitswapClient {
         }
     }
 
-    /// The session's provider search has ended.
+    /// Reports that the session's provider search has ended.
     pub fn search_done(&mut self, id: SessionId, now: Instant) {
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
@@ -416,14 +449,15 @@ impl BitswapClient {
         self.schedule(id, now);
     }
 
-    /// A peer sent HAVE or DONT_HAVE.
+    /// Handles a HAVE or DONT_HAVE from a peer. Unrequested and repeated ones are ignored.
     pub fn presence(&mut self, peer_id: PeerId, cid: &Cid, have: bool, now: Instant) {
-        let Some(peer) = self.peers.get_mut(&peer_id) else {
+        if !self.peers.contains_key(&peer_id) {
+            return;
+        }
+        let Some(want) = self.wants.get(cid) else {
             return;
         };
-        let Some(want) = self.wants.get_mut(cid) else {
-            return;
-        };
+
         let known = if have {
             &want.have[..]
         } else {
@@ -432,45 +466,72 @@ impl BitswapClient {
         if !want.sent_to.contains(&peer_id) || known.contains(&peer_id) {
             return;
         }
+
         if have {
-            want.have.push(peer_id);
-            want.refused.retain(|p| *p != peer_id);
-            want.skipped.retain(|p| *p != peer_id);
-            let sessions = want.sessions.clone();
-            let requests = want.requests.clone();
-            for id in sessions {
-                if let Some(session) = self.sessions.get_mut(&id) {
-                    session.add_partner(peer_id);
-                }
-                self.schedule(id, now);
-            }
-            for asked in requests {
-                if self.peers.get(&asked).is_some_and(|p| p.timeouts > 0) {
-                    self.hedge(&asked, usize::MAX, now);
-                }
-            }
-            return;
+            self.handle_have(peer_id, cid, now);
+        } else {
+            self.handle_dont_have(peer_id, cid, now);
         }
+    }
+
+    fn handle_have(&mut self, peer_id: PeerId, cid: &Cid, now: Instant) {
+        let Some(want) = self.wants.get_mut(cid) else {
+            return;
+        };
+
+        want.have.push(peer_id);
+        want.refused.retain(|p| *p != peer_id);
+        want.skipped.retain(|p| *p != peer_id);
+
+        let sessions = want.sessions.clone();
+        let requests = want.requests.clone();
+        for id in sessions {
+            if let Some(session) = self.sessions.get_mut(&id) {
+                session.add_partner(peer_id);
+            }
+            self.schedule(id, now);
+        }
+
+        // Stop relying on peers that have timed out, now that another has the block.
+        for asked in requests {
+            if self.peers.get(&asked).is_some_and(|p| p.timeouts > 0) {
+                self.hedge(&asked, usize::MAX, now);
+            }
+        }
+    }
+
+    fn handle_dont_have(&mut self, peer_id: PeerId, cid: &Cid, now: Instant) {
+        let Some(peer) = self.peers.get_mut(&peer_id) else {
+            return;
+        };
+        let Some(want) = self.wants.get_mut(cid) else {
+            return;
+        };
+
         want.refused.push(peer_id);
-        let said_have = want.have.contains(&peer_id);
+        let sent_have = want.have.contains(&peer_id);
         want.have.retain(|p| *p != peer_id);
         let sessions = want.sessions.clone();
-        let ask = peer.remove_request(cid);
-        if let Some(ask) = ask {
-            peer.progress(&[ask], 0, now, &self.limits);
+
+        let request = peer.remove_request(cid);
+        if let Some(request) = request {
+            peer.progress(&[request], 0, now, &self.limits);
         }
-        let observation = if said_have && ask.is_some_and(|a| a.promised) {
+
+        let observation = if sent_have && request.is_some_and(|request| request.promised) {
             Observation::HaveWithoutDelivery
         } else {
             Observation::DontHave
         };
         self.actions.push_back(Action::Note(peer_id, observation));
+
         for id in &sessions {
             if let Some(session) = self.sessions.get_mut(id) {
                 session.note_refused(peer_id);
             }
         }
-        if ask.is_some() {
+
+        if request.is_some() {
             self.requeue(&peer_id, &[*cid], now);
         } else {
             for id in sessions {
@@ -479,8 +540,8 @@ impl BitswapClient {
         }
     }
 
-    /// Removes the requests of `peer` for these blocks; without another request they are queued
-    /// again.
+    /// Removes the requests to `peer` for these blocks, and requeues the blocks that have no other
+    /// request.
     fn requeue(&mut self, peer: &PeerId, cids: &[Cid], now: Instant) {
         let mut touched: HashSet<SessionId> = HashSet::new();
         // Backwards, so that the oldest ends up first.
@@ -498,6 +559,7 @@ impl BitswapClient {
                 }
             }
         }
+
         self.schedule_blocked(now);
         for id in touched {
             self.schedule(id, now);
@@ -514,11 +576,12 @@ impl BitswapClient {
         let asked = self
             .peers
             .get_mut(&peer_id)
-            .is_some_and(|p| p.was_asked(cid));
+            .is_some_and(|p| p.match_request(cid));
         if !asked {
             self.charge(peer_id, bytes as u64, now);
             return Verdict::Unasked;
         }
+
         match self.wanted_as(cid) {
             Some(wanted) => Verdict::Wanted(wanted),
             None => Verdict::Late,
@@ -530,6 +593,7 @@ impl BitswapClient {
     pub fn charge(&mut self, peer_id: PeerId, bytes: u64, now: Instant) {
         self.actions
             .push_back(Action::Note(peer_id, Observation::Unasked { bytes }));
+
         if self
             .peers
             .get(&peer_id)
@@ -539,11 +603,12 @@ impl BitswapClient {
         }
     }
 
-    /// The wanted CID with the multihash of `cid`: itself or another.
+    /// Finds the wanted CID that has the multihash of `cid`. Its codec or version may differ.
     fn wanted_as(&self, cid: &Cid) -> Option<Cid> {
         if self.wants.contains_key(cid) {
             return Some(*cid);
         }
+
         let hash = *cid.hash();
         let v1 = [Codec::Raw, Codec::DagPb, Codec::DagCbor].map(|c| Cid::new_v1(c.code(), hash));
         v1.into_iter()
@@ -551,8 +616,8 @@ impl BitswapClient {
             .find(|c| self.wants.contains_key(c))
     }
 
-    /// Wanted blocks (CID as wanted, size) that `peer_id` delivered `at` are stored. True for each
-    /// that was still wanted.
+    /// Reports that blocks which `peer_id` delivered at `at` are stored. `blocks` has the wanted
+    /// CID and the size of each. Returns, for each block, whether it was still wanted.
     pub fn arrived(
         &mut self,
         peer_id: PeerId,
@@ -563,54 +628,59 @@ impl BitswapClient {
         let mut answered: SmallVec<[peer::BlockRequest; 8]> = SmallVec::new();
         let mut bytes = 0;
         let mut touched: HashSet<SessionId> = HashSet::new();
-        let mut fresh = Vec::with_capacity(blocks.len());
+        let mut still_wanted = Vec::with_capacity(blocks.len());
+
         for (cid, size) in blocks {
             if let Some(peer) = self.peers.get_mut(&peer_id) {
                 peer.served(cid);
                 answered.extend(peer.remove_request(cid));
             }
             let Some(want) = self.wants.remove(cid) else {
-                fresh.push(false);
+                still_wanted.push(false);
                 continue;
             };
-            fresh.push(true);
+
+            still_wanted.push(true);
             bytes += u64::from(*size);
             self.charge_late_peers(&want, &peer_id, cid);
             self.withdraw(cid, &want, Some(&peer_id));
+
             for id in &want.sessions {
                 if let Some(session) = self.sessions.get_mut(id) {
                     session.wants.remove(cid);
-                    if let (None, Some(peer)) =
-                        (session.known_block_bytes(), self.peers.get_mut(&peer_id))
+                    if session.known_block_bytes().is_none()
+                        && let Some(peer) = self.peers.get_mut(&peer_id)
                     {
-                        peer.got_first_block(*size);
+                        peer.record_first_block(*size);
                     }
-                    session.got(peer_id, *size);
+                    session.record_block(peer_id, *size);
                     session.last_block = Some(now);
                     touched.insert(*id);
                 }
             }
         }
+
         if let Some(peer) = self.peers.get_mut(&peer_id) {
-            let mut service = peer.progress(&answered, bytes, at, &self.limits);
+            let mut service_time = peer.progress(&answered, bytes, at, &self.limits);
             if answered.is_empty() {
                 // The requests had timed out; the delivery counts, but not as a fast one.
-                service = self.limits.timeout_floor;
+                service_time = self.limits.timeout_floor;
             }
             if bytes > 0 {
                 let observation = Observation::Delivered {
                     bytes,
-                    first_byte: service,
-                    whole: service,
+                    first_byte: service_time,
+                    whole: service_time,
                 };
                 self.actions.push_back(Action::Note(peer_id, observation));
             }
         }
+
         self.schedule_blocked(now);
         for id in touched {
             self.schedule(id, now);
         }
-        fresh
+        still_wanted
     }
 
     /// Charges the late peers with a request for a block that another peer delivered.
@@ -620,7 +690,10 @@ impl BitswapClient {
                 continue;
             };
             if peer.charge_once() {
-                let promised = peer.requests.get(cid).is_some_and(|a| a.promised);
+                let promised = peer
+                    .requests
+                    .get(cid)
+                    .is_some_and(|request| request.promised);
                 let observation = if promised {
                     Observation::HaveWithoutDelivery
                 } else {
@@ -636,6 +709,7 @@ impl BitswapClient {
         if let Some(peer) = self.peers.get_mut(peer_id) {
             peer.progress(&[], bytes as u64, at, &self.limits);
         }
+
         for session in self
             .sessions
             .values_mut()
@@ -645,6 +719,7 @@ impl BitswapClient {
         }
     }
 
+    /// Queues a wantlist entry for a peer, unless the peer filter forbids asking it.
     fn queue_entry(&mut self, peer_id: PeerId, cid: Cid, kind: WantKind) {
         if self
             .wants
@@ -656,6 +731,7 @@ impl BitswapClient {
         let Some(want) = self.wants.get_mut(&cid) else {
             return;
         };
+
         if !want.sent_to.contains(&peer_id) {
             want.sent_to.push(peer_id);
         }
@@ -664,6 +740,7 @@ impl BitswapClient {
                 session.note_asked(peer_id);
             }
         }
+
         let priority = *want.priority.get_or_insert_with(|| {
             self.next_priority = if self.next_priority <= 1 {
                 i32::MAX
@@ -679,6 +756,7 @@ impl BitswapClient {
             cancel: false,
             send_dont_have: true,
         };
+
         if self
             .peers
             .get_mut(&peer_id)

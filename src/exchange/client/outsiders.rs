@@ -1,5 +1,5 @@
-//! Sans-IO: on a private node, peers that are not admitted hear only the wants of sessions that
-//! fetch from outside.
+//! Sans-IO: on a private node, peers that are not admitted (outsiders) receive only the wants of
+//! sessions that explicitly fetch from outside.
 
 use std::time::Instant;
 
@@ -10,29 +10,28 @@ use crate::{
 };
 
 impl BitswapClient {
-    /// Drops the requests at peers that are no longer admitted, and asks those that are now.
-    /// Returns the latter.
+    /// Applies a new peer filter: drops the requests to peers that are no longer admitted, and asks
+    /// the newly admitted peers, which it returns.
     pub(crate) fn set_admitted(&mut self, admitted: Admitted, now: Instant) -> Vec<PeerId> {
         let before = std::mem::replace(&mut self.admitted, admitted);
         let has_changed = |id: &PeerId| before.to_content(id) != self.admitted.to_content(id);
-        let changed = self
+        let changed: Vec<_> = self
             .peers
             .iter()
-            .filter(|(id, peer)| peer.connected && has_changed(id));
-        let changed: Vec<_> = changed
+            .filter(|(id, peer)| peer.connected && has_changed(id))
             .map(|(id, peer)| (*id, peer.score, peer.usable))
             .collect();
 
-        let mut new = Vec::new();
+        let mut newly_admitted = Vec::new();
         for (id, score, usable) in changed {
             if before.to_content(&id) {
                 self.disconnected(&id, now);
             } else {
-                new.push(id);
+                newly_admitted.push(id);
             }
             self.connected(id, score, usable, now);
         }
-        new
+        newly_admitted
     }
 
     /// Lets a session ask every peer, the routers and the gateways.
@@ -54,6 +53,7 @@ impl BitswapClient {
         self.admitted.privacy == Privacy::Private && !self.asks_outside(id)
     }
 
+    /// Whether the peer filter lets `peer` see this want.
     pub(super) fn may_ask(&self, peer: &PeerId, want: &Want) -> bool {
         self.admitted.to_content(peer) || want.sessions.iter().any(|id| self.asks_outside(*id))
     }

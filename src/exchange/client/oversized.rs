@@ -6,20 +6,21 @@ use std::time::Instant;
 use super::{BitswapClient, SessionId};
 use crate::base::{Cid, PeerId};
 
-/// Most such blocks stored per session.
-const MAX_NOTED: usize = 64;
+/// Maximum number of oversized blocks that a session remembers.
+const MAX_OVERSIZED: usize = 64;
 
 impl BitswapClient {
-    /// A peer started a message of `bytes`, which is over the limit: one of the requested blocks is
-    /// too large.
+    /// Reports that a peer started a message over the size limit, which means that one of the
+    /// requested blocks is too large.
     pub fn too_long(&mut self, id: PeerId, bytes: u64, now: Instant) {
         let Some(peer) = self.peers.get_mut(&id) else {
             return;
         };
+
         match peer.oldest_requests(2)[..] {
             [] => {}
             [cid] => self.mark_oversized(id, &cid, bytes, now),
-            // Which one is unknown until the others have arrived.
+            // The oversized block cannot be identified until the others have arrived.
             _ => peer.oversized_message = Some(bytes),
         }
     }
@@ -32,19 +33,22 @@ impl BitswapClient {
             peer.remove_request(cid);
             peer.served(cid);
         }
+
         let Some(want) = self.wants.get_mut(cid) else {
             return;
         };
         want.have.retain(|peer| *peer != id);
         want.sent_to.retain(|peer| *peer != id);
         want.oversized_at.push(id);
+
         for session in &want.sessions {
             if let Some(session) = self.sessions.get_mut(session)
-                && session.too_large.len() < MAX_NOTED
+                && session.too_large.len() < MAX_OVERSIZED
             {
                 session.too_large.push((*cid, bytes));
             }
         }
+
         self.requeue(&id, &[*cid], now);
     }
 

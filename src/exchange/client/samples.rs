@@ -2,8 +2,8 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-/// Most samples.
-const SAMPLES: usize = 64;
+/// Older samples are dropped beyond this number.
+const MAX_SAMPLES: usize = 64;
 
 /// The latest samples of a duration.
 #[derive(Debug, Default)]
@@ -13,7 +13,7 @@ pub(super) struct Samples {
 
 impl Samples {
     pub(super) fn push(&mut self, sample: Duration) {
-        if self.samples.len() == SAMPLES {
+        if self.samples.len() == MAX_SAMPLES {
             self.samples.pop_front();
         }
         self.samples.push_back(sample);

@@ -7,38 +7,60 @@ use super::{
     Action, BitswapClient, SessionId, Want, peer::Lateness, peer::PeerState, session::SessionState,
 };
 use crate::{
-    base::{Cid, PeerId},
+    base::{Cid, PeerId, backoff::Backoff},
     exchange::message::WantKind,
     routing::http::is_endpoint,
 };
 
-/// Most queued wants checked per run, so that wants without a peer do not block those behind them.
-const SCAN: usize = 64;
+/// How many wants without a peer one run looks past, so that they do not block those behind them.
+const MAX_DEFERRED: usize = 64;
 /// Peers with a lower score get requests only when there is no better one.
-const POOR: f64 = 0.42;
+const POOR_SCORE: f64 = 0.42;
+/// Multiplies the delivery estimate of a partner that has not sent HAVE for the block.
+const UNCONFIRMED_PENALTY: f64 = 1.25;
 
 /// The result of choosing a peer.
 enum Pick {
-    Peer(PeerId, u8),
+    Peer(PeerId, PeerClass),
     /// The windows of all suitable peers are full; the best has this class.
-    Full(u8),
+    Full(PeerClass),
     NoPeer,
 }
 
-/// The class of peers that do not respond: they get requests, while others are searched.
-const SILENT: u8 = 2;
+/// The preference class of a peer, best first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum PeerClass {
+    Good,
+    /// The peer's score is below [`POOR_SCORE`].
+    Poor,
+    /// The peer does not respond. It still gets requests, but the search for other peers continues.
+    Silent,
+}
 
-/// The preference class of a peer; lower is better.
-fn class(peer: &PeerState) -> u8 {
-    match peer {
-        p if p.lateness >= Lateness::Stalled || p.timeouts > 0 => SILENT,
-        p if p.score < POOR => 1,
-        _ => 0,
+impl PeerClass {
+    fn of(peer: &PeerState) -> PeerClass {
+        if peer.lateness >= Lateness::Stalled || peer.timeouts > 0 {
+            PeerClass::Silent
+        } else if peer.score < POOR_SCORE {
+            PeerClass::Poor
+        } else {
+            PeerClass::Good
+        }
     }
 }
 
+/// Orders the candidates for a request, field by field. Lower is better.
+#[derive(Clone, Copy, PartialEq, PartialOrd)]
+struct Rank {
+    class: PeerClass,
+    /// A silent peer's timeouts for this block, so that silent peers take turns. 0 for other peers.
+    timeouts: u8,
+    /// Estimated seconds until the block arrives.
+    eta: f64,
+}
+
 impl BitswapClient {
-    /// Requests the session's queued blocks as far as its peers' windows allow, and searches peers
+    /// Requests the session's queued blocks as far as its peers' windows allow, and looks for peers
     /// for the rest.
     pub(super) fn schedule(&mut self, id: SessionId, now: Instant) {
         let Some(session) = self.sessions.get_mut(&id) else {
@@ -46,10 +68,11 @@ impl BitswapClient {
         };
         let mut queue = std::mem::take(&mut session.queue);
         let bytes = session.known_block_bytes();
-        let mut kept = Vec::new();
+
+        let mut deferred = Vec::new();
         let mut stuck = Vec::new();
         let mut full = false;
-        while kept.len() < SCAN
+        while deferred.len() < MAX_DEFERRED
             && let Some(cid) = queue.pop_front()
         {
             let Some(session) = self.sessions.get(&id) else {
@@ -61,19 +84,20 @@ impl BitswapClient {
             if !session.wants.contains(&cid) || !want.requests.is_empty() {
                 continue;
             }
+
             match self.pick(want, session, |_, _| true) {
                 Pick::Peer(peer, class) => {
                     self.request_block(peer, cid, bytes, now);
-                    if class >= SILENT {
+                    if class == PeerClass::Silent {
                         stuck.push(cid);
                     }
                 }
                 Pick::Full(class) => {
                     full = true;
-                    if class >= SILENT {
+                    if class == PeerClass::Silent {
                         stuck.push(cid);
                     }
-                    kept.push(cid);
+                    deferred.push(cid);
                     // The wants behind it have the same candidates, unless a peer refused this one.
                     if self
                         .wants
@@ -84,21 +108,24 @@ impl BitswapClient {
                     }
                 }
                 Pick::NoPeer => {
-                    kept.push(cid);
+                    deferred.push(cid);
                     stuck.push(cid);
                 }
             }
         }
-        for cid in kept.into_iter().rev() {
+
+        for cid in deferred.into_iter().rev() {
             queue.push_front(cid);
         }
+
         if let Some(session) = self.sessions.get(&id) {
-            let still = session
+            let still_stuck = session
                 .stuck
                 .iter()
                 .filter(|cid| !stuck.contains(cid) && self.is_in_doubt(session, cid));
-            stuck.splice(..0, still.copied().collect::<Vec<_>>());
+            stuck.splice(..0, still_stuck.copied().collect::<Vec<_>>());
         }
+
         if let Some(session) = self.sessions.get_mut(&id) {
             session.stuck = stuck
                 .iter()
@@ -110,18 +137,23 @@ impl BitswapClient {
                 self.blocked.push_back(id);
             }
         }
+
         self.search_peers(id, &stuck, now);
     }
 
-    /// Whether a block was only requested again, from peers that are silent or after all had
-    /// refused it. The search for it continues then, instead of beginning anew with each such
-    /// request.
+    /// Whether all pending requests for a block are unlikely to succeed: each peer is silent, or
+    /// has not sent HAVE since the block was refused. The search for such a block continues,
+    /// instead of restarting with each request.
     fn is_in_doubt(&self, session: &SessionState, cid: &Cid) -> bool {
         let Some(want) = self.wants.get(cid).filter(|_| session.wants.contains(cid)) else {
             return false;
         };
+
         let doubtful = |id: &PeerId| {
-            let silent = self.peers.get(id).is_some_and(|peer| class(peer) >= SILENT);
+            let silent = self
+                .peers
+                .get(id)
+                .is_some_and(|peer| PeerClass::of(peer) == PeerClass::Silent);
             silent || want.refused_before && !want.have.contains(id)
         };
         !want.requests.is_empty() && want.requests.iter().all(doubtful)
@@ -138,13 +170,15 @@ impl BitswapClient {
             let Some(session) = self.sessions.get_mut(&id) else {
                 continue;
             };
+
             let queued = session.queue.len();
             session.blocked = false;
             self.schedule(id, now);
+
             match self.sessions.get(&id).filter(|session| session.blocked) {
                 Some(session) if session.queue.len() < queued => served += 1,
                 Some(_) => {
-                    // It goes before the served ones, which are at the end.
+                    // This session got nothing, so it moves ahead of the served ones.
                     let last = self.blocked.len() - 1;
                     self.blocked.pop_back();
                     self.blocked.insert(last - served, id);
@@ -154,49 +188,39 @@ impl BitswapClient {
         }
     }
 
-    /// A wanted block links to blocks of this size. Taken to be as small as their parent, they
-    /// would all be requested at once, and on a slow link later requests would wait behind them for
-    /// minutes.
+    /// Records that `parent` links to blocks of about `bytes` each. If they were assumed to be as
+    /// small as their parent, all would be requested at once, and on a slow link later requests
+    /// would wait behind them for minutes.
     pub(crate) fn expect_children(&mut self, parent: &Cid, bytes: u32) {
-        for id in self
-            .wants
-            .get(parent)
-            .iter()
-            .flat_map(|want| &want.sessions)
-        {
+        let Some(want) = self.wants.get(parent) else {
+            return;
+        };
+
+        for id in &want.sessions {
             if let Some(session) = self.sessions.get_mut(id) {
                 session.next_bytes = bytes;
             }
         }
     }
 
-    /// The best peer for a want, among those that suit with their class.
-    fn pick(&self, want: &Want, session: &SessionState, suits: fn(&PeerState, u8) -> bool) -> Pick {
-        let shared = want
+    /// Chooses the best peer for a want among those that `is_eligible` accepts. `session` is one of
+    /// the want's sessions.
+    fn pick(
+        &self,
+        want: &Want,
+        session: &SessionState,
+        is_eligible: fn(&PeerState, PeerClass) -> bool,
+    ) -> Pick {
+        let partners = want
             .sessions
             .iter()
-            .filter_map(|s| self.sessions.get(s))
-            .flat_map(|s| &s.partners);
-        let partners = if want.sessions.len() > 1 {
-            None
-        } else {
-            Some(&session.partners)
-        };
-        let candidates = want
-            .have
-            .iter()
-            .copied()
-            .chain(partners.into_iter().flatten().map(|p| p.peer))
-            .chain(
-                partners
-                    .is_none()
-                    .then_some(shared)
-                    .into_iter()
-                    .flatten()
-                    .map(|p| p.peer),
-            );
-        let mut best: Option<(u8, u8, f64, PeerId)> = None;
-        let mut best_full = u8::MAX;
+            .filter_map(|id| self.sessions.get(id))
+            .flat_map(|session| &session.partners)
+            .map(|partner| partner.peer);
+        let candidates = want.have.iter().copied().chain(partners);
+
+        let mut best: Option<(Rank, PeerId)> = None;
+        let mut best_full: Option<PeerClass> = None;
         let contended = self.blocked.len() > usize::from(session.blocked);
         for id in candidates {
             let Some(peer) = self.peers.get(&id) else {
@@ -204,51 +228,54 @@ impl BitswapClient {
             };
             if !peer.reachable()
                 || !self.may_ask(&id, want)
-                || [
-                    &want.refused[..],
-                    &want.requests[..],
-                    &want.oversized_at[..],
-                ]
-                .iter()
-                .any(|l| l.contains(&id))
+                || want.refused.contains(&id)
+                || want.requests.contains(&id)
+                || want.oversized_at.contains(&id)
             {
                 continue;
             }
+
             let class = if want.skipped.contains(&id) {
-                SILENT
+                PeerClass::Silent
             } else {
-                class(peer)
+                PeerClass::of(peer)
             };
-            if !suits(peer, class) {
+            if !is_eligible(peer, class) {
                 continue;
             }
+
             let bytes = peer.request_bytes(session.known_block_bytes());
             if !peer.has_capacity(bytes, contended, &self.limits) {
-                best_full = best_full.min(class);
+                best_full = Some(best_full.map_or(class, |best| best.min(class)));
                 continue;
             }
-            // A peer that sent HAVE is more certain than one that delivered other blocks of the
-            // session.
-            let doubt = if want.have.contains(&id) { 1.0 } else { 1.25 };
-            let eta = peer.eta(session.block_bytes()) * doubt;
-            // Among unresponsive peers the one with the fewest timeouts, so that it is not always
-            // the same one.
+
+            let penalty = if want.have.contains(&id) {
+                1.0
+            } else {
+                UNCONFIRMED_PENALTY
+            };
             let times = want
                 .timeouts
                 .iter()
                 .find(|(peer, _)| *peer == id)
                 .map_or(0, |(_, times)| *times);
-            let timeouts = if class >= SILENT { times } else { 0 };
-            if best.is_none_or(|(c, v, e, _)| (class, timeouts, eta) < (c, v, e)) {
-                best = Some((class, timeouts, eta, id));
+            let rank = Rank {
+                class,
+                timeouts: if class == PeerClass::Silent { times } else { 0 },
+                eta: peer.eta(session.block_bytes()) * penalty,
+            };
+            if best.is_none_or(|(best_rank, _)| rank < best_rank) {
+                best = Some((rank, id));
             }
         }
-        match best {
+
+        match (best, best_full) {
             // Waiting for a better peer with a full window beats a request to a worse one.
-            Some((class, ..)) if best_full < class => Pick::Full(best_full),
-            Some((class, _, _, peer)) => Pick::Peer(peer, class),
-            None if best_full < u8::MAX => Pick::Full(best_full),
-            None => Pick::NoPeer,
+            (Some((rank, _)), Some(full)) if full < rank.class => Pick::Full(full),
+            (Some((rank, peer)), _) => Pick::Peer(peer, rank.class),
+            (None, Some(full)) => Pick::Full(full),
+            (None, None) => Pick::NoPeer,
         }
     }
 
@@ -259,11 +286,11 @@ impl BitswapClient {
         let promised = want.have.contains(&peer_id);
         let skipped = want.skipped.contains(&peer_id);
         want.requests.push(peer_id);
+
         let Some(peer) = self.peers.get_mut(&peer_id) else {
             return;
         };
-        // Repeating an entry of its wantlist would make it send a block again that is already on
-        // its way.
+        // Repeating a wantlist entry would make the peer resend a block that is already on its way.
         let already_listed =
             (peer.timeouts == 0 || !peer.arrivals.is_empty()) && !skipped && peer.lists_block(&cid);
         peer.add_request(
@@ -276,6 +303,7 @@ impl BitswapClient {
         if already_listed {
             return;
         }
+
         want.skipped.retain(|p| *p != peer_id);
         self.queue_entry(peer_id, cid, WantKind::Block);
     }
@@ -285,21 +313,23 @@ impl BitswapClient {
         let Some(peer) = self.peers.get(late) else {
             return;
         };
+
         let pending = peer.oldest_requests(n);
         for cid in &pending {
-            self.ask_second(*cid, f64::INFINITY, now);
+            self.hedge_block(*cid, f64::INFINITY, now);
         }
         self.probe_for_hedges(&pending);
     }
 
-    /// Requests the blocks that an unproven peer owes from peers that have delivered. Among many
-    /// bad providers an ordinary hedge most often goes to another bad one.
+    /// Hedges the requests of an unproven peer with peers that have delivered before. Among many
+    /// bad providers, an ordinary hedge would usually go to another bad one.
     pub(super) fn hedge_unproven(&mut self, silent: &PeerId, now: Instant) {
         let Some(peer) = self.peers.get(silent) else {
             return;
         };
-        // Its oldest request stays until it is late, which tells a distant peer from a stalling
-        // one.
+
+        // The oldest request is not hedged until it is late, which tells a distant peer from a
+        // stalling one.
         let kept = usize::from(peer.lateness == Lateness::InTime);
         for cid in peer.oldest_requests(usize::MAX).into_iter().skip(kept) {
             let unproven = |id: &PeerId| self.peers.get(id).is_some_and(PeerState::is_unproven);
@@ -314,33 +344,38 @@ impl BitswapClient {
             let Some(session) = session.filter(|session| session.may_hedge()) else {
                 continue;
             };
+
             let bytes = session.known_block_bytes();
-            let suits = |peer: &PeerState, class| class < SILENT && !peer.is_unproven();
-            if let Pick::Peer(proven, _) = self.pick(want, session, suits) {
+            let is_eligible = |peer: &PeerState, class: PeerClass| {
+                class != PeerClass::Silent && !peer.is_unproven()
+            };
+            if let Pick::Peer(proven, _) = self.pick(want, session, is_eligible) {
                 self.hedges += 1;
                 self.request_block(proven, cid, bytes, now);
             }
         }
     }
 
-    /// Requests the blocks behind a peer's long queue from faster peers, and searches more if none
-    /// is known.
+    /// Requests the blocks at the end of a peer's long queue from faster peers, and looks for more
+    /// peers if none is known.
     pub(super) fn hedge_long_queue(&mut self, slow: &PeerId, now: Instant) {
         let Some(peer) = self.peers.get_mut(slow) else {
             return;
         };
+
         let mut stuck: BTreeMap<SessionId, Vec<Cid>> = BTreeMap::new();
         let waiting = peer.long_queue(now);
         // Only the later half, so that the two peers do not send the same blocks.
         let half = waiting.len().div_ceil(2);
         for (cid, seconds) in waiting.into_iter().take(half) {
-            self.ask_second(cid, seconds / 2.0, now);
+            self.hedge_block(cid, seconds / 2.0, now);
             if let Some(want) = self.wants.get(&cid).filter(|want| want.requests.len() == 1)
                 && let Some(session) = want.sessions.first()
             {
                 stuck.entry(*session).or_default().push(cid);
             }
         }
+
         for (session, cids) in stuck {
             self.search_peers(session, &cids, now);
         }
@@ -348,7 +383,7 @@ impl BitswapClient {
 
     /// Sends a second request for a block, if the other peer is expected to deliver it within
     /// `seconds`.
-    fn ask_second(&mut self, cid: Cid, seconds: f64, now: Instant) {
+    fn hedge_block(&mut self, cid: Cid, seconds: f64, now: Instant) {
         let Some(want) = self.wants.get(&cid).filter(|want| want.requests.len() == 1) else {
             return;
         };
@@ -358,8 +393,10 @@ impl BitswapClient {
         if !session.may_hedge() {
             return;
         }
+
         let bytes = session.known_block_bytes();
-        if let Pick::Peer(second, _) = self.pick(want, session, |_, class| class < SILENT)
+        if let Pick::Peer(second, _) =
+            self.pick(want, session, |_, class| class != PeerClass::Silent)
             && self
                 .peers
                 .get(&second)
@@ -370,37 +407,54 @@ impl BitswapClient {
         }
     }
 
-    /// Searches peers for the blocks `stuck`: by want-haves to more connected peers, then through
-    /// routing.
+    /// Looks for peers that have the `stuck` blocks: sends want-haves, and sets the timers for more
+    /// want-haves and for a provider search.
     pub(super) fn search_peers(&mut self, id: SessionId, stuck: &[Cid], now: Instant) {
         let limits = self.limits;
         let Some(session) = self.sessions.get_mut(&id) else {
             return;
         };
+
         if stuck.is_empty() {
             // All blocks have a peer: the next search starts with the best peers again.
-            (session.next_probe, session.next_search, session.next_round) = (None, None, None);
+            session.clear_timers();
             session.breadth = limits.probe_first;
             session.rounds = 0;
             return;
         }
+
         let reachable = self.peers.values().filter(|p| p.reachable()).count();
         if session.next_probe.is_none() && session.breadth < reachable {
             session.next_probe = Some(now + limits.probe_wait);
         }
         if session.next_search.is_none() && !session.searching {
-            let wait =
-                SessionState::wait(limits.search_base, limits.search_ceiling, session.searches);
-            session.next_search = Some(now + wait);
+            let backoff = Backoff {
+                base: limits.search_base,
+                max: limits.search_ceiling,
+            };
+            session.next_search = Some(now + backoff.wait(session.searches.max(1), 0.0));
         }
         if session.next_round.is_none() {
-            let wait =
-                SessionState::wait(limits.round_base, limits.round_ceiling, session.rounds + 1);
-            session.next_round = Some(now + wait);
+            let backoff = Backoff {
+                base: limits.round_base,
+                max: limits.round_ceiling,
+            };
+            session.next_round = Some(now + backoff.wait(session.rounds + 1, 0.0));
         }
+
+        self.probe_peers(id, stuck);
+    }
+
+    /// Sends want-haves for the first `stuck` blocks to the session's HTTP sources and to the
+    /// connected peers with the best scores.
+    fn probe_peers(&mut self, id: SessionId, stuck: &[Cid]) {
+        let Some(session) = self.sessions.get(&id) else {
+            return;
+        };
         let breadth = session.breadth;
         let asks_outside = session.asks_outside;
-        let mut likely: Vec<(PeerId, f64)> = self
+
+        let mut by_score: Vec<(PeerId, f64)> = self
             .peers
             .iter()
             .filter(|(id, p)| {
@@ -408,17 +462,17 @@ impl BitswapClient {
             })
             .map(|(id, p)| (*id, p.score))
             .collect();
-        likely.sort_by(|a, b| b.1.total_cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
-        for cid in stuck.iter().take(limits.probe_blocks) {
+        by_score.sort_by(|a, b| b.1.total_cmp(&a.1).then_with(|| a.0.cmp(&b.0)));
+
+        for cid in stuck.iter().take(self.limits.probe_blocks) {
             self.probe_sources(id, *cid);
-            for (peer, _) in likely.iter().take(breadth) {
-                let fresh = |w: &Want| {
-                    ![&w.sent_to[..], &w.refused[..], &w.oversized_at[..]]
-                        .iter()
-                        .any(|l| l.contains(peer))
-                };
-                let fresh = self.wants.get(cid).is_some_and(fresh);
-                if fresh {
+            for (peer, _) in by_score.iter().take(breadth) {
+                let needs_probe = self.wants.get(cid).is_some_and(|want| {
+                    !want.sent_to.contains(peer)
+                        && !want.refused.contains(peer)
+                        && !want.oversized_at.contains(peer)
+                });
+                if needs_probe {
                     self.queue_entry(*peer, *cid, WantKind::Have);
                 }
             }
@@ -433,16 +487,18 @@ impl BitswapClient {
             return;
         };
         if session.wants.is_empty() {
-            (session.next_probe, session.next_search, session.next_round) = (None, None, None);
+            session.clear_timers();
             return;
         }
+
         let due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
-        let mut again = false;
+        let mut reschedule = false;
         if due(session.next_probe) {
             session.next_probe = None;
             session.breadth += limits.probe_step;
-            again = true;
+            reschedule = true;
         }
+
         if due(session.next_round) {
             session.next_round = None;
             session.rounds += 1;
@@ -450,15 +506,17 @@ impl BitswapClient {
             for cid in queued {
                 self.forget_answers(&cid);
             }
-            again = true;
+            reschedule = true;
         }
+
         if let Some(session) = self.sessions.get_mut(&id)
             && due(session.next_search)
         {
             session.next_search = None;
             session.searching = true;
             session.searches += 1;
-            // The root's providers first, then those of a missing block, which may be others.
+
+            // Alternate between the root and a missing block, whose providers may differ.
             let missing = session
                 .queue
                 .front()
@@ -472,7 +530,8 @@ impl BitswapClient {
             };
             self.actions.push_back(Action::Search { session: id, cid });
         }
-        if again {
+
+        if reschedule {
             self.schedule(id, now);
         }
     }
@@ -485,16 +544,19 @@ impl BitswapClient {
         };
         let refused = std::mem::take(&mut want.refused);
         want.refused_before |= !refused.is_empty();
+
         let peers = &mut self.peers;
         let actions = &mut self.actions;
         want.sent_to.retain(|id| {
             let Some(peer) = peers.get_mut(id) else {
                 return false;
             };
-            let owes = want.requests.contains(id) || peer.lists_block(cid) && !refused.contains(id);
-            if owes || want.have.contains(id) {
+            let is_pending =
+                want.requests.contains(id) || peer.lists_block(cid) && !refused.contains(id);
+            if is_pending || want.have.contains(id) {
                 return true;
             }
+
             if peer.cancel(cid) {
                 actions.push_back(Action::Wake(*id));
             }

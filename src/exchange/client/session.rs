@@ -1,9 +1,10 @@
-//! Sans-IO: the client's state of one session: wants, useful peers, and timers for more.
+//! Sans-IO: the client's state of one session: its wants, its partners, and the timers for finding
+//! more peers.
 
 use std::{
     collections::{HashSet, VecDeque},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Instant,
 };
 
 use super::{
@@ -16,19 +17,25 @@ use crate::{
     routing::http::is_endpoint,
 };
 
-/// Most peers counted in the report.
+/// Maximum number of peers that a [`Report`] counts.
 pub(super) const MAX_REPORTED: usize = 4096;
 /// A partner is removed after this many refusals in a row.
 const MAX_REFUSALS: u32 = 16;
-/// Most partners.
+/// The oldest partner is removed beyond this number.
 const MAX_PARTNERS: usize = 64;
+/// The weight of a new block in the moving average of block sizes.
+const SIZE_WEIGHT: f64 = 0.2;
+/// The moving average of block sizes starts at no less than this.
+const MIN_INITIAL_BYTES: f64 = 4096.0;
+/// Added to a session's received bytes, so that a new session may hedge too.
+const HEDGE_CREDIT_BYTES: u64 = 4 * 1024 * 1024;
 
-/// Numbers of requested peers and found providers of a session.
+/// How many peers a session has asked, and how many providers it has found.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     /// Peers that got a wantlist entry.
     pub asked: usize,
-    /// Those of them that sent a DONT_HAVE.
+    /// Peers that sent a DONT_HAVE.
     pub refused: usize,
     /// Providers that routing found.
     pub providers: usize,
@@ -36,6 +43,7 @@ pub struct Report {
     pub searches: u32,
 }
 
+/// A peer that is known to have some of a session's blocks.
 #[derive(Debug)]
 pub(super) struct Partner {
     pub(super) peer: PeerId,
@@ -48,7 +56,7 @@ pub(super) struct SessionState {
     /// Wanted blocks without a request.
     pub(super) queue: VecDeque<Cid>,
     pub(super) wants: HashSet<Cid>,
-    /// The first of the wanted blocks for which peers are searched.
+    /// The first few wanted blocks that no responsive peer offers.
     pub(super) stuck: Vec<Cid>,
     pub(super) partners: Vec<Partner>,
     /// Number of connected peers, the best first, that may get want-haves.
@@ -67,18 +75,18 @@ pub(super) struct SessionState {
     pub(super) refused: HashSet<PeerId>,
     /// Moving average of the blocks' sizes, in bytes.
     size: f64,
-    sized: bool,
-    /// The size of the blocks that the one being stored links to, if it tells.
+    has_size_sample: bool,
+    /// The mean size of the children of the block being stored; 0 if unknown.
     pub(super) next_bytes: u32,
     pub(super) last_block: Option<Instant>,
     pub(super) bytes: u64,
     pub(super) duplicate_bytes: u64,
     /// Blocks that peers sent in messages over the limit, with the message's length.
     pub(super) too_large: Vec<(Cid, u64)>,
-    /// The request it belongs to, for [`BitswapClient::waits`](super::BitswapClient::waits).
+    /// The session's API request, for [`BitswapClient::waits`](super::BitswapClient::waits).
     pub(super) request: Option<Arc<str>>,
     pub(super) http: HttpState,
-    /// Whether it asks outsiders also on a private node.
+    /// Whether the session asks outsiders even on a private node.
     pub(super) asks_outside: bool,
 }
 
@@ -102,7 +110,7 @@ impl SessionState {
             asked: HashSet::new(),
             refused: HashSet::new(),
             size: CHUNK_BYTES as f64,
-            sized: false,
+            has_size_sample: false,
             next_bytes: 0,
             last_block: None,
             bytes: 0,
@@ -119,22 +127,24 @@ impl SessionState {
         self.size as usize + FRAMING_BYTES
     }
 
-    /// The same, once a block has arrived.
+    /// The expected size of a block; `None` until one has arrived.
     pub(super) fn known_block_bytes(&self) -> Option<usize> {
-        self.sized.then(|| self.block_bytes())
+        self.has_size_sample.then(|| self.block_bytes())
     }
 
-    pub(super) fn got(&mut self, peer: PeerId, bytes: u32) {
+    /// Records a delivered block: updates the size estimate and makes `peer` a partner.
+    pub(super) fn record_block(&mut self, peer: PeerId, bytes: u32) {
         let sample = f64::from(bytes);
-        self.size = if self.sized {
-            self.size + 0.2 * (sample - self.size)
+        self.size = if self.has_size_sample {
+            self.size + SIZE_WEIGHT * (sample - self.size)
         } else {
-            sample.max(4096.0)
+            sample.max(MIN_INITIAL_BYTES)
         };
         self.size = self
             .size
             .max(f64::from(std::mem::take(&mut self.next_bytes)));
-        self.sized = true;
+        self.has_size_sample = true;
+
         self.bytes += u64::from(bytes);
         self.add_partner(peer);
     }
@@ -162,6 +172,7 @@ impl SessionState {
         if self.refused.len() < MAX_REPORTED {
             self.refused.insert(peer);
         }
+
         if let Some(at) = self.partners.iter().position(|p| p.peer == peer) {
             self.partners[at].refusals += 1;
             if self.partners[at].refusals >= MAX_REFUSALS {
@@ -178,20 +189,20 @@ impl SessionState {
                 .iter()
                 .filter(|peer| !is_endpoint(peer))
                 .count(),
-            providers: self.providers + self.http.named.len(),
+            providers: self.providers + self.http.router_providers.len(),
             searches: self.searches,
         }
     }
 
-    /// The wait before the next search or round; it doubles with each.
-    pub(super) fn wait(base: Duration, ceiling: Duration, done: u32) -> Duration {
-        base.saturating_mul(1u32.checked_shl(done.saturating_sub(1)).unwrap_or(u32::MAX))
-            .min(ceiling)
+    pub(super) fn clear_timers(&mut self) {
+        self.next_probe = None;
+        self.next_search = None;
+        self.next_round = None;
     }
 
-    /// Whether duplicates are few enough for hedged requests.
+    /// Whether requests may be hedged: duplicates must stay within a fifth of the received bytes.
     pub(super) fn may_hedge(&self) -> bool {
-        self.duplicate_bytes * 5 <= self.bytes + 4 * 1024 * 1024
+        self.duplicate_bytes * 5 <= self.bytes + HEDGE_CREDIT_BYTES
     }
 
     pub(super) fn next_deadline(&self) -> Option<Instant> {

@@ -104,6 +104,7 @@ impl Sim {
             busy_until: now,
             server: BitswapServer::new(ServerLimits::default()),
         };
+
         let mut sim = Sim {
             start: now,
             now,
@@ -124,6 +125,7 @@ impl Sim {
             size: SIZE,
             coming: BTreeMap::new(),
         };
+
         for n in 0..sim.nodes.len() {
             sim.client.connected(sim.nodes[n].id, 0.5, true, now);
         }
@@ -162,6 +164,7 @@ impl Sim {
             if actions.is_empty() {
                 return;
             }
+
             for action in actions {
                 match action {
                     Action::Wake(peer) => {
@@ -204,14 +207,17 @@ impl Sim {
             for (cid, have) in job.presences {
                 self.post(delay, Event::Presence(n, cid, have));
             }
+
             for (cid, _) in job.blocks {
                 if self.nodes[n].behavior == Behavior::Promises {
                     continue;
                 }
+
                 let node = &mut self.nodes[n];
                 let took = Duration::from_secs_f64(f64::from(self.size) / node.rate);
                 let begins = node.busy_until.max(self.now);
                 node.busy_until = begins + took;
+
                 if self.parts {
                     let message = self.seq;
                     let pieces = (took.as_millis() as u32 / 200).max(1);
@@ -224,6 +230,7 @@ impl Sim {
                         );
                     }
                 }
+
                 let delay = delay + (self.nodes[n].busy_until - self.now);
                 if self.random(100) < self.loss {
                     continue;
@@ -237,6 +244,7 @@ impl Sim {
     fn run(&mut self, limit: Duration) {
         let end = self.now + limit;
         self.act();
+
         loop {
             let next = self.queue.keys().next().map(|k| k.0);
             let deadline = self.client.next_deadline();
@@ -249,15 +257,18 @@ impl Sim {
                 self.now = end;
                 return;
             };
+
             self.now = self.now.max(at);
             if next.is_none_or(|n| n > self.now) {
                 self.client.tick(self.now);
                 self.act();
                 continue;
             }
+
             let Some((_, event)) = self.queue.pop_first() else {
                 return;
             };
+
             // Most events are parts of a message. They end no want, and a check reads all wants.
             let is_part = matches!(event, Event::Part(..));
             self.handle(event);
@@ -271,6 +282,7 @@ impl Sim {
     fn handle(&mut self, event: Event) {
         let size = self.size as usize;
         let me = PeerId::from_bytes(&[0, 1, 7]).unwrap_or_else(|_| self.nodes[0].id);
+
         match event {
             Event::Wants(n, entries, full) => {
                 let node = &mut self.nodes[n];
@@ -348,6 +360,7 @@ impl Sim {
                 );
             }
         }
+
         for (cid, want) in &self.client.wants {
             assert!(!want.sessions.is_empty());
             for id in &want.sessions {
@@ -374,9 +387,11 @@ fn a_known_provider_is_asked_for_blocks_directly_and_deeply() {
     let mut sim = Sim::new(&[Behavior::Honest], 400);
     let session = sim.client.open(cid(0));
     sim.client.provider(session, sim.nodes[0].id, sim.now);
+
     sim.want_all(session, 0..400);
     let before = sim.client.peers[&sim.nodes[0].id].requests.len();
     assert!(before >= 15, "{before} blocks in flight");
+
     sim.run(ms(5000));
     assert_eq!((sim.got.len(), sim.late, sim.unasked), (400, 0, 0));
     assert_eq!(sim.asked, [400]);
@@ -393,8 +408,10 @@ fn want_haves_find_the_provider() {
     let mut sim = Sim::new(&[Behavior::Honest; 6], 10);
     (0..5).for_each(|n| sim.nodes[n].has.clear());
     let session = sim.client.open(cid(0));
+
     sim.want_all(session, 0..10);
     sim.run(ms(500));
+
     assert_eq!((sim.got.len(), sim.from(5)), (10, 10));
     assert_eq!(
         sim.asked[..5],
@@ -413,8 +430,10 @@ fn a_refusal_moves_on_at_once() {
     sim.client.rate(&sim.nodes[0].id, 0.9, true);
     sim.client.provider(session, sim.nodes[0].id, sim.now);
     sim.client.provider(session, sim.nodes[1].id, sim.now);
+
     sim.want_all(session, 0..1);
     sim.run(ms(25));
+
     assert_eq!(sim.from(1), 1, "two round trips of 10 ms each");
     assert_eq!(sim.asked, [1, 1]);
 }
@@ -427,10 +446,12 @@ fn a_stalling_provider_delays_no_fetch_and_ranks_last_in_the_next() {
         // The stalling peer has the better score at first.
         sim.client.rate(&sim.nodes[0].id, 0.6, true);
         (0..2).for_each(|n| sim.client.provider(session, sim.nodes[n].id, sim.now));
+
         sim.want_all(session, 0..100);
         assert!(sim.asked[0] > 0, "{behavior:?}");
         sim.run(ms(3000));
         assert_eq!(sim.from(1), 100, "{behavior:?}");
+
         sim.client.close(session);
         let bad = sim.reputation.score(&sim.nodes[0].id, sim.wall()).value;
         let good = sim.reputation.score(&sim.nodes[1].id, sim.wall()).value;
@@ -452,6 +473,7 @@ fn a_stalling_provider_delays_no_fetch_and_ranks_last_in_the_next() {
                 sim.now,
             );
         }
+
         sim.asked = vec![0; 2];
         let session = sim.client.open(cid(100));
         (0..2).for_each(|n| sim.client.provider(session, sim.nodes[n].id, sim.now));
@@ -467,11 +489,13 @@ fn only_peers_that_have_delivered_are_waited_for_before_a_search() {
     let mut sim = Sim::new(&[Behavior::Honest], 1);
     let first = sim.client.open(cid(0));
     sim.want_all(first, 0..1);
+
     assert!(
         !sim.client.may_deliver(first),
         "an unknown peer may never answer"
     );
     sim.run(ms(100));
+
     let second = sim.client.open(cid(1));
     sim.want_all(second, 1..2);
     assert!(sim.client.may_deliver(second));
@@ -488,12 +512,14 @@ fn a_late_block_is_hedged_after_the_peers_own_p95_not_after_a_timeout() {
     sim.nodes[1].delay = ms(8);
     let session = sim.client.open(cid(0));
     (0..2).for_each(|n| sim.client.provider(session, sim.nodes[n].id, sim.now));
+
     for n in 0..20 {
         sim.want_all(session, n..n + 1);
         sim.run(ms(40));
     }
     assert_eq!((sim.got.len(), sim.client.hedges()), (20, 0));
     assert_eq!(sim.from(0), 20, "the nearer one");
+
     sim.nodes[0].behavior = Behavior::Stalls;
     sim.want_all(session, 50..51);
     sim.run(ms(100));
@@ -507,6 +533,7 @@ fn a_disconnected_peers_blocks_go_to_others() {
     sim.client.provider(session, sim.nodes[0].id, sim.now);
     sim.want_all(session, 0..10);
     assert!(sim.asked[0] == 10);
+
     sim.client.provider(session, sim.nodes[1].id, sim.now);
     sim.client.disconnected(&sim.nodes[0].id, sim.now);
     sim.run(ms(100));
@@ -521,10 +548,12 @@ fn sessions_share_wants_and_cancel_only_their_own() {
     sim.client.provider(a, sim.nodes[0].id, sim.now);
     sim.want_all(a, 0..5);
     sim.want_all(b, 0..5);
+
     sim.client.unwant(a, &cid(3));
     sim.client.close(a);
     sim.act();
     sim.run(ms(100));
+
     assert_eq!((sim.got.len(), sim.asked[0]), (5, 5));
     assert_eq!(sim.client.wants(), 0);
 }
@@ -539,11 +568,13 @@ fn late_blocks_are_not_charged_and_unrequested_ones_are() {
     sim.want_all(session, 0..1);
     sim.client.unwant(session, &cid(0));
     sim.act();
+
     assert_eq!(
         sim.client.inspect(peer, &cid(0), 10, sim.now),
         Verdict::Late
     );
     assert!(sim.client.take_actions().is_empty());
+
     assert_eq!(
         sim.client.inspect(peer, &cid(0), 10, sim.now),
         Verdict::Unasked,
@@ -558,6 +589,7 @@ fn late_blocks_are_not_charged_and_unrequested_ones_are() {
         notes,
         [peer, other].map(|p| Action::Note(p, Observation::Unasked { bytes: 10 }))
     );
+
     let twin = Cid::new_v1(Codec::DagPb.code(), *cid(5).hash());
     sim.want_all(session, 5..6);
     assert_eq!(
@@ -573,8 +605,10 @@ fn a_peer_that_sends_wrong_blocks_is_charged_and_another_delivers() {
     let session = sim.client.open(cid(0));
     sim.client.rate(&sim.nodes[0].id, 0.6, true);
     (0..2).for_each(|n| sim.client.provider(session, sim.nodes[n].id, sim.now));
+
     sim.want_all(session, 0..40);
     sim.run(ms(2000));
+
     assert_eq!(sim.from(1), 40);
     assert!(sim.unasked > 0);
     let wall = sim.wall();
@@ -594,6 +628,7 @@ fn a_missing_block_is_searched_with_backoff_among_more_peers() {
         sim.client.report(session).asked,
         ClientLimits::default().probe_first
     );
+
     for _ in 0..60 {
         sim.run(ms(1000));
         for (id, _) in std::mem::take(&mut sim.searches) {
@@ -603,6 +638,7 @@ fn a_missing_block_is_searched_with_backoff_among_more_peers() {
     let report = sim.client.report(session);
     assert_eq!((report.asked, report.refused), (30, 30));
     assert!((4..=9).contains(&report.searches), "{report:?}");
+
     // Once a peer stores the block, it is delivered without another request.
     sim.nodes[7].has.insert(cid(0));
     sim.nodes[7].server.came(&cid(0), SIZE);
@@ -620,6 +656,7 @@ fn a_new_peer_gets_pending_wants_at_once() {
     sim.want_all(session, 0..1);
     sim.run(ms(50));
     assert!(sim.got.is_empty());
+
     sim.client.connected(sim.nodes[1].id, 0.5, true, sim.now);
     sim.run(ms(30));
     assert_eq!(sim.from(1), 1);
@@ -638,11 +675,13 @@ fn a_session_that_waits_for_its_turn_at_a_provider_needs_no_search_yet() {
     let sessions: Vec<_> = (0..200).map(&mut open).collect();
     let first = sessions[0];
     let last = sessions[199];
+
     assert!(
         sim.client.may_deliver(last),
         "it is behind the provider's window"
     );
     assert_eq!(sim.client.first_block_progress(last), None);
+
     sim.run(ms(1_000));
     assert!(
         sim.client.is_waiting(last)

@@ -12,15 +12,15 @@ use crate::base::{Cid, PeerId};
 pub struct SessionWait {
     /// The root of the session's DAG.
     pub root: Cid,
-    /// The longest wanted block.
+    /// The block that has been wanted the longest.
     pub cid: Cid,
-    /// How long it has been wanted.
+    /// How long `cid` has been wanted.
     pub waited: Duration,
     /// Number of wanted blocks.
     pub blocks: usize,
     /// Received bytes of unfinished messages from the peers with a request for the block.
     pub coming: u64,
-    /// Its requested peers and found providers.
+    /// How many peers the session has asked, and how many providers it has found.
     pub report: Report,
 }
 
@@ -45,6 +45,7 @@ impl BitswapClient {
         let Some(session) = self.sessions.get(&id) else {
             return false;
         };
+
         session.blocked
             || session
                 .wants
@@ -59,7 +60,7 @@ impl BitswapClient {
                 })
     }
 
-    /// When the session's first block last came closer; `None` once it has a block.
+    /// When the session last made progress towards its first block; `None` once it has a block.
     pub(crate) fn first_block_progress(&self, id: SessionId) -> Option<Instant> {
         let session = self
             .sessions
@@ -72,13 +73,14 @@ impl BitswapClient {
             .max()
     }
 
-    /// When a block last came closer: the session got another one, or a peer with which the block
-    /// waits for its turn answered a request. Peers that have refused or skipped requests do not
-    /// count, since they may never send it.
+    /// When the fetch of a block last made progress: the session received another block, or a peer
+    /// at which the block is queued answered a request. Peers that have refused or skipped requests
+    /// do not count, since they may never send the block.
     pub(crate) fn last_progress(&self, id: SessionId, cid: &Cid) -> Option<Instant> {
         let session = self.sessions.get(&id)?;
         let want = self.wants.get(cid)?;
-        let full = session
+
+        let full_partners = session
             .partners
             .iter()
             .map(|partner| &partner.peer)
@@ -94,10 +96,11 @@ impl BitswapClient {
                     .any(|request| request.at < want.since)
             })
         };
+
         let peers = want
             .requests
             .iter()
-            .chain(full)
+            .chain(full_partners)
             .chain(want.sent_to.iter().filter(is_behind))
             .filter(willing);
         peers
@@ -109,11 +112,12 @@ impl BitswapClient {
     /// The sessions that wait for blocks, the longest waiting first, at most `limit`: those of one
     /// request, or all.
     pub fn waits(&self, request: Option<&str>, limit: usize, now: Instant) -> Vec<SessionWait> {
-        let wanted = self
+        let sessions = self
             .sessions
             .values()
             .filter(|s| request.is_none() || s.request.as_deref() == request);
-        let mut waits: Vec<SessionWait> = wanted
+
+        let mut waits: Vec<SessionWait> = sessions
             .filter_map(|session| {
                 let wants = session
                     .wants
@@ -131,6 +135,7 @@ impl BitswapClient {
                 })
             })
             .collect();
+
         waits.sort_by_key(|wait| std::cmp::Reverse(wait.waited));
         waits.truncate(limit);
         waits

@@ -1,5 +1,5 @@
-//! A session's lookup at the delegated routers: adds the providers that they name, by Bitswap or by
-//! HTTP.
+//! Looks up a session's providers at the delegated routers, and adds them as Bitswap peers or HTTP
+//! sources.
 
 use std::{collections::HashSet, sync::Arc, time::Duration};
 
@@ -12,9 +12,9 @@ use crate::{
 };
 
 /// Concurrent dials of one lookup.
-const DIALS: usize = 8;
+const MAX_DIALS: usize = 8;
 /// How often a lookup checks that its session still wants blocks.
-const WANTED_EVERY: Duration = Duration::from_millis(250);
+const WANT_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) async fn run(inner: Arc<Inner>, session: SessionId, cid: Cid) {
     let _disclosed = inner.disclose(session, &cid);
@@ -23,10 +23,11 @@ pub(super) async fn run(inner: Arc<Inner>, session: SessionId, cid: Cid) {
     let mut dials = FuturesUnordered::new();
     let mut is_open = true;
     let mut dialled = HashSet::new();
-    let mut look = tokio::time::interval(WANTED_EVERY);
+    let mut want_check = tokio::time::interval(WANT_CHECK_INTERVAL);
+
     while is_open || !dials.is_empty() {
         tokio::select! {
-            _ = look.tick() => if !inner.fetching().client.is_waiting(session) {
+            _ = want_check.tick() => if !inner.fetching().client.is_waiting(session) {
                 break;
             },
             record = records.next(), if is_open => match record {
@@ -36,19 +37,21 @@ pub(super) async fn run(inner: Arc<Inner>, session: SessionId, cid: Cid) {
             },
             Some(()) = dials.next() => {}
         }
+
         // Providers in backoff, and those without addresses, have most likely left.
-        let doubt =
+        let rank =
             |record: &PeerRecord| (!inner.routing.usable(&record.peer), record.addrs.is_empty());
-        while dials.len() < DIALS
-            && let Some(best) = (0..waiting.len()).min_by_key(|at| doubt(&waiting[*at]))
+        while dials.len() < MAX_DIALS
+            && let Some(best) = (0..waiting.len()).min_by_key(|at| rank(&waiting[*at]))
         {
             dials.push(connect(&inner, session, waiting.remove(best)));
         }
     }
+
     inner.with_client(|client, now| client.lookup_done(session, now));
 }
 
-/// Adds a provider's HTTP addresses; returns whether it is to be dialled too.
+/// Adds a provider's HTTP addresses to the session. Returns whether to dial it for Bitswap too.
 fn admit(
     inner: &Arc<Inner>,
     session: SessionId,
@@ -60,16 +63,23 @@ fn admit(
     {
         return false;
     }
-    inner.fetching().client.router_named(session, record.peer);
+
+    inner
+        .fetching()
+        .client
+        .record_router_provider(session, record.peer);
     let urls = if record.may_speak_http() {
         inner.add_http_provider(session, &record.addrs)
     } else {
         0
     };
+
     let has_only_urls = urls > 0 && urls == record.addrs.len();
     record.may_speak_bitswap() && !has_only_urls && dialled.insert(record.peer)
 }
 
+/// Dials a provider at its record's addresses, else through peer routing, and adds it to the
+/// session.
 async fn connect(
     inner: &Arc<Inner>,
     session: SessionId,
@@ -77,10 +87,11 @@ async fn connect(
 ) {
     let is_reached = !addrs.is_empty() && inner.net.peers().connect_peer(peer, addrs).await.is_ok();
     if !is_reached && let Err(error) = inner.http.routing.connect(peer).await {
-        tracing::debug!(%peer, %error, "a router's provider could not be reached");
+        tracing::debug!(%peer, %error, "failed to connect to a provider from a delegated router");
         return inner.routing.note(peer, Observation::DialFailed);
     }
+
     // The connection's event may not have been processed yet.
-    inner.joined(peer);
+    inner.peer_connected(peer);
     inner.with_client(|client, now| client.provider(session, peer, now));
 }

@@ -9,7 +9,7 @@ mod pace;
 mod request;
 mod source;
 
-use std::{collections::HashMap, sync::Arc};
+use std::{collections::HashMap, fmt, sync::Arc};
 
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, Semaphore};
@@ -23,46 +23,66 @@ use crate::{
     routing::http::{Endpoint, HttpRouting},
 };
 
-/// Most sources in use; the gateways are added beyond that.
+/// Maximum number of active sources. Configured gateways may exceed it.
 const MAX_SOURCES: usize = 256;
-/// Most URLs taken from one provider's record.
+/// Maximum number of URLs taken from one provider's record.
 const URLS_PER_PROVIDER: usize = 2;
-/// Requests to all providers together, which bound sockets and memory: `HEAD`, and `GET`.
+/// Maximum concurrent `HEAD` requests across all providers, which bounds sockets.
 const PROVIDER_PROBES: usize = 512;
+/// Maximum concurrent `GET` requests across all providers, which bounds sockets and memory.
 const PROVIDER_DOWNLOADS: usize = 96;
 
 /// The HTTP sources in use.
 pub(super) struct Sources {
     pub routing: HttpRouting,
-    /// Locked before the client, never after it.
+    /// The sources that have a task. Take this lock before the client's, never after it.
     active: Mutex<HashMap<PeerId, Arc<Source>>>,
     probes: Arc<Semaphore>,
     downloads: Arc<Semaphore>,
 }
 
+/// A gateway or an HTTP provider.
 struct Source {
     endpoint: Endpoint,
-    /// Notified when the client has wantlist entries for it.
+    /// Notified when the client has wantlist entries for this source.
     wake: Notify,
-    /// Its last answer in words, for the error of a fetch.
-    status: Mutex<String>,
+    status: Mutex<SourceStatus>,
+}
+
+/// The result of a source's last request, as shown in the error of a failed fetch.
+enum SourceStatus {
+    NoResponse,
+    NotFound,
+    /// The last request succeeded, but the source has not sent the missing block.
+    NotDelivered,
+    /// The request failed with this message.
+    Failed(String),
+}
+
+impl fmt::Display for SourceStatus {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            SourceStatus::NoResponse => f.write_str("no response"),
+            SourceStatus::NotFound => f.write_str("does not have the block"),
+            SourceStatus::NotDelivered => f.write_str("did not send the block"),
+            SourceStatus::Failed(failure) => f.write_str(failure),
+        }
+    }
 }
 
 impl Source {
-    fn status(&self) -> MutexGuard<'_, String> {
+    fn status(&self) -> MutexGuard<'_, SourceStatus> {
         self.status.lock()
     }
 }
 
 impl Sources {
     pub(super) fn new(routing: HttpRouting) -> Sources {
-        let [probes, downloads] =
-            [PROVIDER_PROBES, PROVIDER_DOWNLOADS].map(|limit| Arc::new(Semaphore::new(limit)));
         Sources {
             routing,
             active: Mutex::default(),
-            probes,
-            downloads,
+            probes: Arc::new(Semaphore::new(PROVIDER_PROBES)),
+            downloads: Arc::new(Semaphore::new(PROVIDER_DOWNLOADS)),
         }
     }
 
@@ -81,23 +101,25 @@ impl Inner {
     /// Turns to the routers and the gateways for sessions whose blocks no peer offers.
     pub(super) fn fall_back(self: &Arc<Self>) {
         let options = self.http.routing.options();
-        let routers = !options.routers.is_empty();
-        let gateways = !options.gateways.is_empty();
-        if !routers && !gateways {
+        let has_routers = !options.routers.is_empty();
+        let has_gateways = !options.gateways.is_empty();
+        if !has_routers && !has_gateways {
             return;
         }
-        for (session, fallback, cid) in
-            self.with_client(|client, now| client.due_fallbacks(routers, gateways, now))
-        {
+
+        let due =
+            self.with_client(|client, now| client.due_fallbacks(has_routers, has_gateways, now));
+        for (session, fallback, cid) in due {
             match fallback {
-                Fallback::Routers => drop(
+                Fallback::Routers => {
                     self.tasks
-                        .spawn("ask routers", lookup::run(self.clone(), session, cid)),
-                ),
-                Fallback::Gateways => options
-                    .gateways
-                    .iter()
-                    .for_each(|url| self.add_source(session, url, true)),
+                        .spawn("ask routers", lookup::run(self.clone(), session, cid));
+                }
+                Fallback::Gateways => {
+                    for url in &options.gateways {
+                        self.add_source(session, url, true);
+                    }
+                }
             }
         }
     }
@@ -109,7 +131,7 @@ impl Inner {
         }
     }
 
-    /// Returns how many of the addresses are those of HTTPS.
+    /// Adds a provider's first HTTPS addresses as sources. Returns how many such addresses it has.
     fn add_http_provider(self: &Arc<Self>, session: SessionId, addrs: &[Multiaddr]) -> usize {
         let urls: Vec<_> = addrs
             .iter()
@@ -121,6 +143,7 @@ impl Inner {
         urls.len()
     }
 
+    /// Lets a session use a source, and starts the source's task if it has none.
     fn add_source(self: &Arc<Self>, session: SessionId, endpoint: &Endpoint, is_gateway: bool) {
         let id = endpoint.id();
         let mut active = self.http.active();
@@ -130,12 +153,12 @@ impl Inner {
         if is_full || !self.fetching().client.add_source(session, id, is_gateway) {
             return;
         }
+
         if is_new {
-            let status = Mutex::new("it has not answered".into());
             let source = Arc::new(Source {
                 endpoint: endpoint.clone(),
                 wake: Notify::new(),
-                status,
+                status: Mutex::new(SourceStatus::NoResponse),
             });
             active.insert(id, source.clone());
             self.fetching()
@@ -145,6 +168,7 @@ impl Inner {
                 .spawn("http source", source::run(self.clone(), source));
         }
         drop(active);
+
         self.with_client(|client, _| {
             client.rate(&id, score, usable);
             client.probe_stuck(session);
@@ -163,16 +187,17 @@ impl Inner {
         is_unused
     }
 
-    /// Each HTTP source of a session, with its last answer.
+    /// Describes each HTTP source of a session and its status, for an error message.
     pub(super) fn sources_tried(&self, session: SessionId) -> Vec<String> {
         let ids = self.fetching().client.sources(session);
         let active = self.http.active();
+
         let describe = |source: &Arc<Source>| match self
             .routing
             .score(&source.endpoint.id())
             .banned_until_ms
         {
-            Some(_) => format!("{} (it is banned)", source.endpoint.origin()),
+            Some(_) => format!("{} (banned)", source.endpoint.origin()),
             None => format!("{} ({})", source.endpoint.origin(), source.status()),
         };
         ids.iter()

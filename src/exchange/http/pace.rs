@@ -1,5 +1,5 @@
-//! Sans-IO: spaces the requests to a source that has refused some, until their rate is one that it
-//! admits.
+//! Sans-IO: adapts the request rate to a source's rate limit. A refusal doubles the gap between
+//! requests, and each answer shortens it.
 
 use std::time::{Duration, Instant};
 
@@ -8,23 +8,26 @@ use crate::base::backoff::Backoff;
 /// Bounds of the time between two requests, right after a refusal.
 const MIN_GAP: Duration = Duration::from_millis(20);
 const MAX_GAP: Duration = Duration::from_secs(2);
-/// What an answer leaves of the gap: at a source's limit, about one request in eight is refused.
+/// Multiplies the gap after each answer. At a source's limit, about one request in eight is
+/// refused.
 const GAP_DECAY: f64 = 0.9;
 /// Timers cannot keep a shorter gap.
 const TIMER_RESOLUTION: Duration = Duration::from_millis(1);
-const PAUSE: Backoff = Backoff {
+/// The wait after consecutive refusals. It grows to seconds, to outlast a rate limiter's window.
+const REFUSAL_BACKOFF: Backoff = Backoff {
     base: Duration::from_millis(100),
     max: Duration::from_secs(10),
 };
-/// After so many refusals in a row, a source is down rather than busy.
+/// After this many consecutive refusals, a source counts as down rather than busy.
 const MAX_REFUSALS: u32 = 6;
 
+/// The request pacing of one source.
 #[derive(Default)]
 pub(super) struct Pace {
     gap: Duration,
     next_start: Option<Instant>,
     last_refusal: Option<Instant>,
-    /// Since the last answer. Requests that ran together count once.
+    /// Refusals since the last answer. Concurrent requests count once.
     refusals: u32,
 }
 
@@ -56,7 +59,7 @@ impl Pace {
             self.last_refusal = Some(now);
         }
 
-        let pause = PAUSE.wait(self.refusals, 0.0).max(retry_after);
+        let pause = REFUSAL_BACKOFF.wait(self.refusals, 0.0).max(retry_after);
         self.next_start = self.next_start.max(Some(now + pause));
     }
 
@@ -64,7 +67,8 @@ impl Pace {
         self.refusals >= MAX_REFUSALS
     }
 
-    /// Earlier requests say nothing about the present pace.
+    /// Whether a request began after the last refusal. Earlier ones say nothing about the current
+    /// pace.
     fn is_since_refusal(&self, began: Instant) -> bool {
         self.last_refusal.is_none_or(|refusal| refusal <= began)
     }

@@ -1,5 +1,5 @@
-//! The task of one HTTP source: runs the requests of its wantlist at a pace that it admits, and
-//! pauses after a failure.
+//! The task of one HTTP source: turns its wantlist into paced requests, and backs off after a
+//! failure.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -14,7 +14,7 @@ use futures::{
 };
 
 use super::{
-    Source,
+    Source, SourceStatus,
     pace::Pace,
     request::{self, Answer},
 };
@@ -24,40 +24,39 @@ use crate::{
     routing::http::Failure,
 };
 
-/// Requests of each kind at a time. They are counted apart, because a gateway holds a `HEAD` while
-/// it searches.
-const PROBES: usize = 64;
-const DOWNLOADS: usize = 32;
+/// Maximum concurrent requests of each kind. The limits are separate, because a gateway keeps a
+/// `HEAD` request open while it searches.
+const MAX_PROBES: usize = 64;
+const MAX_DOWNLOADS: usize = 32;
 /// A source without requests for this long is removed, unless a session lists it.
-const IDLE: Duration = Duration::from_secs(10);
-/// Bounds of the pause after a failure. For the rest of its backoff a source is the last choice, as
-/// a peer is.
-const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(10));
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Bounds of the part of its reputation backoff in which a failed source gets no requests. For the
+/// rest of the backoff it is the last choice, like a peer.
+const MIN_COOLDOWN: Duration = Duration::from_millis(500);
+const MAX_COOLDOWN: Duration = Duration::from_secs(10);
 
 pub(super) async fn run(inner: Arc<Inner>, source: Arc<Source>) {
     let id = source.endpoint.id();
     let url = &source.endpoint;
     let mut pace = Pace::default();
+
     while let Err(failure) = serve(&inner, &source, &mut pace).await {
         match failure {
-            Failure::WrongBytes => tracing::warn!(%url, %id, %failure, "an HTTP source is banned"),
+            Failure::WrongBytes => tracing::warn!(%url, %id, %failure, "banned an HTTP source"),
             _ => tracing::debug!(%url, %failure, "an HTTP source failed"),
         }
         inner.routing.note(id, failure.observation());
         inner.with_client(|client, now| client.disconnected(&id, now));
+
         let backoff_ms = inner
             .routing
             .score(&id)
             .retry_at_ms
             .unwrap_or(0)
             .saturating_sub(time::unix_ms());
-        tokio::time::sleep(
-            Duration::from_millis(backoff_ms)
-                .clamp(PAUSE.0, PAUSE.1)
-                .max(failure.retry_after()),
-        )
-        .await;
-        inner.joined(id);
+        let cooldown = Duration::from_millis(backoff_ms).clamp(MIN_COOLDOWN, MAX_COOLDOWN);
+        tokio::time::sleep(cooldown.max(failure.retry_after())).await;
+        inner.peer_connected(id);
     }
 }
 
@@ -67,6 +66,7 @@ async fn serve(inner: &Arc<Inner>, source: &Source, pace: &mut Pace) -> Result<(
     let endpoint = &source.endpoint;
     let mut probes = Requests::default();
     let mut downloads = Requests::default();
+
     loop {
         let entries = inner.with_client(|client, _| client.drain(&id, usize::MAX));
         for entry in entries.into_iter().flat_map(|(entries, _)| entries) {
@@ -81,11 +81,11 @@ async fn serve(inner: &Arc<Inner>, source: &Source, pace: &mut Pace) -> Result<(
             }
         }
 
-        // The two kinds take turns, so that neither uses up a slow pace.
+        // Probes and downloads alternate, so that neither starves the other at a slow pace.
         let now = time::now();
         while pace.wait(now).is_none() {
-            let may_download = downloads.may_start(DOWNLOADS);
-            if probes.may_start(PROBES)
+            let may_download = downloads.may_start(MAX_DOWNLOADS);
+            if probes.may_start(MAX_PROBES)
                 && (!may_download || probes.last_start < downloads.last_start)
             {
                 probes.start(now, |cid| request::probe(inner, endpoint, cid).boxed());
@@ -98,46 +98,49 @@ async fn serve(inner: &Arc<Inner>, source: &Source, pace: &mut Pace) -> Result<(
         }
 
         let wait = pace.wait(now);
-        let (kind, ended) = tokio::select! {
+        let (kind, completed) = tokio::select! {
             () = source.wake.notified() => continue,
-            () = tokio::time::sleep(wait.unwrap_or(IDLE)) => {
-                if wait.is_none() && inner.retire_source(id) { return Ok(()) } else { continue }
+            () = tokio::time::sleep(wait.unwrap_or(IDLE_TIMEOUT)) => {
+                if wait.is_none() && inner.retire_source(id) {
+                    return Ok(());
+                }
+                continue;
             }
-            ended = probes.next() => (WantKind::Have, ended),
-            ended = downloads.next() => (WantKind::Block, ended),
+            completed = probes.next() => (WantKind::Have, completed),
+            completed = downloads.next() => (WantKind::Block, completed),
         };
-        let Some(Ended {
+        let Some(Completed {
             cid,
             began,
             outcome,
-        }) = ended
+        }) = completed
         else {
             continue;
         };
 
         *source.status() = match &outcome {
-            Ok(Answer::DontHave) => "it does not have it".into(),
-            Ok(_) => "it has not sent it".into(),
-            Err(failure) => failure.to_string(),
+            Ok(Answer::DontHave) => SourceStatus::NotFound,
+            Ok(_) => SourceStatus::NotDelivered,
+            Err(failure) => SourceStatus::Failed(failure.to_string()),
         };
         let answer = match outcome {
             Ok(answer) => answer,
             Err(failure) if failure.concerns_one_block() => Answer::DontHave,
-            Err(failure @ (Failure::WrongBytes | Failure::Silent)) => return Err(failure),
+            Err(failure @ (Failure::WrongBytes | Failure::Timeout)) => return Err(failure),
             Err(failure) => {
                 pace.refused(began, failure.retry_after(), time::now());
 
-                // The downloads that the source has admitted are never dropped for one that it has
-                // not.
+                // One refused request must not abort the downloads that are running.
                 if downloads.running.is_empty() && (!failure.is_busy() || pace.refuses_all()) {
                     return Err(failure);
                 }
+
                 let requests = if kind == WantKind::Block {
                     &mut downloads
                 } else {
                     &mut probes
                 };
-                requests.repeat(cid);
+                requests.retry(cid);
                 continue;
             }
         };
@@ -153,7 +156,7 @@ async fn serve(inner: &Arc<Inner>, source: &Source, pace: &mut Pace) -> Result<(
 
 type Outcome = Result<Answer, Failure>;
 
-struct Ended {
+struct Completed {
     cid: Cid,
     began: Instant,
     outcome: Outcome,
@@ -162,10 +165,10 @@ struct Ended {
 /// The requests of one kind, at most one for each block. The client's windows bound their number.
 #[derive(Default)]
 struct Requests<'a> {
-    /// With a handle once it runs.
+    /// The queued and running requests. A running one has a handle.
     wanted: HashMap<Cid, Option<AbortHandle>>,
     queue: VecDeque<Cid>,
-    running: FuturesUnordered<Abortable<BoxFuture<'a, Ended>>>,
+    running: FuturesUnordered<Abortable<BoxFuture<'a, Completed>>>,
     last_start: Option<Instant>,
 }
 
@@ -187,7 +190,7 @@ impl<'a> Requests<'a> {
 
     /// Queues a request that has failed, ahead of the others: a reader most likely waits for its
     /// block.
-    fn repeat(&mut self, cid: Cid) {
+    fn retry(&mut self, cid: Cid) {
         self.wanted.insert(cid, None);
         self.queue.push_front(cid);
     }
@@ -200,27 +203,29 @@ impl<'a> Requests<'a> {
         let Some(cid) = self.queue.pop_front() else {
             return;
         };
+
         let (running, handle) = abortable(
             request(cid)
-                .map(move |outcome| Ended {
+                .map(move |outcome| Completed {
                     cid,
                     began,
                     outcome,
                 })
                 .boxed(),
         );
+
         self.wanted.insert(cid, Some(handle));
         self.running.push(running);
         self.last_start = Some(began);
     }
 
     /// Waits until a request ends; `None` for a cancelled one.
-    async fn next(&mut self) -> Option<Ended> {
-        let Some(ended) = self.running.next().await else {
+    async fn next(&mut self) -> Option<Completed> {
+        let Some(completed) = self.running.next().await else {
             return std::future::pending().await;
         };
-        let ended = ended.ok()?;
-        self.wanted.remove(&ended.cid);
-        Some(ended)
+        let completed = completed.ok()?;
+        self.wanted.remove(&completed.cid);
+        Some(completed)
     }
 }

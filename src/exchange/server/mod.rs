@@ -19,17 +19,18 @@ use crate::base::{Cid, PeerId, cid::Multihash};
 /// Limits of [`BitswapServer`].
 #[derive(Clone, Copy, Debug)]
 pub struct ServerLimits {
-    /// Most wantlist entries per peer.
+    /// Maximum number of wantlist entries per peer.
     pub wants_per_peer: usize,
     /// A block of at most this many bytes is sent instead of a HAVE.
     pub inline_bytes: u32,
     /// Approximate size of a full reply.
     pub reply_bytes: usize,
-    /// Most outstanding bytes (popped and not yet sent) per peer; fewer when other peers have many.
+    /// Maximum outstanding bytes (popped but not yet sent) per peer. The share shrinks when other
+    /// peers have many.
     pub peer_bytes: usize,
-    /// Most outstanding bytes in all.
+    /// Maximum outstanding bytes across all peers.
     pub total_bytes: usize,
-    /// Most outstanding replies per peer.
+    /// Maximum number of outstanding replies per peer.
     pub peer_jobs: usize,
 }
 
@@ -64,7 +65,7 @@ pub struct ReplyJob {
     pub blocks: Vec<(Cid, bool)>,
     /// HAVE (true) and DONT_HAVE.
     pub presences: Vec<(Cid, bool)>,
-    /// The outstanding bytes it counts for, to be released with [`BitswapServer::sent`].
+    /// The reply's outstanding bytes, to be released with [`BitswapServer::sent`].
     pub bytes: usize,
     /// Bytes still queued for the peer.
     pub pending_bytes: i32,
@@ -88,15 +89,16 @@ struct QueuedResponse {
 /// Position in a peer's queue: by priority, then by age.
 type QueueKey = (Reverse<i32>, u64);
 
+/// An entry of a peer's wantlist.
 #[derive(Debug)]
 struct Want {
     kind: WantKind,
     priority: i32,
     send_dont_have: bool,
     seq: u64,
-    /// Its position in the queue, when a response is queued for it.
+    /// The position of the want's response in the queue, if one is queued.
     queue_key: Option<QueueKey>,
-    /// Whether the block is not stored; it is sent when it is.
+    /// The block is not in the store. The want is answered when the block arrives.
     missing: bool,
 }
 
@@ -107,10 +109,11 @@ struct Sending {
     priority: i32,
     send_dont_have: bool,
     size: u32,
-    /// It was requested again meanwhile, which matters only if the reply fails.
+    /// The block was requested again meanwhile, which matters only if the reply fails.
     requested_again: bool,
 }
 
+/// The server's state of one peer.
 #[derive(Debug)]
 struct Ledger {
     version: Version,
@@ -118,11 +121,13 @@ struct Ledger {
     sending: HashMap<Cid, Sending>,
     /// Outstanding replies, the oldest first: their bytes and blocks.
     popped: VecDeque<(usize, Vec<Cid>)>,
-    /// Wants for missing blocks, the first to be evicted first.
+    /// Wants for missing blocks, in eviction order: by priority, then by age.
     missing: BTreeMap<(i32, u64), Cid>,
     queue: BTreeMap<QueueKey, QueuedResponse>,
     queued_bytes: usize,
+    /// The bytes of the outstanding replies.
     outstanding: usize,
+    /// The number of outstanding replies.
     jobs: usize,
     /// Virtual time of fair queueing: bytes served, advanced after idle times.
     served: u64,
@@ -144,10 +149,15 @@ impl Ledger {
 }
 
 /// Bytes beyond [`ServerLimits::total_bytes`] for peers without outstanding replies, so that peers
-/// that do not read cannot block them; and the most bytes for each of them.
-const RESERVE: (usize, usize) = (64 * 1024 * 1024, 1024 * 1024 + BLOCK_OVERHEAD);
+/// that do not read cannot block them.
+const RESERVE_BYTES: usize = 64 * 1024 * 1024;
+/// The largest response that may use [`RESERVE_BYTES`].
+const RESERVE_BYTES_PER_PEER: usize = 1024 * 1024 + BLOCK_OVERHEAD;
 
-/// A queue of at most this many bytes leaves in replies of [`SMALL_REPLY_BYTES`]. Kubo wants 32
+/// The multihash code of CIDs that contain their data. Wants for them are ignored.
+const IDENTITY_HASH: u64 = 0x00;
+
+/// A queue of at most this many bytes is sent in replies of [`SMALL_REPLY_BYTES`]. Kubo wants 32
 /// blocks at a time, and asks for more only when it has stored a whole message.
 const SHORT_QUEUE_BYTES: usize = 64 * 1024;
 const SMALL_REPLY_BYTES: usize = 8 * 1024;
@@ -157,10 +167,12 @@ const SMALL_REPLY_BYTES: usize = 8 * 1024;
 pub struct BitswapServer {
     limits: ServerLimits,
     peers: HashMap<PeerId, Ledger>,
+    /// Peers with queued responses.
     active: HashSet<PeerId>,
     /// Peers that want a missing block, and their CID for it: it may be stored under another CID.
     waiting: HashMap<Multihash, SmallVec<[(PeerId, Cid); 1]>>,
     outstanding: usize,
+    /// The virtual time of fair queueing, at which new and idle peers start.
     clock: u64,
     seq: u64,
 }
@@ -181,19 +193,22 @@ impl BitswapServer {
 
     /// Number of peers with a wantlist.
     pub fn partners(&self) -> usize {
-        self.peers.values().filter(|l| !l.wants.is_empty()).count()
+        self.peers
+            .values()
+            .filter(|ledger| !ledger.wants.is_empty())
+            .count()
     }
 
     /// Number of wantlist entries of `peer`.
     pub fn wants_of(&self, peer: &PeerId) -> usize {
-        self.peers.get(peer).map_or(0, |l| l.wants.len())
+        self.peers.get(peer).map_or(0, |ledger| ledger.wants.len())
     }
 
     /// The blocks that `peer` wants.
     pub fn wantlist(&self, peer: &PeerId) -> Vec<Cid> {
         self.peers
             .get(peer)
-            .map(|l| l.wants.keys().copied().collect())
+            .map(|ledger| ledger.wants.keys().copied().collect())
             .unwrap_or_default()
     }
 
@@ -206,7 +221,7 @@ impl BitswapServer {
     pub fn missing(&self, peer: &PeerId) -> Vec<Cid> {
         self.peers
             .get(peer)
-            .map(|l| l.missing.values().copied().collect())
+            .map(|ledger| ledger.missing.values().copied().collect())
             .unwrap_or_default()
     }
 
@@ -216,7 +231,7 @@ impl BitswapServer {
         peer: PeerId,
         version: Version,
         full: bool,
-        asked: impl IntoIterator<Item = SizedEntry>,
+        entries: impl IntoIterator<Item = SizedEntry>,
     ) {
         let clock = self.clock;
         let ledger = self.peers.entry(peer).or_insert_with(|| Ledger {
@@ -232,45 +247,51 @@ impl BitswapServer {
             served: clock,
         });
         ledger.version = version;
+
         if full {
             let all: Vec<Cid> = ledger.wants.keys().copied().collect();
-            ledger
-                .sending
-                .values_mut()
-                .for_each(|sending| sending.requested_again = false);
+            for sending in ledger.sending.values_mut() {
+                sending.requested_again = false;
+            }
             for cid in all {
                 self.forget(&peer, &cid);
             }
         }
-        for SizedEntry { entry, size } in asked {
+
+        for SizedEntry { entry, size } in entries {
             if entry.cancel {
                 self.forget(&peer, &entry.cid);
-                self.sending(&peer, &entry.cid, false);
-            } else if entry.cid.hash().code() != 0x00 {
+                self.set_requested_again(&peer, &entry.cid, false);
+            } else if entry.cid.hash().code() != IDENTITY_HASH {
                 self.want(peer, entry, size);
             }
         }
     }
 
-    /// Whether a block is in an outstanding reply to the peer; records whether it is requested
-    /// again.
-    fn sending(&mut self, peer: &PeerId, cid: &Cid, requested_again: bool) -> bool {
+    /// Sets the `requested_again` flag of a block in an outstanding reply to the peer. Returns
+    /// false if no such reply contains the block.
+    fn set_requested_again(&mut self, peer: &PeerId, cid: &Cid, requested_again: bool) -> bool {
         let sending = self
             .peers
             .get_mut(peer)
             .and_then(|ledger| ledger.sending.get_mut(cid));
-        sending
-            .map(|sending| sending.requested_again = requested_again)
-            .is_some()
+        let Some(sending) = sending else {
+            return false;
+        };
+
+        sending.requested_again = requested_again;
+        true
     }
 
+    /// Adds or replaces a want, and queues its response. `size` is `None` for a missing block.
     fn want(&mut self, peer: PeerId, entry: WantlistEntry, size: Option<u32>) {
-        if entry.kind == WantKind::Block && self.sending(&peer, &entry.cid, true) {
+        if entry.kind == WantKind::Block && self.set_requested_again(&peer, &entry.cid, true) {
             return;
         }
         let Some(ledger) = self.peers.get(&peer) else {
             return;
         };
+
         let mut kind = entry.kind;
         if let Some(old) = ledger.wants.get(&entry.cid) {
             if old.kind == WantKind::Block {
@@ -282,6 +303,7 @@ impl BitswapServer {
         if !self.evict_for(&peer, entry.priority) {
             return;
         }
+
         self.seq += 1;
         let seq = self.seq;
         let Some(ledger) = self.peers.get_mut(&peer) else {
@@ -297,6 +319,7 @@ impl BitswapServer {
             missing: size.is_none(),
         };
         ledger.wants.insert(entry.cid, want);
+
         match size {
             Some(size) => self.enqueue_found(peer, entry.cid, size),
             None => {
@@ -321,18 +344,20 @@ impl BitswapServer {
         if ledger.wants.len() < self.limits.wants_per_peer {
             return true;
         }
+
         let victim = match (
             ledger.missing.values().next(),
             ledger.queue.last_key_value(),
         ) {
             (Some(cid), _) => *cid,
-            (None, Some((queue_key, queued))) if queue_key.0.0 < priority => queued.cid,
+            (None, Some(((Reverse(lowest), _), queued))) if *lowest < priority => queued.cid,
             _ => return false,
         };
         self.forget(peer, &victim);
         true
     }
 
+    /// Queues the response for a stored block: the block itself, or a HAVE.
     fn enqueue_found(&mut self, peer: PeerId, cid: Cid, size: u32) {
         let Some(ledger) = self.peers.get(&peer) else {
             return;
@@ -340,6 +365,7 @@ impl BitswapServer {
         let Some(want) = ledger.wants.get(&cid) else {
             return;
         };
+
         let (response, bytes) = if want.kind == WantKind::Block || size <= self.limits.inline_bytes
         {
             (ResponseKind::Block, size as usize + BLOCK_OVERHEAD)
@@ -357,6 +383,7 @@ impl BitswapServer {
         let Some(want) = ledger.wants.get_mut(&cid) else {
             return;
         };
+
         let queue_key = (Reverse(want.priority), want.seq);
         want.queue_key = Some(queue_key);
         if ledger.queue.is_empty() {
@@ -364,16 +391,15 @@ impl BitswapServer {
             ledger.served = ledger.served.max(clock);
             self.active.insert(peer);
         }
+
         ledger.queued_bytes += bytes;
-        if let Some(old) = ledger.queue.insert(
-            queue_key,
-            QueuedResponse {
-                cid,
-                response,
-                bytes,
-                send_dont_have: want.send_dont_have,
-            },
-        ) {
+        let queued = QueuedResponse {
+            cid,
+            response,
+            bytes,
+            send_dont_have: want.send_dont_have,
+        };
+        if let Some(old) = ledger.queue.insert(queue_key, queued) {
             ledger.queued_bytes -= old.bytes;
         }
     }
@@ -386,6 +412,7 @@ impl BitswapServer {
         let Some(want) = ledger.wants.remove(cid) else {
             return;
         };
+
         if let Some(queued) = want
             .queue_key
             .and_then(|queue_key| ledger.queue.remove(&queue_key))
@@ -395,13 +422,14 @@ impl BitswapServer {
         if ledger.queue.is_empty() {
             self.active.remove(peer);
         }
+
         if want.missing {
             ledger.missing.remove(&(want.priority, want.seq));
-            self.unwait(peer, cid);
+            self.remove_waiter(peer, cid);
         }
     }
 
-    fn unwait(&mut self, peer: &PeerId, cid: &Cid) {
+    fn remove_waiter(&mut self, peer: &PeerId, cid: &Cid) {
         if let Some(waiting) = self.waiting.get_mut(cid.hash()) {
             waiting.retain(|waiting| *waiting != (*peer, *cid));
             if waiting.is_empty() {
@@ -416,6 +444,7 @@ impl BitswapServer {
         let Some(waiting) = self.waiting.remove(cid.hash()) else {
             return false;
         };
+
         for (peer, cid) in waiting {
             let Some(ledger) = self.peers.get_mut(&peer) else {
                 continue;
@@ -441,18 +470,27 @@ impl BitswapServer {
         // others.
         let share = (self.limits.total_bytes.saturating_sub(self.outstanding) / 8)
             .min(self.limits.peer_bytes);
-        let reserve = if self.outstanding < self.limits.total_bytes + RESERVE.0 {
-            RESERVE.1
+        let reserve = if self.outstanding < self.limits.total_bytes + RESERVE_BYTES {
+            RESERVE_BYTES_PER_PEER
         } else {
             0
         };
+
         let peer = self
             .active
             .iter()
-            .filter_map(|p| self.peers.get(p).map(|l| (l, p)))
-            .filter(|(l, _)| l.jobs < self.limits.peer_jobs && l.has_capacity(share, reserve))
-            .min_by_key(|(l, p)| (l.served, **p))
+            .filter_map(|p| self.peers.get(p).map(|ledger| (ledger, p)))
+            .filter(|(ledger, _)| {
+                ledger.jobs < self.limits.peer_jobs && ledger.has_capacity(share, reserve)
+            })
+            .min_by_key(|(ledger, p)| (ledger.served, **p))
             .map(|(_, p)| *p)?;
+
+        self.pop_for(peer, share)
+    }
+
+    /// Takes one reply from the peer's queue, within its `share` of outstanding bytes.
+    fn pop_for(&mut self, peer: PeerId, share: usize) -> Option<ReplyJob> {
         let ledger = self.peers.get_mut(&peer)?;
         let mut job = ReplyJob {
             peer,
@@ -461,15 +499,17 @@ impl BitswapServer {
             bytes: 0,
             pending_bytes: 0,
         };
-        let mut full = self
+
+        let mut max_bytes = self
             .limits
             .reply_bytes
             .min(share.saturating_sub(ledger.outstanding));
         if ledger.queued_bytes <= SHORT_QUEUE_BYTES {
-            full = full.min(SMALL_REPLY_BYTES);
+            max_bytes = max_bytes.min(SMALL_REPLY_BYTES);
         }
+
         while let Some(first) = ledger.queue.first_entry() {
-            if job.bytes > 0 && job.bytes + first.get().bytes > full {
+            if job.bytes > 0 && job.bytes + first.get().bytes > max_bytes {
                 break;
             }
             let queued = first.remove();
@@ -480,6 +520,7 @@ impl BitswapServer {
                 ResponseKind::Have => job.presences.push((queued.cid, true)),
                 ResponseKind::DontHave => job.presences.push((queued.cid, false)),
             }
+
             if queued.response == ResponseKind::DontHave {
                 // The want stays: the block is sent when it is stored.
                 if let Some(want) = ledger.wants.get_mut(&queued.cid) {
@@ -503,6 +544,7 @@ impl BitswapServer {
         if ledger.queue.is_empty() {
             self.active.remove(&peer);
         }
+
         self.clock = self.clock.max(ledger.served);
         ledger.served += job.bytes as u64;
         ledger.outstanding += job.bytes;
@@ -517,13 +559,13 @@ impl BitswapServer {
 
     /// Reports a popped reply of `bytes` as sent.
     pub fn sent(&mut self, peer: &PeerId, bytes: usize) {
-        self.give_back(peer, bytes);
+        self.release(peer, bytes);
     }
 
     /// Reports a popped reply of `bytes` as failed: those of its blocks that were requested again
     /// are queued.
     pub fn failed(&mut self, peer: &PeerId, bytes: usize) {
-        for (cid, sending) in self.give_back(peer, bytes) {
+        for (cid, sending) in self.release(peer, bytes) {
             let Sending {
                 kind,
                 priority,
@@ -547,13 +589,15 @@ impl BitswapServer {
         }
     }
 
-    fn give_back(&mut self, peer: &PeerId, bytes: usize) -> Vec<(Cid, Sending)> {
+    /// Removes an outstanding reply, identified by its size, and returns its blocks.
+    fn release(&mut self, peer: &PeerId, bytes: usize) -> Vec<(Cid, Sending)> {
         self.outstanding = self.outstanding.saturating_sub(bytes);
         let Some(ledger) = self.peers.get_mut(peer) else {
             return Vec::new();
         };
         ledger.outstanding = ledger.outstanding.saturating_sub(bytes);
         ledger.jobs = ledger.jobs.saturating_sub(1);
+
         let job = ledger
             .popped
             .iter()
@@ -568,8 +612,8 @@ impl BitswapServer {
             .collect()
     }
 
-    /// A block of a popped reply was removed from the store before it was read, and the peer gets a
-    /// DONT_HAVE: the want becomes one for a missing block.
+    /// Reports that a block of a popped reply was removed from the store before it was read. The
+    /// caller sends the DONT_HAVE; the want is restored as one for a missing block.
     pub fn vanished(&mut self, peer: &PeerId, cid: &Cid) {
         let Some(ledger) = self.peers.get_mut(peer) else {
             return;
@@ -577,6 +621,7 @@ impl BitswapServer {
         let Some(Sending { kind, priority, .. }) = ledger.sending.remove(cid) else {
             return;
         };
+
         self.want(
             *peer,
             WantlistEntry {
@@ -603,7 +648,7 @@ impl BitswapServer {
         };
         self.active.remove(peer);
         for cid in ledger.missing.values() {
-            self.unwait(peer, cid);
+            self.remove_waiter(peer, cid);
         }
     }
 }

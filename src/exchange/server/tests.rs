@@ -48,6 +48,7 @@ fn blocks_presences_and_small_blocks_instead_of_haves() {
             ask(5, WantKind::Have, None),
         ],
     );
+
     let job = s.pop().unwrap();
     assert_eq!(job.blocks, [(cid(1), true), (cid(2), true)]);
     assert_eq!(
@@ -56,6 +57,7 @@ fn blocks_presences_and_small_blocks_instead_of_haves() {
     );
     assert_eq!(s.pop(), None);
     assert_eq!(s.wants_of(&peer), 2, "the missing ones stay");
+
     assert!(s.came(&cid(4), 10) && s.came(&cid(5), 5000));
     let job = s.pop().unwrap();
     assert_eq!(
@@ -75,6 +77,7 @@ fn a_short_queue_leaves_in_small_replies_and_a_long_one_in_one() {
             false,
             (0..wanted).map(|n| block(n, 1024)),
         );
+
         let replies: Vec<usize> = std::iter::from_fn(|| s.pop())
             .map(|job| job.blocks.len())
             .collect();
@@ -92,6 +95,7 @@ fn peers_before_1_2_get_no_presences() {
         [ask(1, WantKind::Block, None)],
     );
     assert_eq!(s.pop(), None);
+
     assert!(s.came(&cid(1), 10));
     assert_eq!(s.pop().unwrap().blocks, [(cid(1), false)]);
 }
@@ -110,6 +114,7 @@ fn cancels_upgrades_and_full_lists() {
             ask(3, WantKind::Have, Some(5000)),
         ],
     );
+
     let cancel = WantlistEntry {
         cancel: true,
         ..block(1, 0).entry
@@ -133,6 +138,7 @@ fn cancels_upgrades_and_full_lists() {
         [ask(3, WantKind::Have, Some(5000))],
     );
     assert_eq!(s.pop().unwrap().blocks, [(cid(2), true), (cid(3), true)]);
+
     s.wants(
         peer,
         Version::V1_2,
@@ -142,6 +148,7 @@ fn cancels_upgrades_and_full_lists() {
     s.wants(peer, Version::V1_2, true, [block(6, 10)]);
     assert_eq!(s.pop().unwrap().blocks, [(cid(6), true)]);
     assert!(!s.is_awaited());
+
     let identity = Block::new(Codec::Raw, Hash::Identity, &b"hi"[..]).unwrap();
     let entry = WantlistEntry {
         cid: *identity.cid(),
@@ -173,12 +180,14 @@ fn urgent_wants_go_first() {
             ..a
         }
     };
+
     s.wants(
         peer,
         Version::V1_2,
         false,
         [with(1, 1), with(2, 5), with(3, 5), with(4, 9)],
     );
+
     let order: Vec<Cid> = s.pop().unwrap().blocks.into_iter().map(|b| b.0).collect();
     assert_eq!(order, [cid(4), cid(2), cid(3), cid(1)]);
 }
@@ -190,6 +199,7 @@ fn wantlists_are_capped_also_full_ones() {
         let peer = PeerId::random();
         s.wants(peer, Version::V1_2, full, (0..3000).map(|n| block(n, 10)));
         assert_eq!(s.wants_of(&peer), 1024);
+
         let urgent = WantlistEntry {
             priority: 100,
             ..block(9000, 0).entry
@@ -206,6 +216,7 @@ fn wantlists_are_capped_also_full_ones() {
         assert_eq!(s.wants_of(&peer), 1024);
         assert_eq!(s.pop().unwrap().blocks[0].0, cid(9000));
     }
+
     let mut s = server();
     let peer = PeerId::random();
     s.wants(
@@ -235,6 +246,7 @@ fn a_greedy_peer_does_not_starve_a_modest_one() {
         assert!(job.bytes <= ServerLimits::default().reply_bytes);
         s.sent(&job.peer, job.bytes);
     }
+
     s.wants(
         modest,
         Version::V1_2,
@@ -247,6 +259,7 @@ fn a_greedy_peer_does_not_starve_a_modest_one() {
         s.sent(&job.peer, job.bytes);
         turns.push(job.peer);
     }
+
     assert!(turns.contains(&modest), "{turns:?}");
 }
 
@@ -260,6 +273,7 @@ fn budgets_hold_a_slow_peer_back() {
         false,
         (0..1000).map(|n| block(n, 262_144)),
     );
+
     let jobs: Vec<ReplyJob> = std::iter::from_fn(|| s.pop()).collect();
     let out: usize = jobs.iter().map(|j| j.bytes).sum();
     let limits = ServerLimits::default();
@@ -267,9 +281,11 @@ fn budgets_hold_a_slow_peer_back() {
         out <= limits.peer_bytes && out + limits.reply_bytes > limits.peer_bytes,
         "{out}"
     );
+
     s.sent(&peer, jobs[0].bytes);
     s.sent(&peer, jobs[1].bytes);
     assert!(s.pop().is_some());
+
     s.gone(&peer);
     for job in &jobs[2..] {
         s.sent(&peer, job.bytes);
@@ -291,6 +307,7 @@ fn slow_readers_do_not_block_a_new_peer() {
         }
         // No reply is sent.
         while s.pop().is_some() {}
+
         let new_peer = PeerId::random();
         s.wants(new_peer, Version::V1_2, false, [block(1, 262_144)]);
         assert_eq!(s.pop().map(|job| job.peer), Some(new_peer), "beside {slow}");
@@ -315,6 +332,7 @@ fn peers_that_never_read_large_blocks_do_not_block_a_new_peer() {
             );
         }
         while s.pop().is_some() {}
+
         let new_peer = PeerId::random();
         s.wants(new_peer, Version::V1_2, false, [block(1, 262_144)]);
         assert_eq!(
@@ -336,16 +354,19 @@ fn a_block_in_an_outstanding_reply_is_sent_again_only_after_a_failure() {
     let peer = PeerId::random();
     s.wants(peer, Version::V1_2, false, [block(1, 300_000)]);
     let job = s.pop().unwrap();
+
     s.wants(peer, Version::V1_2, false, [block(1, 300_000)]);
     s.wants(peer, Version::V1_2, true, [block(1, 300_000)]);
     assert_eq!(s.pop(), None);
     s.sent(&peer, job.bytes);
     assert_eq!(s.pop(), None, "it has left");
+
     s.wants(peer, Version::V1_2, false, [block(1, 300_000)]);
     let job = s.pop().expect("it is requested again");
     s.wants(peer, Version::V1_2, false, [block(1, 300_000)]);
     s.failed(&peer, job.bytes);
     let job = s.pop().expect("it was asked for again and did not leave");
+
     s.wants(peer, Version::V1_2, false, [block(1, 300_000)]);
     let cancel = WantlistEntry {
         cancel: true,
@@ -370,6 +391,7 @@ fn a_want_for_a_block_removed_before_the_reply_stays() {
     let peer = PeerId::random();
     s.wants(peer, Version::V1_2, false, [block(1, 300_000)]);
     let job = s.pop().unwrap();
+
     s.vanished(&peer, &cid(1));
     s.sent(&peer, job.bytes);
     assert_eq!(
@@ -377,6 +399,7 @@ fn a_want_for_a_block_removed_before_the_reply_stays() {
         (None, vec![cid(1)]),
         "the peer was told already"
     );
+
     assert!(s.came(&cid(1), 300_000));
     assert_eq!(s.pop().unwrap().blocks, [(cid(1), false)]);
 }
@@ -408,16 +431,25 @@ fn any_op() -> impl Strategy<Value = Op> {
 
 proptest! {
     #[test]
-    fn nothing_unwanted_is_sent_and_budgets_hold(ops in proptest::collection::vec(any_op(), 1..300)) {
+    fn nothing_unwanted_is_sent_and_budgets_hold(
+        ops in proptest::collection::vec(any_op(), 1..300),
+    ) {
         let limits = ServerLimits { wants_per_peer: 16, ..Default::default() };
         let mut s = BitswapServer::new(limits);
         let peers: Vec<PeerId> = (0..3).map(|_| PeerId::random()).collect();
         let mut wanted: HashSet<(PeerId, Cid)> = HashSet::new();
         let mut out: Vec<ReplyJob> = Vec::new();
+
         for op in ops {
             match op {
                 Op::Want(p, n, kind, priority, size) => {
-                    let entry = WantlistEntry { cid: cid(n), priority, kind, cancel: false, send_dont_have: true };
+                    let entry = WantlistEntry {
+                        cid: cid(n),
+                        priority,
+                        kind,
+                        cancel: false,
+                        send_dont_have: true,
+                    };
                     s.wants(peers[p], Version::V1_2, false, [SizedEntry { entry, size }]);
                     wanted.insert((peers[p], cid(n)));
                 }
@@ -449,14 +481,18 @@ proptest! {
                     wanted.retain(|(q, _)| *q != peers[p]);
                 }
             }
+
             for p in &peers {
                 prop_assert!(s.wants_of(p) <= 16);
             }
             for ledger in s.peers.values() {
-                prop_assert_eq!(ledger.queued_bytes, ledger.queue.values().map(|q| q.bytes).sum::<usize>());
-                prop_assert_eq!(ledger.missing.len(), ledger.wants.values().filter(|w| w.missing).count());
+                let queued_bytes: usize = ledger.queue.values().map(|q| q.bytes).sum();
+                let missing = ledger.wants.values().filter(|w| w.missing).count();
+                prop_assert_eq!(ledger.queued_bytes, queued_bytes);
+                prop_assert_eq!(ledger.missing.len(), missing);
             }
         }
+
         for p in &peers {
             s.gone(p);
         }

@@ -23,6 +23,7 @@ async fn denied_blocks_are_neither_served_nor_fetched() {
     };
     strict.hold(&all[..2]).await;
     other.hold(&all[2..]).await;
+
     let file = folder.path().join("a.deny");
     std::fs::write(&file, format!("/ipfs/{held}\n/ipfs/{foreign}\n")).unwrap();
     http::eventually(|| !lists.is_empty()).await;
@@ -33,6 +34,7 @@ async fn denied_blocks_are_neither_served_nor_fetched() {
         matches!(refused, Err(ExchangeError::Blocked { .. })),
         "{refused:?}"
     );
+
     for cid in [held, Cid::new_v0(*held.hash()).unwrap()] {
         let session = other.exchange.session(&cid);
         tokio::select! {
@@ -40,6 +42,7 @@ async fn denied_blocks_are_neither_served_nor_fetched() {
             () = http::eventually(|| session.report().refused == 1) => {}
         }
     }
+
     fetch_all(&other.exchange.session(&allowed), &all[..1]).await;
     assert!(
         strict.exchange.session(&held).get(&held).await.is_ok(),

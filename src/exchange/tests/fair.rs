@@ -24,6 +24,7 @@ async fn eight_peers_with_stalled_messages_do_not_block_a_fetch() {
     let honest = Node::new().await;
     let want = blocks(8, 1_000_000);
     honest.hold(&want).await;
+
     let mut peers = Vec::new();
     let mut silent = Vec::new();
     for _ in 0..8 {
@@ -41,6 +42,7 @@ async fn eight_peers_with_stalled_messages_do_not_block_a_fetch() {
         }
         peers.push(peer);
     }
+
     meet(&node.net, &honest.net).await;
     let session = node.exchange.session(want[0].cid());
     session.add_provider(honest.net.local_peer());
@@ -63,6 +65,7 @@ async fn a_block_stored_under_another_cid_is_delivered() {
         vec![encode_wants(&[want(&twin)], true, Version::V1_2)],
     )
     .await;
+
     let session = node.exchange.session(&twin);
     let storing = async {
         soon("the wants", async {
@@ -74,6 +77,7 @@ async fn a_block_stored_under_another_cid_is_delivered() {
         node.hold(std::slice::from_ref(&stored)).await;
     };
     let (got, ()) = tokio::join!(soon("the block here", session.get(&twin)), storing);
+
     assert_eq!(got.unwrap(), stored.data());
     assert_eq!(node.exchange.stat().wants, 0);
     loop {
@@ -94,6 +98,7 @@ async fn a_block_with_slow_progress_is_not_requested_from_others() {
     meet(&node.net, &slow.net).await;
     let session = node.exchange.session(block.cid());
     session.add_provider(slow.net.local_peer());
+
     let serving = async {
         let (from, _) = slow.next_wants().await;
         let message = reply(std::slice::from_ref(&block), &[], Version::V1_2).concat();
@@ -117,6 +122,7 @@ async fn a_block_with_slow_progress_is_not_requested_from_others() {
         stream.close().await.unwrap();
     };
     let (got, ()) = tokio::join!(soon("the block", session.get(block.cid())), serving);
+
     assert_eq!(got.unwrap(), block.data());
     let stat = node.exchange.stat();
     assert_eq!(

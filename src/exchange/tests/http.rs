@@ -45,6 +45,7 @@ impl Node {
             deny,
             &tasks,
         );
+
         Node {
             net,
             routing,
@@ -109,6 +110,7 @@ where
         port: listener.local_addr().unwrap().port(),
         requests: requests.clone(),
     };
+
     let handler = web::handler(move |request, _| {
         requests.fetch_add(1, Relaxed);
         respond(request)
@@ -184,6 +186,7 @@ async fn router(peer: PeerId, provided_at: Vec<Multiaddr>, found_at: Vec<Multiad
             addrs: addrs.clone(),
             protocols: Vec::new(),
         };
+
         let still_searching = stream::iter([io::Result::Ok(format!("{}\n", record.to_json()))])
             .chain(stream::pending());
         std::future::ready(reply(
@@ -213,11 +216,13 @@ async fn a_good_gateway_delivers_beside_dead_ones_and_one_that_sends_wrong_bytes
     let good = late_gateway(&want, move || *is_open.borrow()).await;
     let node = Node::with_gateways(&[dead, silent.port, wrong.port, good.port]).await;
     let score = |port| node.routing.score(&url(port).id());
+
     let session = node.exchange.session(want[0].cid());
     tokio::join!(fetch_all(&session, &want), async {
         eventually(|| score(wrong.port).banned_until_ms.is_some()).await;
         open.send_replace(true);
     });
+
     assert!(score(dead).failures_in_a_row > 0 && score(good.port).value > 0.5);
     assert_eq!(node.exchange.stat().unasked_blocks, 0);
     assert_eq!(
@@ -226,7 +231,7 @@ async fn a_good_gateway_delivers_beside_dead_ones_and_one_that_sends_wrong_bytes
     );
 
     let before = wrong.requests.load(Relaxed);
-    let tried = format!("(it is banned), {} (it does not have it)", url(good.port));
+    let tried = format!("(banned), {} (does not have the block)", url(good.port));
     node.fails_with(blocks(1, 9)[0].cid(), &tried).await;
     assert_eq!(wrong.requests.load(Relaxed), before);
 }
@@ -246,6 +251,7 @@ async fn another_gateway_takes_over_from_one_that_stops_inside_a_block() {
     let stopping = stopping.await;
     let second = late_gateway(&want, move || sent.load(Relaxed) > 20).await;
     let node = Node::with_gateways(&[stopping.port, second.port]).await;
+
     fetch_all(&node.exchange.session(want[0].cid()), &want).await;
     assert_eq!(
         node.routing.score(&url(stopping.port).id()).banned_until_ms,
@@ -276,9 +282,10 @@ async fn failures_are_named_and_lead_to_no_ban() {
         (|| reply(401, ("age", "0"), ""), "401 Unauthorized"),
         (
             || reply(200, ("content-type", "application/json"), "{}"),
-            "no block",
+            "not a block",
         ),
     ];
+
     for (respond, text) in failures {
         let mock = serve(None, move |_| std::future::ready(respond())).await;
         let node = Node::with_gateways(&[mock.port]).await;
@@ -307,6 +314,7 @@ async fn a_busy_gateway_is_asked_again_when_it_says() {
         })
     });
     let node = Node::with_gateways(&[busy.await.port]).await;
+
     fetch_all(&node.exchange.session(want[0].cid()), &want).await;
     assert!(began.elapsed() >= Duration::from_secs(2));
 }
@@ -321,6 +329,7 @@ async fn a_router_leads_to_a_peer_beside_routers_that_are_gone() {
     let (_socket, dead) = closed_port();
     let silent = serve(None, |_| pending()).await;
     let former = vec![format!("/ip4/127.0.0.1/tcp/{dead}").parse().unwrap()];
+
     for provided_at in [addrs.clone(), Vec::new(), former] {
         let mut routers = [dead, silent.port]
             .map(|port| Endpoint::router(&url(port).to_string()).unwrap())
@@ -334,6 +343,7 @@ async fn a_router_leads_to_a_peer_beside_routers_that_are_gone() {
             Default::default(),
         )
         .await;
+
         fetch_all(&node.exchange.session(want[0].cid()), &want).await;
         assert!(node.routing.score(&routers[0].id()).failures_in_a_row > 0);
     }
@@ -348,6 +358,7 @@ async fn a_download_keeps_to_the_rate_limit() {
         download: 300_000,
         ..Default::default()
     });
+
     fetch_all(&node.exchange.session(want[0].cid()), &want).await;
     assert!(began.elapsed() >= Duration::from_secs(2));
 }
@@ -367,6 +378,7 @@ async fn a_provider_in_the_dht_is_asked_at_its_https_address() {
     let without_bitswap = Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks)
         .await
         .unwrap();
+
     let options = HttpOptions {
         from_dht: true,
         ca_file: Some(file.path().into()),
@@ -380,6 +392,7 @@ async fn a_provider_in_the_dht_is_asked_at_its_https_address() {
         .provide(&want[0].cid().hash().to_bytes())
         .await
         .unwrap();
+
     fetch_all(&node.exchange.session(want[0].cid()), &want).await;
 }
 
@@ -413,7 +426,7 @@ async fn a_provider_is_asked_over_tls_if_its_address_passes_the_filter_after_dns
     )
     .await;
     server
-        .fails_with(want[0].cid(), "the address filter refuses it")
+        .fails_with(want[0].cid(), "blocked by the address filter")
         .await;
     assert_eq!(provider.requests.load(Relaxed), 0);
 

@@ -20,6 +20,7 @@ async fn blocks_of_two_to_four_mebibytes_are_fetched() {
     let want = [blocks(3, 3 << 20), blocks(1, MAX_BLOCK_BYTES)].concat();
     a.hold(&want).await;
     meet(&b.net, &a.net).await;
+
     fetch_all(&b.exchange.session(want[0].cid()), &want).await;
     let score = b.routing.score(&a.net.local_peer());
     assert!(score.value > 0.5 && score.unasked_bytes == 0.0, "{score:?}");
@@ -31,12 +32,14 @@ async fn a_block_over_the_limit_is_refused_and_its_provider_is_not_charged() {
     let mut peer = Raw::new(PROTOCOLS).await;
     meet(&node.net, &peer.net).await;
     let id = peer.net.local_peer();
+
     // The second block is in a message over the limit.
     for bytes in [MAX_BLOCK_BYTES + 1, 2 * MAX_BLOCK_BYTES] {
         let data = vec![bytes as u8; bytes];
         let cid = Cid::new_v1(Codec::Raw.code(), Hash::Sha2_256.digest(&data).unwrap());
         let session = node.exchange.session(&cid);
         session.add_provider(id);
+
         let serving = async {
             loop {
                 let (from, entries) = peer.next_wants().await;
@@ -60,15 +63,17 @@ async fn a_block_over_the_limit_is_refused_and_its_provider_is_not_charged() {
             got = session.get_within(&cid, Duration::from_secs(3)) => got.unwrap_err(),
             () = serving => unreachable!(),
         };
+
         assert!(
             matches!(error, ExchangeError::TooLarge { bytes: said, .. } if said >= bytes as u64),
             "{error}"
         );
         let text = error.to_string();
         assert!(
-            text.contains(&cid.to_string()) && text.contains("over 4194304 bytes"),
+            text.contains(&cid.to_string()) && text.contains("limit of 4194304 bytes"),
             "{text}"
         );
+
         let score = node.routing.score(&id);
         assert!(
             score.unasked_bytes == 0.0 && score.failures_in_a_row == 0,

@@ -22,6 +22,7 @@ async fn blocks_that_wait_for_their_turn_do_not_time_out_and_missing_ones_do() {
     let missing = want.pop().unwrap();
     holder.hold(&want).await;
     meet(&node.net, &holder.net).await;
+
     let session = node.exchange.session(want[0].cid());
     let fetching = futures::future::try_join_all(
         want.iter()
@@ -32,6 +33,7 @@ async fn blocks_that_wait_for_their_turn_do_not_time_out_and_missing_ones_do() {
         futures::future::join(fetching, node.exchange.fetch(missing.cid(), TIMEOUT)),
     )
     .await;
+
     assert_eq!(fetched.unwrap().len(), want.len());
     assert!(
         matches!(absent, Err(ExchangeError::NotFound { .. })),
@@ -44,6 +46,7 @@ async fn the_chunks_of_a_file_are_expected_to_be_as_large_as_its_root_says() {
     let holder = Node::new().await;
     let node = Node::new().await;
     meet(&node.net, &holder.net).await;
+
     // The size of a folder's entry includes its children.
     for (name, is_large) in [("", true), ("entry", false)] {
         let link = |block: &Block| PbLink {
@@ -58,6 +61,7 @@ async fn the_chunks_of_a_file_are_expected_to_be_as_large_as_its_root_says() {
         .encode();
         let root = Block::new(Codec::DagPb, Hash::Sha2_256, bytes).unwrap();
         holder.hold(std::slice::from_ref(&root)).await;
+
         let session = node.exchange.session(root.cid());
         soon("the root", session.get(root.cid())).await.unwrap();
         assert_eq!(session.block_bytes() >= 250_000, is_large, "{name}");

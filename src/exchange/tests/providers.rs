@@ -22,6 +22,7 @@ async fn lie(mut peer: Raw, delivers: bool) {
         } else {
             &[]
         };
+
         if !haves.is_empty() || !sent.is_empty() {
             peer.send(from, PROTOCOLS, reply(sent, &haves, Version::V1_2))
                 .await;
@@ -36,6 +37,7 @@ async fn fetch(providers: &[(PeerId, Vec<Multiaddr>)], want: &[Block]) -> Durati
             .iter()
             .for_each(|(peer, addrs)| node.routing.hint(block.cid(), *peer, addrs.clone()));
     }
+
     let started = time::now();
     fetch_all(&node.exchange.session(want[0].cid()), want).await;
     started.elapsed()
@@ -60,6 +62,7 @@ async fn bad_providers_hardly_delay_a_fetch_from_good_ones() {
         good.push(provider(&node.net));
         nodes.push(node);
     }
+
     let mut all = Vec::new();
     for n in 0..EACH {
         all.push((
@@ -77,11 +80,13 @@ async fn bad_providers_hardly_delay_a_fetch_from_good_ones() {
         });
     }
     all.extend(good.iter().cloned());
+
     let alone = fetch(&good, &want).await;
     let among = fetch(&all, &want).await;
     tasks.stop();
+
     println!("{alone:?} from good ones alone, {among:?} among bad ones");
-    // Twice the time is the goal, measured apart; on a busy machine a test needs a margin.
+    // The bound is generous, because the machine may be busy.
     assert!(
         among < alone * 4 + Duration::from_secs(5),
         "{alone:?} from good ones alone, {among:?} among bad ones"
@@ -95,6 +100,7 @@ async fn a_provider_that_several_searches_find_counts_once() {
     meet(&node.net, &empty.net).await;
     let cid = *blocks(1, 100)[0].cid();
     node.routing.hint(&cid, empty.net.local_peer(), Vec::new());
+
     let session = node.exchange.session(&cid);
     let searched = soon("the third search", async {
         let mut look = tokio::time::interval(Duration::from_millis(20));
@@ -115,6 +121,7 @@ async fn a_peer_that_returns_before_its_former_connection_ends_gets_its_blocks()
     let key = Keypair::generate_ed25519();
     let want = blocks(2, 100);
     holder.hold(&want).await;
+
     let mut runs = Vec::new();
     for block in want.chunks(1) {
         let tasks = Tasks::new();

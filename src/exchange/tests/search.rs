@@ -39,6 +39,7 @@ async fn a_provider_search_ends_with_the_last_want() {
         }
         others.push(stream);
     };
+
     drop((fetching, session));
     // The timeout of a DHT query is ten seconds.
     let end = tokio::time::timeout(Duration::from_secs(6), search.read(&mut [0])).await;
@@ -71,6 +72,7 @@ async fn only_the_hinted_peer_is_asked_while_it_delivers() {
         }
     })
     .await;
+
     node.routing
         .hint(want[0].cid(), holder.net.local_peer(), Vec::new());
     let session = node.exchange.session(want[0].cid());
@@ -92,6 +94,7 @@ async fn the_dht_is_searched_when_the_hinted_peer_refuses_or_is_silent() {
     )
     .await
     .unwrap();
+
     for hinted in [&router.net, &silent.net] {
         let node = Node::new().await;
         meet(&node.net, &router.net).await;
@@ -137,12 +140,14 @@ async fn fetch_behind(departed: usize, their_addrs: &[Multiaddr], recorded: Opti
     let node = dht_client().await;
     let want = blocks(1, 100);
     holder.hold(&want).await;
+
     let id = holder.net.local_peer();
     let current = holder.net.peers().listen_addrs();
     let mut providers: Vec<_> = (0..departed)
         .flat_map(|_| named(9, PeerId::random(), their_addrs))
         .collect();
     providers.extend(named(9, id, recorded.unwrap_or(&current)));
+
     let mut requests = server
         .net
         .streams()
@@ -165,6 +170,7 @@ async fn fetch_behind(departed: usize, their_addrs: &[Multiaddr], recorded: Opti
         stream.write_all(answer).await.ok()?;
         stream.close().await.ok()
     };
+
     meet(&node.net, &server.net).await;
     let session = node.exchange.session(want[0].cid());
     tokio::select! {

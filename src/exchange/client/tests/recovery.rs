@@ -11,6 +11,7 @@ fn blocks_stored_by_other_tasks_free_the_window() {
     sim.want_all(session, 0..100);
     let asked = sim.asked[0];
     assert!(asked < 90, "the window is full after {asked}");
+
     (0..10).for_each(|n| sim.client.came(&cid(n), sim.now));
     sim.act();
     assert!(sim.asked[0] >= asked + 10, "{} after {asked}", sim.asked[0]);
@@ -25,6 +26,7 @@ fn a_blocked_session_gets_the_window_of_another() {
     for session in [big, small] {
         sim.client.provider(session, sim.nodes[0].id, sim.now);
     }
+
     sim.want_all(big, 0..300);
     sim.want_all(small, 300..310);
     sim.run(ms(5000));
@@ -38,8 +40,10 @@ fn lost_replies_are_requested_again_from_the_only_peer() {
         sim.loss = loss;
         let session = sim.client.open(cid(0));
         sim.client.provider(session, sim.nodes[0].id, sim.now);
+
         sim.want_all(session, 0..250);
         sim.run(Duration::from_secs(limit));
+
         assert_eq!(
             sim.got.len(),
             250,
@@ -67,6 +71,7 @@ fn a_silent_only_peer_gets_requests_again_and_at_once_in_the_next_session() {
         "{} wants told to a silent peer",
         sim.asked[0]
     );
+
     sim.client.close(session);
     sim.act();
     sim.nodes[0].behavior = Behavior::Honest;
@@ -84,12 +89,14 @@ fn received_blocks_are_not_requested_again_before_they_are_stored() {
     sim.client.provider(session, peer, sim.now);
     sim.want_all(session, 0..15);
     let asked = sim.asked[0];
+
     // Bytes arrive for longer than any timeout while the store is slow.
     for _ in 0..20 {
         sim.run(ms(500));
         sim.client.heard(&peer, sim.now);
     }
     assert_eq!(sim.asked[0], asked);
+
     // A delivery after the timeout: the other blocks are awaited without repeating their entries.
     sim.run(Duration::from_secs(15));
     let told = sim.asked[0];
@@ -114,6 +121,7 @@ fn wants_are_cancelled_at_refusing_peers_after_delivery() {
         "{} refused",
         sim.asked[0]
     );
+
     sim.client.connected(sim.nodes[1].id, 0.5, true, sim.now);
     sim.client.provider(session, sim.nodes[1].id, sim.now);
     sim.run(ms(3000));
@@ -131,6 +139,7 @@ fn a_want_is_repeated_after_a_lost_reply() {
     let session = sim.client.open(cid(0));
     sim.want_all(session, 0..1);
     sim.run(ms(1000));
+
     sim.nodes[0].behavior = Behavior::Honest;
     sim.run(ms(4000));
     assert_eq!(sim.from(0), 1);
@@ -142,6 +151,7 @@ fn a_repeated_presence_changes_nothing() {
     let peer = sim.nodes[0].id;
     let session = sim.client.open(cid(0));
     sim.want_all(session, 0..1);
+
     for have in [false, true] {
         sim.client.presence(peer, &cid(0), have, sim.now);
         assert!(!sim.client.take_actions().is_empty());
@@ -156,8 +166,10 @@ fn two_providers_share_the_work() {
     sim.nodes.iter_mut().for_each(|n| n.rate = 20e6);
     let session = sim.client.open(cid(0));
     (0..2).for_each(|n| sim.client.provider(session, sim.nodes[n].id, sim.now));
+
     sim.want_all(session, 0..400);
     sim.run(ms(20_000));
+
     assert_eq!(sim.got.len(), 400);
     assert!(
         sim.from(0) > 100 && sim.from(1) > 100,
@@ -174,6 +186,7 @@ fn a_slow_link_causes_few_duplicates() {
     sim.nodes.iter_mut().for_each(|n| n.rate = 500e3);
     let session = sim.client.open(cid(0));
     (0..2).for_each(|n| sim.client.provider(session, sim.nodes[n].id, sim.now));
+
     sim.want_all(session, 0..60);
     sim.run(Duration::from_secs(120));
     assert_eq!(sim.got.len(), 60);
@@ -201,23 +214,31 @@ proptest! {
         cancels in proptest::collection::vec(0u32..60, 0..10),
         known in any::<bool>(),
     ) {
-        let behaviors: Vec<Behavior> = std::iter::once(Behavior::Honest).chain(others.iter().map(|o| o.0)).collect();
+        let behaviors: Vec<Behavior> = std::iter::once(Behavior::Honest)
+            .chain(others.iter().map(|(behavior, ..)| *behavior))
+            .collect();
         let mut sim = Sim::new(&behaviors, 60);
-        (sim.seed, sim.jitter_ms) = (seed, jitter_ms);
+        sim.seed = seed;
+        sim.jitter_ms = jitter_ms;
         for (n, (_, delay, has)) in others.iter().enumerate() {
             sim.nodes[n + 1].delay = ms(*delay);
             sim.nodes[n + 1].has.retain(|c| (0..*has).any(|n| cid(n) == *c));
         }
+
         let session = sim.client.open(cid(0));
         if known {
-            (0..behaviors.len()).for_each(|n| sim.client.provider(session, sim.nodes[n].id, sim.now));
+            for node in &sim.nodes {
+                sim.client.provider(session, node.id, sim.now);
+            }
         }
         sim.want_all(session, 0..60);
+
         let mut gone = BTreeSet::new();
         for n in &cancels {
             sim.client.unwant(session, &cid(*n));
             gone.insert(*n);
         }
+
         for (n, after) in breaks {
             sim.run(ms(after));
             let n = n % sim.nodes.len();
@@ -231,6 +252,7 @@ proptest! {
                 sim.client.connected(id, 0.5, true, sim.now);
             }
         }
+
         sim.run(Duration::from_secs(300));
         prop_assert_eq!(sim.client.wants(), 0, "left after {:?}", sim.now - sim.start);
         let distinct: BTreeSet<Cid> = sim.got.iter().map(|g| g.0).collect();
@@ -249,6 +271,7 @@ fn copies_after_a_broken_stream_are_not_charged() {
     let session = sim.client.open(cid(0));
     sim.client.provider(session, peer, sim.now);
     sim.want_all(session, 0..60);
+
     sim.client.stream_lost(&peer);
     sim.act();
     sim.run(ms(5000));
@@ -264,6 +287,7 @@ fn fifteen_bad_providers_of_twenty_at_most_double_the_time() {
             node.rate = 50e6;
             sim.client.provider(session, node.id, sim.now);
         }
+
         sim.want_all(session, 0..400);
         let done = |_: &u64| {
             // As the service, which also ticks between deadlines.
@@ -273,6 +297,7 @@ fn fifteen_bad_providers_of_twenty_at_most_double_the_time() {
         };
         (20..20_000).step_by(20).find(done).unwrap()
     };
+
     let all = [
         Behavior::Stalls,
         Behavior::Promises,
@@ -282,6 +307,7 @@ fn fifteen_bad_providers_of_twenty_at_most_double_the_time() {
     .map(|kind| [kind; 5]);
     let alone = milliseconds(&all[3]);
     let among = milliseconds(all.as_flattened());
+
     assert!(
         among <= 2 * alone,
         "{alone} ms from good ones alone, {among} ms among bad ones"
@@ -304,6 +330,7 @@ fn searches_go_on_beside_a_provider_that_lacks_a_block_or_is_silent() {
         let mut sim = Sim::new(&[behavior], 0);
         let session = sim.client.open(cid(0));
         sim.client.provider(session, sim.nodes[0].id, sim.now);
+
         sim.want_all(session, 0..1);
         run_and_find_nobody(&mut sim, 45);
         let report = sim.client.report(session);
@@ -327,6 +354,7 @@ fn a_silent_provider_does_not_keep_the_last_block_from_other_peers() {
     sim.client.rate(&sim.nodes[20].id, 0.45, true);
     let session = sim.client.open(cid(0));
     sim.client.provider(session, sim.nodes[0].id, sim.now);
+
     sim.want_all(session, 0..1);
     run_and_find_nobody(&mut sim, 10);
     assert_eq!(sim.from(20), 1);

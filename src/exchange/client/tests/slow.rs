@@ -10,6 +10,7 @@ fn slow(rates: &[f64], blocks: u32) -> (Sim, SessionId) {
         .iter_mut()
         .zip(rates)
         .for_each(|(node, rate)| node.rate = *rate);
+
     let session = sim.client.open(cid(0));
     (0..rates.len()).for_each(|n| sim.client.provider(session, sim.nodes[n].id, sim.now));
     (sim, session)
@@ -29,6 +30,7 @@ fn blocks_with_slow_progress_are_requested_once() {
                 "block {n} at {rate} bytes/s"
             );
         }
+
         assert_eq!(sim.asked.iter().sum::<usize>(), 12, "at {rate} bytes/s");
         let wall = sim.wall();
         assert!(
@@ -60,6 +62,7 @@ fn a_trickling_peer_does_not_delay_a_block_of_another() {
     sim.client.rate(&sim.nodes[1].id, 0.5, true);
     sim.want_all(session, 0..1);
     assert_eq!(sim.asked, [1, 0]);
+
     sim.run(Duration::from_secs(10));
     assert_eq!(sim.from(1), 1);
 }
@@ -78,6 +81,7 @@ fn a_faster_peer_takes_over_the_queue_of_a_slow_one() {
     sim.want_all(session, 0..16);
     let asked = sim.asked[0];
     assert!(asked >= 15, "{asked} blocks would take over a minute");
+
     sim.nodes.push(Node {
         id: PeerId::random(),
         rate: 50e6,
@@ -87,6 +91,7 @@ fn a_faster_peer_takes_over_the_queue_of_a_slow_one() {
     sim.asked.push(0);
     sim.client.connected(sim.nodes[1].id, 0.5, true, sim.now);
     sim.client.provider(session, sim.nodes[1].id, sim.now);
+
     sim.run(Duration::from_secs(35));
     assert_eq!(sim.got.len(), 16, "{:?}", sim.asked);
 }
@@ -95,11 +100,13 @@ fn a_faster_peer_takes_over_the_queue_of_a_slow_one() {
 fn more_peers_are_searched_when_the_only_provider_is_slow() {
     let mut sim = Sim::new(&[Behavior::Honest; 2], 16);
     sim.parts = true;
-    (sim.nodes[0].rate, sim.nodes[1].rate) = (50e3, 50e6);
+    sim.nodes[0].rate = 50e3;
+    sim.nodes[1].rate = 50e6;
     let session = sim.client.open(cid(0));
     sim.client.provider(session, sim.nodes[0].id, sim.now);
     sim.want_all(session, 0..16);
     assert_eq!(sim.asked[1], 0);
+
     // Alone it would take 84 s.
     sim.run(Duration::from_secs(45));
     assert_eq!(sim.got.len(), 16, "{:?}", sim.asked);
@@ -112,6 +119,7 @@ fn two_slow_providers_send_few_duplicates() {
     sim.nodes.iter_mut().for_each(|node| node.rate = 50e3);
     let session = sim.client.open(cid(0));
     sim.client.provider(session, sim.nodes[0].id, sim.now);
+
     sim.want_all(session, 0..16);
     sim.run(Duration::from_secs(200));
     assert_eq!(sim.got.len(), 16);
@@ -133,9 +141,11 @@ fn sessions_take_turns_at_a_peer() {
             sim.client.provider(session, sim.nodes[0].id, sim.now);
             sim.want_all(session, blocks);
         }
+
         while sim.got.len() < 90 {
             sim.run(Duration::from_secs_f64(f64::from(SIZE) / rate));
         }
+
         for blocks in [0..100, 100..200, 200..300] {
             let got = blocks
                 .clone()
@@ -158,11 +168,13 @@ fn a_session_with_small_blocks_leaves_capacity_for_one_with_large_blocks() {
         .sessions
         .get_mut(&small)
         .unwrap()
-        .got(peer, 16_384);
+        .record_block(peer, 16_384);
     sim.want_all(small, 0..1_000);
+
     let large = sim.client.open(cid(1_000));
     sim.client.provider(large, peer, now);
     sim.want_all(large, [1_000]);
+
     for n in 0..20 {
         sim.client.arrived(peer, &[(cid(n), 16_384)], now, now);
     }
@@ -175,11 +187,13 @@ fn blocks_that_wait_for_capacity_do_not_outrank_a_request_that_was_sent_before()
     let peer = sim.nodes[0].id;
     let now = sim.now;
     sim.want_all(large, 0..100);
+
     let other = sim.client.open(cid(100));
     sim.client.want(other, cid(100), now);
     let (earlier, _) = sim.client.drain(&peer, 512).unwrap();
     sim.client.arrived(peer, &[(cid(0), SIZE)], now, now);
     let (later, _) = sim.client.drain(&peer, 512).unwrap();
+
     assert_eq!(earlier[0].cid, cid(100));
     assert!(
         later[0].priority < earlier[0].priority,
@@ -197,14 +211,17 @@ fn a_block_comes_closer_while_it_waits_behind_others_and_not_after_a_refusal() {
     sim.client.provider(blocked, peer, start);
     sim.client.want(probing, cid(100), start + ms(1));
     sim.client.want(blocked, cid(101), start + ms(1));
+
     let progress = |sim: &Sim| {
         [(large, 99), (probing, 100), (blocked, 101)]
             .map(|(id, n)| sim.client.last_progress(id, &cid(n)))
     };
     assert_eq!(progress(&sim), [None; 3]);
+
     let later = start + ms(10);
     sim.client.arrived(peer, &[(cid(0), SIZE)], later, later);
     assert_eq!(progress(&sim), [Some(later); 3]);
+
     sim.client.presence(peer, &cid(100), false, later);
     assert_eq!(progress(&sim), [Some(later), None, Some(later)]);
 }
@@ -221,7 +238,8 @@ fn want_singly(sim: &mut Sim, blocks: std::ops::Range<u32>) {
 #[test]
 fn a_distant_peer_sends_the_small_blocks_of_many_sessions_in_few_round_trips() {
     let (mut sim, _) = slow(&[100e3], 600);
-    (sim.size, sim.nodes[0].delay) = (100, ms(150));
+    sim.size = 100;
+    sim.nodes[0].delay = ms(150);
     want_singly(&mut sim, 0..300);
     sim.run(ms(10 * 300));
     assert_eq!(sim.got.len(), 300);
