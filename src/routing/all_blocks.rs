@@ -1,8 +1,8 @@
 //! Announces every stored block in the DHT, beside the roots that `service.rs` announces at once.
 //!
 //! Blocks are listed in the order in which they were stored, so one saved position serves as the
-//! queue of new blocks. All blocks behind it form a sweep, which announces them in the order of the
-//! DHT. They get no record in this node's memory.
+//! queue of new blocks. The blocks after that position form a sweep, which announces them in the
+//! order of the DHT's keyspace. Their provider records are not kept in this node's memory.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -10,25 +10,31 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use super::{
-    announcements::{Announcements, Sweep, Waiting},
+    announcements::{Announcements, QueuedCount, Sweep},
     provide::{MAX_QUEUED, REANNOUNCE},
 };
 use crate::{
-    base::{cbor, spawn_blocking, time},
+    base::{
+        cbor,
+        retry::{self, Retry},
+        spawn_blocking, time,
+    },
     net::Dht,
     store::{Batch, Blocks, Cursor, Durability, Kv},
 };
 
 const TABLE: &str = "sweep";
 const KEY: &[u8] = b"blocks";
-/// The interval between looks for new blocks. Those of one interval share their lookups.
-const LOOK: Duration = Duration::from_secs(2);
-/// The pause before a sweep: an add names its roots after it has stored their blocks.
-const ROOTS_FIRST: Duration = Duration::from_secs(1);
-/// The pause after no server has stored any record.
-const RETRY: Duration = Duration::from_secs(10);
+/// How often the store is checked for new blocks. The blocks of one interval share their lookups.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The delay before a sweep, which lets roots go first: an add announces its roots only after it
+/// has stored their blocks.
+const SWEEP_DELAY: Duration = Duration::from_secs(1);
+/// Maximum size of an encoded [`Round`].
+const MAX_ROUND_BYTES: usize = 128;
 
-/// How far a round has come.
+/// The saved progress of a round, which is one pass over all blocks. The blocks before `segment`
+/// and `offset` have been announced.
 #[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 struct Round {
     began_ms: u64,
@@ -48,13 +54,12 @@ pub(super) async fn publish(
     if dht.is_alone() {
         return keys;
     }
+
     keys.retain(|key| !shared.take_root(key));
-    let waiting = Waiting::new(&shared, keys.len());
-    let mut stored = dht
-        .announce(&keys, &|stored| waiting.done(stored))
-        .await
-        .unwrap_or_default()
-        .into_iter();
+    let queued = QueuedCount::new(&shared, keys.len());
+    let results = dht.announce(&keys, &|stored| queued.done(stored)).await;
+
+    let mut stored = results.unwrap_or_default().into_iter();
     keys.retain(|_| stored.next().is_none_or(|servers| servers == 0));
     keys
 }
@@ -67,8 +72,9 @@ struct Announcer<P> {
     publish: P,
     round: Round,
     /// Keys before the position that no server has stored.
-    left: Vec<Vec<u8>>,
-    waiting: Waiting,
+    unannounced: Vec<Vec<u8>>,
+    queued: QueuedCount,
+    retry: Retry,
 }
 
 /// Runs until the node stops. `publish` takes multihashes, and returns those that no server has
@@ -81,12 +87,14 @@ pub(super) async fn announce<F: Future<Output = Vec<Vec<u8>>>>(
     publish: impl Fn(Vec<Vec<u8>>) -> F,
 ) {
     shared.track_roots();
+
     let reading = soft.clone();
     let saved = spawn_blocking(move || {
-        cbor::from_slice::<Round>(&reading.get(TABLE, KEY).ok()??, 128).ok()
+        cbor::from_slice::<Round>(&reading.get(TABLE, KEY).ok()??, MAX_ROUND_BYTES).ok()
     });
     let round = saved.await.ok().flatten().unwrap_or_default();
-    let waiting = Waiting::new(&shared, 0);
+
+    let queued = QueuedCount::new(&shared, 0);
     Announcer {
         blocks,
         soft,
@@ -94,8 +102,9 @@ pub(super) async fn announce<F: Future<Output = Vec<Vec<u8>>>>(
         addresses,
         publish,
         round,
-        left: Vec::new(),
-        waiting,
+        unannounced: Vec::new(),
+        queued,
+        retry: Retry::new(retry::BACKGROUND),
     }
     .run()
     .await;
@@ -113,26 +122,25 @@ impl<F: Future<Output = Vec<Vec<u8>>>, P: Fn(Vec<Vec<u8>>) -> F> Announcer<P> {
         // Whether the round has reached the last block. More may have been stored since.
         let mut ended = false;
         loop {
-            // Records name the addresses. Only a round that has ended is followed by another, so
-            // that each ends.
-            let moved = self.addresses.has_changed().unwrap_or_default();
-            if ended
-                && (moved
-                    || time::unix_ms().abs_diff(self.round.began_ms)
-                        >= REANNOUNCE.as_millis() as u64)
-            {
-                (self.round, ended) = (Round::default(), false);
+            // Provider records contain this node's addresses, so a change needs a new round. It
+            // waits for the current round to end, or the last blocks might never be announced.
+            let addresses_changed = self.addresses.has_changed().unwrap_or_default();
+            let age_ms = time::unix_ms().abs_diff(self.round.began_ms);
+            if ended && (addresses_changed || age_ms >= REANNOUNCE.as_millis() as u64) {
+                self.round = Round::default();
+                ended = false;
             }
+
             let end = self.blocks.end();
             if self.position() >= end {
-                tokio::time::sleep(LOOK).await;
-                if !self.left.is_empty() {
-                    tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
+                if !self.unannounced.is_empty() {
+                    self.retry.wait().await;
                     self.send().await;
                 }
             } else if let Err(error) = self.sweep(end).await {
-                tracing::warn!(%error, "the blocks to announce cannot be listed");
-                tokio::time::sleep(RETRY).await;
+                tracing::warn!(%error, "failed to list the blocks to announce");
+                self.retry.wait().await;
             }
             ended |= self.position() >= end;
         }
@@ -145,6 +153,7 @@ impl<F: Future<Output = Vec<Vec<u8>>>, P: Fn(Vec<Vec<u8>>) -> F> Announcer<P> {
             .sweep
             .map(|(segment, offset, slice)| (end.min(Cursor { segment, offset }), slice));
         let (end, first_slice) = resumed.unwrap_or((end, 0));
+
         let mut sweep = Sweep::new(&self.shared, first_slice);
         let mut listed = self.position();
         while listed < end {
@@ -159,14 +168,16 @@ impl<F: Future<Output = Vec<Vec<u8>>>, P: Fn(Vec<Vec<u8>>) -> F> Announcer<P> {
             // A page may have newer blocks too, of which a resumed sweep takes only some.
             listed = next.map_or(end, |next| next.min(end));
         }
-        tokio::time::sleep(ROOTS_FIRST).await;
+
+        tokio::time::sleep(SWEEP_DELAY).await;
         loop {
             let batch = sweep.next_batch().await?;
-            self.left
+            self.unannounced
                 .extend(batch.into_iter().map(|cid| cid.hash().to_bytes()));
             while !self.send().await {
-                tokio::time::sleep(RETRY).await;
+                self.retry.wait().await;
             }
+
             if self.round == Round::default() {
                 self.round.began_ms = time::unix_ms();
             }
@@ -178,23 +189,31 @@ impl<F: Future<Output = Vec<Vec<u8>>>, P: Fn(Vec<Vec<u8>>) -> F> Announcer<P> {
             }
             save(self.soft.clone(), self.round).await;
         }
-        (self.round.segment, self.round.offset) = (listed.segment, listed.offset);
+
+        self.round.segment = listed.segment;
+        self.round.offset = listed.offset;
         save(self.soft.clone(), self.round).await;
         Ok(())
     }
 
-    /// Publishes the keys that are left. False when all or too many have failed.
+    /// Publishes the unannounced keys. Returns false if all of them, or at least [`MAX_QUEUED`],
+    /// failed.
     async fn send(&mut self) -> bool {
         if self.round == Round::default() {
             self.addresses.mark_unchanged();
         }
-        let count = self.left.len();
+
+        let count = self.unannounced.len();
         if count > 0 {
-            self.waiting.set(0);
-            self.left = (self.publish)(std::mem::take(&mut self.left)).await;
-            self.waiting.set(self.left.len() as u64);
+            self.queued.set(0);
+            self.unannounced = (self.publish)(std::mem::take(&mut self.unannounced)).await;
+            self.queued.set(self.unannounced.len() as u64);
+            if self.unannounced.is_empty() {
+                self.retry.reset();
+            }
         }
-        self.left.len() < count.clamp(1, MAX_QUEUED)
+
+        self.unannounced.len() < count.clamp(1, MAX_QUEUED)
     }
 }
 
@@ -202,7 +221,7 @@ async fn save(soft: Arc<dyn Kv>, round: Round) {
     let mut batch = Batch::new();
     batch.put(TABLE, KEY, cbor::to_vec(&round));
     if let Ok(Err(error)) = spawn_blocking(move || soft.commit(batch, Durability::Lazy)).await {
-        tracing::debug!(%error, "the progress of announcing all blocks was not saved");
+        tracing::debug!(%error, "failed to save the progress of announcing all blocks");
     }
 }
 
@@ -221,6 +240,8 @@ mod tests {
         store::{NewBlock, Repo, StoreOptions},
     };
 
+    const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
+
     #[tokio::test(start_paused = true)]
     async fn each_block_is_announced_once_across_a_restart_and_again_at_a_new_address() {
         let folder = tempfile::tempdir().unwrap();
@@ -238,6 +259,7 @@ mod tests {
                 .unwrap();
             key
         };
+
         let moves = watch::Sender::new(0);
         let (sender, mut announced) = mpsc::channel(1);
         let start = |fails_once: bool| {
@@ -269,23 +291,25 @@ mod tests {
             );
             tasks
         };
+
         let first = put(1).await;
         let tasks = start(true);
         assert_eq!(
             announced.recv().await.unwrap(),
             std::slice::from_ref(&first)
         );
+
         let second = put(2).await;
         assert_eq!(
             announced.recv().await.unwrap(),
             std::slice::from_ref(&second)
         );
         assert!(
-            tokio::time::timeout(3 * LOOK, announced.recv())
+            tokio::time::timeout(3 * POLL_INTERVAL, announced.recv())
                 .await
                 .is_err()
         );
-        tasks.shutdown(RETRY).await;
+        tasks.shutdown(SHUTDOWN_TIMEOUT).await;
 
         let third = put(3).await;
         let fourth = put(4).await;
@@ -294,6 +318,7 @@ mod tests {
             let keys = tokio::time::timeout(REANNOUNCE / 2, announced.recv()).await;
             assert_eq!(keys.unwrap().unwrap(), std::slice::from_ref(key));
         }
+
         moves.send_replace(1);
         assert_eq!(
             announced.recv().await.unwrap(),
@@ -319,6 +344,7 @@ mod tests {
                 Vec::new()
             }
         };
+
         tasks.spawn(
             "announce",
             announce(
@@ -329,6 +355,7 @@ mod tests {
                 publish,
             ),
         );
+
         // Each block is stored while the one before is announced.
         let mut sizes = Vec::new();
         let mut pending = None;
@@ -347,6 +374,7 @@ mod tests {
             sizes.push(keys.len());
             pending = Some(done);
         }
+
         assert_eq!(sizes, [1, 1, 3]);
         tasks.stop();
     }
@@ -369,6 +397,7 @@ mod tests {
             )
             .await
             .unwrap();
+
         let shared = Arc::new(Announcements::default());
         let (sender, mut announced) = mpsc::channel(1);
         let publish = move |keys: Vec<Vec<u8>>| {
@@ -396,13 +425,16 @@ mod tests {
             );
             tasks
         };
+
         let tasks = start();
         let (first, done) = announced.recv().await.unwrap();
         assert_eq!(shared.stat().queued as usize, BLOCKS - first.len());
+
         drop(done);
         let (second, _interrupted) = announced.recv().await.unwrap();
         assert!(first.len() + second.len() == BLOCKS && first.iter().max() < second.iter().min());
-        tasks.shutdown(RETRY).await;
+
+        tasks.shutdown(SHUTDOWN_TIMEOUT).await;
         let tasks = start();
         assert_eq!(announced.recv().await.unwrap().0, second);
         tasks.stop();

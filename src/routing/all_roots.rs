@@ -16,19 +16,18 @@ use crate::{
     store::{Batch, Durability, Kv},
 };
 
-/// Roots in one read of the list.
-const PAGE: usize = 256;
+/// Number of roots read from the list at a time.
+const PAGE_SIZE: usize = 256;
 const TABLE: &str = "sweep";
 const KEY: &[u8] = b"roots";
 
 /// The next slice of a sweep that a restart has interrupted.
 pub(super) async fn load(soft: Arc<dyn Kv>) -> Option<u8> {
-    spawn_blocking(move || soft.get(TABLE, KEY))
+    let saved = spawn_blocking(move || soft.get(TABLE, KEY))
         .await
         .ok()?
-        .ok()??
-        .first()
-        .copied()
+        .ok()??;
+    saved.first().copied()
 }
 
 /// Saves the next slice; `None` at the end of the sweep.
@@ -38,8 +37,9 @@ pub(super) async fn save(soft: Arc<dyn Kv>, slice: Option<u8>) {
         Some(slice) => batch.put(TABLE, KEY, vec![slice]),
         None => batch.delete(TABLE, KEY),
     }
+
     if let Ok(Err(error)) = spawn_blocking(move || soft.commit(batch, Durability::Lazy)).await {
-        tracing::debug!(%error, "the progress of announcing all roots was not saved");
+        tracing::debug!(%error, "failed to save the progress of announcing all roots");
     }
 }
 
@@ -55,40 +55,47 @@ pub(super) async fn sweep(
     shared.stat().swept = 0;
     let mut after = None;
     let mut is_last = false;
+
     while !is_last {
         let mut sweep = Sweep::new(&shared, first_slice);
         is_last = collect(&pages, &mut after, &mut sweep).await;
+
         while sweep.next_slice.is_some() {
             let cids = sweep.next_batch().await?;
-            cids.iter().for_each(|cid| shared.add_root(cid));
+            for cid in &cids {
+                shared.add_root(cid);
+            }
             let results = publish(publisher.clone(), cids, shared.clone()).await;
             shared.stat().swept += results.len() as u64;
+
             let unstored = results
                 .into_iter()
                 .filter(|(_, stored)| !stored)
                 .map(|(cid, _)| cid)
                 .collect();
             let _ = failed.send(unstored).await;
+
             if is_last && sweep.next_slice.is_some() {
                 save(soft.clone(), sweep.next_slice).await;
             }
         }
     }
+
     save(soft, None).await;
     shared.stat().last_sweep_ms = Some(time::unix_ms());
     Ok(())
 }
 
-/// Adds the roots behind `after`, which it moves on. False when the sweep has not taken them all.
+/// Adds the roots that follow `after` to the sweep, and advances `after`. Returns false if the
+/// sweep could not take them all.
 async fn collect(pages: &RootPages, after: &mut Option<Cid>, sweep: &mut Sweep) -> bool {
     let mut cids: Vec<Cid> = Vec::new();
     loop {
-        let page = pages(cids.last().copied().or(*after), PAGE).await;
+        let page = pages(cids.last().copied().or(*after), PAGE_SIZE).await;
         cids.extend(&page);
-        if let Some(last) = cids
-            .last()
-            .copied()
-            .filter(|_| page.is_empty() || cids.len() >= MAX_QUEUED)
+
+        if (page.is_empty() || cids.len() >= MAX_QUEUED)
+            && let Some(&last) = cids.last()
         {
             if !sweep.add(std::mem::take(&mut cids)).await {
                 return false;

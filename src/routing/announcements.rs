@@ -1,4 +1,5 @@
-//! What the announcers of roots and of all blocks share: their numbers, and the order of a sweep.
+//! State that the announcers of roots and of all blocks share: statistics, and the order of a
+//! sweep.
 
 use std::{
     collections::HashSet,
@@ -19,25 +20,25 @@ use crate::{
     net::SweepOrder,
 };
 
-/// Numbers of the announcements since the start.
+/// Statistics of DHT announcements since the node started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, schemars::JsonSchema)]
 #[non_exhaustive]
 pub struct ProvideStat {
-    /// CIDs that wait for their announcement, or for another try.
+    /// CIDs that are waiting to be announced or retried.
     pub queued: u64,
     /// Announcements that DHT servers have stored.
     pub announced: u64,
-    /// Announcements that none has stored.
+    /// Announcements that no DHT server has stored.
     pub failed: u64,
     /// Whether all roots are being announced again.
     pub sweeping: bool,
     /// Roots announced in the current or last sweep.
     pub swept: u64,
-    /// When the last sweep has ended, in milliseconds since 1970.
+    /// When the last sweep ended, in milliseconds since 1970.
     pub last_sweep_ms: Option<u64>,
 }
 
-/// The shared state.
+/// The state that the announcers share.
 #[derive(Default)]
 pub(super) struct Announcements {
     stat: Mutex<ProvideStat>,
@@ -66,7 +67,8 @@ impl Announcements {
         let Some(mut roots) = self.roots() else {
             return;
         };
-        // A forgotten root is only announced twice.
+
+        // Forgetting a root is harmless: it is merely announced twice.
         if roots.len() >= 2 * MAX_QUEUED {
             roots.clear();
         }
@@ -80,15 +82,15 @@ impl Announcements {
 }
 
 /// A number of CIDs that count as [`ProvideStat::queued`] until this is dropped.
-pub(super) struct Waiting {
+pub(super) struct QueuedCount {
     shared: Arc<Announcements>,
     count: AtomicU64,
 }
 
-impl Waiting {
+impl QueuedCount {
     pub(super) fn new(shared: &Arc<Announcements>, count: usize) -> Self {
         shared.stat().queued += count as u64;
-        Waiting {
+        QueuedCount {
             shared: shared.clone(),
             count: AtomicU64::new(count as u64),
         }
@@ -99,7 +101,7 @@ impl Waiting {
         stat.queued = stat.queued + count - self.count.swap(count, Ordering::Relaxed);
     }
 
-    /// Counts one of them as announced or failed.
+    /// Moves one CID from `queued` to `announced` or `failed`.
     pub(super) fn done(&self, stored: bool) {
         let mut stat = self.shared.stat();
         self.count.fetch_sub(1, Ordering::Relaxed);
@@ -112,7 +114,7 @@ impl Waiting {
     }
 }
 
-impl Drop for Waiting {
+impl Drop for QueuedCount {
     fn drop(&mut self) {
         self.set(0);
     }
@@ -121,7 +123,7 @@ impl Drop for Waiting {
 /// A [`SweepOrder`] whose calls do not block, and whose CIDs count as queued.
 pub(super) struct Sweep {
     order: Arc<Mutex<SweepOrder>>,
-    waiting: Waiting,
+    queued: QueuedCount,
     /// Where a restart would resume; `None` when no CID is left.
     pub(super) next_slice: Option<u8>,
 }
@@ -136,35 +138,36 @@ impl Sweep {
         let order = Arc::new(Mutex::new(SweepOrder::new(&dir, first_slice)));
         Sweep {
             order,
-            waiting: Waiting::new(shared, 0),
+            queued: QueuedCount::new(shared, 0),
             next_slice: None,
         }
     }
 
+    /// Calls the [`SweepOrder`] on a blocking thread, then updates the count and the next slice.
     async fn call<T: Send + 'static>(
         &mut self,
         call: impl FnOnce(&mut SweepOrder) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let order = self.order.clone();
-        let done = spawn_blocking(move || call(&mut order.lock())).await?;
+        let result = spawn_blocking(move || call(&mut order.lock())).await?;
+
         let order = self.order.lock();
-        self.waiting.set(order.remaining());
+        self.queued.set(order.remaining());
         self.next_slice = order.next_slice();
-        done
+        result
     }
 
-    /// Adds about [`MAX_QUEUED`] CIDs. False when the disk does not take them: they are left to
-    /// another sweep.
+    /// Adds about [`MAX_QUEUED`] CIDs. Returns false if they could not be written to the temporary
+    /// file, which leaves them to another sweep.
     pub(super) async fn add(&mut self, cids: Vec<Cid>) -> bool {
         let added = self.call(move |order| order.push(&cids)).await;
-        added
-            .inspect_err(
-                |error| tracing::warn!(%error, "announcing takes longer without a temporary file"),
-            )
-            .is_ok()
+        if let Err(error) = &added {
+            tracing::warn!(%error, "failed to write a temporary file; announcing will take longer");
+        }
+        added.is_ok()
     }
 
-    /// The next neighbouring CIDs.
+    /// The next batch of CIDs that are close together in the DHT's keyspace.
     pub(super) async fn next_batch(&mut self) -> io::Result<Vec<Cid>> {
         self.call(SweepOrder::next_batch).await
     }

@@ -7,7 +7,7 @@ use tokio::sync::{broadcast, mpsc, watch};
 
 use super::{
     RootPages, all_roots,
-    announcements::{Announcements, Waiting},
+    announcements::{Announcements, QueuedCount},
     provide::{MAX_ACTIVE, MAX_QUEUED, ProvideQueue, REANNOUNCE},
 };
 use crate::{
@@ -17,18 +17,18 @@ use crate::{
 };
 
 /// While no peer is known, the peer list is checked this often, in case an event was missed.
-const LOOK: Duration = Duration::from_secs(10);
-/// Without new CIDs for this long, no add or pin is running.
-const QUIET: Duration = Duration::from_millis(50);
+const PEER_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// After this long without a new CID, no add or pin is assumed to be running.
+const QUIET_DELAY: Duration = Duration::from_millis(50);
 /// At most [`MAX_ACTIVE`] announcements start within this time. A DHT of near servers would
 /// otherwise keep up with thousands of pins a second, and each would get a lookup of its own.
-const PACE: Duration = Duration::from_millis(250);
+const PACING_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause between two bursts of [`forward_in_bursts`].
-const BURST_PAUSE: Duration = Duration::from_secs(2);
+const BURST_INTERVAL: Duration = Duration::from_secs(2);
 /// New peers within this time cause one retry.
-const SETTLE: Duration = Duration::from_millis(300);
+const NEW_PEER_DELAY: Duration = Duration::from_millis(300);
 /// New addresses of this node within this time cause one sweep.
-const MOVE_SETTLE: Duration = Duration::from_secs(1);
+const ADDRESS_CHANGE_DELAY: Duration = Duration::from_secs(1);
 
 /// Remembers how far a sweep has come, also after a restart.
 pub(super) struct Progress {
@@ -49,11 +49,11 @@ pub(super) trait ProviderPublisher: Clone + Send + Sync + 'static {
     fn servers(&self) -> usize;
 
     /// Publishes this node as provider of multihashes; returns how many peers stored each record.
-    /// Tells `waiting` of each.
+    /// Reports each result to `queued`.
     fn publish(
         &self,
         keys: Vec<Vec<u8>>,
-        waiting: Waiting,
+        queued: QueuedCount,
     ) -> impl Future<Output = Result<Vec<usize>, NetError>> + Send;
 }
 
@@ -66,9 +66,13 @@ impl ProviderPublisher for Dht {
         self.routing_table_size()
     }
 
-    async fn publish(&self, keys: Vec<Vec<u8>>, waiting: Waiting) -> Result<Vec<usize>, NetError> {
+    async fn publish(
+        &self,
+        keys: Vec<Vec<u8>>,
+        queued: QueuedCount,
+    ) -> Result<Vec<usize>, NetError> {
         self.record_own(&keys);
-        self.announce(&keys, &|stored| waiting.done(stored)).await
+        self.announce(&keys, &|stored| queued.done(stored)).await
     }
 }
 
@@ -78,20 +82,16 @@ pub(super) async fn publish(
     cids: Vec<Cid>,
     shared: Arc<Announcements>,
 ) -> Vec<(Cid, bool)> {
-    let waiting = Waiting::new(&shared, cids.len());
-    let stored = match publisher
-        .publish(
-            cids.iter().map(|cid| cid.hash().to_bytes()).collect(),
-            waiting,
-        )
-        .await
-    {
+    let queued = QueuedCount::new(&shared, cids.len());
+    let keys = cids.iter().map(|cid| cid.hash().to_bytes()).collect();
+    let stored = match publisher.publish(keys, queued).await {
         Ok(stored) => stored,
         Err(error) => {
-            tracing::debug!(%error, "publishing provider records failed");
+            tracing::debug!(%error, "failed to publish provider records");
             vec![0; cids.len()]
         }
     };
+
     cids.into_iter()
         .zip(stored)
         .map(|(cid, stored)| (cid, stored > 0))
@@ -108,7 +108,7 @@ pub(super) async fn forward_in_bursts(mut from: mpsc::Receiver<Cid>, to: mpsc::S
                 return;
             }
         }
-        tokio::time::sleep(BURST_PAUSE).await;
+        tokio::time::sleep(BURST_INTERVAL).await;
     }
 }
 
@@ -122,15 +122,24 @@ pub(super) async fn announcer(
 ) {
     let mut queue = ProvideQueue::new();
     let mut active = FuturesUnordered::new();
-    let mut recent = FuturesUnordered::new();
+    let mut pacing_timers = FuturesUnordered::new();
     let shared = progress.shared.clone();
-    // The CIDs in `active` count themselves.
-    let waiting = Waiting::new(&shared, 0);
-    let mut in_active = 0;
+    // `publish` counts the CIDs in `active`, so this count leaves them out.
+    let queued = QueuedCount::new(&shared, 0);
+    let mut active_cids = 0;
+
     // False when the queue is full.
     let enqueue = |queue: &mut ProvideQueue, cid: Cid| {
-        !is_announced(&cid) || queue.push(cid).then(|| shared.add_root(&cid)).is_some()
+        if !is_announced(&cid) {
+            return true;
+        }
+        let added = queue.push(cid);
+        if added {
+            shared.add_root(&cid);
+        }
+        added
     };
+
     let (report_failed, mut failed) = mpsc::channel(1);
     let sweep_from = |slice, pages: Option<RootPages>| {
         let soft = progress.soft.clone();
@@ -147,75 +156,91 @@ pub(super) async fn announcer(
             .boxed(),
         )
     };
+
     let mut sweep = None;
     let mut resume = all_roots::load(progress.soft.clone()).await;
     // The first sweep begins when the list of roots is set.
     let clock = progress.clock.clone();
-    let mut round = clock.sleep(REANNOUNCE).boxed();
-    let mut met = false;
-    // Runs from the last change of the addresses.
-    let mut moved = None;
-    // A sweep is due, or the queue was full: one begins when the last has ended.
-    let mut owed = false;
-    // No new CID for `QUIET`.
+    let mut reannounce_timer = clock.sleep(REANNOUNCE).boxed();
+    let mut has_new_peers = false;
+    // Restarted whenever this node's addresses change.
+    let mut address_timer = None;
+    // Set when the interval has passed, the addresses have changed or the queue has overflowed. The
+    // sweep begins once the previous one has ended.
+    let mut sweep_due = false;
+    // Whether no new CID has arrived for `QUIET_DELAY`.
     let mut quiet = false;
+
     loop {
-        if owed && sweep.is_none() && queue.len() < MAX_QUEUED / 2 {
-            (owed, sweep) = (false, sweep_from(0, roots.borrow().clone()));
+        if sweep_due && sweep.is_none() && queue.len() < MAX_QUEUED / 2 {
+            sweep_due = false;
+            sweep = sweep_from(0, roots.borrow().clone());
         }
+
         // Without DHT peers, failed announcements wait for a connection.
         let alone = publisher.is_alone();
         if !alone {
             queue.wake(time::now());
         }
+
         // Without DHT peers only the local record is written, which can wait until no add or pin is
         // running.
         while (quiet || !alone)
-            && (alone || recent.len() < MAX_ACTIVE)
+            && (alone || pacing_timers.len() < MAX_ACTIVE)
             && let Some(cids) = queue.pop_together(publisher.servers())
         {
-            in_active += cids.len();
+            active_cids += cids.len();
             active.push(publish(publisher.clone(), cids, shared.clone()));
-            recent.extend((!alone).then(|| tokio::time::sleep(PACE)));
+            if !alone {
+                pacing_timers.push(tokio::time::sleep(PACING_INTERVAL));
+            }
         }
-        waiting.set(queue.len().saturating_sub(in_active) as u64);
+
+        queued.set(queue.len().saturating_sub(active_cids) as u64);
         shared.stat().sweeping = sweep.is_some();
+
         let due = queue
             .next_due()
             .map(|at| at.saturating_duration_since(time::now()));
-        let due = due.map(|due| if alone { due.max(LOOK) } else { due });
+        let due = due.map(|due| {
+            if alone {
+                due.max(PEER_CHECK_INTERVAL)
+            } else {
+                due
+            }
+        });
         tokio::select! {
             Some(results) = active.next(), if !active.is_empty() => {
-                in_active -= results.len();
+                active_cids -= results.len();
                 queue.done_together(results, time::now(), random::fraction());
             }
-            Some(()) = recent.next(), if !recent.is_empty() => {}
+            Some(()) = pacing_timers.next(), if !pacing_timers.is_empty() => {}
             // Received at once, so that add and pin never wait for failing announcements; without
             // DHT peers the CIDs after the first are received in a batch.
             Some(cid) = intake.recv(), if quiet || !alone => {
-                owed |= !enqueue(&mut queue, cid);
+                sweep_due |= !enqueue(&mut queue, cid);
                 // A burst stays together.
                 while !alone && let Ok(cid) = intake.try_recv() {
-                    owed |= !enqueue(&mut queue, cid);
+                    sweep_due |= !enqueue(&mut queue, cid);
                 }
                 quiet = false;
             }
-            () = tokio::time::sleep(QUIET), if !quiet => {
+            () = tokio::time::sleep(QUIET_DELAY), if !quiet => {
                 quiet = true;
                 while let Ok(cid) = intake.try_recv() {
-                    owed |= !enqueue(&mut queue, cid);
+                    sweep_due |= !enqueue(&mut queue, cid);
                     quiet = false;
                 }
             }
             Some(swept) = OptionFuture::from(sweep.as_mut()) => {
                 sweep = None;
                 if let Err(error) = swept {
-                    tracing::warn!(%error, "the roots to announce cannot be read");
+                    tracing::warn!(%error, "failed to read the roots to announce");
                 }
             }
             Some(cids) = failed.recv() => {
                 for cid in cids {
-                    // The next sweep has those that do not fit into the queue.
+                    // CIDs that do not fit into the queue are left to the next sweep.
                     queue.push_failed(cid, time::now(), random::fraction());
                 }
             }
@@ -225,21 +250,28 @@ pub(super) async fn announcer(
                 }
                 sweep = sweep_from(resume.take().unwrap_or(0), roots.borrow().clone());
             }
-            () = &mut round => {
-                round = clock.sleep(REANNOUNCE).boxed();
-                owed = true;
+            () = &mut reannounce_timer => {
+                reannounce_timer = clock.sleep(REANNOUNCE).boxed();
+                sweep_due = true;
             }
             () = tokio::time::sleep(due.unwrap_or(REANNOUNCE)), if due.is_some() => {}
             event = events.recv() => match event {
-                Ok(PeerEvent::Identified(_)) | Err(broadcast::error::RecvError::Lagged(_)) => met = true,
+                Ok(PeerEvent::Identified(_)) | Err(broadcast::error::RecvError::Lagged(_)) => {
+                    has_new_peers = true;
+                }
                 Ok(_) => {}
                 Err(broadcast::error::RecvError::Closed) => return,
             },
-            // The records of all roots name the former addresses.
-            Ok(()) = progress.addresses.changed() => moved = Some(tokio::time::sleep(MOVE_SETTLE).boxed()),
-            Some(()) = OptionFuture::from(moved.as_mut()) => (moved, owed) = (None, true),
-            () = tokio::time::sleep(SETTLE), if met => {
-                met = false;
+            // The provider records of all roots contain the old addresses.
+            Ok(()) = progress.addresses.changed() => {
+                address_timer = Some(tokio::time::sleep(ADDRESS_CHANGE_DELAY).boxed());
+            }
+            Some(()) = OptionFuture::from(address_timer.as_mut()) => {
+                address_timer = None;
+                sweep_due = true;
+            }
+            () = tokio::time::sleep(NEW_PEER_DELAY), if has_new_peers => {
+                has_new_peers = false;
                 queue.hurry();
             }
         }
@@ -260,12 +292,11 @@ mod tests {
     };
 
     fn progress() -> Progress {
-        let (shared, clock) = Default::default();
         Progress {
             soft: Arc::new(MemoryKv::new()),
-            shared,
+            shared: Arc::default(),
             addresses: watch::channel(0).1,
-            clock,
+            clock: Default::default(),
         }
     }
 
@@ -284,7 +315,11 @@ mod tests {
             self.alone.load(Ordering::Relaxed)
         }
 
-        async fn publish(&self, keys: Vec<Vec<u8>>, _: Waiting) -> Result<Vec<usize>, NetError> {
+        async fn publish(
+            &self,
+            keys: Vec<Vec<u8>>,
+            _: QueuedCount,
+        ) -> Result<Vec<usize>, NetError> {
             let stored = vec![1; keys.len()];
             for key in keys {
                 self.records.send(key).await.unwrap();
@@ -313,21 +348,24 @@ mod tests {
             "announce",
             announcer(publisher.clone(), events, intake, roots, progress()),
         );
+
         for n in 0..20 {
             announce.send(cid(n)).await.unwrap();
-            tokio::time::sleep(QUIET * 4 / 5).await;
+            tokio::time::sleep(QUIET_DELAY * 4 / 5).await;
             assert!(
                 published.is_empty(),
                 "{n} is announced while there is more to come"
             );
         }
+
         for n in 0..20 {
             assert_eq!(published.recv().await.unwrap(), cid(n).hash().to_bytes());
         }
+
         publisher.alone.store(false, Ordering::Relaxed);
         for n in 20..20 + MAX_ACTIVE as u8 {
             announce.send(cid(n)).await.unwrap();
-            let soon = tokio::time::timeout(QUIET / 50, published.recv()).await;
+            let soon = tokio::time::timeout(QUIET_DELAY / 50, published.recv()).await;
             assert_eq!(
                 soon.expect("it is announced at once").unwrap(),
                 cid(n).hash().to_bytes()
@@ -347,19 +385,21 @@ mod tests {
         let (to, mut forwarded) = mpsc::channel(64);
         let tasks = Tasks::new();
         tasks.spawn("forward", forward_in_bursts(from, to));
+
         let began = time::timer_now();
         later.send(cid(0)).await.unwrap();
         assert_eq!(
             (forwarded.recv().await, time::timer_now()),
             (Some(cid(0)), began)
         );
+
         for n in 1..10 {
             later.send(cid(n)).await.unwrap();
         }
         for n in 1..10 {
             assert_eq!(
                 (forwarded.recv().await, time::timer_now()),
-                (Some(cid(n)), began + BURST_PAUSE)
+                (Some(cid(n)), began + BURST_INTERVAL)
             );
         }
         tasks.stop();
@@ -378,7 +418,11 @@ mod tests {
             false
         }
 
-        async fn publish(&self, keys: Vec<Vec<u8>>, _: Waiting) -> Result<Vec<usize>, NetError> {
+        async fn publish(
+            &self,
+            keys: Vec<Vec<u8>>,
+            _: QueuedCount,
+        ) -> Result<Vec<usize>, NetError> {
             self.0.send(keys.len()).await.unwrap();
             Ok(vec![1; keys.len()])
         }
@@ -396,11 +440,13 @@ mod tests {
             "announce",
             announcer(CountingPublisher(sizes), events, intake, roots, progress()),
         );
+
         for n in 0..CIDS {
             let block = Block::new(Codec::Raw, Hash::Sha2_256, n.to_be_bytes().to_vec()).unwrap();
             announce.send(*block.cid()).await.unwrap();
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
+
         let mut cids = 0;
         let mut announcements = 0;
         while cids < CIDS {
@@ -418,6 +464,7 @@ mod tests {
         let (announce, intake) = mpsc::channel(64);
         let (_events, events) = broadcast::channel(1);
         let (_roots, roots) = watch::channel(None);
+
         // It gets no record.
         announce
             .try_send(
@@ -435,6 +482,7 @@ mod tests {
                 )
                 .unwrap();
         }
+
         let tasks = Tasks::new();
         tasks.spawn(
             "announce",
@@ -456,7 +504,11 @@ mod tests {
             false
         }
 
-        async fn publish(&self, keys: Vec<Vec<u8>>, _: Waiting) -> Result<Vec<usize>, NetError> {
+        async fn publish(
+            &self,
+            keys: Vec<Vec<u8>>,
+            _: QueuedCount,
+        ) -> Result<Vec<usize>, NetError> {
             tokio::time::sleep(Duration::from_secs(600)).await;
             let stored = vec![1; keys.len()];
             for key in keys {
@@ -487,6 +539,7 @@ mod tests {
             }
             .boxed()
         });
+
         let (records, mut published) = mpsc::channel(64);
         let (_announce, intake) = mpsc::channel(64);
         let (_events, events) = broadcast::channel(1);
@@ -496,6 +549,7 @@ mod tests {
             "announce",
             announcer(SlowPublisher(records), events, intake, roots, progress()),
         );
+
         lists.send(Some(list)).unwrap();
         let reached = async { while published.recv().await.unwrap() != last {} };
         tokio::time::timeout(REANNOUNCE * 30, reached)
@@ -523,6 +577,7 @@ mod tests {
                 .map_or(0, |at| at + 1);
             std::future::ready(listed[start..].to_vec()).boxed()
         });
+
         let (records, mut published) = mpsc::channel(64);
         let (_announce, intake) = mpsc::channel(64);
         let (_events, events) = broadcast::channel(1);
@@ -532,6 +587,7 @@ mod tests {
             "announce",
             announcer(SlowPublisher(records), events, intake, roots, progress),
         );
+
         lists.send(Some(list)).unwrap();
         let slice = |cid: &Cid| {
             Hash::Sha2_256
@@ -570,6 +626,7 @@ mod tests {
             "announce",
             announcer(CountingPublisher(sizes), events, intake, roots, progress),
         );
+
         lists.send(Some(list)).unwrap();
         assert_eq!(published.recv().await, Some(1));
         assert!(
@@ -577,23 +634,25 @@ mod tests {
                 .await
                 .is_err()
         );
+
         clock.set_wrong(4 * REANNOUNCE.as_millis() as i64);
         assert_eq!(
             tokio::time::timeout(Duration::from_secs(90), published.recv()).await,
             Ok(Some(1))
         );
+
         // Peers come and go meanwhile.
         tasks.spawn("peers", async move {
             while peers
                 .send(PeerEvent::Disconnected(crate::base::PeerId::random()))
                 .is_ok()
             {
-                tokio::time::sleep(MOVE_SETTLE / 2).await;
+                tokio::time::sleep(ADDRESS_CHANGE_DELAY / 2).await;
             }
         });
         moves.send_replace(1);
         assert_eq!(
-            tokio::time::timeout(10 * MOVE_SETTLE, published.recv()).await,
+            tokio::time::timeout(10 * ADDRESS_CHANGE_DELAY, published.recv()).await,
             Ok(Some(1))
         );
         tasks.stop();

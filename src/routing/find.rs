@@ -9,14 +9,14 @@ use std::{
 pub use super::compat::Merge;
 use crate::base::{Cid, Multiaddr, PeerId, cid::Multihash};
 
-/// Most multihashes with hints; the oldest are evicted first.
+/// Maximum number of multihashes with hints; the oldest are evicted first.
 const MAX_KEYS: usize = 4096;
-/// Most peers hinted per multihash.
+/// Maximum number of peers hinted per multihash.
 const MAX_PER_KEY: usize = 16;
-/// Most addresses stored per hint.
+/// Maximum number of addresses stored per hint.
 const MAX_ADDRS: usize = 8;
 /// Lifetime of a hint.
-const KEEP: Duration = Duration::from_secs(3600);
+const HINT_TTL: Duration = Duration::from_secs(3600);
 
 #[derive(Debug)]
 struct Hint {
@@ -33,7 +33,7 @@ pub struct Hints {
 }
 
 impl Hints {
-    /// No hints.
+    /// Creates an empty set of hints.
     pub fn new() -> Self {
         Self::default()
     }
@@ -41,6 +41,7 @@ impl Hints {
     /// Records that `peer` provides `cid`; a repeated hint renews its lifetime.
     pub fn add(&mut self, cid: &Cid, peer: PeerId, mut addrs: Vec<Multiaddr>, now: Instant) {
         addrs.truncate(MAX_ADDRS);
+
         let key = *cid.hash();
         if !self.keys.contains_key(&key) {
             if self.order.len() >= MAX_KEYS
@@ -50,8 +51,9 @@ impl Hints {
             }
             self.order.push_back(key);
         }
+
         let hints = self.keys.entry(key).or_default();
-        hints.retain(|h| h.peer != peer);
+        hints.retain(|hint| hint.peer != peer);
         if hints.len() >= MAX_PER_KEY {
             hints.remove(0);
         }
@@ -72,8 +74,8 @@ impl Hints {
         let fresh = hints
             .iter()
             .rev()
-            .filter(|h| now.saturating_duration_since(h.at) < KEEP);
-        fresh.map(|h| (h.peer, h.addrs.clone())).collect()
+            .filter(|hint| now.saturating_duration_since(hint.at) < HINT_TTL);
+        fresh.map(|hint| (hint.peer, hint.addrs.clone())).collect()
     }
 }
 
@@ -81,7 +83,7 @@ impl Hints {
 #[derive(Debug)]
 pub struct CandidateFilter<T> {
     seen: HashSet<PeerId>,
-    resting: Vec<T>,
+    in_backoff: Vec<T>,
 }
 
 /// Whether a search returns a peer, from its reputation.
@@ -101,17 +103,18 @@ impl<T> CandidateFilter<T> {
     pub fn new(own: PeerId) -> Self {
         CandidateFilter {
             seen: HashSet::from([own]),
-            resting: Vec::new(),
+            in_backoff: Vec::new(),
         }
     }
 
-    /// Returns a found candidate if the search is to return it now.
+    /// Returns the candidate if the search should yield it now; `None` if it is banned, a
+    /// duplicate, or held back.
     pub fn admit(&mut self, peer: PeerId, fitness: Fitness, candidate: T) -> Option<T> {
         if fitness == Fitness::Banned || !self.seen.insert(peer) {
             return None;
         }
         if fitness == Fitness::Resting {
-            self.resting.push(candidate);
+            self.in_backoff.push(candidate);
             return None;
         }
         Some(candidate)
@@ -119,7 +122,7 @@ impl<T> CandidateFilter<T> {
 
     /// The candidates in backoff, for the end of the search.
     pub fn rest(self) -> Vec<T> {
-        self.resting
+        self.in_backoff
     }
 }
 
@@ -142,12 +145,19 @@ mod tests {
         peers
             .iter()
             .for_each(|p| hints.add(&cid(1), *p, vec![], now));
-        let got: Vec<PeerId> = hints.get(&cid(1), now).into_iter().map(|h| h.0).collect();
+
+        let got: Vec<PeerId> = hints
+            .get(&cid(1), now)
+            .into_iter()
+            .map(|hint| hint.0)
+            .collect();
         assert_eq!(got.len(), MAX_PER_KEY);
         assert_eq!(got[0], peers[19]);
+
         let twin = Cid::new_v1(Codec::DagPb.code(), *cid(1).hash());
         assert_eq!(hints.get(&twin, now).len(), MAX_PER_KEY);
-        assert!(hints.get(&cid(1), now + KEEP).is_empty());
+        assert!(hints.get(&cid(1), now + HINT_TTL).is_empty());
+
         (2..MAX_KEYS as u32 + 2).for_each(|n| hints.add(&cid(n), peers[0], vec![], now));
         assert!(hints.get(&cid(1), now).is_empty() && hints.keys.len() == MAX_KEYS);
     }
@@ -159,6 +169,7 @@ mod tests {
         let b = PeerId::random();
         let c = PeerId::random();
         let mut filter = CandidateFilter::new(own);
+
         assert_eq!(filter.admit(own, Fitness::Usable, 0), None);
         assert_eq!(filter.admit(a, Fitness::Usable, 1), Some(1));
         assert_eq!(filter.admit(a, Fitness::Usable, 2), None);

@@ -1,5 +1,5 @@
-//! Where a cluster keeps content. The layer above supplies a [`Locator`], whose answers are used
-//! for some seconds.
+//! Looks up which cluster members hold a CID. The layer above supplies a [`Locator`], whose answers
+//! are cached for a few seconds.
 
 use std::{
     num::NonZeroUsize,
@@ -10,70 +10,74 @@ use std::{
 
 use futures::future::BoxFuture;
 use lru::LruCache;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::base::{Cid, PeerId, Tasks, time};
 
-const MAX_ANSWERS: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not 0");
-/// How long an answer is used: the root may be pinned or spread at any time.
-const LIFETIME: Duration = Duration::from_secs(1);
-/// The same for a list of parts, which costs the leader more. A search asks about the single part.
-const PARTS_LIFETIME: Duration = Duration::from_secs(10);
+const CACHE_CAPACITY: NonZeroUsize = NonZeroUsize::new(1_024).expect("it is not 0");
+/// How long a placement is cached. It is short, because the root may be pinned or spread at any
+/// time.
+const PLACEMENT_TTL: Duration = Duration::from_secs(1);
+/// How long a placement with parts is cached. It costs the leader more, and a provider search asks
+/// about its own part anyway.
+const PARTS_TTL: Duration = Duration::from_secs(10);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long readers do without answers after a call has failed.
-const FAILURE_PAUSE: Duration = Duration::from_secs(30);
+/// After a failed call, readers make no further call for this long.
+const FAILURE_COOLDOWN: Duration = Duration::from_secs(30);
 
+/// Routing's interface to the cluster.
 pub(crate) trait Locator: Send + Sync {
     fn is_member(&self) -> bool;
 
-    /// `None` if the cluster does not answer.
+    /// Asks the cluster where `cid` is placed; `None` if it does not answer.
     fn locate(&self, cid: Cid) -> BoxFuture<'_, Option<Placement>>;
 }
 
-/// What the cluster knows about a CID; empty unless that is the root of a pin, a part or a task's
-/// result.
+/// The location of a CID in the cluster. Empty unless the CID is the root of a pin, of a part or of
+/// a task's result.
 #[derive(Default)]
 pub(crate) struct Placement {
-    /// The members that have its block.
+    /// The members that have the CID's block.
     pub peers: Vec<PeerId>,
     /// For a part: the pinned root above it.
     pub pin: Option<Cid>,
     pub parts: Vec<PlacedPart>,
 }
 
+/// One part of a pin that is spread over several members.
 #[derive(Clone)]
 pub(crate) struct PlacedPart {
     pub root: Cid,
-    /// Its positions among the links of the spread node.
+    /// The range of the spread node's links that this part covers.
     pub links: Range<u32>,
     pub peers: Vec<PeerId>,
     pub is_spread: bool,
 }
 
 #[derive(Default)]
-struct Answer {
+struct CacheEntry {
     placement: Option<Arc<Placement>>,
     fresh_until: Option<Instant>,
-    is_asked: bool,
+    is_refreshing: bool,
 }
 
-/// Cheap to clone.
+/// A cache of placements in front of a [`Locator`]. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Placements {
     /// Weak, as the cluster uses routing.
     locator: Weak<dyn Locator>,
-    answers: Arc<Mutex<LruCache<Cid, watch::Sender<Answer>>>>,
+    cache: Arc<Mutex<LruCache<Cid, watch::Sender<CacheEntry>>>>,
     last_failure: Arc<Mutex<Option<Instant>>>,
     tasks: Tasks,
 }
 
 impl Placements {
     pub(super) fn new(locator: Weak<dyn Locator>, tasks: Tasks) -> Self {
-        let answers = Arc::new(Mutex::new(LruCache::sparse(MAX_ANSWERS)));
+        let cache = Arc::new(Mutex::new(LruCache::sparse(CACHE_CAPACITY)));
         Placements {
             locator,
-            answers,
+            cache,
             last_failure: Arc::default(),
             tasks,
         }
@@ -85,57 +89,62 @@ impl Placements {
             .is_some_and(|locator| locator.is_member())
     }
 
-    /// For a reader, which waits for it. While the cluster does not answer, this is an older answer
-    /// or `None`.
+    /// Returns the placement of `cid`, and first waits for a refresh if it has expired. While the
+    /// cluster does not answer, the result is a stale placement or `None`.
     pub(crate) async fn get(&self, cid: Cid) -> Option<Arc<Placement>> {
-        let answer = self
-            .answers
+        let entry = self
+            .cache
             .lock()
-            .get_or_insert(cid, || watch::Sender::new(Answer::default()))
+            .get_or_insert(cid, || watch::Sender::new(CacheEntry::default()))
             .clone();
+
         let is_paused = self
             .last_failure
             .lock()
-            .is_some_and(|at| at.elapsed() < FAILURE_PAUSE);
-        let is_due = answer.send_if_modified(|answer| {
-            !is_paused
-                && answer.fresh_until < Some(time::now())
-                && !std::mem::replace(&mut answer.is_asked, true)
+            .is_some_and(|at| at.elapsed() < FAILURE_COOLDOWN);
+        let is_due = entry.send_if_modified(|entry| {
+            let is_expired = entry.fresh_until < Some(time::now());
+            if is_paused || !is_expired || entry.is_refreshing {
+                return false;
+            }
+            entry.is_refreshing = true;
+            true
         });
 
-        // Readers share the call. It has a task of its own, because a reader that is ahead is not
-        // polled.
+        // Readers share the call. It runs in its own task, because the future of a read-ahead may
+        // not be polled.
         if is_due {
             self.tasks
-                .spawn("locate", self.clone().refresh(cid, answer.clone()));
+                .spawn("locate", self.clone().refresh(cid, entry.clone()));
         }
-        let mut changes = answer.subscribe();
-        while changes.borrow_and_update().is_asked {
+
+        let mut changes = entry.subscribe();
+        while changes.borrow_and_update().is_refreshing {
             tokio::select! {
                 _ = changes.changed() => {}
                 () = self.tasks.stopped() => break,
             }
         }
-        answer.borrow().placement.clone()
+        entry.borrow().placement.clone()
     }
 
-    async fn refresh(self, cid: Cid, answer: watch::Sender<Answer>) {
+    async fn refresh(self, cid: Cid, entry: watch::Sender<CacheEntry>) {
         let placement = self.ask(cid).await;
-        answer.send_modify(|answer| {
-            answer.is_asked = false;
+        entry.send_modify(|entry| {
+            entry.is_refreshing = false;
             if let Some(placement) = placement {
-                let lifetime = if placement.parts.is_empty() {
-                    LIFETIME
+                let ttl = if placement.parts.is_empty() {
+                    PLACEMENT_TTL
                 } else {
-                    PARTS_LIFETIME
+                    PARTS_TTL
                 };
-                answer.fresh_until = Some(time::now() + lifetime);
-                answer.placement = Some(Arc::new(placement));
+                entry.fresh_until = Some(time::now() + ttl);
+                entry.placement = Some(Arc::new(placement));
             }
         });
     }
 
-    /// Asks the cluster now.
+    /// Asks the cluster, bypassing the cache.
     pub(crate) async fn ask(&self, cid: Cid) -> Option<Placement> {
         let locator = self.locator.upgrade()?;
         let placement = tokio::time::timeout(CALL_TIMEOUT, locator.locate(cid))
@@ -174,7 +183,7 @@ mod tests {
         let mut parked = placements.get(Cid::default()).boxed();
         assert!((&mut parked).now_or_never().is_none());
 
-        let other = tokio::time::timeout(FAILURE_PAUSE, placements.get(Cid::default())).await;
+        let other = tokio::time::timeout(FAILURE_COOLDOWN, placements.get(Cid::default())).await;
         assert!(Arc::ptr_eq(
             &other.unwrap().unwrap(),
             &parked.await.unwrap()

@@ -10,19 +10,22 @@ use std::{
 pub use super::compat::Queue;
 use crate::base::{Cid, backoff::Backoff};
 
-/// Most queued CIDs; others are announced with the next reprovide of all roots.
+/// Maximum number of queued CIDs. Further ones are announced with the next reprovide of all roots.
 pub const MAX_QUEUED: usize = 16_384;
 /// Reprovide interval: all roots are announced again this often.
 pub const REANNOUNCE: Duration = Duration::from_secs(12 * 3600);
-/// Most concurrent announcements.
+/// Maximum number of concurrent announcements.
 pub const MAX_ACTIVE: usize = 8;
 
-/// The CIDs of one region of the DHT share its lookups, but a region takes more lookups than one
-/// CID. So CIDs are announced together from one for this many servers in the routing table, and
-/// always from [`ALWAYS_TOGETHER`].
+/// CIDs are announced as a batch once there is one for every this many servers in the routing
+/// table. The CIDs of a DHT region share its lookups, but a region takes more lookups than a single
+/// CID.
 const SERVERS_PER_CID: usize = 5;
-const ALWAYS_TOGETHER: usize = 32;
+/// This many ready CIDs always form a batch, however large the routing table is.
+const BATCH_THRESHOLD: usize = 32;
 
+/// The wait after a failed announcement. It grows to minutes, because each attempt costs a DHT
+/// lookup.
 const BACKOFF: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: Duration::from_secs(300),
@@ -34,9 +37,10 @@ const MAX_TRIES: u32 = 20;
 #[derive(Debug, Default)]
 pub struct ProvideQueue {
     ready: VecDeque<Cid>,
-    later: BTreeMap<(Instant, u64), Cid>,
+    /// CIDs in backoff, by the time at which it expires.
+    in_backoff: BTreeMap<(Instant, u64), Cid>,
     /// Failures of every CID that is ready, in backoff or being announced.
-    known: HashMap<Cid, u32>,
+    failures: HashMap<Cid, u32>,
     active: usize,
     seq: u64,
 }
@@ -49,42 +53,41 @@ impl ProvideQueue {
 
     /// Adds a CID; false when the queue is full.
     pub fn push(&mut self, cid: Cid) -> bool {
-        if self.known.contains_key(&cid) {
+        if self.failures.contains_key(&cid) {
             return true;
         }
-        if self.known.len() >= MAX_QUEUED {
+        if self.failures.len() >= MAX_QUEUED {
             return false;
         }
-        self.known.insert(cid, 0);
+
+        self.failures.insert(cid, 0);
         self.ready.push_back(cid);
         true
     }
 
     /// CIDs in the queue, those being announced included.
     pub fn len(&self) -> usize {
-        self.known.len()
+        self.failures.len()
     }
 
     /// Whether no CID is queued or being announced.
     pub fn is_empty(&self) -> bool {
-        self.known.is_empty()
+        self.failures.is_empty()
     }
 
     /// Adds a CID whose announcement has just failed, unless the queue is full.
     pub fn push_failed(&mut self, cid: Cid, now: Instant, jitter: f64) {
-        if self.known.len() < MAX_QUEUED && self.known.insert(cid, 1).is_none() {
+        if self.failures.len() < MAX_QUEUED && self.failures.insert(cid, 1).is_none() {
             self.seq += 1;
-            self.later
+            self.in_backoff
                 .insert((now + BACKOFF.wait(1, jitter), self.seq), cid);
         }
     }
 
     /// Makes CIDs whose backoff has expired ready again.
     pub fn wake(&mut self, now: Instant) {
-        while let Some(entry) = self
-            .later
-            .first_entry()
-            .filter(|entry| entry.key().0 <= now)
+        while let Some(entry) = self.in_backoff.first_entry()
+            && entry.key().0 <= now
         {
             let cid = entry.remove();
             self.ready.push_back(cid);
@@ -101,12 +104,13 @@ impl ProvideQueue {
         Some(cid)
     }
 
-    /// The next CIDs to announce together: one, or all that are ready when they are many for a
-    /// routing table of so many `servers`. Their results go to [`ProvideQueue::done_together`].
+    /// The next CIDs to announce together: a single one, or all ready ones if they are enough to
+    /// batch with `servers` peers in the routing table. Their results go to
+    /// [`ProvideQueue::done_together`].
     pub fn pop_together(&mut self, servers: usize) -> Option<Vec<Cid>> {
         let first = self.pop()?;
         let mut all = vec![first];
-        if self.ready.len() + 1 >= ALWAYS_TOGETHER.min(servers / SERVERS_PER_CID) {
+        if self.ready.len() + 1 >= BATCH_THRESHOLD.min(servers / SERVERS_PER_CID) {
             all.extend(self.ready.drain(..));
         }
         Some(all)
@@ -114,6 +118,7 @@ impl ProvideQueue {
 
     /// Reports the results of CIDs that were announced together.
     pub fn done_together(&mut self, results: Vec<(Cid, bool)>, now: Instant, jitter: f64) {
+        // The batch counted as one announcement, but `done` subtracts one for each CID.
         self.active += results.len().saturating_sub(1);
         for (cid, announced) in results {
             self.done(cid, announced, now, jitter);
@@ -124,30 +129,31 @@ impl ProvideQueue {
     /// [0, 1) shortens.
     pub fn done(&mut self, cid: Cid, announced: bool, now: Instant, jitter: f64) {
         self.active = self.active.saturating_sub(1);
-        let tries = match self.known.get_mut(&cid) {
+        let tries = match self.failures.get_mut(&cid) {
             Some(tries) if !announced && *tries < MAX_TRIES => {
                 *tries += 1;
                 *tries
             }
             _ => {
-                self.known.remove(&cid);
+                self.failures.remove(&cid);
                 return;
             }
         };
+
         self.seq += 1;
-        self.later
+        self.in_backoff
             .insert((now + BACKOFF.wait(tries, jitter), self.seq), cid);
     }
 
     /// Ends every backoff, because the network has changed.
     pub fn hurry(&mut self) {
         self.ready
-            .extend(std::mem::take(&mut self.later).into_values());
+            .extend(std::mem::take(&mut self.in_backoff).into_values());
     }
 
     /// When the next backoff expires; `None` without any.
     pub fn next_due(&self) -> Option<Instant> {
-        self.later.keys().next().map(|k| k.0)
+        self.in_backoff.keys().next().map(|(due, _)| *due)
     }
 }
 
@@ -171,8 +177,10 @@ mod tests {
         }
         assert!(q.push(cid(3)), "already there");
         assert!(!q.push(cid(u32::MAX)), "full");
+
         let taken: Vec<Cid> = std::iter::from_fn(|| q.pop()).collect();
         assert_eq!(taken.len(), MAX_ACTIVE);
+
         q.done(taken[0], true, now, 0.0);
         assert!(q.push(cid(u32::MAX)));
         assert!(q.pop().is_some());
@@ -182,11 +190,13 @@ mod tests {
     fn many_keys_are_announced_together() {
         let mut q = ProvideQueue::new();
         let now = time::now();
-        (0..ALWAYS_TOGETHER as u32 - 1).for_each(|n| assert!(q.push(cid(n))));
+        (0..BATCH_THRESHOLD as u32 - 1).for_each(|n| assert!(q.push(cid(n))));
         assert_eq!(q.pop_together(200).unwrap().len(), 1);
+
         (100..1000).for_each(|n| assert!(q.push(cid(n))));
         let all = q.pop_together(200).unwrap();
-        assert_eq!(all.len(), ALWAYS_TOGETHER - 2 + 900);
+        assert_eq!(all.len(), BATCH_THRESHOLD - 2 + 900);
+
         q.done_together(
             all.into_iter()
                 .enumerate()
@@ -196,6 +206,7 @@ mod tests {
             0.0,
         );
         assert_eq!((q.len(), q.active), (4, 1));
+
         q.hurry();
         assert_eq!(q.pop_together(200).unwrap().len(), 1);
         assert_eq!(
@@ -211,15 +222,19 @@ mod tests {
         let now = time::now();
         q.push(cid(1));
         let c = q.pop().unwrap();
+
         q.done(c, false, now, 0.0);
         q.wake(now);
         assert_eq!(q.pop(), None);
         assert_eq!(q.next_due(), Some(now + Duration::from_secs(1)));
+
         q.wake(now + Duration::from_secs(1));
         assert_eq!(q.pop(), Some(c));
+
         q.done(c, false, now, 0.0);
         q.hurry();
         assert_eq!(q.pop(), Some(c));
+
         q.done(c, true, now, 0.0);
         assert!(q.is_empty());
     }

@@ -10,7 +10,7 @@ use crate::base::PeerId;
 pub struct PeerStatus {
     /// Neither banned nor in backoff.
     pub usable: bool,
-    /// Its score in [0, 1].
+    /// The peer's score, in [0, 1].
     pub value: f64,
 }
 
@@ -53,6 +53,7 @@ mod tests {
                 value: 0.5,
             },
         };
+
         let mut sorted = peers.clone();
         rank(&mut sorted, status);
         assert_eq!(sorted, [peers[2], peers[4], peers[1], peers[3], peers[0]]);

@@ -16,13 +16,13 @@ use serde::{Deserialize, Serialize};
 pub use super::compat::{Book, Deed};
 use crate::base::{PeerId, backoff::Backoff, cbor, time};
 
-/// Most peers with a record; records with the least evidence are evicted first.
+/// Maximum number of peers with a record. Records with the least evidence are evicted first.
 pub const MAX_PEERS: usize = 8192;
 /// Longest backoff after failures.
 pub const MAX_BACKOFF: Duration = Duration::from_secs(300);
-/// Ban of a peer whose bytes did not match the CID of its response.
+/// How long a peer is banned for bytes that do not match their CID.
 pub const BAN_BAD_BYTES: Duration = Duration::from_secs(24 * 3600);
-/// Ban of a peer that keeps sending unrequested blocks.
+/// How long a peer is banned for sending too many unrequested blocks.
 pub const BAN_UNASKED: Duration = Duration::from_secs(3600);
 /// The score of an unknown peer.
 pub const NEUTRAL: f64 = 0.5;
@@ -31,19 +31,25 @@ pub const NEUTRAL: f64 = 0.5;
 const HALF_LIFE_MS: f64 = 24.0 * 3_600_000.0;
 /// Successes and failures assumed before any evidence: Beta(2, 2).
 const PRIOR: f64 = 2.0;
-/// Most evidence, in observations, so that a long good record cannot hide a new failure.
+/// Caps the evidence, in observations, so that a long good record cannot hide a new failure.
 const MAX_EVIDENCE: f64 = 200.0;
 /// Weight of the newest sample in the moving average of the latency.
 const ALPHA: f64 = 0.25;
-/// The rate is that of about so many seconds of delivering.
+/// The rate is averaged over about this many seconds of transfer.
 const RATE_WINDOW_S: f64 = 5.0;
 /// Unrequested bytes that never lead to a ban.
-const UNASKED_FREE: f64 = 4.0 * 1024.0 * 1024.0;
-/// Encoded size of a record at most, in bytes.
+const UNASKED_ALLOWANCE: f64 = 4.0 * 1024.0 * 1024.0;
+/// Maximum size of an encoded record.
 const MAX_RECORD_BYTES: usize = 512;
 /// Larger numbers in a stored record mean damage; sums of numbers up to it stay finite.
 const MAX_NUMBER: f64 = 1e30;
 
+// How many failures each kind of observation counts as. A delivery counts as one success.
+const TIMEOUT_WEIGHT: f64 = 2.0;
+const DIAL_FAILURE_WEIGHT: f64 = 0.5;
+const BAD_BYTES_WEIGHT: f64 = 10.0;
+
+/// The backoff of a failing peer. It grows to minutes, because most such peers have left for good.
 const BACKOFF: Backoff = Backoff {
     base: Duration::from_secs(1),
     max: MAX_BACKOFF,
@@ -52,7 +58,7 @@ const BACKOFF: Backoff = Backoff {
 /// An observed action of a peer.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Observation {
-    /// It delivered requested blocks.
+    /// The peer delivered requested blocks.
     Delivered {
         /// Bytes delivered.
         bytes: u64,
@@ -61,20 +67,20 @@ pub enum Observation {
         /// From the request to the last byte.
         whole: Duration,
     },
-    /// It did not respond in time.
+    /// The peer did not respond in time.
     Timeout,
-    /// It sent HAVE for a block and did not deliver it.
+    /// The peer sent HAVE for a block and did not deliver it.
     HaveWithoutDelivery,
-    /// It sent unrequested blocks.
+    /// The peer sent unrequested blocks.
     Unasked {
-        /// Their size.
+        /// The total size of the blocks.
         bytes: u64,
     },
-    /// Its bytes did not match the CID of the response.
+    /// The peer's bytes did not match the CID of the response.
     BadBytes,
-    /// It could not be reached.
+    /// The peer could not be reached.
     DialFailed,
-    /// It sent DONT_HAVE without an earlier HAVE.
+    /// The peer sent DONT_HAVE without an earlier HAVE.
     DontHave,
 }
 
@@ -99,7 +105,7 @@ struct Record {
     streak: u32,
     retry_at_ms: u64,
     banned_until_ms: u64,
-    /// The operator has banned it, so that it may not connect either.
+    /// The operator has banned the peer, so it may not connect either.
     #[serde(default)]
     blocked: bool,
 }
@@ -117,11 +123,11 @@ pub struct Score {
     pub first_byte_ms: Option<f64>,
     /// Bytes per second, averaged.
     pub bytes_per_second: Option<f64>,
-    /// Decayed bytes it has delivered.
+    /// Decayed bytes that the peer has delivered.
     pub delivered_bytes: f64,
     /// Decayed unrequested bytes.
     pub unasked_bytes: f64,
-    /// Failures since its last success.
+    /// Failures since the peer's last success.
     pub failures_in_a_row: u32,
     /// In backoff until this time (milliseconds since 1970).
     pub retry_at_ms: Option<u64>,
@@ -132,44 +138,50 @@ pub struct Score {
 impl Score {
     /// The reasons for the score, in words.
     pub fn reasons(&self, now_ms: u64) -> Vec<String> {
-        let mut out = Vec::new();
-        let left = |until_ms: u64| time::span(until_ms.saturating_sub(now_ms));
+        let mut reasons = Vec::new();
+        let time_left = |until_ms: u64| time::span(until_ms.saturating_sub(now_ms));
+
         if let Some(until) = self.banned_until_ms {
-            out.push(format!("banned for {}", left(until)));
+            reasons.push(format!("banned for {}", time_left(until)));
         }
+
         if self.evidence < 0.5 {
-            out.push("not observed lately".into());
+            reasons.push("not observed lately".into());
         } else {
-            // Without the prior, which no user has observed.
+            // Remove the prior, to show only what was observed.
             let good = (self.success * (self.evidence + 2.0 * PRIOR) - PRIOR) / self.evidence;
-            out.push(format!(
+            reasons.push(format!(
                 "{:.0} % of its answers are good",
                 good.abs() * 100.0
             ));
         }
+
         if let (Some(first), Some(rate)) = (self.first_byte_ms, self.bytes_per_second) {
-            out.push(format!(
+            reasons.push(format!(
                 "{first:.0} ms to the first byte, {:.1} MB/s",
                 rate / 1e6
             ));
         }
+
         if self.failures_in_a_row > 0 {
             let wait = self
                 .retry_at_ms
-                .map(|at| format!(", asked again in {}", left(at)))
+                .map(|at| format!(", asked again in {}", time_left(at)))
                 .unwrap_or_default();
-            out.push(format!(
+            reasons.push(format!(
                 "failures in a row: {}{wait}",
                 self.failures_in_a_row
             ));
         }
+
         if self.unasked_bytes >= 1.0 {
-            out.push(format!(
+            reasons.push(format!(
                 "sent {:.1} MB that were not requested",
                 self.unasked_bytes / 1e6
             ));
         }
-        out
+
+        reasons
     }
 }
 
@@ -179,17 +191,17 @@ impl Record {
     }
 
     fn decay(&mut self, now_ms: u64) {
-        let past = now_ms.saturating_sub(self.at_ms) as f64;
-        if past > 0.0 {
-            let keep = 0.5f64.powf(past / HALF_LIFE_MS);
-            for v in [
+        let elapsed_ms = now_ms.saturating_sub(self.at_ms) as f64;
+        if elapsed_ms > 0.0 {
+            let factor = 0.5f64.powf(elapsed_ms / HALF_LIFE_MS);
+            for value in [
                 &mut self.good,
                 &mut self.bad,
                 &mut self.samples,
                 &mut self.delivered,
                 &mut self.unasked,
             ] {
-                *v *= keep;
+                *value *= factor;
             }
             self.at_ms = now_ms;
         }
@@ -209,6 +221,7 @@ impl Record {
         self.retry_at_ms = now_ms + BACKOFF.wait(self.streak, jitter).as_millis() as u64;
     }
 
+    /// Scales the evidence down to [`MAX_EVIDENCE`], keeping the success rate.
     fn cap(&mut self) {
         let sum = self.good + self.bad;
         if sum > MAX_EVIDENCE {
@@ -217,48 +230,57 @@ impl Record {
         }
     }
 
+    /// Adds a delivery to the moving averages of latency and rate.
     fn sample(&mut self, bytes: u64, first_byte: Duration, whole: Duration) {
         let first_ms = first_byte.as_secs_f64() * 1e3;
         if self.samples < 0.5 {
-            (self.first_byte_ms, self.rate_s) = (first_ms, 0.0);
+            self.first_byte_ms = first_ms;
+            self.rate_s = 0.0;
         }
         self.first_byte_ms += ALPHA * (first_ms - self.first_byte_ms);
+
         // Weighted by time: messages that arrive together would each count as very fast.
         let seconds = self.rate_s + whole.as_secs_f64().max(1e-6);
         self.bytes_per_s = (self.bytes_per_s * self.rate_s + bytes as f64) / seconds;
         self.rate_s = seconds.min(RATE_WINDOW_S);
+
         self.samples = (self.samples + 1.0).min(MAX_EVIDENCE);
         self.delivered += bytes as f64;
     }
 
     fn score(&self, now_ms: u64) -> Score {
-        let mut r = self.clone();
-        r.decay(now_ms);
-        let success = (r.good + PRIOR) / (r.good + r.bad + 2.0 * PRIOR);
+        let mut record = self.clone();
+        record.decay(now_ms);
+        let success = (record.good + PRIOR) / (record.good + record.bad + 2.0 * PRIOR);
+
         // 0.5 at 100 ms and at 4 MB/s; without evidence speed is neutral.
-        let latency = 100.0 / (100.0 + r.first_byte_ms);
-        let rate = r.bytes_per_s / (r.bytes_per_s + 4e6);
-        let trust = r.samples / (r.samples + 2.0);
+        let latency = 100.0 / (100.0 + record.first_byte_ms);
+        let rate = record.bytes_per_s / (record.bytes_per_s + 4e6);
+        let trust = record.samples / (record.samples + 2.0);
         let speed = 0.5 + ((latency + rate) / 2.0 - 0.5) * trust;
-        let honesty =
-            (UNASKED_FREE / 4.0 + r.delivered) / (UNASKED_FREE / 4.0 + r.delivered + r.unasked);
-        let banned = r.banned_until_ms > now_ms;
+
+        // Unrequested bytes scale the whole score down by their share of the traffic.
+        let honesty = (UNASKED_ALLOWANCE / 4.0 + record.delivered)
+            / (UNASKED_ALLOWANCE / 4.0 + record.delivered + record.unasked);
+
+        let banned = record.banned_until_ms > now_ms;
         let value = if banned {
             0.0
         } else {
             ((0.8 * success + 0.2 * speed) * honesty).clamp(0.0, 1.0)
         };
+
         Score {
             value,
             success,
-            evidence: r.good + r.bad,
-            first_byte_ms: (r.samples > 0.01).then_some(r.first_byte_ms),
-            bytes_per_second: (r.samples > 0.01).then_some(r.bytes_per_s),
-            delivered_bytes: r.delivered,
-            unasked_bytes: r.unasked,
-            failures_in_a_row: r.streak,
-            retry_at_ms: (r.retry_at_ms > now_ms).then_some(r.retry_at_ms),
-            banned_until_ms: banned.then_some(r.banned_until_ms),
+            evidence: record.good + record.bad,
+            first_byte_ms: (record.samples > 0.01).then_some(record.first_byte_ms),
+            bytes_per_second: (record.samples > 0.01).then_some(record.bytes_per_s),
+            delivered_bytes: record.delivered,
+            unasked_bytes: record.unasked,
+            failures_in_a_row: record.streak,
+            retry_at_ms: (record.retry_at_ms > now_ms).then_some(record.retry_at_ms),
+            banned_until_ms: banned.then_some(record.banned_until_ms),
         }
     }
 
@@ -269,11 +291,12 @@ impl Record {
         } else {
             0.0
         };
-        let past = now_ms.saturating_sub(self.at_ms) as f64;
-        (self.good + self.bad) * 0.5f64.powf(past / HALF_LIFE_MS) + ban
+        let elapsed_ms = now_ms.saturating_sub(self.at_ms) as f64;
+        (self.good + self.bad) * 0.5f64.powf(elapsed_ms / HALF_LIFE_MS) + ban
     }
 
-    fn is_sane(&self) -> bool {
+    /// Whether all numbers of a stored record are in range.
+    fn is_valid(&self) -> bool {
         let speed = [
             self.first_byte_ms,
             self.bytes_per_s,
@@ -283,7 +306,7 @@ impl Record {
         [self.good, self.bad, self.delivered, self.unasked]
             .iter()
             .chain(&speed)
-            .all(|v| (0.0..=MAX_NUMBER).contains(v))
+            .all(|value| (0.0..=MAX_NUMBER).contains(value))
     }
 }
 
@@ -306,6 +329,7 @@ impl ReputationTable {
         let record = self.peers.entry(peer).or_default();
         record.decay(now_ms);
         record.at_ms = now_ms;
+
         match observation {
             Observation::Delivered {
                 bytes,
@@ -320,24 +344,26 @@ impl ReputationTable {
                 record.streak = 0;
                 record.retry_at_ms = 0;
             }
-            Observation::Timeout => record.fail(2.0, now_ms, jitter),
-            Observation::HaveWithoutDelivery => record.fail(2.0, now_ms, jitter),
-            Observation::DialFailed => record.fail(0.5, now_ms, jitter),
+            Observation::Timeout | Observation::HaveWithoutDelivery => {
+                record.fail(TIMEOUT_WEIGHT, now_ms, jitter)
+            }
+            Observation::DialFailed => record.fail(DIAL_FAILURE_WEIGHT, now_ms, jitter),
             Observation::Unasked { bytes } => {
                 record.unasked += bytes as f64;
-                if record.unasked > UNASKED_FREE.max(record.delivered / 10.0) {
+                if record.unasked > UNASKED_ALLOWANCE.max(record.delivered / 10.0) {
                     record.ban_for(BAN_UNASKED, now_ms);
                 }
             }
             Observation::BadBytes => {
-                record.bad += 10.0;
+                record.bad += BAD_BYTES_WEIGHT;
                 record.cap();
                 record.ban_for(BAN_BAD_BYTES, now_ms);
             }
         }
+
         self.dirty.insert(peer);
         if self.peers.len() > MAX_PEERS {
-            self.forget_some(now_ms);
+            self.evict(now_ms);
         }
     }
 
@@ -345,7 +371,9 @@ impl ReputationTable {
     pub fn ban(&mut self, peer: PeerId, until_ms: u64, now_ms: u64) {
         let record = self.peers.entry(peer).or_default();
         record.decay(now_ms);
-        (record.at_ms, record.banned_until_ms, record.blocked) = (now_ms, until_ms, true);
+        record.at_ms = now_ms;
+        record.banned_until_ms = until_ms;
+        record.blocked = true;
         self.dirty.insert(peer);
     }
 
@@ -358,18 +386,19 @@ impl ReputationTable {
         else {
             return false;
         };
-        (record.banned_until_ms, record.blocked, record.unasked) = (0, false, 0.0);
+
+        record.banned_until_ms = 0;
+        record.blocked = false;
+        record.unasked = 0.0;
         self.dirty.insert(*peer);
         true
     }
 
     /// The peers that the operator has banned, and until when.
     pub fn blocked(&self, now_ms: u64) -> Vec<(PeerId, u64)> {
-        let blocked = self
-            .peers
+        self.peers
             .iter()
-            .filter(|(_, record)| record.blocked && record.banned_until_ms > now_ms);
-        blocked
+            .filter(|(_, record)| record.blocked && record.banned_until_ms > now_ms)
             .map(|(peer, record)| (*peer, record.banned_until_ms))
             .collect()
     }
@@ -387,14 +416,14 @@ impl ReputationTable {
     pub fn usable(&self, peer: &PeerId, now_ms: u64) -> bool {
         self.peers
             .get(peer)
-            .is_none_or(|r| r.banned_until_ms <= now_ms && r.retry_at_ms <= now_ms)
+            .is_none_or(|record| record.banned_until_ms <= now_ms && record.retry_at_ms <= now_ms)
     }
 
     /// Whether `peer` has delivered blocks, as far as that has not decayed.
     pub fn has_delivered(&self, peer: &PeerId, now_ms: u64) -> bool {
         self.peers
             .get(peer)
-            .is_some_and(|r| r.score(now_ms).delivered_bytes >= 1.0)
+            .is_some_and(|record| record.score(now_ms).delivered_bytes >= 1.0)
     }
 
     /// Every peer with a record and its score at `now_ms`, best first.
@@ -402,7 +431,7 @@ impl ReputationTable {
         let mut all: Vec<_> = self
             .peers
             .iter()
-            .map(|(p, r)| (*p, r.score(now_ms)))
+            .map(|(peer, record)| (*peer, record.score(now_ms)))
             .collect();
         all.sort_by(|a, b| b.1.value.total_cmp(&a.1.value).then_with(|| a.0.cmp(&b.0)));
         all
@@ -414,32 +443,36 @@ impl ReputationTable {
         let peers = &self.peers;
         self.dirty
             .drain()
-            .map(|p| (p.to_bytes(), peers.get(&p).map(cbor::to_vec)))
+            .map(|peer| (peer.to_bytes(), peers.get(&peer).map(cbor::to_vec)))
             .collect()
     }
 
-    /// Restores one saved record. False when it is damaged or the table is full, and it is skipped.
+    /// Restores one saved record. Returns false, and skips it, if it is corrupt or the table is
+    /// full.
     pub fn restore(&mut self, key: &[u8], value: &[u8]) -> bool {
-        let (Ok(peer), Ok(record)) = (
-            PeerId::from_bytes(key),
-            cbor::from_slice::<Record>(value, MAX_RECORD_BYTES),
-        ) else {
+        let Ok(peer) = PeerId::from_bytes(key) else {
             return false;
         };
-        if !record.is_sane() || self.peers.len() >= MAX_PEERS {
+        let Ok(record) = cbor::from_slice::<Record>(value, MAX_RECORD_BYTES) else {
+            return false;
+        };
+        if !record.is_valid() || self.peers.len() >= MAX_PEERS {
             return false;
         }
+
         self.peers.insert(peer, record);
         true
     }
 
-    fn forget_some(&mut self, now_ms: u64) {
+    /// Evicts the sixteenth of the table that has the least evidence.
+    fn evict(&mut self, now_ms: u64) {
         let mut weights: Vec<(f64, PeerId)> = self
             .peers
             .iter()
-            .map(|(p, r)| (r.weight(now_ms), *p))
+            .map(|(peer, record)| (record.weight(now_ms), *peer))
             .collect();
         weights.sort_by(|a, b| a.0.total_cmp(&b.0));
+
         for (_, peer) in weights.into_iter().take(MAX_PEERS / 16) {
             self.peers.remove(&peer);
             self.dirty.insert(peer);
@@ -458,6 +491,7 @@ pub(crate) fn fuzz(data: &[u8]) {
     if !all.restore(&peer.to_bytes(), input.0) {
         return;
     }
+
     for observation in [
         Observation::DontHave,
         Observation::Timeout,
@@ -491,9 +525,11 @@ mod tests {
         let peer = PeerId::random();
         let mut table = ReputationTable::new();
         assert_eq!(table.score(&peer, T0).value, NEUTRAL);
+
         table.note(peer, GOOD, T0, 0.0);
         let good = table.score(&peer, T0).value;
         assert!(good > NEUTRAL, "{good}");
+
         let bad_peer = PeerId::random();
         table.note(bad_peer, Observation::Timeout, T0, 0.0);
         assert!(table.score(&bad_peer, T0).value < NEUTRAL);
@@ -505,6 +541,7 @@ mod tests {
     fn the_rate_of_bursts_is_their_bytes_over_their_time() {
         let peer = PeerId::random();
         let mut table = ReputationTable::new();
+
         // Ten messages of 100 kB every 100 ms.
         for took in [100_000, 0, 0, 0, 0, 0, 0, 0, 0, 0]
             .repeat(100)
@@ -522,6 +559,7 @@ mod tests {
                 0.0,
             );
         }
+
         let rate = table.score(&peer, T0).bytes_per_second.unwrap();
         assert!((9.5e6..10.5e6).contains(&rate), "{rate}");
     }
@@ -535,6 +573,7 @@ mod tests {
             table.note(good, GOOD, T0, 0.0);
             table.note(bad, Observation::HaveWithoutDelivery, T0, 0.0);
         }
+
         let month = T0 + 30 * 24 * 3_600_000;
         assert!((table.score(&good, month).value - NEUTRAL).abs() < 0.01);
         assert!((table.score(&bad, month).value - NEUTRAL).abs() < 0.01);
@@ -553,8 +592,10 @@ mod tests {
             assert!(!table.usable(&peer, T0 + wait * 1000 - 1), "failure {n}");
             assert!(table.usable(&peer, T0 + wait * 1000), "failure {n}");
         }
+
         table.note(peer, GOOD, T0, 0.0);
         assert!(table.usable(&peer, T0));
+
         table.note(peer, Observation::Timeout, T0, 0.0);
         table.note(peer, Observation::DontHave, T0, 0.0);
         assert!(table.usable(&peer, T0), "an answer ends the wait");
@@ -610,6 +651,7 @@ mod tests {
             (table.blocked(T0), table.blocked(T0 + 1000)),
             (vec![(peer, T0 + 1000)], vec![])
         );
+
         let mut restarted = ReputationTable::new();
         for (key, value) in table.take_dirty() {
             assert!(restarted.restore(&key, &value.unwrap()));
@@ -628,6 +670,7 @@ mod tests {
         let peer = PeerId::random();
         assert!(!table.restore(b"junk", &[]));
         assert!(!table.restore(&peer.to_bytes(), b"junk"));
+
         let nan = Record {
             good: f64::NAN,
             ..Record::default()
@@ -644,6 +687,7 @@ mod tests {
         for _ in 0..MAX_PEERS + 10 {
             table.note(PeerId::random(), Observation::DialFailed, T0, 0.0);
         }
+
         assert!(table.peers.len() <= MAX_PEERS);
         assert!(!table.usable(&banned, T0));
     }
@@ -669,7 +713,10 @@ mod tests {
     proptest! {
         #[test]
         fn scores_stay_in_bounds_whatever_happens(
-            observations in proptest::collection::vec((any_observation(), 0u64..1 << 36, 0.0f64..1.0), 1..200),
+            observations in proptest::collection::vec(
+                (any_observation(), 0u64..1 << 36, 0.0f64..1.0),
+                1..200,
+            ),
         ) {
             let peer = PeerId::random();
             let mut table = ReputationTable::new();
@@ -696,6 +743,7 @@ mod tests {
         table.note(peer, Observation::Unasked { bytes: 64 << 20 }, T0, 0.0);
         table.note(peer, Observation::BadBytes, T0, 0.0);
         assert_eq!(table.blocked(T0), [(peer, until)]);
+
         assert!(table.unban(&peer, T0));
         table.note(peer, Observation::Unasked { bytes: 1_000 }, T0, 0.0);
         assert!(

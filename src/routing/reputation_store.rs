@@ -18,8 +18,8 @@ use crate::{
 };
 
 const TABLE: &str = "reputation";
-const PAGE: usize = 1024;
-const SAVE_EVERY: Duration = Duration::from_secs(5);
+const PAGE_SIZE: usize = 1024;
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The reputation of peers, across restarts. Cheap to clone.
 #[derive(Clone)]
@@ -41,21 +41,23 @@ impl ReputationStore {
         let mut after: Option<Vec<u8>> = None;
         loop {
             let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
-            let page = match soft.scan(TABLE, from, Bound::Unbounded, PAGE) {
+            let page = match soft.scan(TABLE, from, Bound::Unbounded, PAGE_SIZE) {
                 Ok(page) => page,
                 Err(error) => {
-                    tracing::warn!(%error, "reputation could not be read; all scores start at 0.5");
+                    tracing::warn!(%error, "failed to read peer reputation; scores start at 0.5");
                     break;
                 }
             };
+
             for (key, value) in &page {
                 table.restore(key, value);
             }
             match page.last() {
-                Some((key, _)) if page.len() == PAGE => after = Some(key.clone()),
+                Some((key, _)) if page.len() == PAGE_SIZE => after = Some(key.clone()),
                 _ => break,
             }
         }
+
         ReputationStore {
             inner: Arc::new(Inner {
                 table: Mutex::new(table),
@@ -70,16 +72,18 @@ impl ReputationStore {
         let store = self.clone();
         let group = tasks.clone();
         tasks.spawn_graceful("save reputation", async move {
-            let mut ticks = tokio::time::interval(SAVE_EVERY);
+            let mut ticks = tokio::time::interval(SAVE_INTERVAL);
             ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
             loop {
                 let stop = tokio::select! {
                     () = group.stopped() => true,
                     _ = ticks.tick() => false,
                 };
+
                 let saver = store.clone();
                 if let Err(error) = crate::base::spawn_blocking(move || saver.save()).await {
-                    tracing::warn!(%error, "saving reputation failed");
+                    tracing::warn!(%error, "failed to save peer reputation");
                 }
                 if stop {
                     return;
@@ -91,16 +95,20 @@ impl ReputationStore {
     /// Saves the records that changed since the last call; blocks on the store.
     pub fn save(&self) {
         if let Err(error) = self.commit() {
-            tracing::warn!(%error, "reputation could not be saved; recent observations are lost at the next start");
+            tracing::warn!(
+                %error,
+                "failed to save peer reputation; recent observations will be lost on restart"
+            );
         }
     }
 
     fn commit(&self) -> Result<(), StoreError> {
-        let _turn = self.inner.saving.lock();
+        let _guard = self.inner.saving.lock();
         let dirty = self.table().take_dirty();
         if dirty.is_empty() {
             return Ok(());
         }
+
         let mut batch = Batch::new();
         for (key, value) in dirty {
             match value {
@@ -115,8 +123,9 @@ impl ReputationStore {
     pub(super) fn sync(&self) -> Result<(), StoreError> {
         self.commit()?;
         self.inner.soft.sync()?;
+
         if self.inner.soft.drops_writes() {
-            let reason = "its folder cannot be written; the daemon's log says why".into();
+            let reason = "the store's folder is not writable; see the daemon's log".into();
             return Err(StoreError::Engine {
                 engine: "soft",
                 reason,
@@ -135,7 +144,7 @@ impl ReputationStore {
             .note(peer, observation, time::unix_ms(), random::fraction());
     }
 
-    /// Bans a peer for the operator.
+    /// Bans a peer at the operator's request.
     pub fn ban(&self, peer: PeerId, until_ms: u64) {
         self.table().ban(peer, until_ms, time::unix_ms());
     }
@@ -175,9 +184,9 @@ impl ReputationStore {
     pub fn rank(&self, peers: &mut [PeerId]) {
         let table = self.table();
         let now = time::unix_ms();
-        rank::rank(peers, |p| PeerStatus {
-            usable: table.usable(p, now),
-            value: table.score(p, now).value,
+        rank::rank(peers, |peer| PeerStatus {
+            usable: table.usable(peer, now),
+            value: table.score(peer, now).value,
         });
     }
 
@@ -188,7 +197,7 @@ impl ReputationStore {
             let now = time::unix_ms();
             peers
                 .into_iter()
-                .filter(|p| table.has_delivered(p, now))
+                .filter(|peer| table.has_delivered(peer, now))
                 .collect()
         };
         self.rank(&mut known);

@@ -30,16 +30,16 @@ use crate::{
 };
 
 /// Capacity of a search's result channel.
-const CANDIDATES: usize = 64;
-/// Most providers of the DHT in one search. Many have left; the caller ends the search when it has
-/// reached enough.
-const DHT_PROVIDERS: usize = 256;
-/// Most connected peers with earlier deliveries in one search.
-const CONNECTED: usize = 8;
-/// Most concurrent searches in the DHT.
-const SEARCHES: usize = 64;
-/// CIDs waiting to enter the provide queue.
-const INTAKE: usize = 4096;
+const CANDIDATE_CAPACITY: usize = 64;
+/// Maximum number of DHT providers per search. It is high because many have left; the caller ends
+/// the search when it has reached enough.
+const MAX_DHT_PROVIDERS: usize = 256;
+/// Maximum number of connected peers that a search returns for their earlier deliveries.
+const MAX_CONNECTED_CANDIDATES: usize = 8;
+/// Maximum number of concurrent searches in the DHT.
+const MAX_SEARCHES: usize = 64;
+/// Capacity of the channels that lead to the provide queue.
+const INTAKE_CAPACITY: usize = 4096;
 
 /// Where a candidate comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -49,7 +49,7 @@ pub enum CandidateSource {
         /// The peer that returned the record.
         from: PeerId,
     },
-    /// It is connected and has delivered blocks before.
+    /// A connected peer that has delivered blocks before.
     Connected,
     /// A local hint ([`Routing::hint`]).
     Hint,
@@ -60,14 +60,14 @@ pub enum CandidateSource {
 pub struct Candidate {
     /// The peer.
     pub peer: PeerId,
-    /// Its known addresses.
+    /// The peer's known addresses.
     pub addrs: Vec<Multiaddr>,
-    /// Where it comes from.
+    /// How the peer was found.
     pub source: CandidateSource,
 }
 
 /// Lists the roots to announce in pages, in any stable order: `(after, limit)` returns about
-/// `limit` roots behind `after`; an empty page ends the list.
+/// `limit` roots that follow `after`; an empty page ends the list.
 pub type RootPages = Arc<dyn Fn(Option<Cid>, usize) -> BoxFuture<'static, Vec<Cid>> + Send + Sync>;
 
 /// Finds providers, ranks peers, announces CIDs. Cheap to clone; all clones are the same service.
@@ -78,7 +78,8 @@ pub struct Routing {
 
 struct Inner {
     net: Net,
-    /// Has its own limit of queries, so that searches for blocks do not delay those of users.
+    /// A DHT handle with its own query limit, so that searches for blocks do not delay users'
+    /// queries.
     dht: Dht,
     reputation: ReputationStore,
     hints: Mutex<Hints>,
@@ -96,31 +97,32 @@ impl Routing {
     pub fn start(net: Net, soft: Arc<dyn Kv>, tasks: &Tasks) -> Routing {
         let reputation = ReputationStore::open(soft.clone());
         reputation.save_in_background(tasks);
-        let (announce, intake) = mpsc::channel(INTAKE);
-        let (announce_later, later) = mpsc::channel(INTAKE);
+
+        let (announce, intake) = mpsc::channel(INTAKE_CAPACITY);
+        let (announce_later, later) = mpsc::channel(INTAKE_CAPACITY);
         tasks.spawn("announce later", forward_in_bursts(later, announce.clone()));
+
         let (roots, roots_seen) = watch::channel(None);
         let events = net.peers().subscribe();
         let announcements = Arc::new(Announcements::default());
-        let addresses = net.peers().address_changes();
-        let clock = Default::default();
         let progress = Progress {
             soft,
             shared: announcements.clone(),
-            addresses,
-            clock,
+            addresses: net.peers().address_changes(),
+            clock: Default::default(),
         };
         tasks.spawn(
             "announce",
             announcer(net.dht().separate(), events, intake, roots_seen, progress),
         );
+
         let inner = Inner {
             dht: net.dht().separate(),
             net,
             reputation,
             hints: Mutex::new(Hints::new()),
             placements: OnceLock::new(),
-            searches: Arc::new(Semaphore::new(SEARCHES)),
+            searches: Arc::new(Semaphore::new(MAX_SEARCHES)),
             announce,
             announce_later,
             roots,
@@ -130,12 +132,10 @@ impl Routing {
         let routing = Routing {
             inner: Arc::new(inner),
         };
-        routing
-            .inner
-            .reputation
-            .blocked()
-            .into_iter()
-            .for_each(|(peer, _)| routing.block_while_banned(peer));
+
+        for (peer, _) in routing.inner.reputation.blocked() {
+            routing.block_while_banned(peer);
+        }
         routing
     }
 
@@ -152,7 +152,7 @@ impl Routing {
         cid: &Cid,
         gate: BoxFuture<'static, bool>,
     ) -> mpsc::Receiver<Candidate> {
-        let (out, candidates) = mpsc::channel(CANDIDATES);
+        let (out, candidates) = mpsc::channel(CANDIDATE_CAPACITY);
         let routing = self.clone();
         let cid = *cid;
         self.inner.tasks.spawn("find", async move {
@@ -168,6 +168,7 @@ impl Routing {
     async fn search(&self, cid: Cid, gate: BoxFuture<'static, bool>, out: mpsc::Sender<Candidate>) {
         let inner = &self.inner;
         let mut filter = CandidateFilter::new(inner.net.local_peer());
+
         let hinted = self.hints(&cid).into_iter().map(|(peer, addrs)| Candidate {
             peer,
             addrs,
@@ -178,12 +179,12 @@ impl Routing {
             .reputation
             .deliverers(connected)
             .into_iter()
-            .take(CONNECTED);
-        let proven = proven.map(|peer| Candidate {
-            peer,
-            addrs: Vec::new(),
-            source: CandidateSource::Connected,
-        });
+            .take(MAX_CONNECTED_CANDIDATES)
+            .map(|peer| Candidate {
+                peer,
+                addrs: Vec::new(),
+                source: CandidateSource::Connected,
+            });
         for candidate in hinted.chain(proven) {
             let fitness = inner.reputation.fitness(&candidate.peer);
             if let Some(candidate) = filter.admit(candidate.peer, fitness, candidate)
@@ -192,15 +193,17 @@ impl Routing {
                 return;
             }
         }
+
         if !gate.await {
             return;
         }
         let Ok(_permit) = inner.searches.acquire().await else {
             return;
         };
+
         let mut records = inner
             .dht
-            .find_providers(&cid.hash().to_bytes(), DHT_PROVIDERS)
+            .find_providers(&cid.hash().to_bytes(), MAX_DHT_PROVIDERS)
             .await;
         while let Some(record) = records.recv().await {
             let source = CandidateSource::Dht { from: record.from };
@@ -216,6 +219,7 @@ impl Routing {
                 return;
             }
         }
+
         for candidate in filter.rest() {
             if out.send(candidate).await.is_err() {
                 return;
@@ -228,13 +232,15 @@ impl Routing {
         self.inner
             .placements
             .get_or_init(|| Placements::new(Arc::downgrade(&locator), self.inner.tasks.clone()));
+
+        // `Placements` holds the locator weakly. This task keeps it alive until the service stops.
         self.inner.tasks.spawn("locator", async move {
             let _owned = locator;
             std::future::pending::<()>().await;
         });
     }
 
-    /// `Some` while this node is a member of a cluster.
+    /// The cluster's placements; `None` unless this node is a member of a cluster.
     pub(crate) fn placements(&self) -> Option<&Placements> {
         self.inner
             .placements
@@ -242,8 +248,8 @@ impl Routing {
             .filter(|placements| placements.is_member())
     }
 
-    /// The members that the cluster names for `cid`. For a part, the providers of its pin follow:
-    /// no member may have copied it yet.
+    /// Streams the cluster members that hold `cid`. For a part, the providers of its pin follow,
+    /// because no member may have copied the part yet.
     pub(crate) async fn find_in_cluster(&self, cid: Cid) -> Option<BoxStream<'static, Candidate>> {
         let mut placement = self.placements()?.ask(cid).await?;
 
@@ -301,7 +307,8 @@ impl Routing {
         self.inner.reputation.usable(peer)
     }
 
-    /// Bans a peer for this long: it may not connect, and gets no requests. Also after a restart.
+    /// Bans a peer for `duration`: it may not connect, and gets no requests. The ban survives a
+    /// restart.
     pub fn ban(&self, peer: PeerId, duration: Duration) {
         self.inner.reputation.ban(
             peer,
@@ -310,8 +317,10 @@ impl Routing {
         self.block_while_banned(peer);
     }
 
+    /// Blocks a peer's connections until its ban, which may be extended meanwhile, has expired.
     fn block_while_banned(&self, peer: PeerId) {
         self.inner.net.peers().block(peer);
+
         let net = self.inner.net.clone();
         let reputation = self.inner.reputation.clone();
         self.inner.tasks.spawn("end of a ban", async move {
@@ -320,19 +329,17 @@ impl Routing {
                 .into_iter()
                 .find(|(other, _)| *other == peer)
             {
-                tokio::time::sleep(Duration::from_millis(
-                    until_ms.saturating_sub(time::unix_ms()),
-                ))
-                .await;
+                let remaining_ms = until_ms.saturating_sub(time::unix_ms());
+                tokio::time::sleep(Duration::from_millis(remaining_ms)).await;
             }
             net.peers().unblock(peer);
         });
     }
 
-    /// Writes bans and scores to the disk now, and not within seconds.
+    /// Writes bans and scores to disk now, without waiting for the periodic save.
     pub(crate) async fn sync(&self) -> Result<(), crate::store::StoreError> {
         let reputation = self.inner.reputation.clone();
-        // When the node stops, it saves them too.
+        // The task is cancelled only when the node stops, which saves them too.
         spawn_blocking(move || reputation.sync())
             .await
             .unwrap_or(Ok(()))
@@ -344,7 +351,7 @@ impl Routing {
         self.inner.reputation.unban(peer)
     }
 
-    /// Numbers of the announcements.
+    /// Statistics of this node's DHT announcements.
     pub fn provide_stat(&self) -> ProvideStat {
         *self.inner.announcements.stat()
     }
@@ -363,7 +370,7 @@ impl Routing {
     /// once when a new peer connects; if the queue is full, all roots are announced again when it
     /// has capacity.
     pub async fn provide(&self, cid: &Cid) {
-        // It fails only while the node is stopping.
+        // Sending fails only while the node is stopping.
         let _ = self.inner.announce.send(*cid).await;
     }
 
@@ -389,6 +396,7 @@ impl Routing {
         let dht = self.inner.net.dht().separate();
         let shared = self.inner.announcements.clone();
         let publish = move |keys| all_blocks::publish(dht.clone(), shared.clone(), keys);
+
         let addresses = self.inner.net.peers().address_changes();
         let shared = self.inner.announcements.clone();
         self.inner.tasks.spawn(

@@ -15,12 +15,12 @@ use crate::{
     web::{Body, Request},
 };
 
-/// An id is an inline multihash that begins with this, as no public key does.
-const ID_MARK: &[u8] = b"http";
+/// An endpoint's id is an identity multihash with this prefix, which no public key has.
+const ID_PREFIX: &[u8] = b"http";
 const ID_DIGEST_BYTES: usize = 20;
 const MAX_URL_BYTES: usize = 1024;
 const ROUTING_PATH: &str = "/routing/v1";
-/// Shown for a path, which may hold an access key.
+/// Displayed in place of a URL's path, which may hold an access key.
 const HIDDEN: &str = "(hidden)";
 
 /// A URL to which paths are appended. It is formatted as its origin, so no log has its path.
@@ -28,13 +28,13 @@ const HIDDEN: &str = "(hidden)";
 pub(crate) struct Endpoint {
     base: Arc<str>,
     id: PeerId,
-    /// A router that is asked for nothing else.
+    /// Whether this is a router that is asked only for providers, not for peers or names.
     pub(super) providers_only: bool,
 }
 
 /// Whether an id is that of an [`Endpoint`].
 pub(crate) fn is_endpoint(id: &PeerId) -> bool {
-    id.as_ref().code() == 0 && id.as_ref().digest().starts_with(ID_MARK)
+    id.as_ref().code() == 0 && id.as_ref().digest().starts_with(ID_PREFIX)
 }
 
 /// A URL for display: without its path, unless that is one of the protocols' own.
@@ -53,22 +53,21 @@ pub(crate) fn hide_path(url: &str) -> String {
 
 /// A URL in its normal form, without a trailing slash.
 fn normalize(text: &str) -> Result<String, String> {
-    // It is not quoted, since it may have a password.
+    // The error does not quote the URL, which may contain a password.
     if text.contains(['@', '?', '#']) {
         return Err("a URL with a user, a query or a fragment".into());
     }
     if text.ends_with(HIDDEN) {
-        return Err(format!("{HIDDEN} in place of a URL's path"));
+        return Err(format!("`{HIDDEN}` in place of a URL's path"));
     }
 
     let url = Url::parse(text)
         .ok()
-        .filter(|url| matches!(url.scheme(), "http" | "https"));
-    let url = url
+        .filter(|url| matches!(url.scheme(), "http" | "https"))
         .filter(|url| url.as_str().len() <= MAX_URL_BYTES && url.as_str().parse::<Uri>().is_ok());
     let url = url.ok_or_else(|| {
         format!(
-            "'{:.80}', which is no URL that begins with https:// or http://",
+            "`{:.80}`, which is not a valid `https://` or `http://` URL",
             hide_path(text)
         )
     })?;
@@ -76,13 +75,13 @@ fn normalize(text: &str) -> Result<String, String> {
 }
 
 /// Removes `suffix` from the path of `url`, but not from its host.
-fn without<'a>(url: &'a str, suffix: &str) -> Option<&'a str> {
+fn strip_path_suffix<'a>(url: &'a str, suffix: &str) -> Option<&'a str> {
     url.strip_suffix(suffix).filter(|rest| rest.contains("://"))
 }
 
 impl Endpoint {
     fn new(base: &str, providers_only: bool) -> Endpoint {
-        let digest = [ID_MARK, &Sha256::digest(base)[..ID_DIGEST_BYTES]].concat();
+        let digest = [ID_PREFIX, &Sha256::digest(base)[..ID_DIGEST_BYTES]].concat();
         let id = PeerId::from_bytes(&[&[0, digest.len() as u8], &digest[..]].concat());
         Endpoint {
             base: base.into(),
@@ -91,19 +90,23 @@ impl Endpoint {
         }
     }
 
-    /// A gateway's URL, with or without `/ipfs`. The error describes the text, as a noun.
+    /// Parses a gateway's URL, with or without `/ipfs`. The error is a noun phrase that describes
+    /// the invalid text.
     pub(crate) fn gateway(text: &str) -> Result<Endpoint, String> {
         let url = normalize(text)?;
-        Ok(Endpoint::new(without(&url, "/ipfs").unwrap_or(&url), false))
+        Ok(Endpoint::new(
+            strip_path_suffix(&url, "/ipfs").unwrap_or(&url),
+            false,
+        ))
     }
 
     /// A router's URL, with or without `/routing/v1`. With `/routing/v1/providers` it is asked for
     /// providers only.
     pub(crate) fn router(text: &str) -> Result<Endpoint, String> {
         let url = normalize(text)?;
-        let providers_only = without(&url, &format!("{ROUTING_PATH}/providers"));
+        let providers_only = strip_path_suffix(&url, &format!("{ROUTING_PATH}/providers"));
         let root = providers_only
-            .or(without(&url, ROUTING_PATH))
+            .or(strip_path_suffix(&url, ROUTING_PATH))
             .unwrap_or(&url);
         Ok(Endpoint::new(
             &format!("{root}{ROUTING_PATH}"),
@@ -123,11 +126,13 @@ impl Endpoint {
             [host, security @ ..] => (host, 443, security),
             [] => return None,
         };
+
         let host = match security {
             [Protocol::Https] | [Protocol::Tls, Protocol::Http] => host,
             [Protocol::Tls, name @ Protocol::Sni(_), Protocol::Http] => name,
             _ => return None,
         };
+
         let host = match host {
             Protocol::Ip4(ip) => url::Host::Ipv4(*ip),
             Protocol::Ip6(ip) => url::Host::Ipv6(*ip),
@@ -137,11 +142,12 @@ impl Endpoint {
             | Protocol::Sni(name) => url::Host::parse(name).ok()?,
             _ => return None,
         };
+
         Endpoint::gateway(&format!("https://{host}:{port}")).ok()
     }
 
-    /// The id of its reputation. It is not the peer id in a provider's record: anyone could have
-    /// that peer banned.
+    /// The id under which the endpoint's reputation is kept. It is not the peer id of a provider
+    /// record, because a forged record could then get that peer banned.
     pub(crate) fn id(&self) -> PeerId {
         self.id
     }
@@ -160,10 +166,12 @@ impl Endpoint {
             .parse()
             .expect("the base is a URI");
         let mut request = Request::builder().method(method).header(ACCEPT, accept);
-        // Under that name, gateways redirect to a subdomain.
+
+        // Gateways redirect requests for `localhost` to a subdomain.
         if uri.scheme_str() == Some("http") && uri.host() == Some("localhost") {
             request = request.header(HOST, format!("127.0.0.1:{}", uri.port_u16().unwrap_or(80)));
         }
+
         request
             .uri(uri)
             .body(Body::empty())
@@ -198,6 +206,7 @@ mod tests {
             Endpoint::gateway("http://ipfs/").unwrap().to_string(),
             "http://ipfs"
         );
+
         for text in [
             "https://a.example",
             "https://a.example/routing/v1/",
@@ -210,6 +219,7 @@ mod tests {
             );
         }
         assert!(is_endpoint(&plain.id()) && !is_endpoint(&PeerId::random()));
+
         for wrong in [
             "a.example",
             "localhost:8080",

@@ -10,40 +10,42 @@ use crate::{
     web::{Response, WebError},
 };
 
-/// A failure of a service, unlike its answer that it does not have a block or record.
+/// A failure of an HTTP service. A response that it lacks a block or a record is not a failure.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
     #[error(transparent)]
     Transport(#[from] WebError),
-    #[error("it does not answer")]
-    Silent,
-    #[error("it answers {status}")]
+    #[error("request timed out")]
+    Timeout,
+    #[error("server returned {status}")]
     Status {
         status: StatusCode,
         retry_after: Duration,
     },
     /// A parked domain or a captive portal.
-    #[error("it answers with a web page")]
+    #[error("server returned a web page")]
     WebPage,
-    #[error("its answer is {0}")]
+    #[error("the response is {0}")]
     Malformed(&'static str),
-    #[error("it sent bytes that do not match the CID")]
+    #[error("the response does not match the CID")]
     WrongBytes,
 }
 
 impl From<tokio::time::error::Elapsed> for Failure {
     fn from(_: tokio::time::error::Elapsed) -> Self {
-        Failure::Silent
+        Failure::Timeout
     }
 }
 
 impl Failure {
-    pub(crate) const CUT_OFF: Failure = Failure::Malformed("cut off");
+    pub(crate) const TRUNCATED: Failure = Failure::Malformed("truncated");
     pub(crate) const TOO_LONG: Failure = Failure::Malformed("too long");
-    pub(crate) const NO_BLOCK: Failure = Failure::Malformed("no block");
+    pub(crate) const NOT_A_BLOCK: Failure = Failure::Malformed("not a block");
 
+    /// The failure for an unexpected status, with the response's `Retry-After` in seconds or as a
+    /// date.
     pub(super) fn of_status(response: &Response) -> Failure {
-        let stated = response
+        let header = response
             .headers()
             .get(RETRY_AFTER)
             .and_then(|value| value.to_str().ok());
@@ -54,30 +56,34 @@ impl Failure {
                 .duration_since(now)
                 .ok()
         };
-        let wait = stated.and_then(|text| {
+        let wait = header.and_then(|text| {
             text.parse()
                 .map(Duration::from_secs)
                 .ok()
                 .or_else(|| until(text))
         });
+
         Failure::Status {
             status: response.status(),
             retry_after: wait.unwrap_or_default().min(MAX_BACKOFF),
         }
     }
 
-    /// Whether it may come from a rate limit. That of nginx answers 503 by default.
+    /// Whether the failure may come from a rate limiter. nginx's answers 503 by default.
     pub(crate) fn is_busy(&self) -> bool {
         matches!(self, Failure::Status { status, .. } if matches!(status.as_u16(), 429 | 503))
     }
 
-    /// Whether other blocks may be there: a gateway answers 502 for a CID without providers, or
-    /// redirects to another.
+    /// Whether the service may still have other blocks: a gateway answers 502 for a CID without
+    /// providers, or redirects to another gateway.
     pub(crate) fn concerns_one_block(&self) -> bool {
-        matches!(self, Failure::Status { status, .. } if status.is_redirection() || *status == StatusCode::BAD_GATEWAY)
+        let Failure::Status { status, .. } = self else {
+            return false;
+        };
+        status.is_redirection() || *status == StatusCode::BAD_GATEWAY
     }
 
-    /// How long the service has asked to be left alone.
+    /// The delay that the service requested with `Retry-After`; zero without one.
     pub(crate) fn retry_after(&self) -> Duration {
         match self {
             Failure::Status { retry_after, .. } => *retry_after,
@@ -85,12 +91,13 @@ impl Failure {
         }
     }
 
+    /// How the failure counts in the service's reputation.
     pub(crate) fn observation(&self) -> Observation {
         match self {
             Failure::Transport(_) | Failure::Status { .. } | Failure::WebPage => {
                 Observation::DialFailed
             }
-            Failure::Silent => Observation::Timeout,
+            Failure::Timeout => Observation::Timeout,
             Failure::Malformed(_) => Observation::HaveWithoutDelivery,
             Failure::WrongBytes => Observation::BadBytes,
         }

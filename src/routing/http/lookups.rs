@@ -16,7 +16,7 @@ use crate::{
 };
 
 impl HttpRouting {
-    /// The routers that may be told a CID.
+    /// The routers to which the peer filter lets this node reveal `cid`.
     fn routers_for(&self, cid: &Cid) -> impl Iterator<Item = &Arc<Router>> {
         let key = cid.hash().to_bytes();
         self.routers()
@@ -24,11 +24,12 @@ impl HttpRouting {
             .filter(move |router| self.0.net.filter().may_search(&router.endpoint.id(), &key))
     }
 
-    /// The providers that the routers name. A peer may have several records.
+    /// The providers that the routers return. A peer may have several records.
     pub(crate) fn providers_at_routers(&self, cid: &Cid) -> BoxStream<'static, PeerRecord> {
         stream::select_all(self.routers_for(cid).map(|router| router.providers(cid))).boxed()
     }
 
+    /// A peer's addresses, from the first router that has any.
     async fn peer_at_routers(&self, peer: PeerId) -> Option<Vec<Multiaddr>> {
         let mut answers = stream::SelectAll::new();
         answers.extend(
@@ -46,19 +47,20 @@ impl HttpRouting {
         cid: &Cid,
         limit: usize,
     ) -> BoxStream<'static, ProviderRecord> {
-        let of_dht = self
+        let from_dht = self
             .0
             .net
             .dht()
             .find_providers(&cid.hash().to_bytes(), limit)
             .await;
-        let mut all = vec![ReceiverStream::new(of_dht).boxed()];
+        let mut all = vec![ReceiverStream::new(from_dht).boxed()];
         for router in self.routers_for(cid) {
             let from = router.endpoint.id();
             let convert =
                 move |PeerRecord { peer, addrs, .. }| ProviderRecord { peer, addrs, from };
             all.push(router.providers(cid).map(convert).boxed());
         }
+
         let mut seen = HashSet::new();
         stream::select_all(all)
             .filter(move |record| ready(seen.insert(record.peer)))

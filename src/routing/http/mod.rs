@@ -36,13 +36,14 @@ pub(crate) use router::Router;
 pub(crate) const RAW_BLOCK: &str = "application/vnd.ipld.raw";
 /// The empty inline block, which every trustless gateway serves.
 const PROBE_CID: &str = "bafkqaaa";
-/// No CID: for a valid one a router may search half a minute before it answers.
+/// The path of a router probe. It has no valid CID, for which a router might search for half a
+/// minute.
 const ROUTER_PROBE: &str = "/providers/probe";
 const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Providers whose URLs are remembered, to show them beside their scores.
 const MAX_REMEMBERED: NonZeroUsize = NonZeroUsize::new(1024).unwrap();
 
-/// The services that the operator, or the profile, has named.
+/// The HTTP services configured by the operator or the profile.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct HttpOptions {
     pub routers: Vec<Endpoint>,
@@ -52,7 +53,7 @@ pub(crate) struct HttpOptions {
     pub from_dht: bool,
 }
 
-/// What a named service is used for.
+/// The kind of a configured service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ServiceKind {
     Router,
@@ -61,15 +62,14 @@ pub(crate) enum ServiceKind {
 
 impl fmt::Display for ServiceKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if *self == ServiceKind::Router {
-            "router"
-        } else {
-            "gateway"
+        f.write_str(match self {
+            ServiceKind::Router => "router",
+            ServiceKind::Gateway => "gateway",
         })
     }
 }
 
-/// A named router or gateway.
+/// A configured router or gateway.
 #[derive(Clone, Debug)]
 pub(crate) struct Service {
     pub kind: ServiceKind,
@@ -85,46 +85,49 @@ struct Inner {
     routing: Routing,
     options: HttpOptions,
     routers: Vec<Arc<Router>>,
-    named: Client,
-    /// With a pool of its own, so that no provider's URL gets a connection that only a named one
-    /// may have.
+    /// The client for configured services.
+    trusted: Client,
+    /// The client for providers' URLs. It has its own pool, so that it never reuses a connection
+    /// that is allowed only for a configured service.
     untrusted: Client,
     providers: Mutex<LruCache<PeerId, Endpoint>>,
 }
 
 impl HttpRouting {
-    /// Contacts nothing yet. It fails only over the CA file.
+    /// Creates the clients without connecting. Fails only if the CA file is unusable.
     pub(crate) fn new(
         net: Net,
         routing: Routing,
         options: HttpOptions,
     ) -> Result<HttpRouting, WebError> {
-        let client = |is_named| {
+        let client = |is_configured| {
             let peers = net.peers().clone();
-            let filter: IpFilter = Arc::new(move |ip| peers.may_contact(ip, is_named));
+            let filter: IpFilter = Arc::new(move |ip| peers.may_contact(ip, is_configured));
             Client::new(ClientOptions {
                 ca_file: options.ca_file.clone(),
                 filter: Some(filter),
                 ..Default::default()
             })
         };
-        let named = client(true)?;
+        let trusted = client(true)?;
         let untrusted = client(false)?;
+
         let router = |endpoint: &Endpoint| {
             Arc::new(Router::new(
                 endpoint.clone(),
-                named.clone(),
+                trusted.clone(),
                 routing.clone(),
             ))
         };
         let routers = options.routers.iter().map(router).collect();
         let providers = Mutex::new(LruCache::new(MAX_REMEMBERED));
+
         Ok(HttpRouting(Arc::new(Inner {
             net,
             routing,
             options,
             routers,
-            named,
+            trusted,
             untrusted,
             providers,
         })))
@@ -140,7 +143,7 @@ impl HttpRouting {
 
     /// The routers, then the gateways.
     pub(crate) fn services(&self) -> Vec<Service> {
-        let of = |kind| {
+        let service_of = |kind| {
             move |endpoint: &Endpoint| Service {
                 kind,
                 endpoint: endpoint.clone(),
@@ -151,8 +154,8 @@ impl HttpRouting {
         } = self.options();
         routers
             .iter()
-            .map(of(ServiceKind::Router))
-            .chain(gateways.iter().map(of(ServiceKind::Gateway)))
+            .map(service_of(ServiceKind::Router))
+            .chain(gateways.iter().map(service_of(ServiceKind::Gateway)))
             .collect()
     }
 
@@ -160,27 +163,31 @@ impl HttpRouting {
         self.0.providers.lock()
     }
 
-    /// The URL of a provider's address, if it is one of HTTPS.
+    /// Converts a provider's HTTPS address to an endpoint, and remembers it for
+    /// [`HttpRouting::describe`]. `None` for other addresses.
     pub(crate) fn provider_at(&self, address: &Multiaddr) -> Option<Endpoint> {
         let endpoint = Endpoint::provider(address)?;
         self.providers().put(endpoint.id(), endpoint.clone());
         Some(endpoint)
     }
 
-    /// The URL that a reputation belongs to; `None` for that of a peer.
+    /// The URL that a reputation id belongs to; `None` if it is a peer's id.
     pub(crate) fn describe(&self, id: &PeerId) -> Option<String> {
-        is_endpoint(id).then(|| {
-            let named = self
-                .services()
-                .into_iter()
-                .map(|service| service.endpoint)
-                .find(|named| named.id() == *id);
-            let known = named.or_else(|| self.providers().peek(id).cloned());
-            known.map_or_else(
-                || "a former HTTP source".into(),
-                |endpoint| endpoint.origin().to_owned(),
-            )
-        })
+        if !is_endpoint(id) {
+            return None;
+        }
+
+        let configured = self
+            .services()
+            .into_iter()
+            .map(|service| service.endpoint)
+            .find(|endpoint| endpoint.id() == *id);
+        Some(
+            match configured.or_else(|| self.providers().peek(id).cloned()) {
+                Some(endpoint) => endpoint.origin().to_owned(),
+                None => "a former HTTP source".into(),
+            },
+        )
     }
 
     /// Whether `source` is one of the operator's gateways.
@@ -199,18 +206,20 @@ impl HttpRouting {
         let is_probe = method == Method::HEAD;
         let path = format!("/ipfs/{}?format=raw", Cid::new_v1(cid.codec(), *cid.hash()));
         let mut request = source.request(method, &path, RAW_BLOCK);
+
         let response = if self.is_gateway(source) {
-            self.0.named.send(request).await?
+            self.0.trusted.send(request).await?
         } else {
-            // Anyone can name any gateway as a provider; it is not to search on this node's behalf.
+            // Anyone can list any gateway as a provider, so do not make it search for this node.
             request
                 .headers_mut()
                 .insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
             self.0.untrusted.send(request).await?
         };
+
         match response.status().as_u16() {
             200 => Ok(Some(response)),
-            // Without HEAD, only GET can tell.
+            // The server does not support HEAD, so only a GET can tell.
             405 | 501 if is_probe => Ok(Some(response)),
             // These concern one block. A gateway that has searched in vain answers 504, an older
             // one 500.
@@ -219,8 +228,8 @@ impl HttpRouting {
         }
     }
 
-    /// Checks that a service answers as one of its kind, also during its backoff, which a success
-    /// ends.
+    /// Checks that a service responds like a router or a gateway, and returns its response time.
+    /// The probe ignores the service's backoff, and a success ends the backoff.
     pub(crate) async fn probe(&self, service: &Service) -> Result<Duration, Failure> {
         let began = time::now();
         let endpoint = &service.endpoint;
@@ -228,19 +237,22 @@ impl HttpRouting {
             ServiceKind::Gateway => (format!("/ipfs/{PROBE_CID}?format=raw"), RAW_BLOCK),
             ServiceKind::Router => (ROUTER_PROBE.to_owned(), records::JSON),
         };
+
         let sending = self
             .0
-            .named
+            .trusted
             .send(endpoint.request(Method::GET, &path, media_type));
         let response = tokio::time::timeout(PROBE_TIMEOUT, sending).await??;
+
         match (service.kind, response.status().as_u16()) {
             (_, 200) if has_type(&response, "text/html") => return Err(Failure::WebPage),
             (ServiceKind::Gateway, 200) if response.body().size_hint().lower() > 0 => {
-                return Err(Failure::NO_BLOCK);
+                return Err(Failure::NOT_A_BLOCK);
             }
             (_, 200) | (ServiceKind::Router, 400 | 422) => {}
             _ => return Err(Failure::of_status(&response)),
         }
+
         self.0.routing.note(endpoint.id(), Observation::DontHave);
         Ok(began.elapsed())
     }
@@ -248,11 +260,11 @@ impl HttpRouting {
 
 /// Whether a response has this media type, with any parameters.
 pub(crate) fn has_type(response: &Response, media_type: &str) -> bool {
-    let stated = response
+    let content_type = response
         .headers()
         .get(CONTENT_TYPE)
         .and_then(|value| value.to_str().ok());
-    stated
+    content_type
         .and_then(|value| value.split(';').next())
-        .is_some_and(|stated| stated.trim().eq_ignore_ascii_case(media_type))
+        .is_some_and(|content_type| content_type.trim().eq_ignore_ascii_case(media_type))
 }

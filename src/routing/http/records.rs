@@ -13,14 +13,14 @@ use crate::{
 pub(crate) const JSON: &str = "application/json";
 pub(crate) const NDJSON: &str = "application/x-ndjson";
 pub(crate) const IPNS_RECORD: &str = "application/vnd.ipfs.ipns-record";
-/// The most records of one answer.
+/// Maximum number of records in one response.
 pub(crate) const MAX_RECORDS: usize = 100;
 
-const MAX_ANSWER_BYTES: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 const MAX_ADDRESSES: usize = 32;
 /// The longest text of an id or an address. Decoding base58 takes quadratic time.
 const MAX_TEXT_BYTES: usize = 512;
-/// In a filter, it admits records that state no addresses or no protocols.
+/// The filter value that matches records without addresses or without protocols.
 const UNKNOWN: &str = "unknown";
 
 /// A provider or another peer.
@@ -28,10 +28,11 @@ const UNKNOWN: &str = "unknown";
 pub(crate) struct PeerRecord {
     pub peer: PeerId,
     pub addrs: Vec<Multiaddr>,
-    /// How it transfers content; empty if that is unknown.
+    /// The peer's transfer protocols; empty if they are unknown.
     pub protocols: Vec<String>,
 }
 
+/// A peer record as it appears in JSON.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Fields {
@@ -39,10 +40,11 @@ struct Fields {
     id: String,
     addrs: Option<Vec<String>>,
     protocols: Option<Vec<String>>,
-    /// In the legacy schemas.
+    /// The single protocol of the legacy schemas.
     protocol: Option<String>,
 }
 
+/// A response that is one JSON document.
 #[derive(Deserialize)]
 struct Document {
     #[serde(rename = "Providers", alias = "Peers")]
@@ -60,6 +62,7 @@ impl PeerRecord {
             .iter()
             .flatten()
             .filter(|text| (1..=MAX_TEXT_BYTES).contains(&text.len()));
+
         Some(PeerRecord {
             peer: cids::peer_named(&fields.id).filter(|peer| !super::is_endpoint(peer))?,
             addrs: addrs
@@ -77,7 +80,12 @@ impl PeerRecord {
 
     pub(crate) fn to_json(&self) -> Value {
         let addrs: Vec<String> = self.addrs.iter().map(ToString::to_string).collect();
-        json!({"Schema": "peer", "ID": self.peer.to_string(), "Addrs": addrs, "Protocols": self.protocols})
+        json!({
+            "Schema": "peer",
+            "ID": self.peer.to_string(),
+            "Addrs": addrs,
+            "Protocols": self.protocols,
+        })
     }
 
     fn may_speak(&self, protocol: &str) -> bool {
@@ -97,17 +105,17 @@ impl PeerRecord {
     }
 }
 
-/// Decodes an answer piece by piece.
+/// Decodes a response incrementally.
 pub(super) struct Decoder {
-    is_lines: bool,
+    is_ndjson: bool,
     pending: Vec<u8>,
     received_bytes: usize,
 }
 
 impl Decoder {
-    pub(super) fn new(is_lines: bool) -> Decoder {
+    pub(super) fn new(is_ndjson: bool) -> Decoder {
         Decoder {
-            is_lines,
+            is_ndjson,
             pending: Vec::new(),
             received_bytes: 0,
         }
@@ -116,31 +124,30 @@ impl Decoder {
     /// The records that `piece` completes.
     pub(super) fn push(&mut self, piece: &[u8]) -> Result<Vec<PeerRecord>, Failure> {
         self.received_bytes += piece.len();
-        if self.received_bytes > MAX_ANSWER_BYTES {
+        if self.received_bytes > MAX_RESPONSE_BYTES {
             return Err(Failure::TOO_LONG);
         }
-        let Some(end) = piece
-            .iter()
-            .rposition(|byte| *byte == b'\n')
-            .filter(|_| self.is_lines)
-        else {
-            self.pending.extend_from_slice(piece);
-            return Ok(Vec::new());
-        };
-        self.pending.extend_from_slice(&piece[..end]);
-        Ok(lines(&std::mem::replace(
-            &mut self.pending,
-            piece[end..].to_vec(),
-        )))
+
+        if self.is_ndjson
+            && let Some(end) = piece.iter().rposition(|byte| *byte == b'\n')
+        {
+            self.pending.extend_from_slice(&piece[..end]);
+            let complete = std::mem::replace(&mut self.pending, piece[end..].to_vec());
+            return Ok(parse_lines(&complete));
+        }
+
+        self.pending.extend_from_slice(piece);
+        Ok(Vec::new())
     }
 
-    /// The remaining records, at the end of the answer.
+    /// The remaining records, at the end of the response.
     pub(super) fn finish(&self) -> Result<Vec<PeerRecord>, Failure> {
-        if self.is_lines {
-            return Ok(lines(&self.pending));
+        if self.is_ndjson {
+            return Ok(parse_lines(&self.pending));
         }
+
         let document: Document = serde_json::from_slice(&self.pending)
-            .map_err(|_| Failure::Malformed("no list of records in JSON"))?;
+            .map_err(|_| Failure::Malformed("not a JSON list of records"))?;
         Ok(document
             .records
             .into_iter()
@@ -150,7 +157,7 @@ impl Decoder {
     }
 }
 
-fn lines(text: &[u8]) -> Vec<PeerRecord> {
+fn parse_lines(text: &[u8]) -> Vec<PeerRecord> {
     let values = text
         .split(|byte| *byte == b'\n')
         .filter_map(|line| serde_json::from_slice(line).ok());
@@ -197,12 +204,14 @@ impl Filter {
         if !self.protocols.is_empty() && !self.protocols.iter().any(speaks) {
             return None;
         }
+
         let is_unfiltered = self.transports.is_empty() && self.excluded.is_empty();
         if is_unfiltered
             || record.addrs.is_empty() && self.transports.iter().any(|name| name == UNKNOWN)
         {
             return Some(record);
         }
+
         record.addrs.retain(|address| {
             let has = |names: &[String]| {
                 address
@@ -211,7 +220,7 @@ impl Filter {
             };
             !has(&self.excluded) && (self.transports.is_empty() || has(&self.transports))
         });
-        Some(record).filter(|record| !record.addrs.is_empty())
+        (!record.addrs.is_empty()).then_some(record)
     }
 }
 
@@ -219,8 +228,8 @@ impl Filter {
 #[cfg(any(fuzzing, test))]
 pub(crate) fn fuzz(data: &[u8]) {
     use super::Endpoint;
-    let decode = |is_lines, piece_bytes| {
-        let mut decoder = Decoder::new(is_lines);
+    let decode = |is_ndjson, piece_bytes| {
+        let mut decoder = Decoder::new(is_ndjson);
         let mut records = Vec::new();
         for piece in data.chunks(piece_bytes) {
             records.extend(decoder.push(piece).ok()?);
@@ -228,6 +237,7 @@ pub(crate) fn fuzz(data: &[u8]) {
         Some([records, decoder.finish().ok()?].concat())
     };
     assert_eq!(decode(true, 7), decode(true, usize::MAX));
+
     let text = String::from_utf8_lossy(data);
     let filter = Filter::parse(text.lines().next().unwrap_or_default());
     let records = [decode(true, 7), decode(false, 7)]
@@ -240,6 +250,7 @@ pub(crate) fn fuzz(data: &[u8]) {
     let named = [Endpoint::gateway(&text), Endpoint::router(&text)]
         .into_iter()
         .flatten();
+
     for endpoint in addresses
         .filter_map(|address| Endpoint::provider(&address))
         .chain(named)
@@ -270,30 +281,37 @@ mod tests {
     #[test]
     fn unknown_schemas_and_transports_are_skipped() {
         let known = record(&["/ip4/127.0.0.1/tcp/1"]);
-        let legacy = json!({"Protocol": "transport-bitswap", "ID": known.peer, "Addrs": ["/new/1"], "Protocols": null});
+        let legacy = json!({
+            "Protocol": "transport-bitswap",
+            "ID": known.peer,
+            "Addrs": ["/new/1"],
+            "Protocols": null,
+        });
         let all = [json!({"Schema": "new", "ID": 7}), known.to_json(), legacy];
         let lines = all
             .iter()
             .map(Value::to_string)
             .collect::<Vec<_>>()
             .join("\r\n");
-        for (is_lines, text) in [
+
+        for (is_ndjson, text) in [
             (true, lines),
             (false, format!("{:#}", json!({"Peers": all}))),
         ] {
-            let mut decoder = Decoder::new(is_lines);
+            let mut decoder = Decoder::new(is_ndjson);
             let found = [
                 decoder.push(text.as_bytes()).unwrap(),
                 decoder.finish().unwrap(),
             ]
             .concat();
+
             assert_eq!((found.len(), &found[0]), (2, &known));
             assert!(
                 found[1].addrs.is_empty()
                     && found[1].may_speak_bitswap()
                     && !found[1].may_speak_http()
             );
-            assert!(decoder.push(&vec![b' '; MAX_ANSWER_BYTES]).is_err());
+            assert!(decoder.push(&vec![b' '; MAX_RESPONSE_BYTES]).is_err());
         }
     }
 
@@ -317,6 +335,7 @@ mod tests {
                     .apply(record)
                     .map(|record| record.addrs.len())
             };
+
             assert_eq!(
                 (left(both.clone()), left(record(&[]))),
                 (of_both, of_none),

@@ -34,19 +34,22 @@ use crate::{
     web::{Client, Request, Response, to_bytes},
 };
 
-/// Requests at a time; further ones wait.
+/// Maximum concurrent requests to one router; further ones wait.
 const MAX_REQUESTS: usize = 64;
-/// For the head of a response, and again for its body. Routers search the DHT for up to 30 s.
-const TIMEOUT: Duration = Duration::from_secs(35);
-/// When a request has waited so long, a probe tells a router that searches from one that is silent.
-/// Callers give up before [`TIMEOUT`], which alone would never start a backoff.
-const PROBE_AFTER: Duration = Duration::from_secs(1);
+/// Timeout for a response's headers, and again for its body. Routers search the DHT for up to 30 s.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(35);
+/// Once a request has waited this long, a probe checks whether the router is searching or
+/// unresponsive. Callers give up before [`RESPONSE_TIMEOUT`], so that alone would never start a
+/// backoff.
+const PROBE_DELAY: Duration = Duration::from_secs(1);
 /// How long the result of a probe holds. It is the shortest backoff of a silent router, as each try
 /// costs seconds.
 const PROBE_TTL: Duration = Duration::from_secs(30);
+/// The multicodec of a peer id in a CID.
 const LIBP2P_KEY: u64 = 0x72;
-/// Keeps providers that speak neither from filling an answer.
-const USABLE: &str = "filter-protocols=transport-bitswap,transport-ipfs-gateway-http,unknown";
+/// Keeps providers that support neither Bitswap nor HTTP from filling a response.
+const PROTOCOL_FILTER: &str =
+    "filter-protocols=transport-bitswap,transport-ipfs-gateway-http,unknown";
 
 /// A server of `/routing/v1`.
 pub(crate) struct Router {
@@ -54,11 +57,11 @@ pub(crate) struct Router {
     client: Client,
     routing: Routing,
     requests: Semaphore,
-    /// The end of its last `Retry-After`.
+    /// When the router's last `Retry-After` expires.
     paused_until_ms: AtomicU64,
-    /// When it last answered a probe; locked while one runs.
+    /// When the router last answered a probe. Locked while a probe runs.
     probed: Mutex<Option<Instant>>,
-    /// Until then it counts as silent, unless it has answered since.
+    /// The router counts as silent until this time, unless it answers before.
     silent_until_ms: AtomicU64,
 }
 
@@ -79,7 +82,7 @@ impl Router {
         }
     }
 
-    /// Whether it is asked for peers and names too.
+    /// Whether the router is asked for peers and IPNS names as well as providers.
     pub(crate) fn is_general(&self) -> bool {
         !self.endpoint.providers_only
     }
@@ -87,7 +90,7 @@ impl Router {
     /// The providers of `cid`, as they arrive.
     pub(super) fn providers(self: &Arc<Self>, cid: &Cid) -> BoxStream<'static, PeerRecord> {
         self.records(format!(
-            "/providers/{}?{USABLE}",
+            "/providers/{}?{PROTOCOL_FILTER}",
             Cid::new_v1(cid.codec(), *cid.hash())
         ))
     }
@@ -107,18 +110,22 @@ impl Router {
             &format!("/ipns/{}", key_cid(name)),
             IPNS_RECORD,
         );
+
         let _permit = self.requests.acquire().await;
         let response = self
             .send(request)
             .await
             .filter(|response| has_type(response, IPNS_RECORD))?;
-        timeout(TIMEOUT, to_bytes(response.into_body(), MAX_RECORD_BYTES))
-            .await
-            .ok()?
-            .ok()
+        timeout(
+            RESPONSE_TIMEOUT,
+            to_bytes(response.into_body(), MAX_RECORD_BYTES),
+        )
+        .await
+        .ok()?
+        .ok()
     }
 
-    /// Publishes an IPNS record; returns whether the router has taken it.
+    /// Publishes an IPNS record; returns whether the router accepted it.
     pub(crate) async fn put_name(&self, name: PeerId, record: Bytes) -> bool {
         let mut request =
             self.endpoint
@@ -127,10 +134,12 @@ impl Router {
             .headers_mut()
             .insert(CONTENT_TYPE, HeaderValue::from_static(IPNS_RECORD));
         *request.body_mut() = record.into();
+
         let _permit = self.requests.acquire().await;
         self.send(request).await.is_some()
     }
 
+    /// Streams the peer records at `path`. Polling the stream drives the request.
     fn records(self: &Arc<Self>, path: String) -> BoxStream<'static, PeerRecord> {
         let router = self.clone();
         let (found, records) = mpsc::channel(MAX_RECORDS);
@@ -141,20 +150,22 @@ impl Router {
                 "application/x-ndjson, application/json",
             );
             let _permit = router.requests.acquire().await;
-            // A stream that is still open at the time limit is a long search, and no failure.
+            // A body that is still open at the timeout means a long search, not a failure.
             if let Some(response) = router.send(request).await
-                && let Ok(Err(failure)) = timeout(TIMEOUT, read(response, found)).await
+                && let Ok(Err(failure)) = timeout(RESPONSE_TIMEOUT, read(response, found)).await
             {
-                router.failed(&failure);
+                router.record_failure(&failure);
             }
         };
+
         let reading = reading.into_stream().filter_map(|()| ready(None));
         stream::select(ReceiverStream::new(records), reading)
             .take(MAX_RECORDS)
             .boxed()
     }
 
-    /// The successful response, if the router may be asked and has one.
+    /// Sends a request and updates the router's reputation. Returns `None` if the router is in
+    /// backoff, fails, or has no result.
     async fn send(&self, request: Request) -> Option<Response> {
         let id = self.endpoint.id();
         let began = time::now();
@@ -164,32 +175,35 @@ impl Router {
         {
             return None;
         }
-        let response = self
-            .exchange(request)
-            .await
-            .inspect_err(|failure| self.failed(failure))
-            .ok()?;
-        let answered = Observation::Delivered {
-            bytes: 0,
-            first_byte: began.elapsed(),
-            whole: began.elapsed(),
+
+        let response = match self.exchange(request).await {
+            Ok(response) => response,
+            Err(failure) => {
+                self.record_failure(&failure);
+                return None;
+            }
         };
-        self.routing.note(
-            id,
-            if response.is_some() {
-                answered
-            } else {
-                Observation::DontHave
-            },
-        );
+
+        let observation = if response.is_some() {
+            Observation::Delivered {
+                bytes: 0,
+                first_byte: began.elapsed(),
+                whole: began.elapsed(),
+            }
+        } else {
+            Observation::DontHave
+        };
+        self.routing.note(id, observation);
         response
     }
 
+    /// Sends a request and classifies the response's status; `None` if the router has no result.
     async fn exchange(&self, request: Request) -> Result<Option<Response>, Failure> {
         let response = tokio::select! {
-            response = timeout(TIMEOUT, self.client.send(request)) => response??,
-            true = self.turns_out_silent() => return Err(Failure::Silent),
+            response = timeout(RESPONSE_TIMEOUT, self.client.send(request)) => response??,
+            true = self.detect_silence() => return Err(Failure::Timeout),
         };
+
         match response.status().as_u16() {
             200 if has_type(&response, "text/html") => Err(Failure::WebPage),
             200..300 => Ok(Some(response)),
@@ -204,9 +218,10 @@ impl Router {
             && self.routing.score(&self.endpoint.id()).failures_in_a_row > 0
     }
 
-    /// Runs beside a request. Waiting requests share one probe.
-    async fn turns_out_silent(&self) -> bool {
-        sleep(PROBE_AFTER).await;
+    /// Probes the router while a slow request waits, and returns true if it does not respond.
+    /// Concurrent requests share one probe.
+    async fn detect_silence(&self) -> bool {
+        sleep(PROBE_DELAY).await;
         let mut probed = self.probed.lock().await;
         if self.is_silent() {
             return true;
@@ -225,15 +240,16 @@ impl Router {
 
         self.silent_until_ms
             .store(time::unix_ms() + PROBE_TTL.as_millis() as u64, Relaxed);
-        self.failed(&Failure::Silent);
+        self.record_failure(&Failure::Timeout);
         true
     }
 
-    fn failed(&self, failure: &Failure) {
+    fn record_failure(&self, failure: &Failure) {
         self.paused_until_ms.fetch_max(
             time::unix_ms() + failure.retry_after().as_millis() as u64,
             Relaxed,
         );
+
         // Requests that fail together count once.
         if self.routing.usable(&self.endpoint.id()) {
             tracing::info!(router = %self.endpoint, %failure, "a router failed");
@@ -245,14 +261,15 @@ impl Router {
 async fn read(response: Response, found: mpsc::Sender<PeerRecord>) -> Result<(), Failure> {
     let mut decoder = Decoder::new(has_type(&response, NDJSON));
     let mut pieces = response.into_body().into_data_stream();
-    // The channel has capacity for all that are used.
+    // The channel holds `MAX_RECORDS`, and further records would not be used.
     let report = |records: Vec<PeerRecord>| {
-        records
-            .into_iter()
-            .for_each(|record| drop(found.try_send(record)))
+        for record in records {
+            let _ = found.try_send(record);
+        }
     };
+
     while let Some(piece) = pieces.next().await {
-        report(decoder.push(&piece.map_err(|_| Failure::CUT_OFF)?)?);
+        report(decoder.push(&piece.map_err(|_| Failure::TRUNCATED)?)?);
     }
     decoder.finish().map(report)
 }
