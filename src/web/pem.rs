@@ -6,17 +6,19 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObj
 
 use super::WebError;
 
-/// A bundle of all public roots has 220 KiB.
+/// The size limit of a PEM file. A bundle of all public roots takes 220 KiB.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
+/// Reads a file, without its byte order mark.
 fn read(path: &Path) -> Result<Vec<u8>, WebError> {
     let mut text = Vec::new();
     File::open(path)
         .and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut text))
         .map_err(|error| WebError::file(path, error))?;
     if text.len() as u64 > MAX_FILE_BYTES {
-        return Err(WebError::file(path, "it has over 4 MiB"));
+        return Err(WebError::file(path, "the file exceeds 4 MiB"));
     }
+
     Ok(text
         .strip_prefix("\u{feff}".as_bytes())
         .unwrap_or(&text)
@@ -26,20 +28,25 @@ fn read(path: &Path) -> Result<Vec<u8>, WebError> {
 /// The certificates of a file, at least one.
 pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, WebError> {
     match CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>() {
-        Ok(found) if found.is_empty() => {
-            Err(WebError::file(path, "it has no certificate in PEM format"))
-        }
+        Ok(found) if found.is_empty() => Err(WebError::file(
+            path,
+            "the file contains no certificate in PEM format",
+        )),
         Ok(found) => Ok(found),
         Err(_) => Err(WebError::file(
             path,
-            "a PEM section in it is damaged or cut off",
+            "a PEM section is malformed or truncated",
         )),
     }
 }
 
 /// The first private key of a file.
 pub(super) fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, WebError> {
-    // The parser's errors quote the file.
-    PrivateKeyDer::from_pem_slice(&read(path)?)
-        .map_err(|_| WebError::file(path, "it has no unencrypted private key in PEM format"))
+    // The parser's error is dropped, because it may quote the key.
+    PrivateKeyDer::from_pem_slice(&read(path)?).map_err(|_| {
+        WebError::file(
+            path,
+            "the file contains no unencrypted private key in PEM format",
+        )
+    })
 }

@@ -79,6 +79,7 @@ impl Site {
             release: Arc::default(),
             tasks: Tasks::new(),
         };
+
         let server = site.server.clone();
         let acceptor = site.acceptor.clone();
         let tasks = site.tasks.clone();
@@ -144,6 +145,7 @@ fn self_signed(folder: &Path, name: &str, until_year: i32) -> (PathBuf, PathBuf)
     params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
     params.not_after = rcgen::date_time_ymd(until_year, 1, 1);
     let key = rcgen::KeyPair::generate().unwrap();
+
     let files = (
         folder.join(format!("{name}.crt")),
         folder.join(format!("{name}.key")),
@@ -186,11 +188,12 @@ async fn tls_gives_http2_and_follows_a_renewal() {
         Tls::load(&live.0, &live.1)
             .unwrap_err()
             .to_string()
-            .contains("it is not the key of")
+            .contains("the key does not match the certificate")
     );
     get(trusting(&first), &url)
         .await
         .expect("half a renewal changes nothing");
+
     fs::rename(&renewed.1, &live.1).unwrap();
     get(trusting(&live.0), &url).await.unwrap();
     assert!(
@@ -226,6 +229,7 @@ async fn the_filter_sees_every_spelling_of_an_address() {
         filter: Some(filter),
         ..Default::default()
     };
+
     for host in ["127.0.0.1", "localhost", "[::ffff:127.0.0.1]", "127.1"] {
         let refused = get(
             filtered(Arc::new(|ip| !ip.is_loopback())),
@@ -237,6 +241,7 @@ async fn the_filter_sees_every_spelling_of_an_address() {
             "{host}"
         );
     }
+
     get(
         filtered(Arc::new(|ip| ip.is_ipv4())),
         &site.url("http://localhost"),
@@ -255,6 +260,7 @@ async fn http2_works_without_tls() {
     let url = Site::start(ServerOptions::default())
         .await
         .url("http://127.0.0.1");
+
     let seen = text(Body::new(client.get(url.parse().unwrap()).await.unwrap()))
         .await
         .unwrap();
@@ -270,6 +276,7 @@ async fn a_unix_socket_names_the_user() {
     let path = folder.path().join("socket");
     Server::new(UnixListener::bind(&path).unwrap(), Default::default())
         .spawn(pages(Arc::default()), &Tasks::new());
+
     let seen = get(
         ClientOptions {
             unix_socket: Some(path),
@@ -279,6 +286,7 @@ async fn a_unix_socket_names_the_user() {
     )
     .await
     .unwrap();
+
     assert!(
         seen.contains(&format!(
             "uid: Some({})",
@@ -300,16 +308,14 @@ const HELD: &str = "GET /held HTTP/1.1\r\nConnection: close\r\n\r\n";
 
 #[tokio::test]
 async fn slow_clients_time_out_and_slow_handlers_do_not() {
-    let header_timeout = 4 * SHORT;
-    let idle_timeout = SHORT;
-    let stall_timeout = Some(SHORT);
     let site = Site::start(ServerOptions {
-        header_timeout,
-        idle_timeout,
-        stall_timeout,
+        header_timeout: 4 * SHORT,
+        idle_timeout: SHORT,
+        stall_timeout: Some(SHORT),
         ..Default::default()
     })
     .await;
+
     let held = site.send(HELD).await;
     let _slow: Vec<_> = stream::iter(WAITING)
         .then(|(bytes, _)| site.send(bytes))
@@ -317,6 +323,7 @@ async fn slow_clients_time_out_and_slow_handlers_do_not() {
         .await;
     site.until(|seen| seen.requests() == 4 && seen.connections() == 1)
         .await;
+
     site.release.notify_one();
     assert!(rest(held).await.unwrap().ends_with("released"));
 }
@@ -330,12 +337,14 @@ async fn an_http2_client_that_grants_no_window_times_out() {
         ..with_tls(&files)
     })
     .await;
+
     let unread = open(
         trusting(&files.0),
         &(site.url("https://localhost") + "endless"),
     )
     .await
     .unwrap();
+
     site.until(|seen| seen.in_flight() == 0).await;
     assert!(text(unread.into_body()).await.is_err());
 }
@@ -343,13 +352,13 @@ async fn an_http2_client_that_grants_no_window_times_out() {
 #[tokio::test]
 async fn slow_clients_lock_nobody_out() {
     for (bytes, requests) in WAITING {
-        let header_timeout = Duration::from_secs(600);
         let site = Site::start(ServerOptions {
             max_connections: 4,
-            header_timeout,
+            header_timeout: Duration::from_secs(600),
             ..Default::default()
         })
         .await;
+
         let held = site.send(HELD).await;
         let mut slow = Vec::new();
         for count in 0..12 {
@@ -357,10 +366,12 @@ async fn slow_clients_lock_nobody_out() {
                 .await;
             slow.push(site.send(bytes).await);
         }
+
         get(ClientOptions::default(), &site.url("http://127.0.0.1"))
             .await
             .expect(bytes);
         site.until(|seen| seen.connections() <= 4).await;
+
         site.release.notify_one();
         assert!(rest(held).await.unwrap().ends_with("released"), "{bytes}");
     }
@@ -376,6 +387,7 @@ async fn one_address_cannot_keep_all_connections_busy() {
     let _held = [site.send(HELD).await, site.send(HELD).await];
     site.until(|seen| seen.in_flight() == 2).await;
     assert_eq!(rest(site.send("").await).await.unwrap(), "");
+
     let other = TcpSocket::new_v4().unwrap();
     other.bind("127.0.0.2:0".parse().unwrap()).unwrap();
     let mut other = other.connect(site.address).await.unwrap();
@@ -395,6 +407,7 @@ async fn a_drained_acceptor_finishes_its_requests_while_another_serves() {
     site.server
         .clone()
         .spawn(pages(Arc::default()), &site.tasks);
+
     let (finished, ()) = tokio::join!(site.acceptor.drain(Duration::from_secs(60)), async {
         assert_eq!(rest(idle).await.unwrap(), "");
         get(ClientOptions::default(), &site.url("http://127.0.0.1"))
@@ -412,6 +425,7 @@ async fn requests_that_do_not_finish_are_cut() {
         let site = Site::start(ServerOptions::default()).await;
         let held = site.send(HELD).await;
         site.until(|seen| seen.in_flight() == 1).await;
+
         if by_drain {
             assert!(!site.acceptor.drain(SHORT).await);
         } else {
@@ -431,6 +445,7 @@ async fn a_broken_stream_resets_an_http_1_0_client() {
             .len()
             > 3 * 65_536
     );
+
     let broken = rest(site.send("GET /broken HTTP/1.0\r\n\r\n").await).await;
     assert_eq!(broken.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
 }

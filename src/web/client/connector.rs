@@ -30,8 +30,8 @@ use crate::{
     web::{WebError, error::root_cause},
 };
 
-/// Lookups at a time. Each blocks a thread until the name server answers, also after its request
-/// has timed out.
+/// Maximum concurrent DNS lookups. Each blocks a thread until the name server answers, even after
+/// its request has timed out.
 const MAX_LOOKUPS: usize = 16;
 
 pub(super) trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
@@ -44,8 +44,10 @@ impl Connection for Box<dyn Stream> {
     }
 }
 
+/// A connection before TLS.
 type Plain = TokioIo<Box<dyn Stream>>;
 
+/// Opens connections for hyper's pool, within the connect timeout.
 #[derive(Clone)]
 pub(super) struct Connector {
     https: HttpsConnector<BoxCloneSyncService<Uri, Plain, BoxError>>,
@@ -56,11 +58,13 @@ impl Connector {
     pub(super) fn new(options: ClientOptions) -> Result<Connector, WebError> {
         let tls = trust::config(options.ca_file.as_deref())?;
         let timeout = options.connect_timeout;
+
         let dialer = Arc::new(Dialer {
             options,
             lookups: Arc::new(Semaphore::new(MAX_LOOKUPS)),
         });
         let plain = BoxCloneSyncService::new(service_fn(move |uri| dialer.clone().dial(uri)));
+
         let https = HttpsConnectorBuilder::new()
             .with_tls_config(tls)
             .https_or_http()
@@ -86,11 +90,12 @@ impl Service<Uri> for Connector {
         Box::pin(async move {
             connecting
                 .await
-                .map_err(|_| io::Error::other("it does not answer"))?
+                .map_err(|_| io::Error::other("connection timed out"))?
         })
     }
 }
 
+/// Opens [`Plain`] connections, directly or through the proxy.
 struct Dialer {
     options: ClientOptions,
     lookups: Arc<Semaphore>,
@@ -103,16 +108,16 @@ impl Dialer {
         };
 
         // Without a port the tunnel would use 443 for plain HTTP too.
-        let port = uri
-            .port_u16()
-            .unwrap_or(if uri.scheme_str() == Some("http") {
-                80
-            } else {
-                443
-            });
+        let default_port = if uri.scheme_str() == Some("http") {
+            80
+        } else {
+            443
+        };
+        let port = uri.port_u16().unwrap_or(default_port);
         let target: Uri = format!("{}:{port}", uri.host().unwrap_or_default()).parse()?;
+
         let tunnel = self.tunnel(proxy.clone(), target).await;
-        tunnel.map_err(|reason| format!("the proxy {proxy} fails: {reason}").into())
+        tunnel.map_err(|reason| format!("the proxy {proxy} failed: {reason}").into())
     }
 
     fn tunnel(
@@ -131,15 +136,16 @@ impl Dialer {
         if let Some(path) = &self.options.unix_socket {
             return Ok(TokioIo::new(Box::new(UnixStream::connect(path).await?)));
         }
+
         let mut addresses = self.resolve(uri.host().unwrap_or_default()).await?;
         if let Some(allows) = &self.options.filter {
             addresses.retain(|address| allows(address.ip().to_canonical()));
             if addresses.is_empty() {
-                return Err("the address filter refuses it".into());
+                return Err("blocked by the address filter".into());
             }
         }
-        // It gets the checked addresses and looks up none: a second answer of the name server could
-        // differ.
+
+        // Connect to the checked addresses only: a second DNS lookup could return different ones.
         let checked = service_fn(move |_| ready(io::Result::Ok(addresses.clone().into_iter())));
         let mut tcp = HttpConnector::new_with_resolver(checked);
         tcp.enforce_http(false);
@@ -152,6 +158,7 @@ impl Dialer {
         if let Ok(ip) = host.trim_matches(['[', ']']).parse::<IpAddr>() {
             return Ok(vec![(ip, 0).into()]);
         }
+
         let host = host.to_owned();
         let permit = self.lookups.clone().acquire_owned().await;
         let lookup = spawn_blocking(move || {

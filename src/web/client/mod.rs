@@ -17,7 +17,7 @@ use super::{Body, Request, Response, WebError, error::root_cause};
 use connector::Connector;
 
 /// Idle connections kept for each host.
-const MAX_IDLE: usize = 32;
+const MAX_IDLE_PER_HOST: usize = 32;
 /// An HTTP/2 connection that is silent for this long is pinged, or else later requests would wait
 /// on a dead one.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
@@ -30,7 +30,7 @@ pub(crate) type IpFilter = Arc<dyn Fn(IpAddr) -> bool + Send + Sync>;
 pub(crate) struct ClientOptions {
     /// Certificates to trust beside the system's: authorities, or a server's self-signed one.
     pub ca_file: Option<PathBuf>,
-    /// Applied to literal addresses, and to those of a name after DNS.
+    /// Restricts the addresses to connect to, both literal ones and those that DNS returns.
     pub filter: Option<IpFilter>,
     /// Connects to this socket, whatever host a request names.
     pub unix_socket: Option<PathBuf>,
@@ -64,7 +64,7 @@ impl Client {
         let client = legacy::Client::builder(TokioExecutor::new())
             .timer(TokioTimer::new())
             .pool_timer(TokioTimer::new())
-            .pool_max_idle_per_host(MAX_IDLE)
+            .pool_max_idle_per_host(MAX_IDLE_PER_HOST)
             .http2_keep_alive_interval(PING_INTERVAL)
             .build(Connector::new(options)?);
         Ok(Client(Arc::new(client)))
@@ -77,6 +77,7 @@ impl Client {
             .headers_mut()
             .entry(USER_AGENT)
             .or_insert(HeaderValue::from_static(AGENT));
+
         let uri = request.uri().clone();
         match self.0.request(request).await {
             Ok(response) => Ok(response.map(Body::new)),

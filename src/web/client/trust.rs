@@ -19,6 +19,7 @@ use tokio_rustls::rustls::{
 
 use crate::web::{WebError, crypto, pem};
 
+/// The client's TLS configuration, which also trusts the certificates in `ca_file`.
 pub(super) fn config(ca_file: Option<&Path>) -> Result<ClientConfig, WebError> {
     let extra = ca_file.map(authorities).transpose()?.unwrap_or_default();
     let crypto = crypto();
@@ -27,6 +28,7 @@ pub(super) fn config(ca_file: Option<&Path>) -> Result<ClientConfig, WebError> {
         roots: OnceLock::new(),
         algorithms: crypto.signature_verification_algorithms,
     };
+
     Ok(ClientConfig::builder_with_provider(crypto)
         .with_safe_default_protocol_versions()
         .expect("the provider supports the default versions")
@@ -37,16 +39,23 @@ pub(super) fn config(ca_file: Option<&Path>) -> Result<ClientConfig, WebError> {
 
 fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, WebError> {
     let certificates = pem::certificates(path)?;
-    match RootCertStore::empty().add_parsable_certificates(certificates.iter().cloned()) {
-        (0, _) => Err(WebError::file(path, "none of its certificates is valid")),
-        _ => Ok(certificates),
+    let (valid, _) = RootCertStore::empty().add_parsable_certificates(certificates.iter().cloned());
+    if valid == 0 {
+        return Err(WebError::file(
+            path,
+            "the file contains no valid certificate",
+        ));
     }
+    Ok(certificates)
 }
 
+/// A certificate verifier that loads its roots lazily, and accepts self-signed certificates from
+/// the CA file.
 #[derive(Debug)]
 struct Trust {
+    /// The certificates of the CA file.
     extra: Vec<CertificateDer<'static>>,
-    /// Reading them takes longer than most commands do.
+    /// All trusted roots. Loaded on first use, because that takes longer than most commands do.
     roots: OnceLock<RootCertStore>,
     algorithms: WebPkiSupportedAlgorithms,
 }
@@ -65,11 +74,16 @@ impl Trust {
     }
 }
 
-/// `openssl req -x509` marks a self-signed certificate as an authority. webpki refuses that in a
-/// server's certificate, after it has checked the dates, with an error that rustls has no variant
-/// for.
+/// Whether webpki rejected a server's certificate for being marked as an authority, as
+/// `openssl req -x509` marks self-signed ones.
+///
+/// webpki has checked the dates by then. rustls has no variant for this error, so its text is
+/// matched.
 fn is_authority_as_server(error: &Error) -> bool {
-    matches!(error, Error::InvalidCertificate(CertificateError::Other(other)) if format!("{other:?}").contains("CaUsedAsEndEntity"))
+    let Error::InvalidCertificate(CertificateError::Other(other)) = error else {
+        return false;
+    };
+    format!("{other:?}").contains("CaUsedAsEndEntity")
 }
 
 impl ServerCertVerifier for Trust {
@@ -100,6 +114,7 @@ impl ServerCertVerifier for Trust {
             }
             verified => verified?,
         }
+
         verify_server_name(&parsed, name)?;
         Ok(ServerCertVerified::assertion())
     }

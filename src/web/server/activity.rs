@@ -13,16 +13,16 @@ use tokio_util::sync::CancellationToken;
 use super::{Acceptor, Remote};
 use crate::base::time;
 
-/// What a connection waits for.
+/// The phase of a connection, by what it is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
-    /// The handshake or the first request.
+    /// Waiting for the TLS handshake or the first request.
     New,
-    /// A later request.
+    /// Waiting for a further request.
     Idle,
-    /// The client, to read a response or to send a body.
+    /// Waiting for the client to read a response or to send a body.
     Stalled,
-    /// A handler.
+    /// Waiting for a handler.
     Working,
 }
 
@@ -31,13 +31,14 @@ pub(super) struct Activity {
     pub remote: Remote,
     pub acceptor: Acceptor,
     /// Closes the connection at once.
-    pub cut: CancellationToken,
+    pub abort: CancellationToken,
     pub write_blocked: AtomicBool,
     /// Whether closing the socket resets the connection.
     pub reset_on_close: AtomicBool,
-    /// Whether a handler has taken the socket over, so that `cut` has no effect.
+    /// Whether a handler has taken the socket over, so that `abort` has no effect.
     pub upgraded: AtomicBool,
     opened: Instant,
+    /// The time of the last progress, in microseconds since `opened`.
     progress_us: AtomicU64,
     had_request: AtomicBool,
     in_flight: AtomicU32,
@@ -49,7 +50,7 @@ impl Activity {
         Activity {
             remote,
             acceptor: acceptor.clone(),
-            cut: acceptor.0.cut.child_token(),
+            abort: acceptor.0.abort.child_token(),
             write_blocked: false.into(),
             reset_on_close: false.into(),
             upgraded: false.into(),
@@ -61,6 +62,7 @@ impl Activity {
         }
     }
 
+    /// Records progress, which restarts the idle and stall timeouts.
     pub(super) fn progress(&self) {
         self.progress_us
             .store((time::now() - self.opened).as_micros() as u64, Relaxed);
@@ -69,17 +71,19 @@ impl Activity {
     /// The phase, and the time without progress.
     pub(super) fn phase(&self, now: Instant) -> (Phase, Duration) {
         let age = now.saturating_duration_since(self.opened);
-        let phase = match self.in_flight.load(Relaxed) {
-            _ if !self.had_request.load(Relaxed) => return (Phase::New, age),
+        let in_flight = self.in_flight.load(Relaxed);
+        if !self.had_request.load(Relaxed) {
+            return (Phase::New, age);
+        }
+
+        let phase = match in_flight {
             _ if self.write_blocked.load(Relaxed) => Phase::Stalled,
             0 => Phase::Idle,
             requests if self.stalled_bodies.load(Relaxed) >= requests => Phase::Stalled,
             _ => Phase::Working,
         };
-        (
-            phase,
-            age.saturating_sub(Duration::from_micros(self.progress_us.load(Relaxed))),
-        )
+        let last_progress = Duration::from_micros(self.progress_us.load(Relaxed));
+        (phase, age.saturating_sub(last_progress))
     }
 }
 

@@ -20,19 +20,19 @@ use crate::{
     web::{Body, Response},
 };
 
-/// A request's body. It waits for the client while it has no frame.
-pub(super) struct Received {
+/// A request's body. It counts as stalled while its next frame has not arrived.
+pub(super) struct RequestBody {
     body: Incoming,
     activity: Arc<Activity>,
     stall: Option<Stall>,
 }
 
-impl Received {
+impl RequestBody {
     pub(super) fn wrap(body: Incoming, activity: &Arc<Activity>) -> Body {
         if body.is_end_stream() {
             return Body::empty();
         }
-        Body::new(Received {
+        Body::new(RequestBody {
             body,
             activity: activity.clone(),
             stall: None,
@@ -40,7 +40,7 @@ impl Received {
     }
 }
 
-impl HttpBody for Received {
+impl HttpBody for RequestBody {
     type Data = Bytes;
     type Error = hyper::Error;
 
@@ -66,8 +66,8 @@ impl HttpBody for Received {
     }
 }
 
-/// A response's body. It waits for the client from each frame until it is asked for the next.
-pub(super) struct Sent {
+/// A response's body. It counts as stalled from when it yields a frame until it is polled again.
+pub(super) struct ResponseBody {
     body: Metered<Body, Option<Result<Frame<Bytes>, axum::Error>>>,
     stall: Option<Stall>,
     request: InFlight,
@@ -76,12 +76,17 @@ pub(super) struct Sent {
     ends_by_close: bool,
 }
 
-impl Sent {
-    pub(super) fn wrap(response: Response, version: Version, request: InFlight) -> Response<Sent> {
+impl ResponseBody {
+    pub(super) fn wrap(
+        response: Response,
+        version: Version,
+        request: InFlight,
+    ) -> Response<ResponseBody> {
         let ends_by_close = version <= Version::HTTP_10
             && response.body().size_hint().exact().is_none()
             && !response.headers().contains_key(CONTENT_LENGTH);
-        response.map(|body| Sent {
+
+        response.map(|body| ResponseBody {
             body: Metered::new(body, Body::poll_frame),
             stall: Some(Stall::begin(&request.0)),
             request,
@@ -90,7 +95,7 @@ impl Sent {
     }
 }
 
-impl HttpBody for Sent {
+impl HttpBody for ResponseBody {
     type Data = Bytes;
     type Error = axum::Error;
 
@@ -100,14 +105,17 @@ impl HttpBody for Sent {
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         self.stall = None;
         let frame = Pin::new(&mut self.body).poll(cx);
-        self.stall = frame.is_ready().then(|| Stall::begin(&self.request.0));
+        if frame.is_ready() {
+            self.stall = Some(Stall::begin(&self.request.0));
+        }
+
         if self.ends_by_close {
-            let whole = match &frame {
+            let is_complete = match &frame {
                 Poll::Ready(None) => true,
                 Poll::Ready(Some(Ok(frame))) => frame.is_data() && self.is_end_stream(),
                 _ => false,
             };
-            self.request.0.reset_on_close.store(!whole, Relaxed);
+            self.request.0.reset_on_close.store(!is_complete, Relaxed);
         }
         frame
     }

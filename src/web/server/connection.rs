@@ -1,4 +1,4 @@
-//! The task of one connection: handshake, requests, timeouts and the graceful end.
+//! The task of one connection: handshake, requests, timeouts and graceful shutdown.
 
 use std::{
     convert::Infallible,
@@ -28,7 +28,7 @@ use tower::BoxError;
 use super::{
     Connection, Handler, Protocol,
     activity::{Activity, InFlight, Phase},
-    bodies::{Received, Sent},
+    bodies::{RequestBody, ResponseBody},
     socket::{Socket, Stream},
     table::Slot,
 };
@@ -38,24 +38,27 @@ use crate::{
 };
 
 /// How long a draining connection stays open for a request that may be on its way.
-const LAST_REQUEST: Duration = Duration::from_millis(250);
+const DRAIN_DELAY: Duration = Duration::from_millis(250);
 
-/// Boxed, so that hyper is compiled once and plain connections do not have the size of TLS's state.
+/// A connection's I/O. It is boxed, so that hyper is compiled once and plain connections are not as
+/// large as TLS ones.
 trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-struct Served {
+struct ConnectionState {
     protocol: Arc<Protocol>,
     handler: Handler,
     activity: Arc<Activity>,
-    /// Responses ask the client to close the connection.
+    /// Once cancelled, responses ask the client to close the connection.
     draining: CancellationToken,
-    /// No further request is read.
+    /// Once cancelled, no further request is read.
     closing: CancellationToken,
+    /// The pending upgrade of a `CONNECT` request.
     tunnel: Mutex<Option<OnUpgrade>>,
 }
 
+/// Spawns the task that serves an accepted connection.
 pub(super) fn spawn(
     stream: Stream,
     slot: Slot,
@@ -64,12 +67,12 @@ pub(super) fn spawn(
     tasks: &Tasks,
 ) {
     let activity = slot.activity.clone();
-    let counted = activity.acceptor.0.connections.token();
-    // Children, because polling a token locks it.
+    let tracker_token = activity.acceptor.0.connections.token();
+    // Polling a token locks it, so each connection polls its own child tokens.
     let draining = activity.acceptor.0.drain.child_token();
     let group = tasks.child();
     let closing = CancellationToken::new();
-    let served = Arc::new(Served {
+    let state = Arc::new(ConnectionState {
         protocol,
         handler,
         activity,
@@ -77,24 +80,29 @@ pub(super) fn spawn(
         closing,
         tunnel: Mutex::default(),
     });
+
     tasks.spawn_graceful("connection", async move {
-        let remote = served.activity.remote;
+        let remote = state.activity.remote;
         tokio::select! {
             biased;
-            () = served.activity.cut.cancelled() => {}
-            phase = served.timed_out() => tracing::debug!(?remote, ?phase, "a connection timed out"),
-            () = served.stopped(&group) => {}
-            ended = served.run(Socket::new(stream, slot)) => match ended {
+            () = state.activity.abort.cancelled() => {}
+            phase = state.timed_out() => {
+                tracing::debug!(?remote, ?phase, "a connection timed out");
+            }
+            () = state.stopped(&group) => {}
+            ended = state.run(Socket::new(stream, slot)) => match ended {
                 // The socket is closed by now, unless a handler has it.
-                Ok(()) => served.activity.upgraded.store(true, Relaxed),
+                Ok(()) => state.activity.upgraded.store(true, Relaxed),
                 Err(error) => tracing::debug!(?remote, %error, "a connection failed"),
             },
         }
-        drop(counted);
+        drop(tracker_token);
     });
 }
 
-impl Served {
+impl ConnectionState {
+    /// Negotiates TLS and the HTTP version, serves the connection, and then its tunnel if it opened
+    /// one.
     async fn run(self: &Arc<Self>, socket: Socket) -> Result<(), BoxError> {
         let options = &self.protocol.options;
         let (is_http2, io): (_, Box<dyn Io>) = match &options.tls {
@@ -108,7 +116,9 @@ impl Served {
                 () = self.closing.cancelled() => return Ok(()),
             },
         };
+
         self.serve(io, is_http2, options.tunnels).await?;
+
         let tunnel = self.tunnel.lock().take();
         if let Some(tunnel) = tunnel {
             let io = Box::new(TokioIo::new(tunnel.await?));
@@ -123,9 +133,10 @@ impl Served {
         is_http2: bool,
         tunnels: bool,
     ) -> BoxFuture<'_, hyper::Result<()>> {
-        let served = self.clone();
+        let state = self.clone();
         let io = TokioIo::new(io);
-        let service = service_fn(move |request| served.clone().respond(request, tunnels));
+        let service = service_fn(move |request| state.clone().respond(request, tunnels));
+
         if is_http2 {
             let http = Box::pin(self.protocol.http2.serve_connection(io, service));
             self.drive(http, |http| http.graceful_shutdown())
@@ -156,11 +167,12 @@ impl Served {
         })
     }
 
+    /// Passes a request to the handler, with bodies that track the connection's activity.
     fn respond(
         self: Arc<Self>,
         mut request: Request<Incoming>,
         tunnels: bool,
-    ) -> impl Future<Output = Result<Response<Sent>, Infallible>> {
+    ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> {
         let in_flight = InFlight::new(&self.activity);
         let version = request.version();
         let is_http2 = version == Version::HTTP_2;
@@ -169,6 +181,7 @@ impl Served {
         {
             request.headers_mut().insert(HOST, host);
         }
+
         let response = if tunnels && !is_http2 && request.method() == Method::CONNECT {
             *self.tunnel.lock() = Some(hyper::upgrade::on(request));
             ready(Response::default()).boxed()
@@ -178,10 +191,11 @@ impl Served {
                 tls: self.protocol.options.tls.is_some(),
             };
             (self.handler)(
-                request.map(|body| Received::wrap(body, &self.activity)),
+                request.map(|body| RequestBody::wrap(body, &self.activity)),
                 connection,
             )
         };
+
         Metered::new(response, Future::poll).map(move |mut response| {
             if !is_http2
                 && self.draining.is_cancelled()
@@ -191,7 +205,7 @@ impl Served {
                     .headers_mut()
                     .insert(CONNECTION, HeaderValue::from_static("close"));
             }
-            Ok(Sent::wrap(response, version, in_flight))
+            Ok(ResponseBody::wrap(response, version, in_flight))
         })
     }
 
@@ -199,6 +213,7 @@ impl Served {
     async fn timed_out(&self) -> Phase {
         let options = &self.protocol.options;
         let stall_timeout = options.stall_timeout.unwrap_or(Duration::MAX);
+
         loop {
             let (phase, waited) = self.activity.phase(time::now());
             let is_kept_alive = phase == Phase::Idle && !self.closing.is_cancelled();
@@ -208,16 +223,15 @@ impl Served {
                 Phase::Idle | Phase::Stalled => stall_timeout,
                 Phase::Working => Duration::MAX,
             };
+
             if waited < limit {
-                // No phase that begins meanwhile times out earlier.
-                sleep(
-                    (limit - waited)
-                        .min(stall_timeout)
-                        .min(options.idle_timeout),
-                )
-                .await;
+                // The phase may change meanwhile, so wake before any other phase could time out.
+                let delay = (limit - waited)
+                    .min(stall_timeout)
+                    .min(options.idle_timeout);
+                sleep(delay).await;
             } else if is_kept_alive {
-                // Gracefully: HTTP/2 may still hold the end of a response.
+                // Close gracefully: HTTP/2 may still hold the end of a response.
                 self.activity.progress();
                 self.closing.cancel();
             } else {
@@ -226,14 +240,15 @@ impl Served {
         }
     }
 
-    /// Begins to close when the acceptor is drained or `tasks` are stopped; resolves after the
-    /// grace of the latter.
+    /// Begins a graceful close when the acceptor is drained or `tasks` are stopped. Resolves when
+    /// the grace period after stopping `tasks` has passed.
     async fn stopped(&self, tasks: &Tasks) {
         tokio::select! {
-            () = self.draining.cancelled().then(|()| sleep(LAST_REQUEST)) => {}
+            () = self.draining.cancelled().then(|()| sleep(DRAIN_DELAY)) => {}
             () = tasks.stopped() => {}
         }
         self.closing.cancel();
+
         tasks.stopped().await;
         sleep(self.protocol.options.grace).await;
     }

@@ -31,7 +31,10 @@ use tokio::sync::Mutex;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{Request, Response};
-use crate::base::Tasks;
+use crate::base::{
+    Tasks,
+    retry::{self, Retry},
+};
 use table::Table;
 
 pub(crate) use socket::Listener;
@@ -39,23 +42,20 @@ pub(crate) use tls::Tls;
 
 /// Concurrent requests on one HTTP/2 connection.
 const MAX_STREAMS: u32 = 128;
-/// The pause after `accept` has failed for lack of a resource.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Limits of a [`Server`].
 #[derive(Clone, Debug)]
 pub(crate) struct ServerOptions {
     pub tls: Option<Tls>,
-    /// Open connections; lowered to two thirds of the limit of open files.
+    /// Maximum number of open connections. It is capped at two thirds of the open-file limit.
     pub max_connections: usize,
-    /// For the TLS handshake and the head of the first request together.
+    /// Timeout for the TLS handshake and the first request's headers together.
     pub header_timeout: Duration,
-    /// From the end of a response to the end of the next request's head.
+    /// Timeout from the end of a response to the end of the next request's headers.
     pub idle_timeout: Duration,
     /// How long a client may neither read a response nor send a body.
     pub stall_timeout: Option<Duration>,
-    /// The most that is buffered in each direction, and so the limit of a request's head. At least
-    /// 8 KiB.
+    /// The buffer size in each direction, which also limits a request's headers. At least 8 KiB.
     pub buffer_bytes: usize,
     /// How long requests may run on after the tasks were stopped.
     pub grace: Duration,
@@ -92,11 +92,11 @@ pub(crate) struct Connection {
     pub tls: bool,
 }
 
-/// Answers requests. Those of HTTP/2 have their authority in the `Host` header too.
+/// Answers requests. An HTTP/2 request has its authority copied to the `Host` header.
 pub(crate) type Handler =
     Arc<dyn Fn(Request, Connection) -> BoxFuture<'static, Response> + Send + Sync>;
 
-/// Makes a [`Handler`] of a function.
+/// Wraps a function as a [`Handler`].
 pub(crate) fn handler<F>(
     respond: impl Fn(Request, Connection) -> F + Send + Sync + 'static,
 ) -> Handler
@@ -108,16 +108,16 @@ where
 
 /// Counts and drains the connections of an accept loop. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Acceptor(Arc<Accepted>);
+pub(crate) struct Acceptor(Arc<AcceptorState>);
 
 #[derive(Debug, Default)]
-struct Accepted {
+struct AcceptorState {
     connections: TaskTracker,
     in_flight: AtomicUsize,
     #[cfg(test)]
     requests: std::sync::atomic::AtomicU64,
     drain: CancellationToken,
-    cut: CancellationToken,
+    abort: CancellationToken,
 }
 
 impl Acceptor {
@@ -137,16 +137,17 @@ impl Acceptor {
         self.0.requests.load(Relaxed)
     }
 
-    /// Stops accepting for good and lets requests finish; false if connections had to be cut after
-    /// `limit`.
+    /// Stops accepting permanently and lets requests finish. Returns false if connections had to be
+    /// aborted after `limit`.
     pub(crate) async fn drain(&self, limit: Duration) -> bool {
         self.0.drain.cancel();
         self.0.connections.close();
+
         let finished = tokio::time::timeout(limit, self.0.connections.wait())
             .await
             .is_ok();
         if !finished {
-            self.0.cut.cancel();
+            self.0.abort.cancel();
         }
         finished
     }
@@ -161,6 +162,7 @@ pub(crate) struct Server {
     protocol: Arc<Protocol>,
 }
 
+/// The settings that all connections of a server share.
 struct Protocol {
     options: ServerOptions,
     http1: http1::Builder,
@@ -171,6 +173,7 @@ impl Server {
     pub(crate) fn new(listener: impl Into<Listener>, options: ServerOptions) -> Server {
         let listener: Listener = listener.into();
         listener.raise_backlog();
+
         let mut http1 = http1::Builder::new();
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         http1
@@ -180,6 +183,7 @@ impl Server {
             .max_concurrent_streams(MAX_STREAMS)
             .max_send_buf_size(options.buffer_bytes)
             .max_header_list_size(options.buffer_bytes as u32);
+
         let descriptors = getrlimit(Resource::Nofile)
             .current
             .map_or(usize::MAX, |limit| limit as usize / 3 * 2);
@@ -206,6 +210,7 @@ impl Server {
     /// Accepts until `acceptor` is drained or `tasks` are stopped. Each connection is one of
     /// `tasks`.
     pub(crate) async fn accept(&self, handler: Handler, acceptor: &Acceptor, tasks: &Tasks) {
+        let mut retry = Retry::new(retry::REQUEST);
         loop {
             let accepted = tokio::select! {
                 biased;
@@ -213,6 +218,10 @@ impl Server {
                 () = acceptor.0.drain.cancelled() => return,
                 accepted = async { self.listener.lock().await.accept().await } => accepted,
             };
+            if accepted.is_ok() {
+                retry.reset();
+            }
+
             match accepted {
                 Ok((stream, remote)) => match self.table.admit(remote, acceptor) {
                     Some(slot) => connection::spawn(
@@ -226,14 +235,14 @@ impl Server {
                 },
                 Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
                 Err(error) => {
-                    tracing::debug!(%error, "cannot accept a connection");
+                    tracing::debug!(%error, "failed to accept a connection");
                     if matches!(
                         Errno::from_io_error(&error),
                         Some(Errno::MFILE | Errno::NFILE)
                     ) {
                         self.table.shed();
                     }
-                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                    retry.wait().await;
                 }
             }
         }

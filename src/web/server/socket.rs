@@ -17,10 +17,11 @@ use tokio_util::either::Either;
 
 use super::{Remote, table::Slot};
 
-/// Connections that wait to be accepted. A client beyond them loses a second, and the default is
-/// 128.
+/// The listen backlog. The default is only 128, and a client that finds it full is delayed by a
+/// second.
 const BACKLOG: i32 = 4_096;
-/// Shorter writes are no progress: HTTP/2 answers the pings of a client that reads no response.
+/// Shorter writes do not count as progress: HTTP/2 answers pings even from a client that reads no
+/// response.
 const PROGRESS_BYTES: usize = 512;
 
 pub(super) type Stream = Either<TcpStream, UnixStream>;
@@ -49,7 +50,7 @@ impl Listener {
         if let Listener::Tcp(listener) = self
             && let Err(error) = SockRef::from(listener).listen(BACKLOG)
         {
-            tracing::debug!(%error, "the listener keeps its default backlog");
+            tracing::debug!(%error, "failed to raise the listen backlog");
         }
     }
 
@@ -74,6 +75,7 @@ impl Listener {
 pub(super) struct Socket {
     stream: Stream,
     slot: Slot,
+    /// Whether the socket is currently set to reset the connection on close.
     resets: bool,
 }
 
@@ -97,8 +99,8 @@ impl Socket {
         Ok(&method == b"PRI ")
     }
 
-    /// Called before each write, so that the kernel also resets the connection when this process is
-    /// killed.
+    /// Applies `reset_on_close` to the socket. Called before each write, so that the kernel resets
+    /// the connection even if this process is killed.
     fn apply_reset(&mut self) {
         let wanted = self.slot.activity.reset_on_close.load(Relaxed);
         if std::mem::replace(&mut self.resets, wanted) != wanted
@@ -108,6 +110,7 @@ impl Socket {
         }
     }
 
+    /// Records a write's result in the connection's activity.
     fn report(&self, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         self.slot
             .activity

@@ -16,10 +16,10 @@ use super::{
 };
 use crate::base::time;
 
-/// One connection in this many is closed at a time, because choosing reads the whole table.
+/// One in this many candidates is closed at once, because choosing them scans the whole table.
 const SHED_ONE_IN: usize = 64;
 /// A connection without a request for this long is closed before one whose request has stalled.
-const UNUSED: Duration = Duration::from_secs(1);
+const UNUSED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The open connections of a listener.
 pub(super) struct Table {
@@ -58,7 +58,7 @@ impl Table {
         self.open.lock()
     }
 
-    /// `None` if the table is full and no connection may be closed.
+    /// Adds a connection. Returns `None` if the table is full and no connection may be closed.
     pub(super) fn admit(self: &Arc<Self>, remote: Remote, acceptor: &Acceptor) -> Option<Slot> {
         let mut open = self.lock();
         if open.connections.len() >= self.limit {
@@ -67,6 +67,7 @@ impl Table {
         if open.connections.len() >= self.limit {
             return None;
         }
+
         open.last_id += 1;
         let id = open.last_id;
         let activity = Arc::new(Activity::new(remote, acceptor));
@@ -84,9 +85,20 @@ impl Table {
     }
 }
 
+/// Orders connections for shedding, field by field. The greatest is closed first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ShedPriority {
+    /// The number of connections from the same origin.
+    share: usize,
+    waits_for_client: bool,
+    unused: bool,
+    waited: Duration,
+}
+
 impl Open {
-    /// Closes the longest waiting connections of the origins that have most. Working ones come
-    /// last, and only those of an origin with over half of all, in favour of another origin.
+    /// Closes the longest-waiting connections of the origins with the most connections. A working
+    /// connection is closed only if its origin holds over half of the table, and only to admit
+    /// another origin.
     fn shed(&mut self, admitting: Option<Remote>) {
         let now = time::now();
         let total = self.connections.len();
@@ -94,34 +106,45 @@ impl Open {
         for activity in self.connections.values() {
             *shares.entry(origin(activity.remote)).or_default() += 1;
         }
+
         let mut candidates = Vec::new();
-        for (&id, activity) in self
-            .connections
-            .iter()
-            .filter(|(_, activity)| !activity.upgraded.load(Relaxed))
-        {
+        for (&id, activity) in &self.connections {
+            if activity.upgraded.load(Relaxed) {
+                continue;
+            }
+
             let from = origin(activity.remote);
             let (phase, waited) = activity.phase(now);
             let share = shares[&from];
-            let waits = phase != Phase::Working;
-            if waits || (share > total / 2 && admitting.is_some_and(|new| origin(new) != from)) {
-                let unused = matches!(phase, Phase::New | Phase::Idle) && waited >= UNUSED;
-                candidates.push((Reverse((share, waits, unused, waited)), id));
+            let waits_for_client = phase != Phase::Working;
+            if waits_for_client
+                || (share > total / 2 && admitting.is_some_and(|new| origin(new) != from))
+            {
+                let unused = matches!(phase, Phase::New | Phase::Idle) && waited >= UNUSED_TIMEOUT;
+                let priority = ShedPriority {
+                    share,
+                    waits_for_client,
+                    unused,
+                    waited,
+                };
+                candidates.push((Reverse(priority), id));
             }
         }
+
         candidates.sort_unstable();
         for (_, id) in candidates
             .iter()
             .take(candidates.len().div_ceil(SHED_ONE_IN))
         {
             if let Some(activity) = self.connections.remove(id) {
-                activity.cut.cancel();
+                activity.abort.cancel();
             }
         }
     }
 }
 
-/// An IPv4 address, or the /64 that one IPv6 host has.
+/// The origin that a connection counts towards: an IPv4 address, or the /64 of an IPv6 host. `None`
+/// for a Unix socket.
 fn origin(remote: Remote) -> Option<IpAddr> {
     let Remote::Tcp(address) = remote else {
         return None;

@@ -32,6 +32,7 @@ impl Tls {
             key: key.to_owned(),
         };
         let current = Mutex::new((files.version(), files.read()?));
+
         let mut config = ServerConfig::builder_with_provider(crypto())
             .with_safe_default_protocol_versions()
             .expect("the provider supports the default versions")
@@ -48,8 +49,17 @@ impl fmt::Debug for Tls {
     }
 }
 
-/// Inode, size and time of the last change of both files.
-type Version = [Option<(u64, u64, i64, i64)>; 2];
+/// The metadata by which a change to a file is detected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct FileVersion {
+    inode: u64,
+    size: u64,
+    ctime: i64,
+    ctime_nsec: i64,
+}
+
+/// The versions of the certificate file and the key file; `None` for one that is inaccessible.
+type Version = [Option<FileVersion>; 2];
 
 #[derive(Debug)]
 struct Files {
@@ -60,21 +70,29 @@ struct Files {
 impl Files {
     fn version(&self) -> Version {
         [&self.certificate, &self.key].map(|path| {
-            path.metadata()
-                .ok()
-                .map(|file| (file.ino(), file.size(), file.ctime(), file.ctime_nsec()))
+            let file = path.metadata().ok()?;
+            Some(FileVersion {
+                inode: file.ino(),
+                size: file.size(),
+                ctime: file.ctime(),
+                ctime_nsec: file.ctime_nsec(),
+            })
         })
     }
 
     fn read(&self) -> Result<Arc<CertifiedKey>, WebError> {
         let chain = pem::certificates(&self.certificate)?;
         let key = pem::private_key(&self.key)?;
+
         CertifiedKey::from_der(chain, key, &crypto())
             .map(Arc::new)
             .map_err(|error| match error {
                 Error::InconsistentKeys(_) => WebError::file(
                     &self.key,
-                    format!("it is not the key of {}", self.certificate.display()),
+                    format!(
+                        "the key does not match the certificate {}",
+                        self.certificate.display()
+                    ),
                 ),
                 Error::InvalidCertificate(error) => WebError::file(&self.certificate, error),
                 error => WebError::file(&self.key, error),
@@ -82,6 +100,7 @@ impl Files {
     }
 }
 
+/// Supplies the certificate for each handshake, and reloads it first if its files have changed.
 #[derive(Debug)]
 struct Reloading {
     files: Files,
@@ -92,16 +111,26 @@ impl ResolvesServerCert for Reloading {
     fn resolve(&self, _: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let mut current = self.current.lock();
         let (known, pair) = &mut *current;
+
         let version = self.files.version();
         if std::mem::replace(known, version) != version {
             match self.files.read() {
                 Ok(renewed) => {
-                    tracing::info!(file = %self.files.certificate.display(), "loaded the changed certificate");
+                    tracing::info!(
+                        file = %self.files.certificate.display(),
+                        "reloaded the TLS certificate"
+                    );
                     *pair = renewed;
                 }
-                Err(error) => tracing::warn!(%error, "the previous certificate stays in use"),
+                Err(error) => {
+                    tracing::warn!(
+                        %error,
+                        "failed to reload the TLS certificate; keeping the previous one"
+                    );
+                }
             }
         }
+
         Some(pair.clone())
     }
 }
