@@ -10,17 +10,23 @@ use std::{
 
 use super::list::List;
 
-/// Inode, size and time of the last change.
-type Version = Option<(u64, u64, i64, i64)>;
+/// The metadata by which a change to a file is detected.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct FileVersion {
+    inode: u64,
+    size: u64,
+    ctime: i64,
+    ctime_nsec: i64,
+}
 
-/// One list.
+/// A deny list file and the rules last read from it.
 #[derive(Clone, Default)]
 pub(crate) struct ListFile {
     pub path: PathBuf,
-    /// Why its present content is not in force.
+    /// Why the file's current content could not be loaded. Its previous rules still apply.
     pub error: Option<String>,
     pub(super) list: Arc<List>,
-    version: Version,
+    version: Option<FileVersion>,
 }
 
 impl ListFile {
@@ -29,34 +35,42 @@ impl ListFile {
         self.list.count
     }
 
-    /// How many lines are faulty, and what is wrong with the first.
+    /// Describes the first invalid line and says how many there are; `None` if all are valid.
     pub(crate) fn faults(&self) -> Option<String> {
         let first = self.list.first_fault.as_ref()?;
         Some(match self.list.faults {
             1 => first.clone(),
-            all => format!("{first} ({all} lines are faulty)"),
+            count => format!("{first} ({count} invalid lines in total)"),
         })
     }
 
+    /// Reads the file again if it has changed.
     fn refresh(&mut self) -> io::Result<()> {
         let file = self.path.metadata()?;
-        let version = Some((file.ino(), file.size(), file.ctime(), file.ctime_nsec()));
+        let version = Some(FileVersion {
+            inode: file.ino(),
+            size: file.size(),
+            ctime: file.ctime(),
+            ctime_nsec: file.ctime_nsec(),
+        });
         if version == self.version {
             return Ok(());
         }
         if !file.is_file() {
-            return Err(io::Error::other("it is no regular file"));
+            return Err(io::Error::other("not a regular file"));
         }
+
         let read = List::read(File::open(&self.path)?);
-        // A failure of the disk is tried again; wrong content is not.
-        if read
+        // An I/O error is retried at the next scan; invalid content only after the file changes.
+        let is_os_error = read
             .as_ref()
-            .err()
-            .is_none_or(|error| error.raw_os_error().is_none())
-        {
+            .is_err_and(|error| error.raw_os_error().is_some());
+        if !is_os_error {
             self.version = version;
         }
-        (self.list, self.error) = (Arc::new(read?), None);
+        self.list = Arc::new(read?);
+        self.error = None;
+
         tracing::info!(file = %self.path.display(), rules = self.rules(), "read a deny list");
         if let Some(faults) = self.faults() {
             tracing::warn!("{}: {faults}", self.path.display());
@@ -64,12 +78,16 @@ impl ListFile {
         Ok(())
     }
 
+    /// Records a read error, and logs it unless it repeats the previous one.
     fn fail(&mut self, error: &io::Error) {
         if error.raw_os_error().is_some() {
             self.version = None;
         }
-        if self.error.replace(error.to_string()) != self.error {
-            tracing::warn!(file = %self.path.display(), %error, "cannot read a deny list");
+
+        let message = Some(error.to_string());
+        if self.error != message {
+            self.error = message;
+            tracing::warn!(file = %self.path.display(), %error, "failed to read a deny list");
         }
     }
 }
@@ -84,20 +102,27 @@ pub(super) fn scan(folders: &[PathBuf], known: &[ListFile]) -> Vec<ListFile> {
             ..ListFile::default()
         },
     };
+
     let mut files = Vec::new();
     for folder in folders {
         match lists_in(folder) {
-            Ok(paths) => files.extend(paths.iter().map(|path| {
-                let mut file = entry(path);
-                file.refresh().unwrap_or_else(|error| file.fail(&error));
-                file
-            })),
-            // Also a home folder that a service may not enter.
+            Ok(paths) => {
+                for path in &paths {
+                    let mut file = entry(path);
+                    if let Err(error) = file.refresh() {
+                        file.fail(&error);
+                    }
+                    files.push(file);
+                }
+            }
+            // The folder is missing, or is inside a home folder that a service may not enter.
             Err(_) if !folder.is_dir() => {}
             Err(error) => {
                 let mut unreadable = entry(folder);
                 unreadable.fail(&error);
                 files.push(unreadable);
+
+                // The lists that were read from it earlier still apply.
                 files.extend(
                     known
                         .iter()
@@ -107,6 +132,7 @@ pub(super) fn scan(folders: &[PathBuf], known: &[ListFile]) -> Vec<ListFile> {
             }
         }
     }
+
     files.sort_by(|a, b| a.path.file_name().cmp(&b.path.file_name()));
     files
 }

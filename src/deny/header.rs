@@ -14,25 +14,26 @@ enum Level {
     List,
 }
 
-/// Checks a header; returns the status of the list's rules.
+/// Validates a header, and returns the default HTTP status of the list's rules.
 pub(super) fn parse(text: &str) -> Result<u16, String> {
     let mut parser = Parser::new_from_str(text);
     let mut levels = Vec::new();
     let mut status = DEFAULT_STATUS;
+
     while let Some(next) = parser.next_event() {
         let (event, _) =
             next.map_err(|error| format!("line {}: {}", error.marker().line(), error.info()))?;
         let value = match event {
             Event::StreamEnd => break,
             Event::Scalar(..) | Event::SequenceStart(..) if levels.is_empty() => {
-                return Err("it must consist of 'name: value' lines".into());
+                return Err("expected `name: value` lines".into());
             }
-            Event::MappingStart(..) | Event::SequenceStart(..) => {
-                levels.push(if matches!(event, Event::MappingStart(..)) {
-                    Level::BeforeKey
-                } else {
-                    Level::List
-                });
+            Event::MappingStart(..) => {
+                levels.push(Level::BeforeKey);
+                continue;
+            }
+            Event::SequenceStart(..) => {
+                levels.push(Level::List);
                 continue;
             }
             Event::MappingEnd | Event::SequenceEnd => {
@@ -43,10 +44,11 @@ pub(super) fn parse(text: &str) -> Result<u16, String> {
             Event::Scalar(text, ..) => text.into_owned(),
             _ => continue,
         };
+
         match &levels[..] {
             [Level::ValueOf(key)] if key == "version" && value != "1" => {
                 return Err(format!(
-                    "it has version '{value:.20}', and only 1 is supported"
+                    "unsupported version `{value:.20}`: only 1 is supported"
                 ));
             }
             [Level::ValueOf(map), Level::ValueOf(key)] if map == "hints" && key == STATUS_HINT => {
@@ -54,12 +56,15 @@ pub(super) fn parse(text: &str) -> Result<u16, String> {
             }
             _ => {}
         }
+
+        // Keys and values alternate in a map.
         match levels.last_mut() {
             Some(level @ Level::BeforeKey) => *level = Level::ValueOf(value),
             Some(level @ Level::ValueOf(_)) => *level = Level::BeforeKey,
             Some(Level::List) | None => {}
         }
     }
+
     Ok(status)
 }
 
@@ -68,5 +73,5 @@ pub(super) fn parse_status(text: &str) -> Result<u16, String> {
         .parse()
         .ok()
         .filter(|status| (400..600).contains(status));
-    status.ok_or_else(|| format!("{STATUS_HINT} must be a number from 400 to 599"))
+    status.ok_or_else(|| format!("`{STATUS_HINT}` must be a number from 400 to 599"))
 }

@@ -8,13 +8,14 @@ use super::{
     rules::{Action, Rule, Rules},
 };
 
-/// The limits of the specification.
+/// The specification's size limits for the header and for a line.
 const MAX_HEADER_BYTES: u64 = 1 << 20;
 const MAX_LINE_BYTES: u64 = 2 << 20;
-/// All rules are kept in memory.
+/// The size limit of a list, because all rules are kept in memory.
 const MAX_FILE_BYTES: u64 = 1 << 30;
 
-/// The content of a list. Faulty lines do not keep the others from applying.
+/// The parsed content of a list. Invalid lines are counted in `faults`; the other lines still
+/// apply.
 #[derive(Default)]
 pub(super) struct List {
     pub rules: Rules,
@@ -30,18 +31,22 @@ impl List {
         file.by_ref()
             .take(MAX_HEADER_BYTES)
             .read_to_end(&mut start)?;
+
+        // NUL bytes at the start are typical of UTF-16.
         if start.iter().take(8).any(|byte| *byte == 0) {
             return Err(io::Error::other(
-                "it is not text in UTF-8; save it in that encoding",
+                "the file is not UTF-8 text; save it as UTF-8",
             ));
         }
         if start.trim_ascii_end().contains(&b'\r') && !start.contains(&b'\n') {
             return Err(io::Error::other(
-                "its lines end in CR; save it with LF or CRLF",
+                "CR line endings are not supported; save the file with LF or CRLF",
             ));
         }
+
         let start = start.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&start);
         let (header_lines, status) = read_header(start)?;
+
         let mut list = List::default();
         let mut line = Vec::new();
         let mut lines = BufReader::new(start.chain(&mut file));
@@ -54,8 +59,9 @@ impl List {
             {
                 0 => break,
                 1..=MAX_LINE_BYTES => {}
-                _ => return Err(io::Error::other(format!("line {number} has over 2 MiB"))),
+                _ => return Err(io::Error::other(format!("line {number} exceeds 2 MiB"))),
             }
+
             if number as usize > header_lines
                 && let Err(reason) = list.add(&String::from_utf8_lossy(&line), number, status)
             {
@@ -64,13 +70,14 @@ impl List {
                     .get_or_insert_with(|| format!("line {number}: {reason}"));
             }
         }
+
         if file.limit() == 0 {
-            return Err(io::Error::other("it has 1 GiB or more"));
+            return Err(io::Error::other("the file must be smaller than 1 GiB"));
         }
         Ok(list)
     }
 
-    /// A rule with a faulty hint still applies.
+    /// Parses one line and adds its rule. An invalid hint is reported, but its rule still applies.
     fn add(&mut self, text: &str, line: u32, status: u16) -> Result<(), String> {
         let mut words = text
             .trim_start_matches('\u{feff}')
@@ -79,14 +86,17 @@ impl List {
         let Some(item) = words.next() else {
             return Ok(());
         };
+
         let hinted = words.try_fold(status, |status, hint| match hint.split_once([':', '=']) {
             Some((STATUS_HINT, value)) => header::parse_status(value),
             Some(_) => Ok(status),
             None => Err(
-                "only hints such as name:value may follow a rule; a space in a path is %20".into(),
+                "expected `name:value` hints after the rule; write a space in a path as `%20`"
+                    .into(),
             ),
         });
-        // Kubo also takes the signs of the format's drafts.
+
+        // Kubo also accepts `+` and `-`, from drafts of the format.
         let (item, action) = match item.strip_prefix(['!', '+', '-']) {
             Some(item) => (item, Action::Allow),
             None => (
@@ -96,22 +106,22 @@ impl List {
                 },
             ),
         };
+
         self.rules.add(item, Rule { line, action })?;
         self.count += 1;
         hinted.map(drop)
     }
 }
 
-/// The number of lines up to and with `---`, and the status that they set.
+/// Returns the number of header lines, including `---`, and the HTTP status that the header sets.
 fn read_header(start: &[u8]) -> io::Result<(usize, u16)> {
     let start = String::from_utf8_lossy(start);
     let Some(end) = start.lines().position(|line| line.trim() == "---") else {
         return Ok((0, DEFAULT_STATUS));
     };
+
     let status = header::parse(&start.split_inclusive('\n').take(end).collect::<String>())
-        .map_err(|reason| {
-            io::Error::other(format!("the header, above '---', is unusable: {reason}"))
-        })?;
+        .map_err(|reason| io::Error::other(format!("invalid header above `---`: {reason}")))?;
     Ok((end + 1, status))
 }
 

@@ -29,9 +29,9 @@ pub(crate) use files::ListFile;
 pub(crate) use list::fuzz;
 
 /// How often the folders are checked for changes.
-const RELOAD_EVERY: Duration = Duration::from_secs(1);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a path begins with.
+/// The first component of a content path: a CID, an IPNS key or a DNSLink domain.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Root<'a> {
     Cid(&'a Cid),
@@ -39,7 +39,7 @@ pub(crate) enum Root<'a> {
     Domain(&'a str),
 }
 
-/// A rule matches. The message is shown to anyone, so it names no file.
+/// The error for denied content. Anyone may see the message, so it does not name the list.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this content is blocked and cannot be provided: it is on a deny list of this node")]
 pub(crate) struct Denied {
@@ -73,6 +73,7 @@ pub(crate) struct DenyList(Arc<Inner>);
 #[derive(Default)]
 struct Inner {
     folders: Vec<PathBuf>,
+    /// Lets checks skip the lock when no list has a rule.
     has_rules: AtomicBool,
     files: RwLock<Vec<ListFile>>,
 }
@@ -88,18 +89,21 @@ impl DenyList {
             folders,
             ..Inner::default()
         }));
+
         lists.reload().await;
-        if let Some((reason, file)) = lists
-            .files()
-            .into_iter()
-            .find_map(|file| Some((file.error?, file.path)))
-        {
-            return Err(Unreadable { file, reason });
+        for file in lists.files() {
+            if let Some(reason) = file.error {
+                return Err(Unreadable {
+                    file: file.path,
+                    reason,
+                });
+            }
         }
+
         let watched = lists.clone();
         tasks.spawn("deny lists", async move {
             loop {
-                tokio::time::sleep(RELOAD_EVERY).await;
+                tokio::time::sleep(RELOAD_INTERVAL).await;
                 watched.reload().await;
             }
         });
@@ -116,7 +120,8 @@ impl DenyList {
             *inner.files.write() = files;
             inner.has_rules.store(has_rules, Ordering::Release);
         });
-        // It fails only while the runtime ends.
+
+        // The task fails only while the runtime shuts down.
         let _ = reloading.await;
     }
 
@@ -124,7 +129,7 @@ impl DenyList {
         self.0.files.read()
     }
 
-    /// The lists, in the order in which they override each other.
+    /// The lists. Later ones override earlier ones.
     pub(crate) fn files(&self) -> Vec<ListFile> {
         self.read().clone()
     }
@@ -145,25 +150,33 @@ impl DenyList {
         if self.is_empty() || matches!(root, Root::Cid(cid) if rules::is_exempt(cid)) {
             return Ok(());
         }
+
         let path = rules::clean_path(segments.iter().flat_map(|segment| segment.split('/')));
-        let of_root = || {
+        let root_action = || {
             if path.is_empty() {
                 None
             } else {
                 self.action(root, "")
             }
         };
-        match self.action(root, &path).or_else(of_root) {
+        match self.action(root, &path).or_else(root_action) {
             Some(Action::Deny { status }) => Err(Denied { status }),
             Some(Action::Allow) | None => Ok(()),
         }
     }
 
+    /// The action of the last matching rule in the last list that has one.
     fn action(&self, root: Root<'_>, path: &str) -> Option<Action> {
         let query = Query::new(root, path);
         self.read().iter().rev().find_map(|file| {
             let rule = file.list.rules.last_match(&query)?;
-            tracing::debug!(file = %file.path.display(), line = rule.line, ?root, path, "a deny list's rule matches");
+            tracing::debug!(
+                file = %file.path.display(),
+                line = rule.line,
+                ?root,
+                path,
+                "a deny list rule matched"
+            );
             Some(rule.action)
         })
     }

@@ -13,11 +13,13 @@ use crate::base::{
     id_text,
 };
 
+/// The multicodec of an IPNS key in a CID.
 const LIBP2P_KEY: u64 = 0x72;
-/// Longer than any CID or domain. Decoding base58 takes quadratic time.
+/// Maximum length of a rule's root. It fits any CID or domain, and bounds base58 decoding, which
+/// takes quadratic time.
 const MAX_ROOT_BYTES: usize = 512;
 
-/// The start of a digest: enough to tell it from all others, and what truncated multihashes have.
+/// A digest prefix that is long enough to be unique, and that even a truncated multihash has.
 type Digest = [u8; MIN_DIGEST_BYTES];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +34,7 @@ pub(super) struct Rule {
     pub action: Action,
 }
 
-/// A root in one spelling: a multihash's bytes, or a domain in lower case.
+/// A root in canonical form: a multihash's bytes, or a domain in lower case.
 #[derive(PartialEq, Eq, Hash)]
 enum RootKey {
     Cid(Vec<u8>),
@@ -46,35 +48,42 @@ struct PathRule {
     rule: Rule,
 }
 
+/// The rules of one list.
 #[derive(Default)]
 pub(super) struct Rules {
     plain: HashMap<RootKey, Vec<PathRule>>,
+    /// Double-hashed rules, by hash function.
     hashed: HashMap<Hash, HashMap<Digest, Rule>>,
-    /// SHA-256 in hexadecimal, as in the "bad bits" list.
+    /// Double-hashed rules in the legacy form of the "bad bits" list: SHA-256 in hexadecimal.
     legacy: HashMap<Digest, Rule>,
 }
 
 impl Rules {
-    /// Adds a rule for `item`, which has no `!`.
+    /// Adds a rule for `item`, whose leading `!` the caller has removed.
     pub(super) fn add(&mut self, item: &str, rule: Rule) -> Result<(), &'static str> {
-        const NO_RULE: &str = "a rule begins with /ipfs/, /ipns/ or //";
+        const INVALID_PREFIX: &str = "a rule must begin with `/ipfs/`, `/ipns/` or `//`";
+
         let (namespace, rest) = item
             .strip_prefix('/')
             .and_then(|item| item.split_once('/'))
-            .ok_or(NO_RULE)?;
+            .ok_or(INVALID_PREFIX)?;
         let (root, path) = rest.split_once('/').unwrap_or((rest, ""));
+        if root.len() > MAX_ROOT_BYTES {
+            return Err("the CID or name is too long");
+        }
+
         let key = match namespace {
-            _ if root.len() > MAX_ROOT_BYTES => return Err("its CID or name is too long"),
             "" if path.is_empty() => return self.add_hashed(root, rule),
-            "ipfs" => RootKey::Cid(multihash_of(root).ok_or("no CID follows /ipfs/")?),
+            "ipfs" => RootKey::Cid(multihash_of(root).ok_or("expected a CID after `/ipfs/`")?),
             "ipns" => match multihash_of(root) {
                 Some(key) => RootKey::Key(key),
-                None => {
-                    RootKey::Domain(parse_domain(root).ok_or("no key or domain follows /ipns/")?)
-                }
+                None => RootKey::Domain(
+                    parse_domain(root).ok_or("expected a key or a domain after `/ipns/`")?,
+                ),
             },
-            _ => return Err(NO_RULE),
+            _ => return Err(INVALID_PREFIX),
         };
+
         let (path, is_prefix) = path
             .strip_suffix('*')
             .map_or((path, false), |prefix| (prefix, true));
@@ -82,7 +91,8 @@ impl Rules {
             .decode_utf8()
             .ok()
             .filter(|_| !path.contains('\u{fffd}'));
-        let path = clean_path(decoded.ok_or("its path is not UTF-8")?.split('/')).into();
+        let path = clean_path(decoded.ok_or("the path is not valid UTF-8")?.split('/')).into();
+
         self.plain
             .entry(key)
             .or_insert_with(|| Vec::with_capacity(1))
@@ -94,7 +104,8 @@ impl Rules {
         Ok(())
     }
 
-    /// Text that is valid in both forms counts as both.
+    /// Adds a double-hashed rule. Text that is valid in both the legacy and the modern form is
+    /// added as both.
     fn add_hashed(&mut self, text: &str, rule: Rule) -> Result<(), &'static str> {
         let legacy = HEXLOWER_PERMISSIVE
             .decode(text.as_bytes())
@@ -109,10 +120,13 @@ impl Rules {
         });
         if legacy.is_none() && modern.is_none() {
             return Err(
-                "a double hash is a multihash in base58, or SHA-256 in 64 hexadecimal digits",
+                "invalid double hash: expected a base58 multihash or 64 hex digits of SHA-256",
             );
         }
-        self.legacy.extend(legacy.map(|digest| (digest, rule)));
+
+        if let Some(digest) = legacy {
+            self.legacy.insert(digest, rule);
+        }
         if let Some((function, digest)) = modern {
             self.hashed
                 .entry(function)
@@ -122,16 +136,21 @@ impl Rules {
         Ok(())
     }
 
+    /// The matching rule that comes last in the file.
     pub(super) fn last_match(&self, query: &Query<'_>) -> Option<Rule> {
-        let matches = |rule: &&PathRule| match rule.is_prefix {
-            true => query.path.starts_with(&*rule.path),
-            false => query.path == &*rule.path,
+        let matches = |rule: &&PathRule| {
+            if rule.is_prefix {
+                query.path.starts_with(&*rule.path)
+            } else {
+                query.path == &*rule.path
+            }
         };
         let plain = self
             .plain
             .get(&query.key)
             .and_then(|rules| rules.iter().rfind(matches))
             .map(|found| found.rule);
+
         let modern = self
             .hashed
             .iter()
@@ -141,6 +160,7 @@ impl Rules {
         } else {
             find(&self.legacy, Hash::Sha2_256, query.legacy())
         };
+
         modern
             .chain(plain)
             .chain(legacy)
@@ -148,19 +168,14 @@ impl Rules {
     }
 }
 
+/// Looks up the double-hashed rule for `text`.
 fn find(rules: &HashMap<Digest, Rule>, function: Hash, text: &str) -> Option<Rule> {
-    rules
-        .get(
-            function
-                .digest(text.as_bytes())
-                .ok()?
-                .digest()
-                .first_chunk::<MIN_DIGEST_BYTES>()?,
-        )
-        .copied()
+    let hash = function.digest(text.as_bytes()).ok()?;
+    let digest = hash.digest().first_chunk::<MIN_DIGEST_BYTES>()?;
+    rules.get(digest).copied()
 }
 
-/// A path to look up, with the texts that double hashes are made of.
+/// A path to look up. The preimages of its modern and legacy double hashes are built on first use.
 pub(super) struct Query<'a> {
     root: Root<'a>,
     key: RootKey,
@@ -220,12 +235,14 @@ pub(super) fn clean_path<'a>(segments: impl Iterator<Item = &'a str>) -> String 
         .join("/")
 }
 
-/// Also undoes the inlining of a domain into one DNS label.
+/// Normalises a domain: lower case, no final dot, and expanded if it was inlined into one DNS
+/// label.
 fn clean_domain(name: &str) -> String {
     let name = name.trim_end_matches('.').to_ascii_lowercase();
     if name.contains('.') {
         return name;
     }
+
     name.split("--")
         .map(|part| part.replace('-', "."))
         .collect::<Vec<_>>()
@@ -246,19 +263,17 @@ fn base58_multihash(text: &str) -> Option<Multihash> {
     Multihash::from_bytes(&id_text::decode_base58(text).ok()?).ok()
 }
 
-/// The multihash of a CID, or one that is written by itself.
+/// Parses a CID or a bare base58 multihash, and returns the multihash's bytes.
 fn multihash_of(text: &str) -> Option<Vec<u8>> {
-    Some(
-        cid::decode_text(text)
-            .map(|cid| *cid.hash())
-            .ok()
-            .or_else(|| base58_multihash(text))?
-            .to_bytes(),
-    )
+    let hash = match cid::decode_text(text) {
+        Ok(cid) => *cid.hash(),
+        Err(_) => base58_multihash(text)?,
+    };
+    Some(hash.to_bytes())
 }
 
-/// Whether it is the empty block, file, directory or map. They are parts of countless DAGs, and
-/// lists name them by mistake.
+/// Whether `cid` is the empty block, file, directory or map. These are never denied: countless DAGs
+/// contain them, and lists name them by mistake.
 pub(super) fn is_exempt(cid: &Cid) -> bool {
     const EMPTY: [&[u8]; 5] = [
         b"",

@@ -33,6 +33,7 @@ fn status(lists: &DenyList, path: &str) -> u16 {
         .map(Root::Cid)
         .or(key.as_ref().map(Root::Key))
         .unwrap_or(Root::Domain(&parts[0]));
+
     lists
         .check(root, &parts[1..])
         .map_or_else(|denied| denied.status(), |()| 200)
@@ -41,6 +42,7 @@ fn status(lists: &DenyList, path: &str) -> u16 {
 async fn expect(rules: &str, denied: &[&str], allowed: &[&str]) {
     let lists = list(rules.replace("CID", PB)).await.unwrap();
     assert_eq!(lists.files()[0].faults(), None);
+
     for (paths, wanted) in [(denied, 410), (allowed, 200)] {
         for path in paths {
             assert_eq!(
@@ -69,6 +71,7 @@ async fn paths_match_in_every_spelling() {
     )
     .await;
     expect("/ipfs/CID/a%2A", &["CID/a*"], &["CID/ab"]).await;
+
     expect(
         "/ipns/My-Site.example.",
         &["my-site.EXAMPLE", "my--site-example/a"],
@@ -81,6 +84,7 @@ async fn paths_match_in_every_spelling() {
         &["xn--bcher-kva.example"],
     )
     .await;
+
     let key = "/ipns/k51qzi5uqu5dhmzyv3zac033i7rl9hkgczxyl81lwoukda2htteop7d3x0y1mf";
     expect(
         key,
@@ -88,6 +92,7 @@ async fn paths_match_in_every_spelling() {
         &[],
     )
     .await;
+
     for empty in ["bafkqaaa", "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn"] {
         expect(&format!("/ipfs/{empty}"), &[], &[empty]).await;
     }
@@ -97,6 +102,7 @@ async fn paths_match_in_every_spelling() {
 async fn double_hashes_match() {
     let legacy = "bafybeiefwqslmf6zyyrxodaxx4vwqircuxpza5ri45ws3y5a62ypxti42e";
     let blake3 = "bafyb4ieqht3b2rssdmc7sjv2cy2gfdilxkfh7623nvndziyqnawkmo266a";
+
     for (hash, path) in [
         (
             "QmX9dhRcQcKUw3Ws8485T5a9dtjrSCQaUAHnG4iK9i4ceM",
@@ -125,6 +131,7 @@ async fn double_hashes_match() {
             &[PB, blake3, &format!("{path}2")],
         )
         .await;
+
         let namespace = if path.contains('.') { "ipns" } else { "ipfs" };
         expect(&format!("//{hash}\n!/{namespace}/{path}"), &[], &[path]).await;
         expect(&format!("/{namespace}/{path}\n!//{hash}"), &[], &[path]).await;
@@ -140,6 +147,7 @@ async fn the_last_rule_decides_and_hints_set_the_status() {
     )
     .await;
     expect("# only a comment\n---\n/ipfs/CID", &["CID"], &[]).await;
+
     let text = "\u{feff}own: [{version: 2}]\r\nversion: 1\r\nhints:\r\n  gateway_status: 451\r\n---\r\n\
                 /ipns/a.example why:law # note\r\n\r\n  /ipns/b.example gateway_status:404";
     let lists = list(text).await.unwrap();
@@ -158,16 +166,17 @@ async fn faulty_lines_are_reported_and_faulty_files_refused() {
     .unwrap();
     assert_eq!(
         lists.files()[0].faults().unwrap(),
-        "line 2: a rule begins with /ipfs/, /ipns/ or // (5 lines are faulty)"
+        "line 2: a rule must begin with `/ipfs/`, `/ipns/` or `//` (5 invalid lines in total)"
     );
     assert_eq!(status(&lists, PB), 410);
+
     for (text, why) in [
         (&b"version: 2\n---\n"[..], "only 1"),
         (b"name: [\n---\n", "header"),
-        (b"/ipns/a.example\n---\n", "'name: value'"),
+        (b"/ipns/a.example\n---\n", "`name: value`"),
         (b"\xff\xfe/\0i\0", "UTF-8"),
         (b"# a\r/ipns/a.example\r", "CR"),
-        (&vec![b'#'; 3 << 20], "line 1 has over 2 MiB"),
+        (&vec![b'#'; 3 << 20], "line 1 exceeds 2 MiB"),
     ] {
         let reason = list(text).await.err().expect(why).reason;
         assert!(reason.contains(why), "{reason}");
@@ -178,6 +187,7 @@ async fn faulty_lines_are_reported_and_faulty_files_refused() {
 async fn changes_apply_and_a_damaged_list_keeps_its_rules() {
     let folder = tempfile::tempdir().unwrap();
     let lists = open(folder.path()).await.unwrap();
+
     for (name, text, wanted) in [
         ("b.txt", Some("/ipns/a.example"), 200),
         ("b.deny", Some("/ipns/a.example"), 410),
@@ -193,5 +203,6 @@ async fn changes_apply_and_a_damaged_list_keeps_its_rules() {
         lists.reload().await;
         assert_eq!(status(&lists, "a.example"), wanted, "{name}: {text:?}");
     }
+
     assert!(lists.files().iter().all(|file| file.error.is_none()));
 }
