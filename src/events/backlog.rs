@@ -1,14 +1,14 @@
-//! Sans-IO: the latest events of each topic, which all readers share. A flood in one topic
-//! displaces none of another.
+//! Sans-IO: the latest events of each topic, which all readers share. Each topic has its own ring
+//! buffer, so a flood in one evicts no events of another.
 
 use std::{collections::VecDeque, sync::Arc};
 
 use super::event::{Event, Notice, Topic};
 
-/// Events that are kept of each topic.
-pub const KEPT: usize = 4_096;
+/// Number of events kept per topic.
+pub const RING_CAPACITY: usize = 4_096;
 
-/// An event as a line of JSON, made once for all readers.
+/// An event as a line of JSON, encoded once for all readers.
 #[derive(Clone, Debug)]
 pub struct Encoded {
     pub id: u64,
@@ -26,11 +26,12 @@ impl From<Event> for Encoded {
     }
 }
 
+/// The latest events of one topic, oldest first.
 struct Ring {
     events: VecDeque<Encoded>,
-    /// How many were displaced.
+    /// How many events have been evicted.
     dropped: u64,
-    /// Every event with a greater id is here.
+    /// The ring has every event of its topic with a greater id than this.
     complete_after: u64,
 }
 
@@ -39,12 +40,12 @@ pub struct Backlog {
     last_id: u64,
 }
 
-/// How far a reader has come.
+/// A reader's position in the backlog.
 pub struct Position {
-    /// It has read everything up to this id.
+    /// The reader has seen every event up to this id.
     pub id: u64,
-    /// For each of its topics, how many events are behind it; `None` if it resumes before the
-    /// oldest.
+    /// For each of the reader's topics, how many events precede the position; `None` if the reader
+    /// resumes before the oldest event kept.
     read: Vec<(Topic, Option<u64>)>,
 }
 
@@ -55,8 +56,8 @@ impl Position {
 }
 
 impl Backlog {
-    /// Ids count up from the time in microseconds: they exceed those of an earlier run, and
-    /// JavaScript can hold them.
+    /// An empty backlog. Its ids count up from the time in microseconds, so they exceed those of an
+    /// earlier run and still fit into a JavaScript number.
     pub fn new(now_ms: u64) -> Self {
         Backlog::after(now_ms * 1_000)
     }
@@ -79,11 +80,13 @@ impl Backlog {
 
     pub fn append(&mut self, notice: Notice, now_ms: u64) {
         let ring = &mut self.rings[notice.topic as usize];
-        if ring.events.len() == KEPT
+        if ring.events.len() == RING_CAPACITY
             && let Some(oldest) = ring.events.pop_front()
         {
-            (ring.dropped, ring.complete_after) = (ring.dropped + 1, oldest.id);
+            ring.dropped += 1;
+            ring.complete_after = oldest.id;
         }
+
         self.last_id += 1;
         ring.events
             .push_back(notice.at(self.last_id, now_ms).into());
@@ -91,8 +94,13 @@ impl Backlog {
 
     /// The position `after` an id, or else at the end.
     pub fn position(&self, topics: &[Topic], after: Option<u64>) -> Position {
-        // An id from the future is another node's.
-        let id = after.map_or(self.last_id, |id| if id > self.last_id { 0 } else { id });
+        let id = match after {
+            None => self.last_id,
+            // An id that this node has not issued yet comes from another node.
+            Some(id) if id > self.last_id => 0,
+            Some(id) => id,
+        };
+
         let read = |topic: Topic| {
             let ring = &self.rings[topic as usize];
             let behind = ring.dropped + ring.events.partition_point(|event| event.id <= id) as u64;
@@ -108,24 +116,26 @@ impl Backlog {
         }
     }
 
-    /// The next event at a position, which it advances.
+    /// Returns the next event and advances `position`. If unread events were evicted, a `missed`
+    /// event comes first.
     pub fn next(&self, position: &mut Position, now_ms: u64) -> Option<Encoded> {
         let mut oldest: Option<(&Encoded, &mut u64)> = None;
         for (topic, read) in &mut position.read {
             let ring = &self.rings[*topic as usize];
             if *read < Some(ring.dropped) {
                 let count = read.replace(ring.dropped).map(|read| ring.dropped - read);
-                let why = if count.is_some() {
+                let reason = if count.is_some() {
                     "this reader was too slow"
                 } else {
                     "they are no longer kept"
                 };
                 return Some(
-                    Notice::missed(*topic, count, why)
+                    Notice::missed(*topic, count, reason)
                         .at(position.id, now_ms)
                         .into(),
                 );
             }
+
             if let Some(read) = read
                 && let Some(event) = ring.events.get((*read - ring.dropped) as usize)
                 && oldest.as_ref().is_none_or(|(other, _)| event.id < other.id)
@@ -133,6 +143,7 @@ impl Backlog {
                 oldest = Some((event, read));
             }
         }
+
         position.id = oldest.as_ref().map_or(self.last_id, |(event, _)| event.id);
         let (event, read) = oldest?;
         *read += 1;

@@ -26,27 +26,30 @@ use crate::{
 
 const PROTOCOL: &str = "/ipfs-kit/events/1.0.0";
 const MAX_CERTIFICATE_BYTES: usize = 4 * 1024;
-/// Most changes in a frame, and its largest size.
-const BATCH: usize = 64;
+/// Maximum number of changes in a frame.
+const MAX_FRAME_CHANGES: usize = 64;
 const MAX_FRAME_BYTES: usize = 256 * 1024;
-/// Streams whose certificates are awaited; a further one displaces the oldest.
+/// Maximum number of pending handshakes. A further one aborts the oldest.
 const MAX_HANDSHAKES: usize = 64;
-/// Members that one master feeds, with one stream each.
+/// Maximum number of members that one master feeds, with one stream each.
 const MAX_MEMBERS: usize = 256;
-const HEARTBEAT: Duration = Duration::from_secs(2);
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
 /// Time limit for each step of either side.
-const LIMIT: Duration = Duration::from_secs(10);
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub fn missed(why: &str) -> Vec<Notice> {
+/// A `missed` notice for each topic that comes from the Raft log.
+pub fn missed(reason: &str) -> Vec<Notice> {
     [Topic::Tasks, Topic::Pins, Topic::Jobs]
-        .map(|topic| Notice::missed(topic, None, why))
+        .map(|topic| Notice::missed(topic, None, reason))
         .into()
 }
 
+/// Converts a change in the Raft log to notices. Member events come from the cluster's status
+/// instead.
 pub fn notices(change: Change) -> Vec<Notice> {
     match change {
         Change::Members => Vec::new(),
-        Change::Missed => missed("the cluster's log has moved on too fast"),
+        Change::Missed => missed("the cluster's log advanced too fast"),
         Change::Job { id, state, cid } => {
             vec![Notice::new(
                 Topic::Jobs,
@@ -79,11 +82,12 @@ pub fn notices(change: Change) -> Vec<Notice> {
             worker,
             record,
         } => {
-            let (what, has_failed) = match (state, worker) {
+            let (transition, has_failed) = match (state, worker) {
                 (TaskState::Pending, None) => ("submitted", false),
                 (TaskState::Pending, Some(_)) => ("requeued", true),
                 _ => (state.as_str(), state == TaskState::Failed),
             };
+
             let mut data = Details {
                 task: Some(id.to_string()),
                 peer: worker.map(|peer| peer.to_string()),
@@ -97,16 +101,23 @@ pub fn notices(change: Change) -> Vec<Notice> {
                 data.error = record.error.filter(|_| has_failed);
                 data.kind = Some(record.spec.kind);
             }
-            vec![Notice::new(Topic::Tasks, &format!("task.{what}"), data)]
+
+            vec![Notice::new(
+                Topic::Tasks,
+                &format!("task.{transition}"),
+                data,
+            )]
         }
     }
 }
 
-/// Asks a master for its feed; `None` if it is unreachable, refuses, or is of a build without one.
+/// Asks a master for its feed; `None` if the master is unreachable, refuses, or is too old to have
+/// one.
 pub async fn open(net: &Net, cluster: &Cluster, master: PeerId) -> Option<Stream> {
     request(net, master, &cluster.membership()?.certificate).await
 }
 
+/// Opens a feed with this certificate, and waits for the master's first frame.
 pub(super) async fn request(
     net: &Net,
     master: PeerId,
@@ -121,12 +132,12 @@ pub(super) async fn request(
         frame::write(&mut stream, certificate).await.ok()?;
         receive(&mut stream).await.map(|_| stream)
     };
-    timeout(LIMIT, opening).await.ok()?
+    timeout(STEP_TIMEOUT, opening).await.ok()?
 }
 
 /// The next frame; `None` when the feed has ended.
 pub async fn receive(stream: &mut Stream) -> Option<Vec<Notice>> {
-    timeout(LIMIT, frame::read(stream, MAX_FRAME_BYTES))
+    timeout(STEP_TIMEOUT, frame::read(stream, MAX_FRAME_BYTES))
         .await
         .ok()?
         .ok()?
@@ -147,38 +158,55 @@ pub async fn serve(net: Net, cluster: Cluster) {
     }
 }
 
+/// Accepts feed streams, verifies their members and sends their feeds.
 async fn accept(net: &Net, cluster: &Cluster) {
     let mut inbound = net
         .streams()
         .accept(&[PROTOCOL], Class::Bulk, MAX_HANDSHAKES);
     let mut handshakes = FuturesUnordered::new();
-    let mut latest = VecDeque::<AbortHandle>::new();
+    let mut handshake_handles = VecDeque::<AbortHandle>::new();
     let mut feeds = FuturesUnordered::new();
-    let mut members = HashMap::new();
+    let mut members = HashMap::<PeerId, AbortHandle>::new();
+
     loop {
         tokio::select! {
             next = inbound.recv() => {
                 let Some(Inbound { peer, stream, .. }) = next else { return };
-                let (handshake, handle) = abortable(timeout(LIMIT, admit(cluster, peer, stream)));
+                let handshake = timeout(STEP_TIMEOUT, admit(cluster, peer, stream));
+                let (handshake, handle) = abortable(handshake);
                 handshakes.push(handshake);
-                latest.push_back(handle);
-                latest.drain(..latest.len().saturating_sub(MAX_HANDSHAKES)).for_each(|oldest| oldest.abort());
+                handshake_handles.push_back(handle);
+
+                if handshake_handles.len() > MAX_HANDSHAKES
+                    && let Some(oldest) = handshake_handles.pop_front()
+                {
+                    oldest.abort();
+                }
             }
             Some(handshake) = handshakes.next() => {
                 let Ok(Ok(Some((certificate, stream)))) = handshake else { continue };
                 let peer = certificate.peer;
-                members.remove(&peer).iter().for_each(AbortHandle::abort);
+                if let Some(previous) = members.remove(&peer) {
+                    previous.abort();
+                }
+
                 if members.len() < MAX_MEMBERS {
-                    let (feed, handle) = abortable(future::join(future::ready(peer), send(cluster, certificate, stream)));
+                    let feed = send(cluster, certificate, stream);
+                    let (feed, handle) = abortable(future::join(future::ready(peer), feed));
                     members.insert(peer, handle);
                     feeds.push(feed);
                 }
             }
-            Some(ended) = feeds.next() => if let Ok((peer, _)) = ended { members.remove(&peer); },
+            Some(ended) = feeds.next() => {
+                if let Ok((peer, _)) = ended {
+                    members.remove(&peer);
+                }
+            }
         }
     }
 }
 
+/// Reads a member's certificate and verifies it.
 async fn admit(
     cluster: &Cluster,
     peer: PeerId,
@@ -191,20 +219,27 @@ async fn admit(
     Some((certificate, stream))
 }
 
-/// Ends when the member is gone, too slow, or no member any more.
+/// Sends a member's feed until the member disconnects, is too slow, or leaves the cluster.
 async fn send(cluster: &Cluster, certificate: Certificate, mut stream: Stream) -> Option<()> {
-    let mut changes = pin!(cluster.changes()?.ready_chunks(BATCH));
+    let mut changes = pin!(cluster.changes()?.ready_chunks(MAX_FRAME_CHANGES));
     let mut next = Vec::<Notice>::new();
-    let mut heartbeats = tokio::time::interval(HEARTBEAT);
+    let mut heartbeats = tokio::time::interval(HEARTBEAT_INTERVAL);
     heartbeats.set_missed_tick_behavior(MissedTickBehavior::Delay);
+
     loop {
-        timeout(LIMIT, frame::write(&mut stream, &std::mem::take(&mut next)))
-            .await
-            .ok()?
-            .ok()?;
+        timeout(
+            STEP_TIMEOUT,
+            frame::write(&mut stream, &std::mem::take(&mut next)),
+        )
+        .await
+        .ok()?
+        .ok()?;
+
         tokio::select! {
             changes = changes.next() => next.extend(changes?.into_iter().flat_map(notices)),
-            _ = heartbeats.tick() => cluster.verify_member(certificate.peer, &certificate).await.ok()?,
+            _ = heartbeats.tick() => {
+                cluster.verify_member(certificate.peer, &certificate).await.ok()?;
+            }
         }
     }
 }

@@ -1,5 +1,5 @@
-//! Sans-IO: events of members, as the differences between two statuses of the cluster. The log
-//! would not do: it has neither suspicions nor elections.
+//! Sans-IO: derives member events by comparing successive statuses of the cluster. The Raft log is
+//! not enough, because it records neither suspected members nor elections.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +12,8 @@ use crate::{
 /// The members as they were last reported.
 #[derive(Default)]
 pub struct Members {
+    /// The role and state of each member. The state stays text, so that one from a newer master is
+    /// reported too.
     members: BTreeMap<PeerId, (Role, String)>,
     leader: Option<PeerId>,
 }
@@ -32,28 +34,32 @@ pub fn notice(kind: &str, peer: &PeerId, role: Role, state: Option<&String>) -> 
 }
 
 impl Members {
+    /// Records a new status, and returns a notice for each difference from the previous one.
     pub fn update(&mut self, status: ClusterStatus) -> Vec<Notice> {
-        let mut earlier = std::mem::take(&mut self.members);
-        let mut out = Vec::new();
+        let mut previous = std::mem::take(&mut self.members);
+        let mut notices = Vec::new();
         for member in status.members {
-            let now = (member.role, member.state);
-            match earlier.remove(&member.peer) {
-                Some(before) if before == now => {}
-                Some(_) => out.push(notice("member.changed", &member.peer, now.0, Some(&now.1))),
-                None => out.push(notice("member.joined", &member.peer, now.0, Some(&now.1))),
+            let kind = match previous.remove(&member.peer) {
+                Some((role, state)) if role == member.role && state == member.state => None,
+                Some(_) => Some("member.changed"),
+                None => Some("member.joined"),
+            };
+            if let Some(kind) = kind {
+                notices.push(notice(kind, &member.peer, member.role, Some(&member.state)));
             }
-            self.members.insert(member.peer, now);
+            self.members
+                .insert(member.peer, (member.role, member.state));
         }
-        out.extend(
-            earlier
-                .iter()
-                .map(|(peer, (role, _))| notice("member.left", peer, *role, None)),
-        );
+
+        for (peer, (role, _)) in &previous {
+            notices.push(notice("member.left", peer, *role, None));
+        }
+
         if let Some(leader) = status.leader
             && self.leader.replace(leader) != Some(leader)
         {
-            out.push(notice("member.elected", &leader, Role::Master, None));
+            notices.push(notice("member.elected", &leader, Role::Master, None));
         }
-        out
+        notices
     }
 }

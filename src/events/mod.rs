@@ -1,4 +1,4 @@
-//! What happens on a node and in its cluster, as a stream of events for any number of readers.
+//! Streams the events of a node and of its cluster to any number of readers.
 //!
 //! `sources` watch the services below and append to the `backlog`, in which each [`Reader`] has a
 //! position. Workers and leechers get the changes of tasks and pins from a master (`feed`).
@@ -34,15 +34,15 @@ use crate::{
     store::pins::Pins,
 };
 
-/// Most readers of a node.
+/// Maximum number of concurrent readers.
 const MAX_READERS: usize = 20_000;
 /// How long the sources outlast the last reader, which may come back and resume.
-const LINGER: Duration = Duration::from_secs(60);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long the first reader waits for the sources, some of which call a master.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
-#[error("{MAX_READERS} event streams are open already; try again later")]
+#[error("too many open event streams (the limit is {MAX_READERS}); try again later")]
 pub struct TooManyReaders;
 
 impl HasKind for TooManyReaders {
@@ -57,17 +57,19 @@ pub struct Events(Arc<Shared>);
 
 struct Shared {
     backlog: Mutex<Backlog>,
-    /// One for each topic, so that a busy one does not wake the readers of others.
+    /// Notified when an event is appended. One per topic, so that a busy topic does not wake the
+    /// readers of others.
     appended: [Notify; Topic::ALL.len()],
     demand: watch::Sender<Demand>,
     tasks: Tasks,
 }
 
+/// Whether the sources are needed, and whether they are running.
 #[derive(Default)]
 struct Demand {
     readers: usize,
     /// Whether the sources report every change from now on.
-    is_met: bool,
+    sources_ready: bool,
 }
 
 impl Events {
@@ -85,6 +87,7 @@ impl Events {
     pub fn start(net: Net, pins: Pins, cluster: Cluster, tasks: &Tasks) -> Self {
         let events = Events::new(tasks);
         tasks.spawn("event feed", feed::serve(net.clone(), cluster.clone()));
+
         let sources = Sources {
             events: events.clone(),
             net,
@@ -93,14 +96,14 @@ impl Events {
         };
         tasks.spawn("events", async move {
             loop {
-                sources.events.while_read(sources.run()).await;
+                sources.events.run_on_demand(sources.run()).await;
             }
         });
         events
     }
 
-    /// Reads the events of `topics` from now on, or those `after` an id. The reader begins with a
-    /// heartbeat, and has another whenever it was silent for that interval.
+    /// Reads the events of `topics` from now on, or those `after` an id. The reader yields a
+    /// heartbeat first, and again after each `heartbeat` interval without an event.
     pub async fn subscribe(
         &self,
         topics: &[Topic],
@@ -112,20 +115,27 @@ impl Events {
         if demand.borrow().readers > MAX_READERS {
             return Err(TooManyReaders);
         }
+
         // A source that starts later reports what it may have missed.
-        let _ = tokio::time::timeout(START_TIMEOUT, demand.wait_for(|demand| demand.is_met)).await;
+        let _ = tokio::time::timeout(
+            START_TIMEOUT,
+            demand.wait_for(|demand| demand.sources_ready),
+        )
+        .await;
         Ok(reader)
     }
 
-    /// Waits for a reader, and runs `sources` until there has been none for a while.
-    async fn while_read(&self, sources: impl Future<Output = ()>) {
+    /// Waits for a reader, then runs `sources` until there has been no reader for
+    /// [`LINGER_TIMEOUT`].
+    async fn run_on_demand(&self, sources: impl Future<Output = ()>) {
         let mut demand = self.0.demand.subscribe();
         let _ = demand.wait_for(|demand| demand.readers > 0).await;
-        // Under the lock that new readers take, so that none relies on sources that are about to
-        // end.
-        let end = |demand: &mut Demand| {
+
+        // This runs under the lock that new readers take, so that no reader relies on sources that
+        // are about to stop.
+        let stop_if_unread = |demand: &mut Demand| {
             if demand.readers == 0 {
-                demand.is_met = false;
+                demand.sources_ready = false;
                 self.backlog().restart();
             }
             demand.readers == 0
@@ -133,26 +143,29 @@ impl Events {
         let unread = async {
             loop {
                 let _ = demand.wait_for(|demand| demand.readers == 0).await;
-                if tokio::time::timeout(LINGER, demand.changed())
+                if tokio::time::timeout(LINGER_TIMEOUT, demand.changed())
                     .await
                     .is_err()
-                    && self.0.demand.send_if_modified(end)
+                    && self.0.demand.send_if_modified(stop_if_unread)
                 {
                     return;
                 }
             }
         };
+
         tokio::select! {
             () = sources => self.0.tasks.stopped().await,
             () = unread => {}
         }
     }
 
-    fn sources_are_ready(&self) {
-        self.0.demand.send_modify(|demand| demand.is_met = true);
+    fn mark_sources_ready(&self) {
+        self.0
+            .demand
+            .send_modify(|demand| demand.sources_ready = true);
     }
 
-    /// Reports that an alert of this node itself has opened or closed.
+    /// Publishes that one of this node's local alerts has opened or closed.
     pub fn own_alert(&self, kind: &'static str, name: &str, message: &str) {
         let data = event::Details {
             name: Some(name.into()),

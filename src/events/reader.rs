@@ -7,16 +7,17 @@ use futures::future::select_all;
 use super::{Encoded, Event, Events, Topic, backlog::Position};
 use crate::base::time;
 
+/// A subscription to events. The sources keep running while one exists.
 pub struct Reader {
     events: Events,
     position: Position,
     heartbeat: Duration,
-    /// When it last returned an event.
+    /// When the reader last returned an event; `None` before its first heartbeat.
     last: Option<Instant>,
 }
 
 impl Reader {
-    /// No topics stand for all.
+    /// Registers a reader. An empty `topics` means all topics.
     pub(super) fn new(
         events: Events,
         topics: &[Topic],
@@ -24,14 +25,13 @@ impl Reader {
         heartbeat: Duration,
     ) -> Self {
         events.0.demand.send_modify(|demand| demand.readers += 1);
-        let position = events.backlog().position(
-            if topics.is_empty() {
-                &Topic::ALL
-            } else {
-                topics
-            },
-            after,
-        );
+
+        let topics = if topics.is_empty() {
+            &Topic::ALL[..]
+        } else {
+            topics
+        };
+        let position = events.backlog().position(topics, after);
         Reader {
             events,
             position,
@@ -44,7 +44,7 @@ impl Reader {
     pub async fn next(&mut self) -> Option<Encoded> {
         let shared = &self.events.0;
         while let Some(last) = self.last {
-            // Before the look into the backlog, so that no event falls between the two.
+            // Register for wake-ups before reading the backlog, so that no event falls in between.
             let appended = select_all(
                 self.position
                     .topics()
@@ -58,21 +58,17 @@ impl Reader {
                 self.last = Some(time::now());
                 return Some(event);
             }
+
             tokio::select! {
                 _ = appended => {}
                 () = tokio::time::sleep(self.heartbeat.saturating_sub(time::now() - last)) => break,
                 () = shared.tasks.stopped() => return None,
             }
         }
+
         self.last = Some(time::now());
-        Some(
-            Event::heartbeat(
-                self.position.id,
-                time::unix_ms(),
-                self.heartbeat.as_millis() as u64,
-            )
-            .into(),
-        )
+        let interval_ms = self.heartbeat.as_millis() as u64;
+        Some(Event::heartbeat(self.position.id, time::unix_ms(), interval_ms).into())
     }
 }
 

@@ -16,21 +16,25 @@ use super::{
     members::{self, Members},
 };
 use crate::{
-    base::time,
+    base::{
+        retry::{self, Retry},
+        time,
+    },
     cluster::{AlertEvent, Cluster, changes::Change},
     net::{Net, PeerEvent},
     store::pins::{PinEvent, Pins},
 };
 
-/// The pause between two looks at the cluster's status, and what each member adds to it.
-const STATUS_PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_PER_MEMBER: Duration = Duration::from_millis(2);
-const RETRY: Duration = Duration::from_secs(1);
+/// How often the cluster's status is polled, unless the log reports a membership change first.
+const STATUS_INTERVAL: Duration = Duration::from_secs(1);
+/// Added to [`STATUS_INTERVAL`] for each member, because a larger status costs more.
+const PER_MEMBER_DELAY: Duration = Duration::from_millis(2);
 
-/// A source drops this once it reports every change. `None` for a membership that begins while
-/// events are read: then its members and alerts are news.
-type Starting = Option<mpsc::Sender<()>>;
+/// A source drops this guard once it reports every change. It is `None` for a membership that
+/// begins while readers exist, whose initial members and alerts are then published as events.
+type StartGuard = Option<mpsc::Sender<()>>;
 
+/// The services whose changes become events.
 pub struct Sources {
     pub events: Events,
     pub net: Net,
@@ -38,7 +42,7 @@ pub struct Sources {
     pub cluster: Cluster,
 }
 
-fn of_peer(event: PeerEvent) -> Option<Notice> {
+fn peer_notice(event: PeerEvent) -> Option<Notice> {
     let (kind, peer) = match event {
         PeerEvent::Connected(peer) => ("peer.connected", peer),
         PeerEvent::Disconnected(peer) => ("peer.disconnected", peer),
@@ -54,7 +58,7 @@ fn of_peer(event: PeerEvent) -> Option<Notice> {
     ))
 }
 
-fn of_pin(event: PinEvent) -> Notice {
+fn pin_notice(event: PinEvent) -> Notice {
     let (kind, cid, name) = match event {
         PinEvent::Added(pin) => ("pin.added", pin.cid, pin.name),
         PinEvent::Removed(cid) => ("pin.removed", cid, None),
@@ -73,16 +77,18 @@ fn of_pin(event: PinEvent) -> Notice {
 }
 
 impl Sources {
+    /// Runs all sources, and marks them ready when each has dropped its [`StartGuard`].
     pub async fn run(&self) {
         let (starting, mut started) = mpsc::channel(1);
-        let peers = self.forward(Topic::Peers, self.net.peers().subscribe(), of_peer);
+        let peers = self.forward(Topic::Peers, self.net.peers().subscribe(), peer_notice);
         let pins = self.forward(Topic::Pins, self.pins.subscribe(), |event| {
-            Some(of_pin(event))
+            Some(pin_notice(event))
         });
         let ready = async {
             started.recv().await;
-            self.events.sources_are_ready();
+            self.events.mark_sources_ready();
         };
+
         tokio::join!(peers, pins, self.memberships(Some(starting)), ready);
     }
 
@@ -95,47 +101,58 @@ impl Sources {
         loop {
             match from.recv().await {
                 Ok(event) => self.publish(notice(event)),
-                Err(RecvError::Lagged(_)) => {
-                    self.publish([Notice::missed(topic, None, "too many came at once")])
-                }
+                Err(RecvError::Lagged(_)) => self.publish([Notice::missed(
+                    topic,
+                    None,
+                    "too many events arrived at once",
+                )]),
                 Err(RecvError::Closed) => return,
             }
         }
     }
 
     fn publish(&self, notices: impl IntoIterator<Item = Notice>) {
-        notices
-            .into_iter()
-            .for_each(|notice| self.events.publish(notice));
+        for notice in notices {
+            self.events.publish(notice);
+        }
     }
 
-    async fn memberships(&self, mut starting: Starting) {
+    /// Runs the cluster's sources while this node is a member, and restarts them when its role
+    /// changes.
+    async fn memberships(&self, mut starting: StartGuard) {
         let mut roles = self.cluster.watch_role();
         loop {
-            let (role, starting, changed) =
-                (*roles.borrow_and_update(), starting.take(), Notify::new());
+            let role = *roles.borrow_and_update();
+            let starting = starting.take();
+            let changed = Notify::new();
+
             let watching = async {
-                let [log, members, alerts] = [starting.clone(), starting.clone(), starting];
-                let all = future::join3(
-                    self.log(log, &changed),
-                    self.members(members, &changed),
-                    self.alerts(alerts),
-                );
-                future::OptionFuture::from(role.map(|_| all)).await;
+                if role.is_some() {
+                    future::join3(
+                        self.log(starting.clone(), &changed),
+                        self.members(starting.clone(), &changed),
+                        self.alerts(starting),
+                    )
+                    .await;
+                } else {
+                    drop(starting);
+                }
                 future::pending().await
             };
             tokio::select! {
                 next = roles.changed() => if next.is_err() { return },
                 () = watching => {}
             }
+
             self.publish(
                 role.map(|role| members::notice("member.left", &self.net.local_peer(), role, None)),
             );
         }
     }
 
-    /// Tasks and the cluster's pins: from the log on a master, else from a master's feed.
-    async fn log(&self, mut starting: Starting, members_changed: &Notify) {
+    /// Publishes the changes of tasks, jobs and cluster pins: from the Raft log on a master, else
+    /// from a master's feed.
+    async fn log(&self, starting: StartGuard, members_changed: &Notify) {
         if let Some(changes) = self.cluster.changes() {
             drop(starting);
             let report = |change| {
@@ -147,37 +164,50 @@ impl Sources {
             };
             return changes.for_each(report).await;
         }
+
+        self.follow_feed(starting).await;
+    }
+
+    /// Publishes a master's feed, reconnects when it ends, and reports each gap as `missed`.
+    async fn follow_feed(&self, mut starting: StartGuard) {
         let began = time::now();
         let mut is_interrupted = false;
+        let mut retry = Retry::new(retry::SERVICE);
+
         loop {
             for master in self.cluster.master_peers() {
                 let Some(mut stream) = feed::open(&self.net, &self.cluster, master).await else {
                     continue;
                 };
                 if is_interrupted || began.elapsed() >= START_TIMEOUT {
-                    self.publish(feed::missed("a master sends them again from now on"));
+                    self.publish(feed::missed("the event feed from a master has resumed"));
                 }
                 drop(starting.take());
+
                 while let Some(notices) = feed::receive(&mut stream).await {
                     self.publish(notices);
                 }
                 is_interrupted = false;
+                retry.reset();
                 break;
             }
+
             if !std::mem::replace(&mut is_interrupted, true) {
-                self.publish(feed::missed("no master sends them"));
+                self.publish(feed::missed("no master is sending its event feed"));
             }
             drop(starting.take());
-            tokio::time::sleep(RETRY).await;
+            retry.wait().await;
         }
     }
 
-    async fn members(&self, mut starting: Starting, changed: &Notify) {
+    /// Polls the cluster's status and publishes the differences.
+    async fn members(&self, mut starting: StartGuard, changed: &Notify) {
         let began = time::now();
         let mut members = Members::default();
+
         loop {
             if let Ok(status) = self.cluster.status().await {
-                let rest = PAUSE_PER_MEMBER * status.members.len() as u32;
+                let delay = PER_MEMBER_DELAY * status.members.len() as u32;
                 let notices = members.update(status);
                 match starting.take() {
                     None => self.publish(notices),
@@ -185,19 +215,22 @@ impl Sources {
                     Some(_) => self.publish([Notice::missed(
                         Topic::Members,
                         None,
-                        "no master has answered until now",
+                        "the cluster's status was unavailable until now",
                     )]),
                 }
-                tokio::time::sleep(rest).await;
+                tokio::time::sleep(delay).await;
             }
-            let _ = tokio::time::timeout(STATUS_PAUSE, changed.notified()).await;
+
+            let _ = tokio::time::timeout(STATUS_INTERVAL, changed.notified()).await;
         }
     }
 
-    async fn alerts(&self, mut starting: Starting) {
+    /// Publishes alerts as they open and close, except those that are already open at the start.
+    async fn alerts(&self, mut starting: StartGuard) {
         let Ok(events) = self.cluster.alert_events() else {
             return;
         };
+
         let mut events = pin!(events);
         while let Some(event) = events.next().await {
             let (kind, alert) = match event {
@@ -209,6 +242,7 @@ impl Sources {
                 AlertEvent::Opened(alert) => ("alert.opened", alert),
                 AlertEvent::Closed(alert) => ("alert.closed", alert),
             };
+
             let data = Details {
                 name: Some(alert.name),
                 peer: alert.peer.map(|peer| peer.to_string()),

@@ -1,6 +1,6 @@
 //! Slow and returning readers, and who gets a master's feed.
 
-use super::{backlog::KEPT, event::Details, *};
+use super::{backlog::RING_CAPACITY, event::Details, *};
 use crate::{
     base::Role,
     cluster::{ClusterOptions, NoData, Timing},
@@ -17,10 +17,10 @@ fn hub() -> Events {
     tasks.spawn("sources", async move {
         loop {
             let sources = async {
-                hub.sources_are_ready();
+                hub.mark_sources_ready();
                 std::future::pending().await
             };
-            hub.while_read(sources).await;
+            hub.run_on_demand(sources).await;
         }
     });
     events
@@ -45,26 +45,30 @@ async fn a_slow_reader_is_told_what_it_missed_and_others_miss_nothing() {
     let events = hub();
     let mut slow = subscribe(&events, &[], None).await;
     let mut fast = subscribe(&events, &[Topic::Tasks], None).await;
+
     publish(&events, Topic::Alerts, "rare");
-    for number in 0..KEPT + 7 {
+    for number in 0..RING_CAPACITY + 7 {
         publish(&events, Topic::Tasks, number);
         assert_eq!(next(&mut fast).await.kind, number.to_string());
     }
+
     let missed = next(&mut slow).await;
     assert_eq!(
         (&*missed.kind, missed.data.topic, missed.data.count),
         ("missed", Some(Topic::Tasks), Some(7))
     );
     assert_eq!(next(&mut slow).await.kind, "rare");
-    for number in 7..KEPT + 7 {
+    for number in 7..RING_CAPACITY + 7 {
         assert_eq!(next(&mut slow).await.kind, number.to_string());
     }
+
     assert!(
         tokio::time::timeout(HEARTBEAT / 2, slow.next())
             .await
             .is_err()
     );
     assert_eq!(next(&mut slow).await.kind, "heartbeat");
+
     events.0.tasks.stop();
     assert!(slow.next().await.is_none());
 }
@@ -74,12 +78,15 @@ async fn a_reader_resumes_or_is_told_that_it_cannot() {
     let events = hub();
     let id = next(&mut subscribe(&events, &[], None).await).await.id;
     publish(&events, Topic::Pins, "meanwhile");
-    tokio::time::sleep(LINGER / 2).await;
+    tokio::time::sleep(LINGER_TIMEOUT / 2).await;
     let resumed = next(&mut subscribe(&events, &[], Some(id)).await).await;
     assert_eq!(resumed.kind, "meanwhile");
 
-    tokio::time::sleep(LINGER * 2).await;
-    assert!(!events.0.demand.borrow().is_met, "the sources have stopped");
+    tokio::time::sleep(LINGER_TIMEOUT * 2).await;
+    assert!(
+        !events.0.demand.borrow().sources_ready,
+        "the sources have stopped"
+    );
     for after in [resumed.id, 0, u64::MAX] {
         let missed = next(&mut subscribe(&events, &[Topic::Pins], Some(after)).await).await;
         assert_eq!(
@@ -97,6 +104,7 @@ async fn readers_are_limited() {
         .map(|_| Reader::new(events.clone(), &[], None, HEARTBEAT))
         .collect();
     assert!(events.subscribe(&[], None, HEARTBEAT).await.is_err());
+
     readers.pop();
     assert!(events.subscribe(&[], None, HEARTBEAT).await.is_ok());
 }
@@ -115,6 +123,7 @@ async fn start(folder: &tempfile::TempDir, tasks: &Tasks) -> Node {
     )
     .await
     .unwrap();
+
     let options = ClusterOptions {
         repo,
         net: net.clone(),
@@ -132,10 +141,11 @@ async fn a_master_feeds_members_only_and_only_until_they_leave() {
     let tasks = Tasks::new();
     let master = &start(&folders[0], &tasks).await;
     let member = &start(&folders[1], &tasks).await;
+
     master.cluster.init().await.unwrap();
     let token = master
         .cluster
-        .token_create(Role::Worker, LINGER * 10)
+        .token_create(Role::Worker, LINGER_TIMEOUT * 10)
         .await
         .unwrap();
     member
@@ -154,8 +164,9 @@ async fn a_master_feeds_members_only_and_only_until_they_leave() {
             .await
             .is_none()
     );
+
     member.cluster.leave(true).await.unwrap();
-    tokio::time::timeout(LINGER, async {
+    tokio::time::timeout(LINGER_TIMEOUT, async {
         while feed::receive(&mut stream).await.is_some() {}
     })
     .await
@@ -165,5 +176,5 @@ async fn a_master_feeds_members_only_and_only_until_they_leave() {
             .await
             .is_none()
     );
-    tasks.shutdown(LINGER).await;
+    tasks.shutdown(LINGER_TIMEOUT).await;
 }
