@@ -5,7 +5,7 @@ use std::time::Duration;
 
 pub const MESSAGES_PER_SECOND: u32 = 1_000;
 pub const MIB_PER_SECOND: u32 = 4;
-/// What may be spent at once: a quarter of a connection's queue.
+/// How much of the rate may be spent in one burst. It fills a quarter of a connection's queue.
 const BURST: Duration = Duration::from_millis(250);
 
 /// A leaky bucket.
@@ -15,13 +15,17 @@ pub struct Budget {
 }
 
 impl Budget {
-    /// How long a message has to wait; `None`, and nothing is spent, if that is over `max_wait`.
+    /// Charges a message to the budget and returns how long it must wait. Returns `None`, and
+    /// charges nothing, if the wait would exceed `max_wait`.
     pub fn spend(&mut self, bytes: usize, now: Duration, max_wait: Duration) -> Option<Duration> {
-        let wait =
-            Some(self.empty_at.saturating_sub(now + BURST)).filter(|wait| *wait <= max_wait)?;
-        let cost = Duration::from_secs(bytes as u64) / (MIB_PER_SECOND << 20);
-        self.empty_at =
-            self.empty_at.max(now) + cost.max(Duration::from_secs(1) / MESSAGES_PER_SECOND);
+        let wait = self.empty_at.saturating_sub(now + BURST);
+        if wait > max_wait {
+            return None;
+        }
+
+        let byte_cost = Duration::from_secs(bytes as u64) / (MIB_PER_SECOND << 20);
+        let message_cost = Duration::from_secs(1) / MESSAGES_PER_SECOND;
+        self.empty_at = self.empty_at.max(now) + byte_cost.max(message_cost);
         Some(wait)
     }
 }
@@ -40,6 +44,7 @@ mod tests {
                 })
                 .count()
             };
+
             assert_eq!(
                 [admitted(0, 0), admitted(0, 1), admitted(60, 0)],
                 [burst, per_second, burst]

@@ -1,7 +1,7 @@
 //! Sans-IO: errors of users' topics.
 
 use super::{
-    MAX_TOPIC_BYTES, MAX_TOPICS, RESERVED,
+    MAX_TOPIC_BYTES, MAX_TOPICS, RESERVED_PREFIX,
     budget::{MESSAGES_PER_SECOND, MIB_PER_SECOND},
 };
 use crate::{
@@ -11,14 +11,20 @@ use crate::{
 
 #[derive(Debug, thiserror::Error)]
 pub enum PubsubError {
-    #[error("topics that begin with '{RESERVED}' belong to the cluster; choose another name")]
+    #[error(
+        "topics that begin with `{RESERVED_PREFIX}` belong to the cluster; choose another name"
+    )]
     Reserved,
-    #[error("a topic has 1 to {MAX_TOPIC_BYTES} bytes, not {bytes}")]
+    #[error("invalid topic name: expected 1 to {MAX_TOPIC_BYTES} bytes, got {bytes}")]
     Name { bytes: usize },
-    #[error("this node subscribes to {MAX_TOPICS} topics already; 'ipfs-kit pubsub ls' lists them")]
+    #[error(
+        "too many subscribed topics (the limit is {MAX_TOPICS}); list them with \
+         `ipfs-kit pubsub ls`"
+    )]
     TooManyTopics,
     #[error(
-        "a node publishes at most {MESSAGES_PER_SECOND} messages or {MIB_PER_SECOND} MiB a second; try again later"
+        "publish rate limit exceeded ({MESSAGES_PER_SECOND} messages or {MIB_PER_SECOND} MiB per \
+         second); try again later"
     )]
     TooFast,
     #[error("this subscriber was too slow and has missed {count} messages; subscribe again")]

@@ -1,8 +1,8 @@
 //! Users' own gossipsub topics, each with any number of subscribers on this node.
 //!
 //! They share connections and queues with the cluster's topics. Invariants: users can neither read
-//! nor write those, and the number of their topics and the rate of their messages (`budget`) leave
-//! room for them. Start with [`Pubsub`].
+//! nor write the cluster's topics, and the limits on users' topics and message rate (`budget`)
+//! leave capacity for the cluster. Start with [`Pubsub`].
 
 mod budget;
 mod error;
@@ -28,21 +28,22 @@ use crate::{
     net::{Incoming, Net, NetError},
 };
 
-/// Begins the topics of clusters and of metadata.
-const RESERVED: &str = "ipfs-kit/";
+/// The prefix of the topics that clusters and metadata use.
+const RESERVED_PREFIX: &str = "ipfs-kit/";
 /// Peers ignore the subscriptions of a node with over 100 topics, those of its cluster included.
 const MAX_TOPICS: usize = 64;
 const MAX_TOPIC_BYTES: usize = 512;
-/// Messages that a subscriber may be behind.
-const QUEUE: usize = 256;
+/// How many messages a subscriber may lag behind before it misses some.
+const QUEUE_CAPACITY: usize = 256;
 /// The longest time that a publisher waits for the budget.
-const MAX_WAIT: Duration = Duration::from_secs(2);
+const BUDGET_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// A message on a user's topic.
 #[derive(Clone, Debug)]
 pub struct Message {
-    /// The peer that signed it.
+    /// The peer that signed the message.
     pub from: PeerId,
-    /// Grows with each message of that peer.
+    /// The author's sequence number, which grows with each of its messages.
     pub sequence: u64,
     pub data: Bytes,
 }
@@ -56,15 +57,20 @@ struct Shared {
     tasks: Tasks,
     /// Locked while a topic is joined or left.
     topics: Mutex<BTreeMap<String, broadcast::Sender<Message>>>,
-    /// Separate, so that a flood from others does not silence this node.
+    /// The rate limit of this node's own messages.
     published: parking_lot::Mutex<Budget>,
+    /// The rate limit of relayed messages. It is separate, so that a flood from peers does not
+    /// silence this node.
     forwarded: parking_lot::Mutex<Budget>,
     sequence: AtomicU64,
 }
 
-fn check(topic: &str) -> Result<(), PubsubError> {
+fn validate_topic(topic: &str) -> Result<(), PubsubError> {
+    if topic.starts_with(RESERVED_PREFIX) {
+        return Err(PubsubError::Reserved);
+    }
+
     match topic.len() {
-        _ if topic.starts_with(RESERVED) => Err(PubsubError::Reserved),
         1..=MAX_TOPIC_BYTES => Ok(()),
         bytes => Err(PubsubError::Name { bytes }),
     }
@@ -78,30 +84,33 @@ fn spend(budget: &parking_lot::Mutex<Budget>, data: &[u8], max_wait: Duration) -
 
 impl Pubsub {
     pub fn new(net: Net, tasks: &Tasks) -> Self {
-        let (topics, published, forwarded) = Default::default();
+        // Starting at the time in nanoseconds keeps the sequence growing across restarts.
         let sequence = AtomicU64::new(time::unix_ms() * 1_000_000);
         Pubsub(Arc::new(Shared {
             net,
             tasks: tasks.clone(),
-            topics,
-            published,
-            forwarded,
+            topics: Mutex::default(),
+            published: Default::default(),
+            forwarded: Default::default(),
             sequence,
         }))
     }
 
-    /// Sends a message to the topic's subscribers, on this node too. As in Kubo, it is no error
-    /// that there are none.
+    /// Sends a message to the topic's subscribers, including those on this node. As in Kubo, it
+    /// succeeds even if there are none.
     pub async fn publish(&self, topic: &str, data: Bytes) -> Result<(), PubsubError> {
-        check(topic)?;
-        let wait = spend(&self.0.published, &data, MAX_WAIT).ok_or(PubsubError::TooFast)?;
+        validate_topic(topic)?;
+        let wait = spend(&self.0.published, &data, BUDGET_TIMEOUT).ok_or(PubsubError::TooFast)?;
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
         }
+
         match self.0.net.gossip().publish(topic, data.to_vec()).await {
             Ok(()) | Err(NetError::NoPeers { .. }) => {}
             Err(error) => return Err(error.into()),
         }
+
+        // Gossipsub does not deliver a node's own messages to it.
         if let Some(subscribers) = self.0.topics.lock().await.get(topic) {
             let sequence = self.0.sequence.fetch_add(1, Ordering::Relaxed);
             let _ = subscribers.send(Message {
@@ -113,19 +122,21 @@ impl Pubsub {
         Ok(())
     }
 
-    /// The topic's messages until the node stops. It leaves the topic with its last subscriber.
+    /// Streams the topic's messages until the node stops. The node leaves the topic when its last
+    /// subscriber is dropped.
     pub async fn subscribe(
         &self,
         topic: &str,
     ) -> Result<impl Stream<Item = Result<Message, PubsubError>> + Send + use<>, PubsubError> {
-        check(topic)?;
+        validate_topic(topic)?;
+
         let mut topics = self.0.topics.lock().await;
         let receiver = match topics.get(topic) {
             Some(subscribers) => subscribers.subscribe(),
             None if topics.len() >= MAX_TOPICS => return Err(PubsubError::TooManyTopics),
             None => {
-                let incoming = self.0.net.gossip().subscribe(topic, QUEUE).await?;
-                let (subscribers, receiver) = broadcast::channel(QUEUE);
+                let incoming = self.0.net.gossip().subscribe(topic, QUEUE_CAPACITY).await?;
+                let (subscribers, receiver) = broadcast::channel(QUEUE_CAPACITY);
                 topics.insert(topic.into(), subscribers.clone());
                 self.0.tasks.spawn(
                     "pubsub topic",
@@ -134,31 +145,37 @@ impl Pubsub {
                 receiver
             }
         };
+
         let tasks = self.0.tasks.clone();
         let messages =
             BroadcastStream::new(receiver).map_err(|Lagged(count)| PubsubError::Missed { count });
         Ok(messages.take_until(async move { tasks.stopped().await }))
     }
 
+    /// Passes a topic's messages to its local subscribers, until the last one is gone.
     async fn deliver(
         self,
         topic: String,
         mut incoming: mpsc::Receiver<Incoming>,
-        to: broadcast::Sender<Message>,
+        subscribers: broadcast::Sender<Message>,
     ) {
         loop {
             tokio::select! {
                 Some(message) = incoming.recv() => {
-                    let (from, sequence, data) = (message.author, message.sequence, message.data.clone());
+                    let from = message.author;
+                    let sequence = message.sequence;
+                    let data = message.data.clone();
+
+                    // A message over the budget is not relayed, but is still delivered locally.
                     match spend(&self.0.forwarded, &data, Duration::ZERO) {
                         Some(_) => message.accept(),
                         None => message.ignore(),
                     }
-                    let _ = to.send(Message { from, sequence, data });
+                    let _ = subscribers.send(Message { from, sequence, data });
                 }
-                () = to.closed() => {
+                () = subscribers.closed() => {
                     let mut topics = self.0.topics.lock().await;
-                    if to.receiver_count() == 0 {
+                    if subscribers.receiver_count() == 0 {
                         self.0.net.gossip().unsubscribe(incoming).await;
                         topics.remove(&topic);
                         return;
@@ -184,7 +201,8 @@ impl Pubsub {
             });
             return Ok(speaking.map(|info| info.peer).collect());
         };
-        check(topic)?;
+
+        validate_topic(topic)?;
         Ok(self.0.net.gossip().subscribers(topic).await)
     }
 }
@@ -207,13 +225,15 @@ mod tests {
         let pubsub = Pubsub::new(net, &tasks);
         let mut slow = pubsub.subscribe("0").await.unwrap().boxed();
         let mut fast = pubsub.subscribe("0").await.unwrap().boxed();
-        for number in 0..QUEUE + 3 {
+
+        for number in 0..QUEUE_CAPACITY + 3 {
             pubsub
                 .publish("0", number.to_string().into())
                 .await
                 .unwrap();
             assert_eq!(fast.next().await.unwrap().unwrap().data, number.to_string());
         }
+
         assert!(matches!(
             slow.next().await,
             Some(Err(PubsubError::Missed { count: 3 }))
@@ -227,6 +247,7 @@ mod tests {
             pubsub.subscribe("more").await,
             Err(PubsubError::TooManyTopics)
         ));
+
         tasks.stop();
         assert!(fast.next().await.is_none());
     }
