@@ -6,43 +6,30 @@
 
 import base64
 import hashlib
-import http.client
 import json
 import os
 import pathlib
-import subprocess
 import sys
 import tempfile
 import threading
 import time
 
-HERE = pathlib.Path(__file__).resolve().parent.parent
-BIN = os.environ.get("IPFS_KIT_BIN", HERE / "target/release/ipfs-kit")
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "tests/rigs"))
+from daemons import KIT, Daemon
+
+BIN = KIT
 JOB = int(os.environ.get("JOB", 10_000))
 
 
-class Node:
+class Node(Daemon):
     """A daemon with a repo of its own."""
 
+    command_timeout = None
+
     def __init__(self, repo, *args):
-        self.repo = repo
-        command = [BIN, "--repo", repo, "daemon", "--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0"]
-        command += ["--dht-namespace", f"bench-{os.getpid()}", *args]
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
-        for line in self.process.stdout:
-            if line.startswith("Swarm listening on "):
-                self.address = line.split()[-1]
-            if line.startswith("Daemon is ready"):
-                break
-        parts = (repo / "api").read_text().strip().split("/")
-        self.host = f"{parts[2]}:{parts[4]}"
-
-    def kit(self, *args):
-        command = [BIN, "--repo", self.repo, *args, "--format", "json"]
-        return json.loads(subprocess.run(command, check=True, capture_output=True, text=True).stdout)
-
-    def connection(self):
-        return http.client.HTTPConnection(self.host, timeout=30)
+        super().__init__(repo, inherit=os.environ, log_file=os.devnull)
+        self.start("--dht-namespace", f"bench-{os.getpid()}", *args)
+        self.address = self.ready.swarm
 
     def get(self, path):
         connection = self.connection()
@@ -82,6 +69,7 @@ def transfers(nodes, count):
         time.sleep(0.5)
         times = [at for at in list(acknowledged) if at > began - 0.1]
         gaps.append(max(b - a for a, b in zip(times, times[1:])) * 1000)
+    assert writer.is_alive(), "a write failed"
     stop.set()
     writer.join()
     return sorted(gaps)

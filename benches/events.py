@@ -17,7 +17,9 @@ import tempfile
 import time
 from collections.abc import Iterator
 
-BIN = os.environ.get("IPFS_KIT_BIN", "target/release/ipfs-kit")
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "tests/rigs"))
+from daemons import KIT, Daemon  # noqa: E402
+
 KUBO = os.environ.get("IPFS_BIN")
 STREAMS = int(sys.argv[1]) if len(sys.argv) > 1 else 10_000
 # By default, one round of heartbeats.
@@ -31,13 +33,15 @@ SUBSCRIBE = "POST /api/v0/pubsub/sub?arg=ubmV3cw"
 def daemon(program: str) -> Iterator[tuple[int, int, dict[str, str]]]:
     """Yields the process id, the API's port, and the environment for commands."""
     with tempfile.TemporaryDirectory() as repo:
-        env = os.environ | {"IPFS_KIT_PATH": repo, "IPFS_PATH": repo, "IPFS_TELEMETRY": "off"}
-        flags = ["--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0"]
-        if program == KUBO:
-            flags = ["--routing=none"]
-            for command in (["init", "--profile=test"], ["config", "--json", "Pubsub.Enabled", "true"]):
-                subprocess.run([program, *command], env=env, check=True, capture_output=True)
-        with subprocess.Popen([program, "daemon", *flags], env=env, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
+        if program == KIT:
+            with Daemon(f"{repo}/kit", inherit=os.environ, log_file=os.devnull).start() as node:
+                yield node.process.pid, node.ready.api_port, node.env
+            return
+
+        env = os.environ | {"IPFS_PATH": repo, "IPFS_TELEMETRY": "off"}
+        for command in (["init", "--profile=test"], ["config", "--json", "Pubsub.Enabled", "true"]):
+            subprocess.run([program, *command], env=env, check=True, capture_output=True)
+        with subprocess.Popen([program, "daemon", "--routing=none"], env=env, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL) as process:
             try:
                 next(line for line in process.stdout or [] if line.startswith(b"Daemon is ready"))
                 yield process.pid, int(pathlib.Path(repo, "api").read_text().split("/")[4]), env
@@ -87,11 +91,13 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     print(f"| {STREAMS} idle streams | MiB before | MiB with them | KiB each | % of a core | a command reaches all, ms |")
     print("|---|---|---|---|---|---|")
-    measure("server-sent events", BIN, "GET /api/v2/events")
-    measure("WebSocket", BIN, "GET /api/v2/events/ws", UPGRADE)
-    measure("`pubsub/sub`", BIN, SUBSCRIBE)
+    measure("server-sent events", KIT, "GET /api/v2/events")
+    measure("WebSocket", KIT, "GET /api/v2/events/ws", UPGRADE)
+    measure("`pubsub/sub`", KIT, SUBSCRIBE)
     if KUBO:
         measure("Kubo's `pubsub/sub`", KUBO, SUBSCRIBE)
+    else:
+        print("LOUD  Kubo was not measured: IPFS_BIN is not set", file=sys.stderr)
 
 
 if __name__ == "__main__":

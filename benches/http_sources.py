@@ -17,11 +17,13 @@ import threading
 import time
 import urllib.request
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-KIT = os.path.abspath(os.environ.get("IPFS_KIT_BIN", "target/release/ipfs-kit"))
+sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/rigs"))
+from daemons import KIT, Daemon  # noqa: E402
+
 KUBO = os.environ.get("IPFS_BIN")
 ROUTER, API, SOURCES = 8000, 5001, (8441, 8442)
 PEERS = ("12D3KooWDkNqEJNmreF3NYYFK1ws7Ra2fuW6cHBTu567SPV3LdYA", "12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8")
@@ -50,7 +52,7 @@ def run(*command: str) -> str:
 
 
 @contextmanager
-def daemon(command: list[str], variables: dict[str, str]) -> Iterator[Process]:
+def kubo_daemon(command: list[str], variables: dict[str, str]) -> Iterator[Process]:
     environment = os.environ | variables
     with (
         open("log", "w") as log,
@@ -64,27 +66,28 @@ def daemon(command: list[str], variables: dict[str, str]) -> Iterator[Process]:
             one.kill()
 
 
-def kit(repo: str, api: int, gateway: str) -> list[str]:
-    flags = ["--api", f"127.0.0.1:{api}", "--swarm", "/ip4/127.0.0.1/tcp/0", "--gateway", gateway]
-    return [KIT, "--repo", repo, "daemon", *flags]
+def kit(repo: str, variables: dict[str, str], *flags: str) -> Daemon:
+    return Daemon(repo, variables, inherit=os.environ, log_file="log").start(*flags)
 
 
-def client(side: str, repo: str) -> tuple[list[str], dict[str, str]]:
-    """The command and the variables of the daemon that downloads."""
+def client(side: str, repo: str) -> AbstractContextManager[object]:
+    """The daemon that downloads."""
     router = f"http://127.0.0.1:{ROUTER}"
     if side != "Kubo":
         urls = router if side == "routers" else ",".join(f"https://127.0.0.1:{port}" for port in SOURCES)
-        return kit(repo, API, "off"), {
+        variables = {
             "IPFS_KIT_RETRIEVAL_CA_FILE": os.path.abspath("tls.crt"),
             f"IPFS_KIT_RETRIEVAL_{side.upper()}": urls,
         }
+        return kit(repo, variables, "--api", f"127.0.0.1:{API}")
+
     kubo, file = [str(KUBO), "--repo-dir", repo], Path(repo, "config")
     run(*kubo, "init", "--profile=test", "--empty-repo")
     config = json.loads(file.read_text())
     config |= {"Routing": {"Type": "delegated", "DelegatedRouters": [router]}, "Provide": {"Enabled": False}}
     config["Addresses"]["API"] = f"/ip4/127.0.0.1/tcp/{API}"
     file.write_text(json.dumps(config))
-    return [*kubo, "daemon"], {"SSL_CERT_FILE": "tls.crt", "IPFS_TELEMETRY": "off"}
+    return kubo_daemon([*kubo, "daemon"], {"SSL_CERT_FILE": "tls.crt", "IPFS_TELEMETRY": "off"})
 
 
 def bytes_written(process: Process) -> int:
@@ -96,8 +99,8 @@ def longest_pause(side: str, cid: str, size: int, death: signal.Signals, after_b
     with ExitStack() as stack:
         certificate, key = map(os.path.abspath, ["tls.crt", "tls.key"])
         tls = {"IPFS_KIT_GATEWAY_CERTIFICATE": certificate, "IPFS_KIT_GATEWAY_CERTIFICATE_KEY": key}
-        sources = [stack.enter_context(daemon(kit(str(port), 0, f"127.0.0.1:{port}"), tls)) for port in SOURCES]
-        stack.enter_context(daemon(*client(side, stack.enter_context(tempfile.TemporaryDirectory(dir=".")))))
+        sources = [stack.enter_context(kit(str(port), tls, "--gateway", f"127.0.0.1:{port}")).process for port in SOURCES]
+        stack.enter_context(client(side, stack.enter_context(tempfile.TemporaryDirectory(dir="."))))
         if after_bytes == 0:
             sources[0].send_signal(death)
         received, longest, last = 0, 0.0, time.monotonic()
@@ -125,6 +128,8 @@ def measure(size: int) -> None:
     sides = {"gateways": "ipfs-kit, gateways", "routers": "ipfs-kit, providers"}
     if KUBO:
         sides["Kubo"] = f"Kubo {run(KUBO, 'version', '-n')}, providers"
+    else:
+        print("LOUD  Kubo was not measured: IPFS_BIN is not set", file=sys.stderr)
     print(f"| longest pause in seconds, when a source | {' | '.join(sides.values())} |\n|---|{'---|' * len(sides)}")
     for when, after_bytes, read_bytes in [("before", 0, size // 8), ("during", size // 8, size)]:
         for what, death in [("is killed", signal.SIGKILL), ("hangs", signal.SIGSTOP)]:

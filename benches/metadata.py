@@ -10,7 +10,6 @@ process; a query of ours is an HTTP request to a daemon, and its records are sig
 import base64
 import contextlib
 import hashlib
-import http.client
 import json
 import os
 import pathlib
@@ -25,8 +24,10 @@ import urllib.parse
 COUNT = int(sys.argv[1]) if len(sys.argv) > 1 else 1_000_000
 BATCH_BYTES = 192 * 1024
 QUERIES = 1_000
-HERE = pathlib.Path(__file__).resolve().parent.parent
-BIN = os.environ.get("IPFS_KIT_BIN", HERE / "target/release/ipfs-kit")
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1] / "tests/rigs"))
+from daemons import KIT, Daemon
+
+BIN = KIT
 TYPES = ["application/pdf", "image/png", "image/jpeg", "text/plain", "video/mp4"]
 WORDS = [f"word{n}" for n in range(20_000)]
 
@@ -98,21 +99,17 @@ def measured(queries, ask):
 @contextlib.contextmanager
 def daemon_on(repo, settings):
     """Yields the process, its swarm address and a function that calls its API."""
-    args = ["daemon", "--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0", "--config", settings]
-    process = subprocess.Popen([BIN, "--repo", repo, *args], stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
+    daemon = Daemon(repo, inherit=os.environ, log_file=os.devnull).start("--config", settings)
     try:
-        address = next(line for line in process.stdout if line.startswith("Swarm listening")).split()[-1]
-        next(line for line in process.stdout if line.startswith("Daemon is ready"))
-        api = http.client.HTTPConnection(":".join((repo / "api").read_text().strip().split("/")[2::2]))
+        api = daemon.connection(timeout=None)
 
         def call(path, method="GET"):
             api.request(method, path)
             return json.loads(api.getresponse().read())
 
-        yield process, address, call
+        yield daemon.process, daemon.ready.swarm, call
     finally:
-        process.terminate()
-        process.wait()
+        daemon.stop()
 
 
 def memory(process):

@@ -42,13 +42,11 @@ def daemon() -> Iterator[Node]:
         try:
             yield node
         finally:
-            node.process.terminate()
-            node.process.wait()
+            node.stop()
 
 
 def measure(count: int, scratch: pathlib.Path) -> None:
     source = scratch / "source"
-    os.environ["XDG_CACHE_HOME"] = str(scratch / "cache")
     for number in range(count):
         write(source, number)
 

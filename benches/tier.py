@@ -17,7 +17,7 @@ from http.client import HTTPResponse
 from pathlib import Path
 
 sys.path.append(str(Path(__file__).resolve().parents[1] / "tests/rigs"))
-from garage import KEY, MIB, Garage, Node, installed, random_file, request, scope  # type: ignore[import-not-found]  # noqa: E402
+from garage import KEY, MIB, Garage, Node, installed, random_file, request, scope  # noqa: E402
 from s3_servers import Front  # type: ignore[import-not-found]  # noqa: E402
 
 ITEM_BYTES = 16 << 10

@@ -16,6 +16,7 @@ from random import Random
 from statistics import median
 from typing import Any
 
+from daemons import Daemon
 from ipfs_kit_sdk import IPFSClient
 
 COLUMNS, ROW_GROUPS = 50, 5
@@ -24,18 +25,16 @@ scratch = Path(cleanup.enter_context(tempfile.TemporaryDirectory()))
 os.environ.update(IPFS_KIT_CONFIG=os.devnull, IPFS_KIT_STORAGE_MAX="1TiB", IPFS_PATH=str(scratch / "kubo"), IPFS_TELEMETRY="off")
 
 
-def start(*command: str) -> subprocess.Popen[bytes]:
+def start_kubo(*command: str) -> None:
     process = cleanup.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL))
     cleanup.callback(process.kill)
     next(line for line in process.stdout or [] if line.startswith(b"Daemon is ready"))
-    return process
 
 
-def node() -> tuple[str, subprocess.Popen[bytes]]:
-    repo = tempfile.mkdtemp(dir=scratch)
-    flags = ["--api", "127.0.0.1:0", "--gateway", "off", "--swarm", "/ip4/127.0.0.1/tcp/0"]
-    process = start(os.environ["IPFS_KIT_BIN"], "--repo", repo, "daemon", *flags)
-    return Path(repo, "api").read_text(), process
+def node() -> tuple[str, subprocess.Popen[str]]:
+    daemon = Daemon(tempfile.mkdtemp(dir=scratch), inherit=os.environ, log_file=os.devnull)
+    cleanup.enter_context(daemon.start())
+    return daemon.ready.api, daemon.process
 
 
 def seconds(work: Callable[[], object]) -> float:
@@ -59,7 +58,7 @@ def parquet(megabytes: int = 500) -> None:
     cid = client.add(file)["cid"]
     for command in (["init", "--profile=test"], ["add", str(file)]):
         subprocess.run([kubo, *command], check=True, capture_output=True)
-    start(kubo, "daemon", "--offline")
+    start_kubo(kubo, "daemon", "--offline")
     os.environ["IPFS_GATEWAY"] = (scratch / "kubo/gateway").read_text().strip()
     ours, theirs = client.get_filesystem(), import_module("ipfsspec").AsyncIPFSFileSystem()
     os.sync()

@@ -23,7 +23,7 @@ if ! cmp -s requirements.txt "$VENV/requirements.txt"; then
 fi
 "$VENV/bin/ruff" check --no-cache
 "$VENV/bin/ruff" format --no-cache --check
-"$VENV/bin/mypy" --cache-dir "$VENV/mypy-cache" src ../../examples/{plugins,training} ../../benches/python
+MYPYPATH=../../tests/rigs "$VENV/bin/mypy" --cache-dir "$VENV/mypy-cache" src ../../examples/{plugins,training} ../../benches/python
 "$VENV/bin/python" -m flit_core.wheel --outdir "$SCRATCH"
 "$VENV/bin/pip" install --quiet --no-index --no-deps --force-reinstall "$SCRATCH"/*.whl
 timeout 600 "$VENV/bin/pytest" -q --tb=short -p no:cacheprovider --basetemp "$SCRATCH/t" --ignore tests/frameworks "$@"

@@ -7,7 +7,7 @@ HERE=$ROOT/tests/interop/mcp
 VENV=${CARGO_TARGET_DIR:-$ROOT/target}/ci-tools/mcp
 bash "$HERE/../venv.sh" mcp "$VENV" || exit 1
 [ -d "$HERE/node_modules" ] || npm ci --prefix "$HERE" --no-audit --no-fund --loglevel=error || exit 1
-export no_proxy='*' BIN
+export no_proxy='*' BIN PYTHONPATH=$ROOT/tests/rigs
 cd "$SCRATCH" || exit 1
 printf '#!/bin/sh\ncp -r input/. output/\n' >copy
 printf '#!/bin/sh\nexec sleep 600\n' >hang

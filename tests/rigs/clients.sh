@@ -68,7 +68,7 @@ git -C "$ROOT" cat-file -e "$RELEASE^{commit}" 2>/dev/null || {
   exit 77
 }
 cd "$SCRATCH" && mkdir "$OLD" || exit 1
-git -C "$ROOT" archive "$RELEASE" sdk examples docs/reference tests/interop/mcp | tar -x -C "$OLD" || exit 1
+git -C "$ROOT" archive "$RELEASE" sdk examples docs/reference tests/interop/mcp tests/rigs | tar -x -C "$OLD" || exit 1
 
 for part in "$@"; do
   case $part in

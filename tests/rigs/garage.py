@@ -6,7 +6,6 @@ GARAGE_BIN names the server; by default micromamba installs it.
 import copy
 import hashlib
 import hmac
-import json
 import os
 import re
 import socket
@@ -18,11 +17,11 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from http.client import HTTPConnection, HTTPResponse, HTTPSConnection
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 from urllib.parse import quote
 
-TARGET = Path(os.environ.get("CARGO_TARGET_DIR", Path(__file__).resolve().parents[2] / "target")).resolve()
-KIT = os.path.abspath(os.environ.get("IPFS_KIT_BIN", TARGET / "release/ipfs-kit"))
+from daemons import KIT, TARGET, Daemon
+
 VERSION, MIB = "2.2.0", 1 << 20
 KEY_ID, SECRET = "GK" + os.urandom(12).hex(), os.urandom(32).hex()
 KEY = {"AWS_ACCESS_KEY_ID": KEY_ID, "AWS_SECRET_ACCESS_KEY": SECRET}
@@ -194,53 +193,48 @@ class Garage(Bucket):
             subprocess.run(garage + line.split(), check=True, capture_output=True)
 
 
-class Node:
+class Node(Daemon):
     """A repo, with a daemon after `start`. `storage_max=…` sets IPFS_KIT_STORAGE_MAX."""
 
     def __init__(self, name: str, program: str = KIT, **settings: object) -> None:
-        self.program = program
-        self.name, self.prefix = name, Path.cwd().name
-        settings = {"path": Path(name).absolute(), "config": "/dev/null", "retrieval_routers": "none", "discovery_mdns": "false"} | settings
-        self.env = {"PATH": os.environ["PATH"]} | KEY | {f"IPFS_KIT_{key.upper()}": str(value) for key, value in settings.items()}
+        variables = {f"IPFS_KIT_{key.upper()}": str(value) for key, value in settings.items()}
+        super().__init__(name, KEY | variables, log_file=f"{name}.log", program=program)
+        self.name = name
+        self.prefix = Path.cwd().name
         self.ok("init")
 
-    def start(self, *flags: str) -> "Node":
-        listeners = ["--api", "127.0.0.1:0", "--swarm", "/ip4/127.0.0.1/tcp/0", "--gateway", "127.0.0.1:0"]
-        with open(f"{self.name}.log", "a") as log:
-            self.process = spawn([self.program, "daemon", *listeners, *flags], env=self.env, stdout=subprocess.PIPE, stderr=log)
-        said = ""
-        while "Daemon is ready" not in said:
-            assert self.process.stdout and (line := self.process.stdout.readline()), self.log()
-            said += line.decode()
-        self.api, self.swarm = (
-            "127.0.0.1:" + re.findall(rf"{what} listening on .*/tcp/(\d+)", said)[0] for what in ("API server", "Swarm")
-        )
-        self.gateway = Path(self.name, "gateway").read_text().strip().removeprefix("http://")
-        return self
+    def start(self, *flags: str | Path) -> Self:
+        """Starts the daemon until the end of the current `scope`, and sets its addresses as HOST:PORT."""
+        super().start("--gateway", "127.0.0.1:0", *flags)
+        SCOPES[-1].enter_context(self.process)
+        SCOPES[-1].callback(self.process.kill)
 
-    def kill(self) -> None:
-        self.process.kill()
-        self.process.wait()
+        assert self.ready.gateway
+        self.api = f"127.0.0.1:{self.ready.api_port}"
+        self.swarm = f"127.0.0.1:{self.ready.swarm.split('/')[4]}"
+        self.gateway = self.ready.gateway.removeprefix("http://")
+        return self
 
     def log(self) -> str:
         return Path(f"{self.name}.log").read_text()
 
-    def run(self, line: str) -> subprocess.CompletedProcess[bytes]:
-        done = subprocess.run([self.program, *line.split()], env=self.env, capture_output=True, timeout=300)
-        assert not any(secret.encode() in done.stdout + done.stderr for secret in KEY.values()), f"{line} prints the key"
+    def execute(self, *args: str | Path, input: str = "") -> subprocess.CompletedProcess[bytes]:
+        done = super().execute(*args, input=input)
+        assert not any(secret.encode() in done.stdout + done.stderr for secret in KEY.values()), f"{args} prints the key"
         return done
 
+    def run(self, line: str) -> subprocess.CompletedProcess[bytes]:
+        return self.execute(*line.split())
+
     def ok(self, line: str) -> str:
-        done = self.run(line)
-        assert done.returncode == 0, f"{line}: {done.stdout[-500:]!r} {done.stderr.decode()}"
-        return done.stdout.decode().strip()
+        return self.cli(*line.split())
 
     def fails(self, line: str, words: str) -> None:
         done = self.run(line)
         assert done.returncode != 0 and words.encode() in done.stdout + done.stderr, f"{line}: {done.returncode} {done.stderr.decode()}"
 
     def json(self, line: str) -> Any:
-        return json.loads(self.ok(f"{line} --format json"))
+        return self.kit(*line.split())
 
     def hits(self, tier: str) -> int:
         return next(row["hits"] for row in self.json("cache stats")["tiers"] if row["tier"] == tier)

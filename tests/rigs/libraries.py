@@ -61,7 +61,7 @@ def submitter(name: str, **settings: object) -> Node:
     """A node whose commands have uv, and this user's settings for it."""
     node = Node(name, **settings).start()
     own = {key: value for key, value in os.environ.items() if not key.startswith("IPFS_KIT_")}
-    node.env = own | node.env | {"UV": UV, "UV_PYTHON": sys.executable, "XDG_CACHE_HOME": os.path.abspath(f"{name}.cache")}
+    node.env = own | node.env | {"UV": UV, "UV_PYTHON": sys.executable}
     return node
 
 
@@ -176,7 +176,7 @@ def mixed_workers() -> None:
     for number in range(6):
         write(f"in/{number}", "")
     done = master.run("job run --program ./greet.py --each --chunk 1 --over ./in -o out")
-    assert done.returncode == 0 and b"no tasks go to the workers with Python 3.8.10" in done.stderr, done
+    assert done.returncode == 0 and b"skipping the workers with Python 3.8.10" in done.stderr, done
     assert {file.read_text() for file in Path("out").iterdir()} == {"hello 1\n"}
 
 
@@ -203,7 +203,7 @@ def on_small_disk() -> None:
             write("model.json", json.dumps({"Data": {"/": {"bytes": "CAE"}}, "Links": links}))
             models[count] = node.ok("dag put --store-codec dag-pb model.json")
 
-        node.fails(f"job run --parallel 0 --over ./in --program ./count --with model={models[70]}", "MiB are free")
+        node.fails(f"job run --parallel 0 --over ./in --program ./count --with model={models[70]}", "MiB free, with")
         for count in 32, 33:
             assert result(node, f"./count --with model={models[count]}") == str(count * MIB)
         eventually("the cache gives its space back", lambda: not os.listdir("disk/node/scratch/cache"))

@@ -2,7 +2,6 @@
 
 import contextlib
 import errno
-import json
 import mmap
 import os
 import random
@@ -14,11 +13,11 @@ import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 import duckdb
+from daemons import KIT, Daemon
 
-KIT = os.path.abspath(os.environ["IPFS_KIT_BIN"])
 MIB = 1 << 20
 CHUNK = 256 * 1024
 WAIT_SECONDS = 90
@@ -51,24 +50,21 @@ def eventually(what: str, ask: Callable[[], object]) -> None:
         time.sleep(0.05)
 
 
-class Node:
+class Node(Daemon):
+    """A daemon that keeps its ports over restarts: `port` for the API, and the next one for the swarm."""
+
+    command_timeout = WAIT_SECONDS
+
     def __init__(self, port: int, **env: str):
+        super().__init__(f"repo-{port}", env, inherit=os.environ)
         self.port = port
-        self.env = os.environ | env
-        self.command = [KIT, "--repo", os.path.abspath(f"repo-{port}")]
+        self.command = [KIT, "--repo", self.repo]
+        # `command` and `kit` have to share the records of pulls.
+        self.env["XDG_CACHE_HOME"] = os.environ["XDG_CACHE_HOME"]
         self.start()
 
-    def start(self) -> None:
-        addresses = ["--api", f"127.0.0.1:{self.port}", "--swarm", f"/ip4/127.0.0.1/tcp/{self.port + 1}"]
-        self.process = subprocess.Popen([*self.command, "daemon", *addresses], stdout=subprocess.PIPE, text=True, env=self.env)
-        assert any(line.startswith("Daemon is ready") for line in self.process.stdout)
-
-    def stop(self, how: signal.Signals) -> None:
-        self.process.send_signal(how)
-        self.process.wait(WAIT_SECONDS)
-
-    def kit(self, *args: Any) -> Any:
-        return json.loads(run(*self.command, *args, "--format", "json"))
+    def start(self, *flags: str | Path) -> Self:
+        return super().start("--api", f"127.0.0.1:{self.port}", "--swarm", f"/ip4/127.0.0.1/tcp/{self.port + 1}", *flags)
 
     def add(self, files: dict[str, bytes]) -> str:
         folder = Path(tempfile.mkdtemp(dir="."))
@@ -241,7 +237,7 @@ def unmount(node: Node) -> None:
     with node.mount(cid) as process:
         process.kill()
         process.wait()
-        refused("a killed mount", *node.command, "mount", cid, MOUNT)
+        refused("a stale mount", *node.command, "mount", cid, MOUNT)
         run("umount", MOUNT)
 
 

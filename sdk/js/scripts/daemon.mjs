@@ -26,9 +26,16 @@ export class Daemon {
   constructor(name, settings = {}) {
     this.name = name
     this.repo = join(scratch, name)
-    const all = { PATH: this.repo, CONFIG: '/dev/null', NODE_NAME: name, GATEWAY_ADDRESS: '127.0.0.1:0', ...settings }
+    const all = {
+      PATH: this.repo,
+      CONFIG: '/dev/null',
+      NODE_NAME: name,
+      GATEWAY_ADDRESS: '127.0.0.1:0',
+      RETRIEVAL_ROUTERS: 'none',
+      ...settings,
+    }
     const variables = Object.entries(all).map(([key, value]) => [`IPFS_KIT_${key}`, value])
-    this.env = { PATH: process.env.PATH, ...Object.fromEntries(variables) }
+    this.env = { PATH: process.env.PATH, XDG_CACHE_HOME: `${this.repo}.cache`, ...Object.fromEntries(variables) }
   }
 
   /** Resolves when it is ready. After a restart the API has the same port. */

@@ -1,6 +1,5 @@
 """Daemons on loopback, and a relay that counts or cuts their replies."""
 
-import json
 import os
 import select
 import socket
@@ -12,8 +11,11 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-BIN = os.environ["IPFS_KIT_BIN"]
-EXAMPLES = Path(__file__).parents[3] / "examples"
+ROOT = Path(__file__).parents[3]
+EXAMPLES = ROOT / "examples"
+
+sys.path.append(str(ROOT / "tests/rigs"))
+import daemons  # noqa: E402
 
 
 def eventually(holds):
@@ -29,29 +31,20 @@ def python(code, *args):
     return done.stdout.strip()
 
 
-class Daemon:
+class Daemon(daemons.Daemon):
+    """A daemon that starts at once, in the environment of the tests."""
+
+    command_timeout = 60
+
     def __init__(self, repo, *flags, gateway="off", **env):
-        self.repo = repo
-        command = [BIN, "--repo", repo, "daemon", "--api", "127.0.0.1:0", "--gateway", gateway, "--format", "json", *flags]
-        self.process = subprocess.Popen(command, stdout=subprocess.PIPE, env=os.environ | env)
-        ready = json.loads(self.process.stdout.readline())
-        self.id, self.api = ready["id"], ready["api"]
-        self.port = int(self.api.split("/")[4])
+        super().__init__(repo, env, inherit=os.environ)
+        self.start("--gateway", gateway, *flags)
+
+        self.id = self.ready.id
+        self.api = self.ready.api
+        self.port = self.ready.api_port
         self.url = f"http://127.0.0.1:{self.port}"
-        self.address = f"{ready['swarm'][0]}/p2p/{self.id}"
-
-    def cli(self, *args, input=None):
-        return subprocess.check_output([BIN, "--repo", self.repo, *args], input=input, text=True, timeout=60).strip()
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
-
-    def __enter__(self):
-        return self
-
-    def __exit__(self, *_):
-        self.kill()
+        self.address = f"{self.ready.swarm}/p2p/{self.id}"
 
 
 class Relay(socketserver.ThreadingTCPServer):

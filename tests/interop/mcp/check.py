@@ -10,6 +10,7 @@ import sys
 from pathlib import Path
 
 import httpx2
+from daemons import Daemon
 from mcp import Client, StdioServerParameters
 from mcp.client.streamable_http import streamable_http_client
 
@@ -103,7 +104,7 @@ async def schemas(client: Client) -> None:
         assert not re.search('"format"|"additionalProperties": false', json.dumps(tool.input_schema)), tool.name
 
     assert len((await answer(client, "list_pins", limit=1.0))["pins"]) == 1
-    assert "wrong arguments" in await refusal(client, "list_pins", limit=1.5)
+    assert "invalid arguments" in await refusal(client, "list_pins", limit=1.5)
 
 
 async def images(client: Client) -> None:
@@ -138,16 +139,10 @@ async def versions(client: Client) -> None:
 async def late_daemon() -> None:
     async with Client(StdioServerParameters(command=BIN, args=["--repo", "late", "mcp"])) as client:
         assert (await client.list_tools()).tools
-        assert "no daemon runs" in await refusal(client, "list_pins")
+        assert "no daemon is running" in await refusal(client, "list_pins")
 
-        command = [BIN, "--repo", "late", "daemon", "--api", "127.0.0.1:0", "--gateway", "off", "--format", "json"]
-        env = os.environ | {"IPFS_KIT_SWARM_LISTEN": "/ip4/127.0.0.1/tcp/0"}
-        with subprocess.Popen(command, stdout=subprocess.PIPE, env=env) as daemon:
-            try:
-                ready = json.loads(daemon.stdout.readline())
-                assert (await answer(client, "cluster_health"))["node"]["id"] == ready["id"]
-            finally:
-                daemon.kill()
+        with Daemon("late", program=BIN).start() as daemon:
+            assert (await answer(client, "cluster_health"))["node"]["id"] == daemon.ready.id
 
 
 def status(url, token=None, padding="", **headers):

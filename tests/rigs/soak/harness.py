@@ -14,7 +14,8 @@ import time
 from collections.abc import Callable
 from typing import Any
 
-from garage import KEY, KIT, Bucket
+from daemons import Daemon, StartError
+from garage import KEY, Bucket
 
 from .network import Machine
 
@@ -28,13 +29,11 @@ WORKERS = 4
 COPIES = 2
 # Only larger pins are spread.
 DISK_BYTES = 16 << 20
+# How this build and the releases report an unknown route.
+NO_ROUTE_TEXTS = (b"no such route", b"nothing answers at")
 
 SETTINGS = KEY | {
-    "IPFS_KIT_CONFIG": "/dev/null",
     "IPFS_KIT_API_SOCKET": "api.sock",
-    "IPFS_KIT_GATEWAY_ADDRESS": "off",
-    "IPFS_KIT_DISCOVERY_MDNS": "false",
-    "IPFS_KIT_RETRIEVAL_ROUTERS": "none",
     "IPFS_KIT_STORAGE_RECLAIM_AFTER": "3s",
     "IPFS_KIT_TIER_CHECK_INTERVAL": "3s",
     "IPFS_KIT_TASKS_HANDLERS": "nap=sleep 2",
@@ -112,6 +111,10 @@ class Node:
         # When the cluster was whole again after the last fault of this node.
         self.recovered_at = math.inf
 
+        inherited = {key: value for key, value in os.environ.items() if not key.startswith(("IPFS_", "AWS_"))}
+        own = {"IPFS_KIT_NODE_NAME": self.name, "IPFS_KIT_STORAGE_MAX": str(disk_bytes)}
+        self.daemon = Daemon(self.repo, SETTINGS | own, inherit=inherited, log_file=self.log)
+
     def __repr__(self) -> str:
         return self.name
 
@@ -124,20 +127,19 @@ class Node:
         self.recovered_at = math.inf
 
     def start(self, *args: str) -> None:
-        command = self.machine.command(KIT, "--repo", str(self.repo), "daemon", "--swarm", self.address, *args)
-        inherited = {key: value for key, value in os.environ.items() if not key.startswith(("IPFS_", "AWS_"))}
-        own = {"IPFS_KIT_NODE_NAME": self.name, "IPFS_KIT_STORAGE_MAX": str(self.disk_bytes)}
-        with self.lock, self.log.open("a") as log:
+        with self.lock:
             expect(not self.is_retired, f"{self} is retired")
             self.disturb("starts")
-            self.process = subprocess.Popen(command, env=inherited | SETTINGS | own, stdout=subprocess.PIPE, stderr=log, text=True)
+            self.daemon.spawn("--api", "127.0.0.1:5001", "--swarm", self.address, *args, launcher=self.machine.command())
+            self.process = self.daemon.process
 
-        watchdog = threading.Timer(PATIENCE, self.process.kill)
-        watchdog.start()
-        self.is_running = any(line.startswith("Daemon is ready") for line in self.process.stdout or [])
-        watchdog.cancel()
-        if not self.is_running:
-            raise NotYet(f"{self} exits with {self.process.wait()} before it is ready")
+        try:
+            self.daemon.wait_until_ready()
+        except StartError as error:
+            if not self.is_retired:
+                print(f"LOUD  {error}", flush=True)
+            raise NotYet(error) from None
+        self.is_running = True
 
     def add_tier(self, s3: Bucket) -> None:
         bucket = s3.new_bucket()
@@ -176,7 +178,7 @@ class Node:
         finally:
             connection.close()
 
-        if response.status == 404 and b"nothing answers at" in reply:
+        if response.status == 404 and any(text in reply for text in NO_ROUTE_TEXTS):
             raise NoRoute(f"the build lacks {path.partition('?')[0]}")
         if response.status >= 300:
             raise Failed(f"{self} {path}: {response.status} {reply.decode(errors='replace').strip()}", response.status)
