@@ -52,7 +52,7 @@ small() {
   timed 'get onto the disk' kit kit "small$n" get "$cid" -o "$SCRATCH/kit-out-$n"
   timed 'dag export' kit kit "small$n" dag export "$cid"; cp "$SCRATCH/timed.out" "$SCRATCH/car-$n"
   timed 'repo verify' kit kit "small$n" repo verify
-  kit "small$n" unpin "$cid" >/dev/null
+  kit "small$n" unpin "$cid" >/dev/null || exit 1
   timed 'repo gc' kit kit "small$n" repo gc --quiet
   stop_daemon "small$n"
   start_daemon "import$n" || exit 1
@@ -64,9 +64,9 @@ small() {
     timed 'get into tmpfs' kubo-default kubo get --progress=false -o "$MEMORY/kubo" "$cid"; rm -rf "$MEMORY/kubo"
     timed 'get onto the disk' kubo-default kubo get --progress=false -o "$SCRATCH/kubo-out-$n" "$cid"
     timed 'dag export' kubo-default kubo dag export --progress=false "$cid"
-    cmp -s "$SCRATCH/timed.out" "$SCRATCH/car-$n" || echo "note: the two CARs of round $n differ" >&2
+    cmp -s "$SCRATCH/timed.out" "$SCRATCH/car-$n" || echo "LOUD  the two CARs of round $n differ" >&2
     timed 'repo verify' kubo-default kubo repo verify
-    kubo pin rm "$cid" >/dev/null
+    kubo pin rm "$cid" >/dev/null || exit 1
     timed 'repo gc' kubo-default kubo repo gc --quiet
     kubo_stop
     kubo_start "kubo-import-$n" || exit 1
@@ -86,7 +86,7 @@ pins() {
   folder=$cid/d0
   ls_cids "$(host_of "pins$n")" "$folder" >"$SCRATCH/cids"
   noted 'pin one after another' kit "$("$TOOLS" pin_many "$(host_of "pins$n")" < <(head -n "$PINS" "$SCRATCH/cids"))"
-  "$TOOLS" pin_many "$(host_of "pins$n")" < <(tail -n "+$((PINS + 1))" "$SCRATCH/cids") >/dev/null
+  "$TOOLS" pin_many "$(host_of "pins$n")" < <(tail -n "+$((PINS + 1))" "$SCRATCH/cids") >/dev/null || exit 1
   timed 'pin ls' kit kit "pins$n" pin ls --type recursive
   timed 'ls of one folder' kit kit "pins$n" ls "$folder"
   stop_daemon "pins$n"
@@ -95,7 +95,7 @@ pins() {
     cid=$(kubo add -r -Q --progress=false --pin=false "$tree")
     ls_cids "$KUBO_API" "$cid/d0" >"$SCRATCH/cids-kubo"
     noted 'pin one after another' kubo-default "$("$TOOLS" pin_many "$KUBO_API" < <(head -n "$PINS" "$SCRATCH/cids-kubo"))"
-    "$TOOLS" pin_many "$KUBO_API" < <(tail -n "+$((PINS + 1))" "$SCRATCH/cids-kubo") >/dev/null
+    "$TOOLS" pin_many "$KUBO_API" < <(tail -n "+$((PINS + 1))" "$SCRATCH/cids-kubo") >/dev/null || exit 1
     timed 'pin ls' kubo-default kubo pin ls --type recursive
     timed 'ls of one folder' kubo-default kubo ls "$cid/d0"
     kubo_stop

@@ -6,7 +6,7 @@
 ROUNDS=${1:-5}
 COMMANDS=20
 SIDES=(kit)
-[ -x "${IPFS_BIN:-}" ] && SIDES+=(kubo)
+[ -x "${IPFS_BIN:-}" ] && SIDES+=(kubo) || echo "LOUD  Kubo was not measured: IPFS_BIN names no ipfs binary" >&2
 export IPFS_TELEMETRY=off
 
 # commands PROGRAM: the median time of `id`, in ms.
@@ -34,15 +34,15 @@ for ((round = 0; round < ROUNDS; round++)); do
     begin=$(now_ns)
     "$program" daemon "${flags[@]}" >"$repo.out" 2>/dev/null </dev/null &
     pid=$!; PIDS+=("$pid")
-    grep -m 1 -q '^Daemon is ready' "$repo.out"
+    grep -m 1 -q '^Daemon is ready' "$repo.out" || { echo "the daemon of $side did not start"; exit 1; }
     FOUND[ready/$side]+=" $(awk -v t=$(($(now_ns) - begin)) 'BEGIN {printf "%.1f", t / 1e6}')"
     cat "$repo.out" >/dev/null 2>&1 &
-    FOUND[command/$side]+=" $(commands "$program")"
+    FOUND[command/$side]+=" $(commands "$program")" || exit 1
     sleep 10
     FOUND[anonymous/$side]+=" $(awk '/^RssAnon/ {printf "%.1f", $2 / 1024}' "/proc/$pid/status")"
     FOUND[resident/$side]+=" $(awk '/^VmRSS/ {printf "%.1f", $2 / 1024}' "/proc/$pid/status")"
     kill "$pid"; wait_gone "$pid" 100 || { echo "the daemon of $side did not stop"; exit 1; }
-    FOUND[alone/$side]+=" $(commands "$program")"
+    FOUND[alone/$side]+=" $(commands "$program")" || exit 1
   done
 done
 

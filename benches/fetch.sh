@@ -15,6 +15,7 @@ raw_rate() { "$TOOLS" raw_stream pull "$(grep -m 1 "/$1/" "$SCRATCH/raw.addr")" 
 raw=() quic=() pinned=() got=()
 for ((round = 1; round <= ROUNDS; round++)); do
   raw+=("$(raw_rate tcp)") quic+=("$(raw_rate quic-v1)")
+  [ -n "${raw[-1]}" ] && [ -n "${quic[-1]}" ] || { echo "the raw stream failed"; exit 1; }
   # New bytes and a new receiver every round, so that it has no block yet. The sender's copy is in its page cache.
   make_file "$SCRATCH/big" "$BYTES" "$round"
   cid=$(kit source add --format json "$SCRATCH/big" | jq -r .cid)

@@ -9,7 +9,7 @@ megabytes() { wc -c | awk '{ printf "%.1f", $1 / 1e6 }'; }
 "$ROOT/deploy/image/context.sh" "$BIN" "$SCRATCH/context" &&
   own build -q --isolation chroot --format docker --pull-never -t ipfs-kit "$SCRATCH/context" &&
   own push -q --compression-format gzip ipfs-kit "oci:$SCRATCH/oci" || exit 1
-kubo=$([ -x "${IPFS_BIN:-}" ] && gzip <"$IPFS_BIN" | megabytes)
+kubo=$([ -x "${IPFS_BIN:-}" ] && gzip <"$IPFS_BIN" | megabytes) || echo "LOUD  Kubo was not measured: IPFS_BIN names no ipfs binary" >&2
 echo "| | ipfs-kit | Kubo's binary |"
 echo "|---|---|---|"
 echo "| compressed image, MB | $(cat "$SCRATCH"/oci/blobs/*/* | megabytes) | $kubo |"

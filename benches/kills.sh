@@ -33,7 +33,7 @@ for ((kill = 1; kill <= KILLS; kill++)); do
   # It restarts on its old addresses, as a configured master does. Just after a start it may still report itself as the leader.
   mapfile -t listens < <(sed -n 's/^Swarm listening on //p' "$SCRATCH/$leader.log" | sed 's#/p2p/.*##')
   start_daemon "$leader" --dht-namespace bench-$$ $(printf -- '--swarm %s ' "${listens[@]}") || exit 1
-  follows() { kit "$leader" cluster status --format json | jq -e --arg me "${PEER_OF[$leader]}" '.leader != null and .leader != $me'; }
+  follows() { kit "$leader" cluster status --format json | jq_true --arg me "${PEER_OF[$leader]}" '.leader != null and .leader != $me'; }
   wait_for 100 follows || { echo "kill $kill: $leader does not follow"; exit 1; }
 done
 echo "<!-- $(machine) -->"

@@ -9,12 +9,12 @@ timed() {
   local key="$1/$2" begin end; shift 2
   sync
   begin=$(now_ns)
-  "$@" >"${OUT:-$SCRATCH/timed.out}" 2>"$SCRATCH/timed.err" </dev/null || { echo "$key failed: $*" >&2; tail -n 5 "$SCRATCH/timed.err" >&2; TIMES[$key]+=" nan"; return 1; }
+  "$@" >"${OUT:-$SCRATCH/timed.out}" 2>"$SCRATCH/timed.err" </dev/null || { echo "$key failed: $*" >&2; tail -n 5 "$SCRATCH/timed.err" >&2; exit 1; }
   end=$(now_ns)
   TIMES[$key]+=" $(((end - begin) / 1000000))"
 }
 # noted ROW SIDE SECONDS: records a time measured elsewhere.
-noted() { TIMES[$1/$2]+=" $(awk -v s="$3" 'BEGIN {printf "%d", s * 1000}')"; }
+noted() { [ -n "$3" ] || { echo "$1/$2 failed" >&2; exit 1; }; TIMES[$1/$2]+=" $(awk -v s="$3" 'BEGIN {printf "%d", s * 1000}')"; }
 
 # kubo_start NAME [sync]: a Kubo daemon on a fresh repo, which listens on LISTEN if that is set; the jq filter KUBO_CONFIG changes its
 # configuration. Sets KUBO_PID and KUBO_API (HOST:PORT).
@@ -33,7 +33,12 @@ kubo_start() {
 }
 kubo_stop() { kill "$KUBO_PID" && wait_gone "$KUBO_PID" 300; }
 kubo() { "$IPFS_BIN" "$@"; }
-have_kubo() { [ -x "${IPFS_BIN:-}" ]; }
+have_kubo() {
+  [ ! -x "${IPFS_BIN:-}" ] || return 0
+  # The folder keeps later calls quiet, also in subshells.
+  mkdir "$SCRATCH/no-kubo" 2>/dev/null && echo "LOUD  Kubo was not measured: IPFS_BIN names no ipfs binary" >&2
+  return 1
+}
 
 # make_tree PATH SEED: FOLDERS folders with FILES files of 1 KiB each, all different.
 make_tree() {

@@ -95,8 +95,10 @@ class Cluster:
 
         # An overloaded leader never finds all copies complete, which shows in the share of tasks on a holder.
         command = [BIN, "--repo", self.leader.repo, "cluster", "pin", "add", "--wait", *self.inputs]
-        with contextlib.suppress(subprocess.TimeoutExpired):
-            subprocess.run(command, stdout=subprocess.DEVNULL, timeout=max(10, 2 * WINDOW), check=False)
+        try:
+            subprocess.run(command, stdout=subprocess.DEVNULL, timeout=max(10, 2 * WINDOW), check=True)
+        except subprocess.SubprocessError:
+            print("LOUD  the inputs may lack copies: `cluster pin add --wait` failed or timed out", file=sys.stderr)
 
     def submit(self, count: int, clients: int, seconds: float, key: str = "state", **order: object) -> list[str]:
         """The states, or another key, of the tasks that were accepted in time."""

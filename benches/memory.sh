@@ -22,6 +22,7 @@ measured() {
   begin=$(now_ns)
   "$@" "$name" >/dev/null || { echo "$name failed"; exit 1; }
   PEAK=$(peak "${PID_OF[$name]}") OWN=$(cat "$SCRATCH/own") SECONDS_TAKEN=$((($(now_ns) - begin) / 1000000000))
+  [ -n "$PEAK" ] || { echo "failed to read the peak memory of $name"; exit 1; }
   stop_daemon "$name"
   rm -rf "${REPO_OF[$name]}"
 }

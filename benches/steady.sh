@@ -6,7 +6,7 @@
 start_cluster
 # The pins name content that does not exist, which the worker would search for.
 kill "${PID_OF[w1]}" "${PID_OF[l1]}"
-term() { kit m1 cluster status --format json | jq -e .term; }
+term() { kit m1 cluster status --format json | jq_true .term; }
 first=$(term) || exit 1
 echo "<!-- $(machine) -->"
 echo "| minute | commands a second | p99, ms | elections so far |"

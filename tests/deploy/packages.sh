@@ -19,13 +19,16 @@ deb_names_its_glibc() {
 deb_works() {
   set -exo pipefail
   local layers=$SCRATCH/layers unit=/usr/lib/systemd/system/ipfs-kit.service folder words
-  mkdir "$layers" && mount -t tmpfs none "$layers"
+  mkdir "$layers"
+  mount -t tmpfs none "$layers"
   for folder in usr etc var; do
     mkdir -p "$layers/$folder"/{upper,work}
     mount -t overlay -o "lowerdir=/$folder,upperdir=$layers/$folder/upper,workdir=$layers/$folder/work" none "/$folder"
   done
   # This hides the machine's own systemd, and the checkout.
-  cd / && mount -t tmpfs none /run && mount -t tmpfs none "$ROOT"
+  cd /
+  mount -t tmpfs none /run
+  mount -t tmpfs none "$ROOT"
   dpkg --no-triggers --path-include '*' -i "$SCRATCH"/out/*.deb
   bash -c '. /usr/share/bash-completion/completions/ipfs-kit && complete -p ipfs-kit'
   systemd-analyze verify --recursive-errors=no "$unit"

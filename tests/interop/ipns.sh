@@ -51,11 +51,11 @@ key_travels() { # key_travels TYPE FORMAT
 name_moves() { # Both hold the key.
   local key=ed25519-pem-pkcs8-cleartext name
   name=$(kubo name publish -Q -k "$key" --sequence 8000000000000 "$THEIRS") \
-    && kit node name publish -k "$key" "$OURS" --format json | jq -e '.sequence == 8000000000001' \
+    && kit node name publish -k "$key" "$OURS" --format json | jq_true '.sequence == 8000000000001' \
     && prints "$OURS" kubo name resolve --nocache "$name"
 }
 signatures() {
-  kubo key verify -k "${PEER_OF[node]}" -s "$(kit node key sign ours.txt)" ours.txt | jq -e .SignatureValid \
+  kubo key verify -k "${PEER_OF[node]}" -s "$(kit node key sign ours.txt)" ours.txt | jq_true .SignatureValid \
     && kubo key sign theirs.txt >signed \
     && kit node key verify -k "$(jq -r .Key.Id signed)" -s "$(jq -r .Signature signed)" theirs.txt \
     && ! kit node key verify -k "$(jq -r .Key.Id signed)" -s "$(jq -r .Signature signed)" ours.txt
@@ -67,7 +67,7 @@ command_line() {
     && prints "$OURS" remote name resolve "$name" && remote name get "$name" >record \
     && prints "$(kubo name inspect --verify "$name" record)" remote name inspect --verify "$name" record \
     && remote name put "$name" record && remote routing put --allow-offline "/ipns/$name" record \
-    && remote key verify -k second -s "$(remote key sign -k second record | jq -r .Signature)" record | jq -e .SignatureValid \
+    && remote key verify -k second -s "$(remote key sign -k second record | jq -r .Signature)" record | jq_true .SignatureValid \
     && prints second remote key rm second && remote key import third rsa-libp2p-protobuf-cleartext.theirs
 }
 

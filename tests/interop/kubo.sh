@@ -57,7 +57,7 @@ cli_pins() {
     && remote pin add "$HELLO" && remote pin ls "$HELLO"
 }
 cli_block() { local c; c=$(printf 'raw' | remote block put) && [ "$(remote block get "$c")" = raw ]; }
-cli_version() { remote version --all || remote version; }
+cli_version() { remote version --all && remote version; }
 # same VERB…: Kubo's command line prints the same, and ends with the same code, on our daemon and on its own repo.
 same() {
   local ours theirs o t
@@ -99,7 +99,7 @@ check "ipfs --api … dag import, and the export is Kubo's" cli_car
 cli_repo() {
   both repo gc && echo garbage | remote block put && echo garbage | kubo block put && same repo gc && same repo gc --quiet \
     && remote repo stat --human && remote repo stat --size-only && [ "$(remote repo version -q)" = fs-repo@2 ] \
-    && remote repo verify | tail -c 40 && [ "$(remote repo ls | wc -l)" = "$(remote refs local | wc -l)" ]
+    && remote repo verify >/dev/null && [ "$(remote repo ls | wc -l)" = "$(remote refs local | wc -l)" ]
 }
 check "ipfs --api … block rm" cli_rm
 check "ipfs --api … repo gc, stat, version, verify" cli_repo
@@ -193,7 +193,7 @@ move_running() {
     && [ "$(jq -c '[.left_behind[].name] | sort' "$SCRATCH/by-api.json")" = '["old-key","site"]' ]
 }
 refused_while_it_runs() {
-  new_repo refused && ! kit refused repo import --from-kubo "$SCRATCH/kubo" 2>"$SCRATCH/told" && cat "$SCRATCH/told" && grep -q 'a Kubo runs on' "$SCRATCH/told"
+  new_repo refused && ! kit refused repo import --from-kubo "$SCRATCH/kubo" 2>"$SCRATCH/told" && cat "$SCRATCH/told" && grep -q 'Kubo is running on' "$SCRATCH/told"
 }
 move_folder() {
   local before after

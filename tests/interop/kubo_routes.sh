@@ -17,24 +17,26 @@ kubo init --profile=test --empty-repo >/dev/null || exit 1
 start_daemon node && start_daemon other && kit node connect "${SWARM_OF[other]}" >/dev/null || exit 1
 
 every_route() {
-  local path
+  local path unserved
   route commands | jq -r 'def below: .Subcommands[] | .Name + ("", "/" + below); below' >served && grep -x pin/add served || return 1
-  for path in $(kubo commands | sed -n 's/^ipfs //p' | tr ' ' / | grep -vxFf served); do
-    route "$path" | jq -e '.Message | contains("; ") and (contains("lists the routes") | not)' >/dev/null || { echo "$path"; return 1; }
+  unserved=$(kubo commands | sed -n 's/^ipfs //p' | tr ' ' / | grep -vxFf served) || return 1
+  for path in $unserved; do
+    route "$path" | jq_true '.Message | contains("; ") and (contains("lists the routes") | not)' >/dev/null || { echo "$path"; return 1; }
   done
 }
 settings() {
   same config Addresses.API /ip4/127.0.0.1/tcp/5002 && same config Addresses.API \
     && same config --json Swarm.ConnMgr.HighWater 400 && same config Swarm.ConnMgr.HighWater \
     && same config --json Datastore.StorageMax '"50GB"' && same config Datastore.StorageMax \
-    && remote config show | jq -e '.Swarm.ConnMgr.HighWater == 400' && [ "$(kit node config get storage.max)" = 50GB ]
+    && remote config show | jq_true '.Swarm.ConnMgr.HighWater == 400' && [ "$(kit node config get storage.max)" = 50GB ]
 }
 in_table() { remote stats dht | grep "${PEER_OF[other]}"; }
 statistics() { wait_for 50 in_table && remote stats bw | grep 'TotalIn: [1-9]' && remote stats bitswap && remote stats provide; }
 multibase() {
-  local base
+  local base bases
   make_file data 100 1
-  for base in $(route multibase/list | jq -r '.[].Name'); do
+  bases=$(route multibase/list | jq -r '.[].Name') && grep -x base32 <<<"$bases" || return 1
+  for base in $bases; do
     kubo multibase encode -b "$base" data >text && route "multibase/encode?b=$base" -F file=@data | cmp - text \
       && route multibase/decode -F file=@text | cmp - data || return 1
   done

@@ -40,7 +40,7 @@ start() {
   kubo) run_daemon "$name" "env IPFS_PATH=repo IPFS_TELEMETRY=off $IPFS_BIN daemon" ;;
   go) run_daemon "$name" "env $settings $GOPEER daemon $*" ;;
   helia) run_daemon "$name" "env $settings $NODE $ROOT/tests/interop/helia/daemon.mjs $*" ;;
-  esac && ID_OF[$name]=$(rpc "$name" id | jq -re .ID)
+  esac && ID_OF[$name]=$(rpc "$name" id | jq_true -r .ID)
 }
 
 init_kubo() { # MACHINE ROLE LISTEN…
@@ -61,7 +61,7 @@ rpc() { # MACHINE ROUTE [ARGUMENT [FILE]]
 }
 says() { rpc "$1" id | grep "$2"; } # MACHINE PATTERN: of its addresses or protocols
 # add MACHINE BYTES: a new file, which the next three functions are about. Sets CID.
-add() { head -c "$2" /dev/urandom >"$SCRATCH/file" && CID=$(rpc "$1" add '' "$SCRATCH/file" | jq -re .Hash); }
+add() { head -c "$2" /dev/urandom >"$SCRATCH/file" && CID=$(rpc "$1" add '' "$SCRATCH/file" | jq_true -r .Hash); }
 fetches() { rpc "$1" cat "$CID" | cmp - "$SCRATCH/file"; } # READER
 finds() { rpc "$1" routing/findprovs "$CID" | jq -c 'select(.Type == 4).Responses[]' | grep "${ID_OF[$2]}"; } # READER PROVIDER
 provides() { rpc "$1" routing/provide "$CID"; finds "$2" "$1"; } # PROVIDER READER

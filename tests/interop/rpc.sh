@@ -26,6 +26,8 @@ run_tests() { # run_tests FILE ARGUMENT
   if "$NODE" --test-reporter=spec "$HERE/$1" "$URL" "$2" >"$SCRATCH/rpc.log" 2>&1; then rpc=0; else rpc=1; fi
   grep -E '^(✔|✖)' "$SCRATCH/rpc.log" | sed -E 's/ \(([0-9.]+)ms\)$/  \1 ms/' | awk '!seen[$0]++'
   good=$(grep -cE '^✔' "$SCRATCH/rpc.log"); bad=$(sed -n 's/^ℹ fail //p' "$SCRATCH/rpc.log")
+  # A cancelled test and a file without tests are not among the failures that Node counts.
+  if [ "$bad" = 0 ] && [[ $rpc != 0 || $good = 0 ]]; then bad=1; fi
   PASSED=$((PASSED + good)); FAILED=$((FAILED + ${bad:-1}))
   [ "$rpc" = 0 ] || sed -n '/failing tests/,$p' "$SCRATCH/rpc.log" | head -60
 }

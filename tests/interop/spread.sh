@@ -14,8 +14,8 @@ start_member() { # NAME ROLE CAPACITY
   token=$(kit small cluster token create --role "$2" --format json | jq -r .token)
   IPFS_KIT_STORAGE_MAX=$3 start_daemon "$1" --gateway off --join "${SWARM_OF[small]}" --token "$token" --role "$2"
 }
-has_capacities() { kit small cluster usage --format json | jq -e '[.members[].disk_total | numbers] | length == 4'; }
-is_spread() { kit small cluster pin status "$ROOT" --format json | jq -e '.complete == 2 and .parts'; }
+has_capacities() { kit small cluster usage --format json | jq_true '[.members[].disk_total | numbers] | length == 4'; }
+is_spread() { kit small cluster pin status "$ROOT" --format json | jq_true '.complete == 2 and .parts'; }
 is_announced() { # by two workers, for each file
   local cid
   for cid in $FILES; do
@@ -32,7 +32,7 @@ IPFS_KIT_STORAGE_MAX=16MiB start_daemon small --gateway off && found_cluster top
 for name in w1 w2 w3; do start_member $name worker 48MiB || exit 1; done
 wait_for 600 has_capacities && start_member source leecher 1GiB || exit 1
 ROOT=$(kit source add -rQ "$SCRATCH/in")
-FILES=$(kit source refs "$ROOT")
+FILES=$(kit source refs "$ROOT") && [ -n "$FILES" ] || exit 1
 kit small cluster pin add "$ROOT" >/dev/null && wait_for 1200 is_spread && stop_daemon source || exit 1
 check "holders announce the files in their parts" wait_for 300 is_announced
 

@@ -17,12 +17,12 @@ worker() { "${EMULATED[@]}" --timeout 5m "$@"; }
 is_member() { master cluster peers | grep -F "$WORKER"; }
 
 has_copy() {
-  master cluster pin status "$CID" --format json | jq -e --arg peer "$WORKER" 'any(.. | objects; .peer == $peer and .state == "pinned")'
+  master cluster pin status "$CID" --format json | jq_true --arg peer "$WORKER" 'any(.. | objects; .peer == $peer and .state == "pinned")'
 }
 
 joins() {
   local token
-  token=$(master cluster token create --role worker --format json | jq -er .token) || return
+  token=$(master cluster token create --role worker --format json | jq_true -r .token) || return
   "${EMULATED[@]}" daemon --api 127.0.0.1:0 --gateway off --swarm /ip4/127.0.0.1/tcp/0 \
     --join "${SWARM_OF[master]}" --token "$token" --role worker >"$SCRATCH/worker.log" 2>&1 &
   WORKER_PID=$!
@@ -30,7 +30,7 @@ joins() {
 
   wait_for 3000 grep -q '^Daemon is ready\|^error' "$SCRATCH/worker.log"
   cat "$SCRATCH/worker.log"
-  kill -0 "$WORKER_PID" && WORKER=$(worker id --format json | jq -er .id) && wait_for 1800 is_member
+  kill -0 "$WORKER_PID" && WORKER=$(worker id --format json | jq_true -r .id) && wait_for 1800 is_member
 }
 
 copies_a_pin() { master cluster pin add "$CID" && wait_for 1800 has_copy; }

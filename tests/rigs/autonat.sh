@@ -19,7 +19,7 @@ for n in "${SERVERS[@]}"; do
   rpc kubo swarm/connect "/ip4/11.18.$n.1/tcp/4001/p2p/${ID_OF[server$n]}" >/dev/null || exit 1
 done
 
-found() { rpc kubo swarm/addrs/autonat | jq -ce "., ($1)"; }
+found() { rpc kubo swarm/addrs/autonat | jq_true -c "., ($1)"; }
 keeps() { found '.unreachable | length == 0' && says kubo webtransport && says kubo webrtc-direct; }
 check "version 2 confirms its TCP address" within 60 found ".reachable | index(\"$HOST/tcp/4001\")"
 check "version 2 confirms its QUIC address" within 30 found ".reachable | index(\"$HOST/udp/4001/quic-v1\")"

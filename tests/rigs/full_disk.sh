@@ -73,7 +73,8 @@ check "a removal from the files tree still finds space" kit one files rm /older
 rm "$DISK/ballast"
 check "unpinning still finds space" kit one unpin "$MEDIUM"
 check "pinning, too" kit one pin "$MEDIUM"
-check "stopping is clean" stop_daemon one
+stops_cleanly() { stop_daemon "$1" && wait "${PID_OF[$1]}"; }
+check "stopping is clean" stops_cleanly one
 check "it starts again beside the full store" again one
 check "what was acknowledged is pinned" test "$(pins_of one)" = $((${#KEPT[@]} + 1))
 "$REAL" --repo "$SCRATCH/other" init >/dev/null
@@ -113,7 +114,7 @@ rm -r "$DISK/first"
 for cid in "${!KEPT[@]}"; do
   case ${KEPT[$cid]} in */fill-1000000-*) kit one unpin "$cid" >/dev/null && VICTIM=$cid && unset "KEPT[$cid]" ;; esac
 done
-check "collecting says what a full disk needs to get its space back" fails "free as much elsewhere" kit one repo gc
+check "collecting says what a full disk needs to get its space back" fails "free that much on this disk" kit one repo gc
 check "what was unpinned is gone all the same" fails "not found" kit one cat "$VICTIM" --offline
 mount -o remount,size=200m "$DISK"
 USED=$(df --output=used "$DISK" | tail -1)
@@ -269,7 +270,7 @@ echo damaged >"$SNAPSHOT"
 head -c $(($(df --output=avail -B1 "$DISK" | tail -1) - 4000000)) /dev/zero >"$DISK/ballast"
 check "the master starts" again tight --dht-namespace full
 said() { grep -q "$1" "$SCRATCH/tight.log.err"; }
-check "it says that no snapshot can be written, and where" wait_for 50 said "no snapshot of the cluster's state can be written.*$DISK/tight/raft/snapshots"
+check "it says that no snapshot can be written, and where" wait_for 50 said "failed to write a snapshot of the cluster's state.*$DISK/tight/raft/snapshots"
 leads() { kit tight task submit noop --direct --timeout 5s; }
 check "it serves on" wait_for 50 leads
 check "nothing partial is left" test "$(ls "$DISK/tight/raft/snapshots")" = current.snapshot
@@ -301,7 +302,7 @@ for fault in fdatasync:error=EIO pwrite64:error=ENOSPC; do
   no_leader() { [ "$(kit "$master" cluster status --format json | jq -r .leader)" = null ]; }
   check "it calls itself leader no more" no_leader
   SIZE=$(sha256sum <"${REPO_OF[$master]}/raft/cluster/0000000001.wal")
-  check "the log says why, once" test "$(grep -c 'the log cannot be written; it stops' "$SCRATCH/$master.log.err")" = 1
+  check "the log says why, once" test "$(grep -c 'failed to write the Raft log; it accepts no more writes' "$SCRATCH/$master.log.err")" = 1
   check "reading and adding continue" kit "$master" add "$SCRATCH/small"
   check "nothing is written to the log any more" test "$SIZE" = "$(sha256sum <"${REPO_OF[$master]}/raft/cluster/0000000001.wal")"
   killed "$master"

@@ -43,11 +43,15 @@ check() {
   if "$@" >"$out" 2>&1 </dev/null; then
     end=$(date +%s%N); PASSED=$((PASSED + 1))
     printf 'ok    %-62s %6d ms\n' "$name" $(((end - start) / 1000000))
+    sed -n '/^LOUD  /p' "$out"
   else
     FAILED=$((FAILED + 1))
     printf 'FAIL  %s\n' "$name"; tail -n "${CHECK_LINES:-15}" "$out" | sed 's/^/      /'
   fi
 }
+
+# jq_true ARGUMENT…: `jq -e` that also fails on empty input, as a failed command leaves it. jq 1.6 would succeed.
+jq_true() { local json; json=$(cat) && [ -n "$json" ] && jq -e "$@" <<<"$json"; }
 
 # verdict LABEL: prints the totals and exits with the result.
 verdict() {
@@ -84,11 +88,11 @@ start_daemon() {
 # stop_daemon NAME: sends SIGTERM and waits up to five seconds.
 stop_daemon() {
   kill "${PID_OF[$1]}" 2>/dev/null
-  wait_gone "${PID_OF[$1]}" 50 || { echo "the daemon $1 did not stop within five seconds of SIGTERM"; kill -9 "${PID_OF[$1]}"; return 1; }
+  wait_gone "${PID_OF[$1]}" 50 || { echo "LOUD  the daemon $1 did not stop within five seconds of SIGTERM"; kill -9 "${PID_OF[$1]}"; return 1; }
 }
 
 # kit NAME ARGUMENT…: runs one command against that daemon's repo.
-kit() { local name=$1; shift; IPFS_KIT_PATH=${REPO_OF[$name]} "$BIN" "$@"; }
+kit() { local name=$1; shift; IPFS_KIT_PATH=${REPO_OF[$name]} XDG_CACHE_HOME=$SCRATCH/cache "$BIN" "$@"; }
 
 # found_cluster MODE COMMAND…: founds a cluster whose privacy is open, topics or private. COMMAND runs ipfs-kit on the founder.
 found_cluster() {

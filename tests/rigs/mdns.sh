@@ -2,7 +2,7 @@
 # Two daemons without any configuration find each other by mDNS, between two network namespaces. Run as root.
 . "$(dirname "$0")/machines.sh"
 start() { STEP=$((STEP + 1)); run_daemon "$@"; }
-connected() { on "$1" "ipfs-kit peers --format json" | jq -e '.peers | length == 1'; }
+connected() { on "$1" "ipfs-kit peers --format json" | jq_true '.peers | length == 1'; }
 listens() { on "$1" "grep -q ':14E9 ' /proc/net/udp"; } # on port 5353
 meet() { # within five seconds
   local end=$(($(date +%s%N) + 5000000000))
@@ -26,9 +26,9 @@ fetch() {
 join() { # without an address, by the token alone
   local token
   on first "ipfs-kit cluster init" >/dev/null && token=$(on first "ipfs-kit cluster token create --role worker") &&
-    start second "ipfs-kit daemon --token $token" && on second "ipfs-kit cluster status --format json" | jq -e '.me.role == "worker"'
+    start second "ipfs-kit daemon --token $token" && on second "ipfs-kit cluster status --format json" | jq_true '.me.role == "worker"'
 }
-identified() { on second "ipfs-kit peers --format json" | jq -e '.peers[0].agent_version'; }
+identified() { on second "ipfs-kit peers --format json" | jq_true '.peers[0].agent_version'; }
 many_addresses() { # as a node of Kubernetes has
   seq -f 'addr replace 10.96.0.%g/32 dev kit-first' 250 | ip -n "$NET-first" -batch - && start first "env $1 ipfs-kit daemon" &&
     start second "ipfs-kit daemon" && wait_for 100 identified && ! listens first

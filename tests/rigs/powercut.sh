@@ -91,6 +91,7 @@ for ((cut = 1; cut <= CUTS; cut++)); do
   for ((i = 0; i < 600; i++)); do [ "$(wc -l <"$D/acknowledged")" -gt "$before" ] && break; kill -0 "$WRITING" 2>/dev/null || break; sleep 0.05; done
   if ! kill -0 "$WRITING" 2>/dev/null; then echo "FAIL  the writer ended before cut $cut:"; tail -n 5 "$D/write.log"; bad=$((bad + 1)); break; fi
   sleep "$(printf '%d.%03d' $((RANDOM % 2)) $((300 + RANDOM % 700)))"
+  [ "$(wc -l <"$D/acknowledged")" -gt "$before" ] || { echo "FAIL  the writer acknowledged nothing before cut $cut"; bad=$((bad + 1)); break; }
   down
 done
 if [ "$bad" = 0 ]; then

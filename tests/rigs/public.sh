@@ -18,9 +18,9 @@ check "the Go peer joins" server go 2
 check "Helia joins" server helia 3
 [ "$FAILED" = 0 ] || verdict "public network"
 
-protocols() { rpc kubo id "${ID_OF[$1]}" | jq -ce '.Protocols | select(length > 0)'; } # as Kubo knows them
+protocols() { rpc kubo id "${ID_OF[$1]}" | jq_true -c '.Protocols | select(length > 0)'; } # as Kubo knows them
 serves() { protocols "$1" | grep "$KAD"; }
-autonat() { rpc "$1" swarm/addrs/autonat | jq -e ".reachability == \"$2\""; }
+autonat() { rpc "$1" swarm/addrs/autonat | jq_true ".reachability == \"$2\""; }
 public visitor 8
 reachable() { # MACHINE NUMBER: also for a peer that it has never dialled
   local transport
@@ -54,7 +54,7 @@ closed() { home closed 7 port && start closed kit public "${LISTEN[@]}"; }
 stays_client() { within 60 autonat closed Private && within 60 says closed p2p-circuit && within 30 protocols closed && ! serves closed; }
 discreet() { # Kubo would drop them itself.
   rpc closed swarm/connect "/ip4/11.18.4.1/tcp/4001/p2p/${ID_OF[open]}" &&
-    rpc open id "${ID_OF[closed]}" | jq -e '.Addresses | any(test("p2p-circuit")) and all(test("^/ip4/11[.]"))'
+    rpc open id "${ID_OF[closed]}" | jq_true '.Addresses | any(test("p2p-circuit")) and all(test("^/ip4/11[.]"))'
 }
 small() {
   public small 11 && start small kit lowpower "${LISTEN[@]}" && within 60 autonat small Public && within 30 protocols small &&
@@ -63,7 +63,7 @@ small() {
 # refusing MACHINE NUMBER: behind a router that refuses connections, so that tests of its address fail and do not time out.
 refusing() { home "$1" "$2" port && on "nat-$1" "nft add rule ip home own tcp dport 4001 reject with tcp reset"; }
 late() { refusing late 12 && start late kit public "${LISTEN[0]}"; }
-has_failed() { rpc "$1" swarm/addrs/autonat | jq -e ".unreachable | index(\"$2\")"; }
+has_failed() { rpc "$1" swarm/addrs/autonat | jq_true ".unreachable | index(\"$2\")"; }
 forward() { within 60 has_failed late /ip4/11.18.12.1/tcp/4001 && on nat-late "nft add rule ip home in iifname public dnat to 10.12.0.2"; }
 # The machine leaves its public address for a home network, as a laptop does.
 move() {

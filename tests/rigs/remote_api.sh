@@ -22,10 +22,10 @@ set_up() {
     TOKEN=$(cat "$SCRATCH/second/token")
 }
 add_folder() { CID=$(remote add -rQ notes) && remote get "$CID" -o copy && on second "diff -r notes copy"; }
-pin_folder() { remote cluster pin add "$CID" --copies 1 --wait && remote cluster pin status "$CID" --format json | jq -e .replicated; }
+pin_folder() { remote cluster pin add "$CID" --copies 1 --wait && remote cluster pin status "$CID" --format json | jq_true .replicated; }
 run_task() {
   local result
-  result=$(remote task submit word-count "$CID" --wait --format json | jq -er .result) && remote cat "$result" | grep -w 120
+  result=$(remote task submit word-count "$CID" --wait --format json | jq_true -r .result) && remote cat "$result" | grep -w 120
 }
 only_probes() {
   local answered

@@ -10,7 +10,7 @@ join() { # MACHINE ROLE
   local token
   token=$(on master "ipfs-kit cluster token create --role $2") &&
     run_daemon "$1" "ipfs-kit daemon --join 11.18.0.1:4001 --token $token" &&
-    ID_OF[$1]=$(on "$1" "ipfs-kit id --format json" | jq -r .id)
+    ID_OF[$1]=$(on "$1" "ipfs-kit id --format json" | jq_true -r .id)
 }
 found() {
   home master 0 cone && public one 1 && public two 2 && home flat 3 port && home office 4 port && home mobile 5 symmetric &&
@@ -40,7 +40,7 @@ part() {
   add_inside one && cid=$(on one "ipfs-kit add --only-hash --quiet folder/part") &&
     on office "ipfs-kit cat $cid --timeout 20s" | cmp - "$SCRATCH/one/folder/part"
 }
-voters() { on one "ipfs-kit cluster status --format json" | jq -e '[.members[] | select(.voter)] | length == 3'; }
+voters() { on one "ipfs-kit cluster status --format json" | jq_true '[.members[] | select(.voter)] | length == 3'; }
 connected() { on "$1" "ipfs-kit peers" | grep "${ID_OF[$2]}"; }
 replaced() {
   home second 6 cone && home third 7 cone && join second master && join third master && within 20 voters &&

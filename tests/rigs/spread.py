@@ -341,13 +341,15 @@ class Run:
         return json.loads(self.run(KIT, "--api-url", API, "--format", "json", *words))
 
     def perform(self) -> None:
-        threading.Thread(target=self.watch_disks, daemon=True).start()
+        watcher = threading.Thread(target=self.watch_disks, daemon=True)
+        watcher.start()
         for step in self.steps():
             began = time.monotonic()
             seen = step()
             print(f"{time.monotonic() - began:6.1f} s  {step.__name__.replace('_', ' ')}: {seen}", flush=True)
 
             self.checks.daemons_run()
+            require(watcher.is_alive(), "the thread that measures the disks has failed")
             for node, peak in list(self.peaks.items()):
                 require(peak <= node.disk_bytes, f"{node} has stored {peak} bytes, over its limit of {node.disk_bytes}")
 

@@ -7,7 +7,7 @@ start_cluster
 pin() { local cid; cid=$(echo "$RANDOM $(now_ns)" | kit m3 add --quiet) && kit m3 cluster pin add "$cid" && echo "$cid" >>"$SCRATCH/acknowledged"; }
 lead() { kit m3 cluster transfer-leader "${PEER_OF[$1]}"; [ "$(kit m3 cluster status --format json | jq -r .leader)" = "${PEER_OF[$1]}" ]; }
 has_all() { kit "$1" cluster pin ls >"$SCRATCH/listed" && ! grep -vxFf <(grep -o 'Qm[0-9A-Za-z]*' "$SCRATCH/listed") "$SCRATCH/acknowledged"; }
-three_masters() { kit m3 cluster status --format json | jq -e '[.members[] | select(.role == "master") | .voter] == [true, true, true]'; }
+three_masters() { kit m3 cluster status --format json | jq_true '[.members[] | select(.role == "master") | .voter] == [true, true, true]'; }
 removed() { kit m3 cluster remove "${PEER_OF[$1]}"; three_masters; }
 
 try() { # VICTIM SYNC

@@ -29,6 +29,7 @@ def reads(node: Node, *cids: str) -> None:
     for cid in cids:
         with subprocess.Popen([node.program, "cat", cid], env=node.env, stdout=subprocess.PIPE) as cat:
             matches(cid, cat.stdout)
+        assert cat.returncode == 0, f"`cat {cid}` exited with {cat.returncode}"
 
 
 def alerts(node: Node, command: str = "tier status") -> list[str]:

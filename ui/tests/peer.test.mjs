@@ -21,6 +21,7 @@ async function signIn(token) {
 const signInWith = async (scope) => signIn(await daemon.run('auth', 'create', scope, '--scope', scope))
 const cidInTree = (path) => daemon.run('files', 'stat', '--hash', path)
 
+if (process.env.UNEMBEDDED) console.log('LOUD  the embedded files were not checked: UNEMBEDDED is set')
 test('the binary embeds the built files', { skip: !!process.env.UNEMBEDDED }, async () => {
   for (const name of readdirSync(ASSETS)) {
     const served = await (await fetch(ui.url + name.replace('index.html', ''))).text()
@@ -80,8 +81,10 @@ step('a dropped folder has the CID that `add` gives, and is listed by pages', as
     'long.txt': '€'.repeat(30_000),
   })
   await ui.drop([path])
+  await ui.see('Added notes, without hidden entries such as notes/.env')
   await ui.row('notes').waitFor()
   await ui.upload('Upload a folder', path)
+  await ui.see('Added notes (2), without hidden entries such as notes/.env')
   await ui.row('notes (2)').waitFor()
   const cid = await daemon.run('add', '-rQ', '--only-hash', path)
   assert.deepEqual([await cidInTree('/notes'), await cidInTree('/notes (2)')], [cid, cid])

@@ -11,6 +11,14 @@ from rig import Daemon
 from ipfs_kit_sdk import IPFSClient, _session
 
 
+def pytest_terminal_summary(terminalreporter):
+    """Prints a line for each test that proved nothing, which `.ci/run` repeats in its summary."""
+    for outcome in ("skipped", "xfailed"):
+        for report in terminalreporter.stats.get(outcome, []):
+            reason = report.wasxfail if outcome == "xfailed" else report.longrepr[2]
+            terminalreporter.write_line(f"LOUD  {outcome} {report.nodeid}: {reason}")
+
+
 @pytest.fixture(scope="session", autouse=True)
 def master(tmp_path_factory):
     """The daemon that a client without arguments finds."""

@@ -9,7 +9,11 @@ echo "Linux $(uname -r)"
 # The restrictions of the packaged service.
 mapfile -t SERVICE < <(sed -En '/^CapabilityBoundingSet=/,/^$/s/^[A-Z]/--property=&/p' /mnt/ipfs-kit.service)
 
-TESTS=$(/mnt/integration --list handlers::{sandbox,programs,limits}:: a_sandboxed_program | sed -n 's/: test$//p')
+FILTERS=(handlers::{sandbox,programs,limits}:: a_sandboxed_program)
+TESTS=$(/mnt/integration --list "${FILTERS[@]}" | sed -n 's/: test$//p')
+for filter in "${FILTERS[@]}"; do
+  [[ $TESTS = *"$filter"* ]] || echo "FAIL  no test matches $filter"
+done
 for name in $TESTS; do
   case $name in
   # Only root may move a process into the cgroup.

@@ -63,7 +63,7 @@ def a_check_finds_that_the_oldest_packs_are_frozen(s3: Bucket) -> None:
 
     report = node.failure("tier check")
     assert missing_paths(report["affected"]).keys() == frozen.keys(), report
-    assert all("Glacier" in pack["reason"] for pack in report["damaged"]), report
+    assert report["damaged"] and all("Glacier" in pack["reason"] for pack in report["damaged"]), report
     reads(node, recent)
 
 

@@ -77,9 +77,11 @@ class Faults:
             self.replace(nodes, node, role)
 
         # An earlier release has no such probe.
-        with contextlib.suppress(NoRoute):
+        try:
             until(f"a settled {nodes[-1]}", lambda: nodes[-1].get("/settled"))
             self.checks.copies_are_back(holds)
+        except NoRoute as route:
+            print(f"LOUD  the copies were not counted after a wipe: {route}", flush=True)
         return [node]
 
     def drain_briefly(self) -> list[Node]:
