@@ -7,7 +7,7 @@ const HOUR: i64 = 3_600_000;
 const DAY: i64 = 24 * HOUR;
 
 /// Starts a node whose clock is `by_ms` ahead.
-async fn wrong(by_ms: i64, dir: Arc<tempfile::TempDir>) -> Node {
+async fn start_with_skew(by_ms: i64, dir: Arc<tempfile::TempDir>) -> Node {
     let clock = Clock::default();
     clock.wall().set_wrong(by_ms);
     Node::start_by(clock, dir).await
@@ -21,19 +21,13 @@ fn leads(node: &Node) -> bool {
     node.cluster.raft().unwrap().status().is_leader
 }
 
+/// Whether the log's time is within a minute of the system's clock.
 fn log_is_now(node: &Node) -> bool {
-    node.cluster
-        .raft()
-        .unwrap()
-        .state()
-        .meta()
-        .unwrap()
-        .time_ms
-        .abs_diff(time::unix_ms())
-        < 60_000
+    let meta = node.cluster.raft().unwrap().state().meta().unwrap();
+    meta.time_ms.abs_diff(time::unix_ms()) < 60_000
 }
 
-async fn completed(node: &Node, task: TaskId) {
+async fn assert_completes(node: &Node, task: TaskId) {
     let outcome = node.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
     assert!(
         matches!(
@@ -54,6 +48,7 @@ async fn a_leader_with_a_wrong_clock_expires_no_task_and_accepts_new_ones() {
     let third = Node::joined(&first, Role::Master).await;
     let worker = Node::joined(&first, Role::Worker).await;
     until(&first, "three voters", |s| voters(s) == 3).await;
+
     worker.data.gate.send_replace(false);
     let submit = async |node: &Node| {
         node.cluster
@@ -61,6 +56,7 @@ async fn a_leader_with_a_wrong_clock_expires_no_task_and_accepts_new_ones() {
             .await
     };
     let running = submit(&worker).await.unwrap().id;
+
     let masters = [first, second, third];
     let leader = masters.iter().find(|m| leads(m)).unwrap();
     let clock = &leader.cluster.inner.parts.clock;
@@ -72,24 +68,26 @@ async fn a_leader_with_a_wrong_clock_expires_no_task_and_accepts_new_ones() {
 
     // Far enough ahead that a worker's certificate looks expired, too.
     clock.wall().set_wrong(60 * DAY);
-    let said = poll("the leader's health says so", async || {
+    let warning = poll("the leader's health says so", async || {
         leader.cluster.warnings().unwrap().pop()
     })
     .await;
     assert!(
-        said.contains("this node's clock is 60 days 0 h ahead of the cluster's; set it"),
-        "{said}"
+        warning.contains("this node's clock is 60 days 0 h ahead of the cluster's; set it"),
+        "{warning}"
     );
+
     let new = submit(&worker).await.unwrap().id;
     let through_the_leader = submit(leader).await.unwrap().id;
     worker.data.gate.send_replace(true);
     for task in [running, new, through_the_leader] {
-        completed(&worker, task).await;
+        assert_completes(&worker, task).await;
     }
     assert!(masters.iter().all(log_is_now));
+
     // A restarted worker presents its certificate to that leader.
     let worker = Node::start_in(worker.stop().await).await;
-    completed(&worker, submit(&worker).await.unwrap().id).await;
+    assert_completes(&worker, submit(&worker).await.unwrap().id).await;
     stop_all(masters.into_iter().chain([worker])).await;
 }
 
@@ -97,7 +95,7 @@ async fn a_leader_with_a_wrong_clock_expires_no_task_and_accepts_new_ones() {
 async fn a_cluster_restarted_after_days_uses_the_current_time() {
     for masters in [1, 2] {
         // Founded three days ago.
-        let first = wrong(-3 * DAY, new_dir()).await;
+        let first = start_with_skew(-3 * DAY, new_dir()).await;
         first.cluster.init().await.unwrap();
         let mut nodes = vec![first];
         if masters == 2 {
@@ -106,7 +104,7 @@ async fn a_cluster_restarted_after_days_uses_the_current_time() {
                 .token_create(Role::Master, TIMEOUT)
                 .await
                 .unwrap();
-            let second = wrong(-3 * DAY, new_dir()).await;
+            let second = start_with_skew(-3 * DAY, new_dir()).await;
             second
                 .cluster
                 .join(nodes[0].addrs(), &token, Role::Master)
@@ -114,11 +112,13 @@ async fn a_cluster_restarted_after_days_uses_the_current_time() {
                 .unwrap();
             nodes.push(second);
         }
+
         let mut dirs = Vec::new();
         for node in nodes {
             dirs.push(node.stop().await);
         }
         let nodes = futures::future::join_all(dirs.into_iter().map(Node::start_in)).await;
+
         // The longest allowed deadline, 24 hours ahead: a log whose time is behind would refuse it.
         let longest = Duration::from_secs(24 * 3600);
         nodes[0]
@@ -137,11 +137,13 @@ async fn a_leader_reads_the_other_masters_clocks_before_its_first_entry() {
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
     until(&second, "three voters", |s| voters(s) == 3).await;
+
     let right = third;
     let dir = first.stop().await;
     second.stop().await;
-    let fast = wrong(5 * HOUR, dir).await;
+    let fast = start_with_skew(5 * HOUR, dir).await;
     until(&right, "a leader", |s| s.leader.is_some()).await;
+
     let node = fast.cluster.link().unwrap().node.unwrap();
     if !leads(&fast) {
         right
@@ -156,6 +158,7 @@ async fn a_leader_reads_the_other_masters_clocks_before_its_first_entry() {
         leads(&fast).then_some(())
     })
     .await;
+
     // No member runs this kind, so that only a wrong time could end the task.
     let submitted = right
         .cluster
@@ -172,9 +175,10 @@ async fn a_leader_reads_the_other_masters_clocks_before_its_first_entry() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_log_that_is_hours_ahead_still_accepts_tasks() {
-    let master = wrong(5 * HOUR, new_dir()).await;
+    let master = start_with_skew(5 * HOUR, new_dir()).await;
     master.cluster.init().await.unwrap();
     let worker = Node::joined(&master, Role::Worker).await;
+
     // The operator corrects the clock; the log's time cannot go back.
     master.cluster.inner.parts.clock.wall().set_wrong(0);
     let warned = |node: &Node| {
@@ -185,19 +189,20 @@ async fn a_log_that_is_hours_ahead_still_accepts_tasks() {
             .any(|w| w.contains("the log's time is"))
     };
     assert!(warned(&master));
+
     for node in [&master, &worker] {
-        let told = async || {
+        let knows_log_time = async || {
             (node.cluster.link().unwrap().log_ms() > time::unix_ms() + 4 * HOUR as u64)
                 .then_some(())
         };
-        poll("the log's time is known", told).await;
+        poll("the log's time is known", knows_log_time).await;
         let task = node
             .cluster
             .submit("noop", None, BTreeMap::new(), Via::Gossip, TIMEOUT)
             .await
             .unwrap()
             .id;
-        completed(node, task).await;
+        assert_completes(node, task).await;
     }
     stop_all([worker, master]).await;
 }
@@ -233,17 +238,19 @@ async fn joining_with_a_wrong_clock_reports_its_offset() {
     );
     for part in [
         "clock is 3 h 0 min ahead of the cluster's",
-        "the join token is still good",
+        "the join token is still valid",
         "NTP",
     ] {
         assert!(error.to_string().contains(part), "{error}");
     }
+
     clock(-3 * HOUR);
     let error = refused(&expired).await.to_string();
     assert!(
         error.contains(" behind the cluster's") && error.contains("has expired"),
         "{error}"
     );
+
     clock(0);
     let error = refused(&expired).await;
     assert!(
@@ -265,17 +272,18 @@ async fn joining_with_a_wrong_clock_reports_its_offset() {
             .token_create(Role::Leecher, 100 * hour)
             .await
             .unwrap();
-        let member = wrong(by_ms, new_dir()).await;
+        let member = start_with_skew(by_ms, new_dir()).await;
         member
             .cluster
             .join(master.addrs(), &token, Role::Leecher)
             .await
             .unwrap();
-        let said = poll("it is told", async || {
+
+        let warning = poll("it is told", async || {
             member.cluster.warnings().unwrap().pop()
         })
         .await;
-        assert!(said.contains("this node's clock is"), "{said}");
+        assert!(warning.contains("this node's clock is"), "{warning}");
         for via in [Via::Gossip, Via::Direct] {
             member
                 .cluster
@@ -292,15 +300,16 @@ async fn joining_with_a_wrong_clock_reports_its_offset() {
 async fn a_member_restarted_with_a_wrong_clock_keeps_its_membership() {
     let master = Node::founder().await;
     let worker = Node::joined(&master, Role::Worker).await;
-    let worker = wrong(40 * DAY, worker.stop().await).await;
+    let worker = start_with_skew(40 * DAY, worker.stop().await).await;
     assert!(worker.cluster.membership().is_some());
+
     let task = worker
         .cluster
         .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
         .await
         .unwrap()
         .id;
-    completed(&worker, task).await;
+    assert_completes(&worker, task).await;
     stop_all([worker, master]).await;
 }
 
@@ -308,6 +317,7 @@ async fn a_member_restarted_with_a_wrong_clock_keeps_its_membership() {
 async fn a_removed_worker_leaves_the_cluster_and_can_join_again() {
     let master = Node::founder().await;
     let worker = Node::joined(&master, Role::Worker).await;
+
     let link = master.cluster.link().unwrap();
     let node = worker.cluster.link().unwrap().node.unwrap();
     link.propose_one(Command::Remove { node }, TIMEOUT)
@@ -329,6 +339,7 @@ async fn a_removed_worker_leaves_the_cluster_and_can_join_again() {
         .join(master.addrs(), &token, Role::Worker)
         .await
         .unwrap();
+
     assert_ne!(worker.cluster.link().unwrap().node, Some(node));
     let task = worker
         .cluster
@@ -336,16 +347,17 @@ async fn a_removed_worker_leaves_the_cluster_and_can_join_again() {
         .await
         .unwrap()
         .id;
-    completed(&worker, task).await;
+    assert_completes(&worker, task).await;
     stop_all([worker, master]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_worker_releases_old_outputs_by_the_time_of_the_cluster() {
     use crate::cluster::tasks::session::outbox::{Outbox, PendingOutcome};
-    let master = wrong(3 * DAY, new_dir()).await;
-    let worker = wrong(3 * DAY, new_dir()).await;
+    let master = start_with_skew(3 * DAY, new_dir()).await;
+    let worker = start_with_skew(3 * DAY, new_dir()).await;
     master.cluster.init().await.unwrap();
+
     let mut outbox = Outbox::open(worker.repo.state().clone()).unwrap();
     let outcome = Outcome::Success {
         result: Some(unavailable(0)),
@@ -364,6 +376,7 @@ async fn a_worker_releases_old_outputs_by_the_time_of_the_cluster() {
         .decided(seq, true, time::unix_ms() + DAY as u64)
         .unwrap();
     drop(outbox);
+
     let worker = worker.join(&master, Role::Worker).await;
     poll("the output is released", async || {
         (worker.data.refused.load(Ordering::SeqCst) == 1).then_some(())

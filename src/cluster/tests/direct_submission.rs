@@ -21,8 +21,9 @@ async fn a_task_for_a_free_worker_takes_two_log_entries_by_gossip_and_by_rpc() {
         voters(s) == 3 && s.members.len() == 4
     })
     .await;
-    let leads = |m: &&Node| Some(m.net.local_peer()) != status.leader;
-    let follower = [&first, &second, &third].into_iter().find(leads).unwrap();
+    let follows = |m: &&Node| Some(m.net.local_peer()) != status.leader;
+    let follower = [&first, &second, &third].into_iter().find(follows).unwrap();
+
     // Once its first task has ended, the worker has a session with the leader.
     let warm = worker
         .cluster
@@ -36,7 +37,7 @@ async fn a_task_for_a_free_worker_takes_two_log_entries_by_gossip_and_by_rpc() {
         (&worker, Via::Direct),
         (follower, Via::Direct),
     ];
-    let mut asked = Vec::new();
+    let mut direct_ids = Vec::new();
     for (node, via) in direct
         .into_iter()
         .chain([(&leecher, Via::Gossip), (follower, Via::Gossip)])
@@ -50,6 +51,7 @@ async fn a_task_for_a_free_worker_takes_two_log_entries_by_gossip_and_by_rpc() {
             .wait_outcome(submitted.id, TIMEOUT)
             .await
             .unwrap();
+
         let record = leecher.cluster.task(submitted.id).await.unwrap();
         assert_eq!((record.state, record.attempts), (TaskState::Completed, 1));
         assert_eq!(
@@ -58,15 +60,19 @@ async fn a_task_for_a_free_worker_takes_two_log_entries_by_gossip_and_by_rpc() {
             "{via:?}"
         );
         if via == Via::Direct {
-            asked.push(submitted.id);
+            direct_ids.push(submitted.id);
         }
     }
+
     // Only gossiped tasks have receipts on the topic; their outcomes came last.
-    let heard = &leecher.cluster.services().unwrap().submitter.receipts;
-    for id in &asked[1..] {
-        assert_eq!(heard.get(id), TaskReceipts::default());
+    let receipts_cache = &leecher.cluster.services().unwrap().submitter.receipts;
+    for id in &direct_ids[1..] {
+        assert_eq!(receipts_cache.get(id), TaskReceipts::default());
     }
-    assert!(heard.get(&asked[0]).outcome.is_some(), "it was answered");
+    assert!(
+        receipts_cache.get(&direct_ids[0]).outcome.is_some(),
+        "it was answered"
+    );
     assert_eq!(worker.data.runs.load(Ordering::SeqCst), 6);
     stop_all([leecher, worker, third, second, first]).await;
 }
@@ -79,6 +85,7 @@ async fn a_joining_worker_runs_many_pending_tasks_with_inputs() {
     const MANY: usize = 600;
     let master = Node::with_kinds(&[]).await;
     master.cluster.init().await.unwrap();
+
     let submit = |i: usize| {
         let input = crate::base::Block::new(
             crate::base::Codec::Raw,
@@ -98,6 +105,7 @@ async fn a_joining_worker_runs_many_pending_tasks_with_inputs() {
         .map(|s| s.unwrap().id)
         .collect()
         .await;
+
     let worker = Node::joined(&master, Role::Worker).await;
     for id in ids {
         master.cluster.wait_outcome(id, TIMEOUT).await.unwrap();
@@ -116,6 +124,7 @@ async fn a_worker_is_assigned_no_more_tasks_than_its_capacity() {
         .await
         .unwrap();
     master.cluster.wait_outcome(warm.id, TIMEOUT).await.unwrap();
+
     worker.data.gate.send_replace(false);
     let submit = |i: usize| {
         let (node, via) = if i.is_multiple_of(2) {
@@ -128,6 +137,7 @@ async fn a_worker_is_assigned_no_more_tasks_than_its_capacity() {
     };
     let submitted = futures::future::join_all((0..20).map(submit)).await;
     let ids: Vec<TaskId> = submitted.into_iter().map(|s| s.unwrap().id).collect();
+
     let state = master.cluster.raft().unwrap().state().clone();
     let count = |of| state.tasks(Some(of), None, 100).unwrap().len();
     poll("it has all it can run", async || {
@@ -138,6 +148,7 @@ async fn a_worker_is_assigned_no_more_tasks_than_its_capacity() {
         (count(TaskState::Assigned), count(TaskState::Pending)),
         (8, 12)
     );
+
     worker.data.gate.send_replace(true);
     for id in ids {
         master.cluster.wait_outcome(id, TIMEOUT).await.unwrap();
@@ -151,6 +162,7 @@ async fn a_worker_is_assigned_no_more_tasks_than_its_capacity() {
 async fn a_worker_unpins_an_output_whose_task_record_is_gone() {
     let master = Node::founder().await;
     let worker = Node::joined(&master, Role::Worker).await;
+
     // An outcome whose task has no record any more.
     let output = Outcome::Success {
         result: Some("bafkqaaa".parse().unwrap()),
@@ -166,11 +178,12 @@ async fn a_worker_unpins_an_output_whose_task_record_is_gone() {
         ))
         .unwrap();
     outbox.decided(seq, true, 0).unwrap();
+
     poll("it is dropped", async || {
         (worker.data.refused.load(Ordering::SeqCst) > 0).then_some(())
     })
     .await;
-    let gone = async || {
+    let is_released = async || {
         Outbox::open(worker.repo.state().clone())
             .unwrap()
             .due_for_resend(u64::MAX)
@@ -178,7 +191,7 @@ async fn a_worker_unpins_an_output_whose_task_record_is_gone() {
             .is_empty()
     };
     poll("it is not reported again", async || {
-        gone().await.then_some(())
+        is_released().await.then_some(())
     })
     .await;
     stop_all([worker, master]).await;
@@ -195,6 +208,7 @@ async fn tasks_for_an_offline_worker_do_not_block_others() {
         .await;
     away.stop().await;
     let worker = Node::joined(&master, Role::Worker).await;
+
     let submit = |kind| {
         master
             .cluster
@@ -205,6 +219,7 @@ async fn tasks_for_an_offline_worker_do_not_block_others() {
     waiting
         .for_each(async |submitted| drop(submitted.unwrap()))
         .await;
+
     let task = submit("noop").await.unwrap().id;
     master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
     stop_all([worker, master]).await;

@@ -10,6 +10,7 @@ use crate::store::{Batch, Durability, Kv, KvPair, StoreError};
 struct FailingKv {
     kv: Arc<dyn Kv>,
     fails: AtomicBool,
+    /// Operations that have failed.
     failed: AtomicUsize,
     stall: Mutex<Option<watch::Receiver<()>>>,
     /// Commits that have begun.
@@ -17,7 +18,7 @@ struct FailingKv {
 }
 
 impl FailingKv {
-    /// Commits wait until the returned guard is dropped.
+    /// Makes commits wait until the returned guard is dropped.
     fn stall(&self) -> watch::Sender<()> {
         let (guard, stall) = watch::channel(());
         *self.stall.lock() = Some(stall);
@@ -62,6 +63,7 @@ impl Kv for FailingKv {
         if let Some(mut stall) = stall {
             futures::executor::block_on(stall.changed()).unwrap_err();
         }
+
         self.check()
             .and_then(|()| self.kv.commit(batch, durability))
     }
@@ -88,6 +90,7 @@ async fn start(fails: bool, stall_limit: Duration) -> (Node, Node, Arc<FailingKv
         .token_create(Role::Worker, TIMEOUT)
         .await
         .unwrap();
+
     let worker = Node::with_kinds(&["echo", "noop"]).await;
     let request = rpc::JoinRequest {
         role: Role::Worker,
@@ -105,6 +108,7 @@ async fn start(fails: bool, stall_limit: Duration) -> (Node, Node, Arc<FailingKv
     .await
     .unwrap()
     .admission;
+
     let file = MemberFile::new(admission.certificate, admission.masters);
     let link = Link::new(
         &worker.cluster.inner.parts,
@@ -112,6 +116,7 @@ async fn start(fails: bool, stall_limit: Duration) -> (Node, Node, Arc<FailingKv
         file,
         None,
     );
+
     let disk = Arc::new(FailingKv {
         kv: worker.repo.state().clone(),
         fails: AtomicBool::new(fails),
@@ -158,14 +163,16 @@ async fn a_worker_recovers_from_temporary_disk_errors() {
         (worker.data.runs.load(Ordering::SeqCst) > 0).then_some(())
     })
     .await;
+
     disk.fails.store(true, Ordering::SeqCst);
     worker.data.gate.send_replace(true);
-    let told = async || master.cluster.task(task).await.unwrap().error;
+    let reported_error = async || master.cluster.task(task).await.unwrap().error;
     assert!(
-        poll("the master gets the error", told)
+        poll("the master gets the error", reported_error)
             .await
             .contains("the disk fails")
     );
+
     disk.fails.store(false, Ordering::SeqCst);
     let outcome = master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
     let ReceiptBody::Outcome {
@@ -177,14 +184,15 @@ async fn a_worker_recovers_from_temporary_disk_errors() {
         panic!("{outcome:?}")
     };
     assert_eq!(result, Some(input));
+
     // The leader's verdict on the outcome is stored in the end.
-    let kept = async || {
+    let outbox_is_empty = async || {
         session::outbox::Outbox::open(disk.kv.clone())
             .unwrap()
             .is_empty()
             .then_some(())
     };
-    poll("no outcome is left to report", kept).await;
+    poll("no outcome is left to report", outbox_is_empty).await;
     stop_all([worker, master]).await;
 }
 
@@ -207,6 +215,7 @@ async fn a_worker_keeps_its_session_while_its_disk_stalls() {
             .await
             .unwrap()
     };
+
     let stall = disk.stall();
     worker.data.settles.send_replace(false);
     let mut with_outputs = vec![submit("echo").await];
@@ -217,6 +226,7 @@ async fn a_worker_keeps_its_session_while_its_disk_stalls() {
     for _ in 0..6 {
         with_outputs.push(submit("echo").await);
     }
+
     // The second one runs while the verdict on the first waits for the disk too.
     runs_a_task().await;
     poll("it has a verdict", async || {
@@ -243,6 +253,7 @@ async fn a_worker_keeps_its_session_while_its_disk_stalls() {
         commits <= 4,
         "the outputs that waited share a commit: {commits}"
     );
+
     let saved = || {
         session::outbox::Outbox::open(disk.kv.clone())
             .unwrap()
@@ -252,6 +263,7 @@ async fn a_worker_keeps_its_session_while_its_disk_stalls() {
         saved() >= 7,
         "outcomes stay until the data plane has applied their verdicts"
     );
+
     worker.data.settles.send_replace(true);
     poll("no outcome is left to report", async || {
         (saved() == 0).then_some(())
@@ -272,6 +284,7 @@ async fn tasks_of_a_worker_whose_disk_hangs_run_elsewhere_until_it_recovers() {
             .unwrap()
             .id
     };
+
     // The attempt hangs too, so no outcome is written.
     let stall = disk.stall();
     worker.data.gate.send_replace(false);
@@ -280,6 +293,7 @@ async fn tasks_of_a_worker_whose_disk_hangs_run_elsewhere_until_it_recovers() {
         (worker.data.runs.load(Ordering::SeqCst) > 0).then_some(())
     })
     .await;
+
     let other = Node::joined(&master, Role::Worker).await;
     master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
     assert_eq!(other.data.runs.load(Ordering::SeqCst), 1);

@@ -20,8 +20,8 @@ struct Path {
     per_byte: Duration,
 }
 
-/// An address that leads to `to` over `link`.
-async fn distant(to: &Node, link: watch::Receiver<Path>) -> Multiaddr {
+/// Starts a proxy to `to` with the delay and bandwidth of `link`, and returns its address.
+async fn proxy_to(to: &Node, link: watch::Receiver<Path>) -> Multiaddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = format!(
         "/ip4/127.0.0.1/tcp/{}",
@@ -34,6 +34,7 @@ async fn distant(to: &Node, link: watch::Receiver<Path>) -> Multiaddr {
             None
         }
     });
+
     let tasks = to.tasks.clone();
     to.tasks.spawn("proxy", async move {
         while let Ok((near, _)) = listener.accept().await {
@@ -42,17 +43,19 @@ async fn distant(to: &Node, link: watch::Receiver<Path>) -> Multiaddr {
                 .unwrap();
             let (near_in, near_out) = near.into_split();
             let (far_in, far_out) = far.into_split();
-            tasks.spawn("there", pass_on(near_in, far_out, link.clone()));
-            tasks.spawn("back", pass_on(far_in, near_out, link.clone()));
+            tasks.spawn("there", forward(near_in, far_out, link.clone()));
+            tasks.spawn("back", forward(far_in, near_out, link.clone()));
         }
     });
     address.parse().unwrap()
 }
 
-async fn pass_on(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: watch::Receiver<Path>) {
+/// Forwards one direction of a connection over `link`.
+async fn forward(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: watch::Receiver<Path>) {
     to.as_ref().set_nodelay(true).unwrap();
     let (sent, mut in_flight) = mpsc::channel(1_024);
     let link = &link;
+
     let reading = async move {
         let mut piece = vec![0; 16 * 1024];
         while let Ok(count @ 1..) = from.read(&mut piece).await {
@@ -68,6 +71,7 @@ async fn pass_on(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: watch::R
             let _ = to.write_all(&piece).await;
         }
     };
+
     tokio::join!(reading, writing);
 }
 
@@ -77,6 +81,7 @@ async fn a_master_on_another_continent_names_the_leader() {
     let far = Node::start().await;
     let link = watch::Sender::new(Path::default());
     near.cluster.init_with(Timing::WAN).await.unwrap();
+
     let token = near
         .cluster
         .token_create(Role::Master, TIMEOUT)
@@ -84,12 +89,13 @@ async fn a_master_on_another_continent_names_the_leader() {
         .unwrap();
     far.cluster
         .join(
-            vec![distant(&near, link.subscribe()).await],
+            vec![proxy_to(&near, link.subscribe()).await],
             &token,
             Role::Master,
         )
         .await
         .unwrap();
+
     for delay in [Duration::ZERO, Duration::from_millis(300)] {
         link.send_modify(|link| link.delay = delay);
         until(&far, "a leader", |status| {
@@ -108,6 +114,7 @@ async fn a_worker_on_another_continent_reads_the_pins_of_all_groups() {
     let worker = Node::start().await;
     let link = watch::Sender::new(Path::default());
     master.cluster.init().await.unwrap();
+
     let token = master
         .cluster
         .token_create(Role::Worker, TIMEOUT)
@@ -116,12 +123,13 @@ async fn a_worker_on_another_continent_reads_the_pins_of_all_groups() {
     worker
         .cluster
         .join(
-            vec![distant(&master, link.subscribe()).await],
+            vec![proxy_to(&master, link.subscribe()).await],
             &token,
             Role::Worker,
         )
         .await
         .unwrap();
+
     link.send_modify(|link| link.delay = Duration::from_millis(150));
     let cid = |n: u32| {
         Cid::new_v1(
@@ -136,6 +144,7 @@ async fn a_worker_on_another_continent_reads_the_pins_of_all_groups() {
         .pin_add((0..1_000).map(cid).collect())
         .await
         .unwrap();
+
     let copied = || worker.data.copies.lock().len();
     let early = poll("some are copied", async || {
         Some(copied()).filter(|copies| *copies >= 100)
@@ -152,6 +161,7 @@ async fn large_tasks_are_listed_over_a_slow_link() {
     let master = Node::with_kinds(&["noop"]).await;
     let leecher = Node::start().await;
     master.cluster.init().await.unwrap();
+
     let mut submitted = Vec::new();
     for _ in 0..100 {
         let params = BTreeMap::from([("text".to_owned(), "x".repeat(3_000))]);
@@ -164,6 +174,7 @@ async fn large_tasks_are_listed_over_a_slow_link() {
         master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
         submitted.push(task);
     }
+
     let link = watch::Sender::new(Path::default());
     let token = master
         .cluster
@@ -173,12 +184,13 @@ async fn large_tasks_are_listed_over_a_slow_link() {
     leecher
         .cluster
         .join(
-            vec![distant(&master, link.subscribe()).await],
+            vec![proxy_to(&master, link.subscribe()).await],
             &token,
             Role::Leecher,
         )
         .await
         .unwrap();
+
     // 33 kB/s
     link.send_modify(|link| link.per_byte = Duration::from_micros(30));
     let mut listed = Vec::new();
@@ -191,6 +203,7 @@ async fn large_tasks_are_listed_over_a_slow_link() {
         assert!(!page.is_empty());
         listed.extend(page.iter().map(|record| (record.accepted_index, record.id)));
     }
+
     assert_eq!(
         listed.into_iter().map(|(_, id)| id).collect::<Vec<_>>(),
         submitted
@@ -213,6 +226,7 @@ async fn a_heartbeat_counts_although_its_response_comes_after_the_interval() {
         })
         .await
         .unwrap();
+
     let others = [Node::start().await, Node::start().await];
     for other in &others {
         let token = first
@@ -223,7 +237,7 @@ async fn a_heartbeat_counts_although_its_response_comes_after_the_interval() {
         other
             .cluster
             .join(
-                vec![distant(&first, link.subscribe()).await],
+                vec![proxy_to(&first, link.subscribe()).await],
                 &token,
                 Role::Master,
             )
@@ -231,6 +245,7 @@ async fn a_heartbeat_counts_although_its_response_comes_after_the_interval() {
             .unwrap();
     }
     until(&first, "three voters", |status| voters(status) == 3).await;
+
     link.send_modify(|link| link.delay = Duration::from_millis(60));
     // Only heartbeats confirm an idle leader.
     for _ in 0..10 {
@@ -250,6 +265,7 @@ async fn a_master_whose_calls_take_seconds_is_alive() {
     let far = Node::start().await;
     let link = watch::Sender::new(Path::default());
     near.cluster.init().await.unwrap();
+
     let token = near
         .cluster
         .token_create(Role::Master, TIMEOUT)
@@ -257,16 +273,18 @@ async fn a_master_whose_calls_take_seconds_is_alive() {
         .unwrap();
     far.cluster
         .join(
-            vec![distant(&near, link.subscribe()).await],
+            vec![proxy_to(&near, link.subscribe()).await],
             &token,
             Role::Master,
         )
         .await
         .unwrap();
+
     let is = |state: &'static str| {
         move |status: &ClusterStatus| status.members.get(1).is_some_and(|m| m.state == state)
     };
     until(&near, "a second master", is("alive")).await;
+
     link.send_modify(|link| link.delay = Duration::from_millis(1_600));
     until(
         &near,

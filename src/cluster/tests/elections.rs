@@ -9,7 +9,7 @@ use crate::cluster::link::{RpcRequest, RpcResponse, pipeline};
 use crate::cluster::state::group::Pool;
 use crate::net::{Inbound, Stream};
 
-/// Three masters. The first leads until it hands over, also on a busy machine.
+/// Starts three masters. The first leads until it hands over, even on a busy machine.
 async fn masters() -> [Node; 3] {
     let first = Node::start().await;
     first
@@ -21,6 +21,7 @@ async fn masters() -> [Node; 3] {
         })
         .await
         .unwrap();
+
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
     for master in [&first, &second, &third] {
@@ -40,14 +41,15 @@ async fn member(masters: &[Node; 3], role: Role) -> Node {
     )
     .await;
     let node = node.join(&masters[0], role).await;
-    let is_it = |info: &crate::net::PeerInfo| {
+
+    let is_identified = |info: &crate::net::PeerInfo| {
         info.peer == node.net.local_peer()
             && info.protocols.iter().any(|name| name == rpc::PROTOCOL_1_1)
     };
     let all_know = async || {
         masters
             .iter()
-            .all(|m| m.net.peers().connected().iter().any(is_it))
+            .all(|m| m.net.peers().connected().iter().any(is_identified))
             .then_some(())
     };
     poll("it is connected to all masters", all_know).await;
@@ -66,14 +68,16 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
     let [first, second, third] = &masters;
+
     let _unanswered = silence(first);
     let former = first.net.local_peer();
     let hour = Duration::from_secs(3_600);
     let task = TaskId([1; 32]);
-    let contexts = [&leecher, third].map(|node| node.cluster.link().unwrap());
-    contexts[0].set_leader(Some(former));
+    let links = [&leecher, third].map(|node| node.cluster.link().unwrap());
+    links[0].set_leader(Some(former));
+
     {
-        let calls = contexts.iter().flat_map(|link| {
+        let calls = links.iter().flat_map(|link| {
             [RpcRequest::Status, RpcRequest::Outcome { task, wait_ms: 0 }]
                 .map(|ask| link.call(former, ask, hour))
         });
@@ -82,7 +86,9 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
         let responses = tokio::select! {
             biased;
             // The former leader may still carry it out.
-            change = contexts[1].call(former, RpcRequest::Propose(Vec::new()), hour) => panic!("{change:?}"),
+            change = links[1].call(former, RpcRequest::Propose(Vec::new()), hour) => {
+                panic!("{change:?}")
+            }
             responses = tokio::time::timeout(TIMEOUT, both) => responses.expect("the calls end"),
         };
         for response in responses {
@@ -92,11 +98,13 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
             assert_eq!(leader, Some(second.net.local_peer()));
         }
     }
-    let link = &contexts[0];
+
+    let link = &links[0];
     let order = [second, third, first].map(|master| master.net.local_peer());
     assert_eq!(link.candidates(None), order);
     *link.former_leader.lock() = Some(order[1]);
     assert_eq!(link.candidates(None), [order[0], order[2], order[1]]);
+
     // Only masters are believed, and only about masters.
     let forged = link
         .call_member(order[1], RpcRequest::Elected(former), TIMEOUT)
@@ -105,11 +113,12 @@ async fn repeatable_calls_to_the_former_leader_are_redirected() {
     link.note_election(PeerId::random(), former);
     link.note_election(former, PeerId::random());
     assert_eq!(link.leader(), Some(order[0]));
-    drop(contexts);
+
+    drop(links);
     stop_all([leecher].into_iter().chain(masters)).await;
 }
 
-/// Takes the calls to a master away from it, so that they stay unanswered.
+/// Intercepts the calls to a master, so that they stay unanswered.
 fn silence(master: &Node) -> mpsc::Receiver<Inbound> {
     master.net.streams().accept(
         &[rpc::PROTOCOLS, &[pipeline::PROTOCOL]].concat(),
@@ -118,6 +127,7 @@ fn silence(master: &Node) -> mpsc::Receiver<Inbound> {
     )
 }
 
+/// Waits for the next stream from `member`, and drops those of other peers.
 async fn call_from(member: &Node, calls: &mut mpsc::Receiver<Inbound>) -> Stream {
     loop {
         let inbound = calls.recv().await.unwrap();
@@ -159,6 +169,7 @@ async fn an_election_changes_the_master_that_is_called_next() {
             .find(|m| m.net.local_peer() == order[n])
             .unwrap()
     });
+
     let mut at_first = silence(first);
     let mut at_next = silence(next);
     let electing = async {
@@ -167,9 +178,12 @@ async fn an_election_changes_the_master_that_is_called_next() {
         request_from(&leecher, &mut at_next, "level").await
     };
     tokio::select! {
-        answer = link.call_any_master(RpcRequest::Level, TIMEOUT) => assert!(matches!(answer, Ok(RpcResponse::Level(_)))),
+        answer = link.call_any_master(RpcRequest::Level, TIMEOUT) => {
+            assert!(matches!(answer, Ok(RpcResponse::Level(_))));
+        }
         _ = electing => panic!("another master is called before the new leader"),
     }
+
     drop(link);
     stop_all([leecher].into_iter().chain(masters)).await;
 }
@@ -182,6 +196,7 @@ async fn a_redirect_is_followed_at_once_even_to_a_leader_whose_connection_broke(
     let [first, second, third] = &masters;
     let mut at_leader = silence(first);
     let mut at_third = silence(third);
+
     // The orders are second, third, first, and then first, second, third.
     for (leader, former, breaks) in [(second, first, false), (first, third, true)] {
         link.set_leader(Some(leader.net.local_peer()));
@@ -194,13 +209,19 @@ async fn a_redirect_is_followed_at_once_even_to_a_leader_whose_connection_broke(
             frame::write(&mut stream, &RpcResponse::Done).await.unwrap();
             stream
         };
+        let calling =
+            async { tokio::join!(link.call_any_master(RpcRequest::Alerts, TIMEOUT), serving) };
+
         tokio::select! {
-            (answer, _) = async { tokio::join!(link.call_any_master(RpcRequest::Alerts, TIMEOUT), serving) } => {
+            (answer, _) = calling => {
                 assert!(matches!(answer, Ok(RpcResponse::Done)), "{answer:?}");
             }
-            _ = request_from(&leecher, &mut at_third, "alerts") => panic!("a follower is called after a redirect; breaks: {breaks}"),
+            _ = request_from(&leecher, &mut at_third, "alerts") => {
+                panic!("a follower is called after a redirect; breaks: {breaks}")
+            }
         }
     }
+
     drop(link);
     stop_all([leecher].into_iter().chain(masters)).await;
 }
@@ -210,12 +231,18 @@ async fn a_follower_reports_an_election_during_its_call_to_the_leader_as_such() 
     let masters = masters().await;
     let [first, second, third] = &masters;
     let link = third.cluster.link().unwrap();
+
     let _unanswered = silence(first);
-    let (answer, ()) = tokio::join!(biased; link.call_leader(RpcRequest::Alerts, TIMEOUT), hand_over(first, second));
+    let (answer, ()) = tokio::join!(
+        biased;
+        link.call_leader(RpcRequest::Alerts, TIMEOUT),
+        hand_over(first, second)
+    );
     assert!(
         matches!(answer, Err(ClusterError::NoLeader { .. })),
         "{answer:?}"
     );
+
     drop(link);
     stop_all(masters).await;
 }
@@ -228,10 +255,14 @@ async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
     let [first, second, third] = &masters;
     let mut at_third = silence(third);
     let cid = Cid::new_v1(0x55, Hash::Sha2_256.digest(b"pin").unwrap());
-    let change = async |add, pool| match add {
-        true => worker.cluster.pin_add_to(pool, vec![cid]).await.unwrap(),
-        false => worker.cluster.pin_remove(vec![cid]).await.unwrap(),
+    let change = async |add: bool, pool| {
+        if add {
+            worker.cluster.pin_add_to(pool, vec![cid]).await.unwrap();
+        } else {
+            worker.cluster.pin_remove(vec![cid]).await.unwrap();
+        }
     };
+
     let other_pool = Pool::new(None, 1, None).unwrap();
     for (add, pool) in [
         (false, Pool::default()),
@@ -252,6 +283,7 @@ async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
                 break late;
             }
         };
+
         change(!add, pool).await;
         assert!(matches!(
             link.call(second.net.local_peer(), late, TIMEOUT).await,
@@ -260,6 +292,7 @@ async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
         let pinned = first.cluster.pin_status(cid).await.unwrap().is_some();
         assert_eq!(pinned, !add, "a late change with add: {add}, in {pool:?}");
     }
+
     drop(link);
     stop_all([worker].into_iter().chain(masters)).await;
 }
@@ -269,13 +302,16 @@ async fn a_member_without_a_connection_to_the_new_leader_is_told_by_a_follower()
     let masters = masters().await;
     let leecher = member(&masters, Role::Leecher).await;
     let [first, second, _] = &masters;
+
     second.net.peers().block(leecher.net.local_peer());
     let cut = async || (!second.net.peers().is_connected(&leecher.net.local_peer())).then_some(());
     poll("the connection is closed", cut).await;
+
     let mut elections = leecher.cluster.link().unwrap().elections();
     hand_over(first, second).await;
-    let told = tokio::time::timeout(TIMEOUT, elections.successor(first.net.local_peer())).await;
-    assert_eq!(told, Ok(second.net.local_peer()));
+    let successor =
+        tokio::time::timeout(TIMEOUT, elections.successor(first.net.local_peer())).await;
+    assert_eq!(successor, Ok(second.net.local_peer()));
     stop_all([leecher].into_iter().chain(masters)).await;
 }
 
@@ -285,6 +321,7 @@ async fn a_member_that_has_missed_an_election_asks_for_the_leader_when_its_call_
     let leecher = member(&masters, Role::Leecher).await;
     let link = leecher.cluster.link().unwrap();
     let [first, _, third] = &masters;
+
     // The leecher takes the third master for the leader, and nothing is announced any more.
     let former = third.net.local_peer();
     let hour = Duration::from_secs(3_600);
@@ -294,6 +331,7 @@ async fn a_member_that_has_missed_an_election_asks_for_the_leader_when_its_call_
         panic!("{response:?}")
     };
     assert_eq!(leader, Some(first.net.local_peer()));
+
     drop(link);
     stop_all([leecher].into_iter().chain(masters)).await;
 }
@@ -304,6 +342,7 @@ async fn an_overdue_call_to_a_master_that_is_alive_goes_on() {
     let leecher = member(&masters, Role::Leecher).await;
     let link = leecher.cluster.link().unwrap();
     let third = &masters[2];
+
     let mut calls = silence(third);
     let mut attempt = async || {
         let serving = async {
@@ -322,6 +361,7 @@ async fn an_overdue_call_to_a_master_that_is_alive_goes_on() {
             never = serving => never,
         }
     };
+
     // On a busy machine the answer to an inquiry may come too late.
     poll("the call is answered", async || {
         attempt()
@@ -329,6 +369,7 @@ async fn an_overdue_call_to_a_master_that_is_alive_goes_on() {
             .filter(|response| matches!(response, RpcResponse::Done))
     })
     .await;
+
     drop(link);
     stop_all([leecher].into_iter().chain(masters)).await;
 }
@@ -339,6 +380,7 @@ async fn a_worker_leaves_its_session_with_the_former_leader() {
     let [first, second, _] = &masters;
     let mut sessions = first.net.streams().accept(&[PROTOCOL], Class::Control, 8);
     let worker = member(&masters, Role::Worker).await;
+
     let mut stream = call_from(&worker, &mut sessions).await;
     frame::write(
         &mut stream,
@@ -348,6 +390,7 @@ async fn a_worker_leaves_its_session_with_the_former_leader() {
     )
     .await
     .unwrap();
+
     let session = async {
         while let Ok(Some(message)) = frame::read(&mut stream, MAX_FRAME_BYTES).await {
             if let ToLeader::Beat { seq, .. } = message {
@@ -362,6 +405,7 @@ async fn a_worker_leaves_its_session_with_the_former_leader() {
         poll("the session is open", welcomed).await;
         hand_over(first, second).await;
     };
+
     tokio::time::timeout(TIMEOUT, async { tokio::join!(session, change) })
         .await
         .expect("the session ends");
@@ -379,6 +423,7 @@ async fn masters_that_are_cut_off_do_not_keep_a_worker_from_the_leader() {
             .streams()
             .accept(&[PROTOCOL], Class::Control, 8)
     });
+
     // Workers try masters in the order of their ids.
     if masters[1].net.local_peer() > masters[2].net.local_peer() {
         sessions.swap(1, 2);
@@ -388,13 +433,16 @@ async fn masters_that_are_cut_off_do_not_keep_a_worker_from_the_leader() {
         leader: Some(masters[0].net.local_peer()),
         masters: Vec::new(),
     };
+
     for is_down in [true, false] {
         let worker = member(&masters, Role::Worker).await;
         let mut open = Vec::new();
         let reaching = async {
             loop {
                 let (mut stream, response) = tokio::select! {
-                    stream = call_from(&worker, former) => (stream, &ToWorker::Welcome { masters: Vec::new() }),
+                    stream = call_from(&worker, former) => {
+                        (stream, &ToWorker::Welcome { masters: Vec::new() })
+                    }
                     stream = call_from(&worker, follower) => (stream, &redirect),
                     _ = call_from(&worker, leader) => return,
                 };
@@ -404,6 +452,7 @@ async fn masters_that_are_cut_off_do_not_keep_a_worker_from_the_leader() {
                 }
             }
         };
+
         tokio::time::timeout(TIMEOUT, reaching)
             .await
             .expect("the worker turns to the third master");
@@ -421,6 +470,7 @@ async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
         Box::new(tasks::submit::sign(&link, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap());
     let side = link.master.as_ref().unwrap();
     let task = signed.spec.id();
+
     // The spec is not published again.
     second
         .services()
@@ -433,11 +483,13 @@ async fn a_new_leader_accepts_the_specs_that_it_has_received_as_a_follower() {
         })
         .await
         .unwrap();
+
     hand_over(first, second).await;
     poll("the task is accepted", async || {
         side.raft.state().task(&task).unwrap()
     })
     .await;
+
     drop(link);
     stop_all(masters).await;
 }

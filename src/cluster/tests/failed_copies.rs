@@ -16,6 +16,7 @@ async fn the_removal_of_a_pin_ends_its_running_copy() {
         })
         .await;
     };
+
     for _ in 0..2 {
         master.cluster.pin_add(vec![endless()]).await.unwrap();
         running(1).await;
@@ -34,6 +35,7 @@ async fn a_new_pin_counts_as_copied_beside_more_failed_ones_than_a_report_lists(
     let mut failed: Vec<Cid> = (0..MAX_FAILED as u32 + 100).map(unavailable).collect();
     failed.sort_by_key(id);
     master.cluster.pin_add(failed.clone()).await.unwrap();
+
     let shares_group = |new: &Cid, old: &Cid| Group::of(&id(new)) == Group::of(&id(old));
     let unlisted = &failed[MAX_FAILED..];
     let (new, old) = (0..=u8::MAX)
@@ -42,11 +44,13 @@ async fn a_new_pin_counts_as_copied_beside_more_failed_ones_than_a_report_lists(
         .unwrap();
     let is_unlisted = |status: &PinStatus| {
         assert_eq!(status.complete(), 0);
-        status.replicas.iter().any(|copy| copy.state == "failed")
+        status.replicas.iter().any(|copy| copy.is_failed())
     };
     copied(&master, unlisted, "it is not listed", is_unlisted).await;
+
     master.cluster.pin_add(vec![new]).await.unwrap();
     copied(&master, &[new], "a copy", |status| status.complete() == 1).await;
+
     // A failed pin that is added again is as new, but has no copy.
     master.cluster.pin_add(vec![old]).await.unwrap();
     copied(&master, &[old], "it is not listed", is_unlisted).await;
@@ -59,6 +63,7 @@ async fn new_workers_take_the_pins_that_full_ones_have_no_space_for() {
     let master = drained_founder().await;
     let mut workers = Vec::new();
     let pins: Vec<Cid> = (0..40).map(cid).collect();
+
     // The third is a substitute that is full too.
     for count in 1..=3 {
         let worker = Node::start().await;
@@ -67,11 +72,12 @@ async fn new_workers_take_the_pins_that_full_ones_have_no_space_for() {
         if count == 1 {
             master.cluster.pin_add(pins.clone()).await.unwrap();
         }
+
         let failed = |status: &PinStatus| {
             status
                 .replicas
                 .iter()
-                .filter(|copy| copy.state == "failed")
+                .filter(|copy| copy.is_failed())
                 .count()
                 == count
         };
@@ -94,6 +100,7 @@ async fn new_workers_take_the_pins_that_full_ones_have_no_space_for() {
         })
         .await;
     }
+
     let new = [
         Node::joined(&master, Role::Worker).await,
         Node::joined(&master, Role::Worker).await,

@@ -21,6 +21,7 @@ async fn join_as_first_release(
         .open(peer, &[rpc::PROTOCOL], Class::Control)
         .await
         .unwrap();
+
     let request = rpc::JoinRequest {
         role,
         storage_id: node.repo.storage_id(),
@@ -32,6 +33,7 @@ async fn join_as_first_release(
         ask: rpc::RpcRequest::Join(request),
     };
     frame::write(&mut stream, &call).await.unwrap();
+
     let rpc::RpcResponse::Challenge { nonce, .. } = rpc::read_answer(&mut stream, peer).await?
     else {
         panic!()
@@ -53,6 +55,7 @@ async fn the_level_rises_by_itself_and_older_masters_are_told_to_upgrade() {
         })
         .await;
     }
+
     let old = Node::start().await;
     for master in [&first, &second] {
         let error = join_as_first_release(&old, master, Role::Master)
@@ -60,10 +63,11 @@ async fn the_level_rises_by_itself_and_older_masters_are_told_to_upgrade() {
             .unwrap_err();
         let text = error.to_string();
         assert!(
-            error.kind() == Kind::Invalid && text.contains("supports 0 at most; upgrade it"),
+            error.kind() == Kind::Invalid && text.contains("supports at most level 0; upgrade it"),
             "{text}"
         );
     }
+
     // Workers do not read the log.
     let admitted = join_as_first_release(&old, &first, Role::Worker)
         .await

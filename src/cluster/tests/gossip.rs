@@ -17,6 +17,7 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
         master.cluster.init().await,
         Err(ClusterError::AlreadyMember { .. })
     ));
+
     let worker = Node::joined(&master, Role::Worker).await;
     let leecher = Node::joined(&master, Role::Leecher).await;
     let status = until(&leecher, "two members", |s| s.members.len() == 2).await;
@@ -30,14 +31,15 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
     let link = leecher.cluster.link().unwrap();
     let signed = tasks::submit::sign(&link, "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
     // The leecher uses the topic only and sends no request to a master.
-    let asked = |kinds: &[&'static str]| {
+    let calls = |kinds: &[&'static str]| {
         kinds
             .iter()
             .map(|kind| master.cluster.inner.parts.metrics.calls(kind))
             .sum()
     };
     let kinds = ["join", "submit", "propose", "status", "task", "outcome"];
-    let before: u64 = asked(&kinds);
+    let before: u64 = calls(&kinds);
+
     // Five concurrent submissions by gossip and RPC, before the spec is accepted.
     let routes = [
         (&leecher, Via::Gossip),
@@ -49,6 +51,7 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
     let sent = routes.map(|(node, via)| node.cluster.submit_signed(signed.clone(), via, TIMEOUT));
     let answers = futures::future::join_all(sent).await;
     let answers: Vec<Submitted> = answers.into_iter().map(Result::unwrap).collect();
+
     let first = answers[0].clone();
     assert!(
         answers
@@ -59,6 +62,7 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
         .accepted
         .verify(&founded.cluster, time::unix_ms())
         .unwrap();
+
     let outcome = leecher
         .cluster
         .wait_outcome(first.id, TIMEOUT)
@@ -76,7 +80,8 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
         (TaskState::Completed, Some(worker.net.local_peer()))
     );
     // The worker's direct submission is the only request.
-    assert_eq!((asked(&["submit"]), asked(&kinds)), (1, before + 1));
+    assert_eq!((calls(&["submit"]), calls(&kinds)), (1, before + 1));
+
     for _ in 0..2 {
         for (node, via) in [
             (&leecher, Via::Gossip),
@@ -91,6 +96,7 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
             assert_eq!(again.id, first.id);
         }
     }
+
     let record = leecher.cluster.task(first.id).await.unwrap();
     assert_eq!((record.attempts, record.state), (1, TaskState::Completed));
     assert_eq!(worker.data.runs.load(Ordering::SeqCst), 1);
@@ -98,6 +104,7 @@ async fn a_task_sent_by_gossip_runs_once_and_both_receipts_verify() {
         leecher.cluster.task(TaskId([7; 32])).await,
         Err(ClusterError::NoTask { .. })
     ));
+
     let direct = worker
         .cluster
         .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
@@ -131,6 +138,7 @@ async fn tasks_and_receipts_arrive_after_gossip_was_cut_for_a_minute() {
             .unwrap()
             .body
     };
+
     // One task ends during the cut, and one is submitted during it.
     master.data.gate.send_replace(false);
     let before = submit().await;
@@ -139,6 +147,7 @@ async fn tasks_and_receipts_arrive_after_gossip_was_cut_for_a_minute() {
         leecher.net.peers().connected().is_empty().then_some(())
     })
     .await;
+
     master.data.gate.send_replace(true);
     let mut both =
         Box::pin(async { tokio::join!(outcome(before), async { outcome(submit().await).await }) });
@@ -148,6 +157,7 @@ async fn tasks_and_receipts_arrive_after_gossip_was_cut_for_a_minute() {
             .is_err(),
         "receipts passed the cut"
     );
+
     master.net.peers().unblock(leecher.net.local_peer());
     for body in <[_; 2]>::from(both.await) {
         assert!(
@@ -171,6 +181,7 @@ async fn a_wait_for_a_task_without_cached_receipts_publishes_it_at_once() {
     let link = master.cluster.link().unwrap();
     let signed = tasks::submit::sign(&link, "noop", None, BTreeMap::new(), 2 * TIMEOUT).unwrap();
     let task = signed.spec.id();
+
     // The wait is over before the usual repetition, after about two seconds.
     let _ = tasks::submit::outcome(
         &master.cluster.services().unwrap().submitter,
@@ -190,6 +201,7 @@ async fn a_wait_for_a_task_without_cached_receipts_publishes_it_at_once() {
             .outcome
     })
     .await;
+
     drop(link);
     master.stop().await;
 }
@@ -205,6 +217,7 @@ async fn a_spec_past_its_deadline_gets_its_receipts_again_but_is_not_accepted() 
     let late = sign(Duration::from_secs(1));
     let known = sign(Duration::from_secs(3));
     let fresh = sign(TIMEOUT);
+
     // A direct submission has no receipts on the topic.
     let task = master
         .cluster
@@ -213,6 +226,7 @@ async fn a_spec_past_its_deadline_gets_its_receipts_again_but_is_not_accepted() 
         .unwrap()
         .id;
     master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
+
     let specs = vec![late.clone(), known, fresh.clone()];
     let outcome = poll("the outcome is repeated", async || {
         link.net
@@ -226,6 +240,7 @@ async fn a_spec_past_its_deadline_gets_its_receipts_again_but_is_not_accepted() 
             .accepted
             .and(receipts.get(&task).outcome)
     });
+
     let outcome = outcome.await.body;
     assert!(
         matches!(
@@ -241,6 +256,7 @@ async fn a_spec_past_its_deadline_gets_its_receipts_again_but_is_not_accepted() 
         master.cluster.task(late.spec.id()).await,
         Err(ClusterError::NoTask { .. })
     ));
+
     drop(link);
     stop_all([leecher, master]).await;
 }
@@ -276,6 +292,7 @@ async fn forged_and_expired_specs_are_not_forwarded() {
     let near = &leecher.cluster.inner.parts.metrics;
     let far = &master.cluster.inner.parts.metrics;
     let topic = tasks_topic(&cluster);
+
     let tasks = Tasks::new();
     let (net, keypair) = unauthenticated_peer(&tasks).await;
     net.peers()
@@ -302,6 +319,7 @@ async fn forged_and_expired_specs_are_not_forwarded() {
         author: net.local_peer(),
         ..honest().spec
     };
+
     let foreign_key = ClusterKey::from_seed(random::bytes());
     let subject = Subject {
         peer_key: keypair.public(),
@@ -321,6 +339,7 @@ async fn forged_and_expired_specs_are_not_forwarded() {
         ..honest().spec
     };
     let expired = past.sign(link.certificate(), link.repo.keypair()).unwrap();
+
     let pack = |specs: Vec<SignedSpec>| Payload::pack(specs, random::u64).remove(0);
     let bare = UncertifiedSpec {
         spec: own(),
@@ -340,6 +359,7 @@ async fn forged_and_expired_specs_are_not_forwarded() {
         pack(vec![expired.clone()]),
         pack(vec![honest(), expired.clone()]),
     ];
+
     let count = bad.len() as u64;
     for payload in bad {
         net.gossip().publish(&topic, payload).await.unwrap();
@@ -359,6 +379,7 @@ async fn forged_and_expired_specs_are_not_forwarded() {
         state.task(&id).unwrap()
     })
     .await;
+
     let seen = |verdict| far.messages(TASKS, verdict);
     let verdicts = (
         seen(MessageVerdict::Accepted),
@@ -384,6 +405,7 @@ async fn forged_and_expired_specs_are_not_forwarded() {
         assert_eq!(error.kind(), kind, "{error}");
     }
     assert_eq!(state.tasks(None, None, 10).unwrap().len(), 1);
+
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
     stop_all([leecher, master]).await;
 }
@@ -402,6 +424,7 @@ async fn specs_of_a_removed_member_are_not_accepted() {
     )
     .unwrap();
     let id = signed.spec.id();
+
     master
         .cluster
         .remove(&removed.net.local_peer().to_string(), false)
@@ -415,12 +438,14 @@ async fn specs_of_a_removed_member_are_not_accepted() {
             .unwrap()
     };
     own().await;
+
     // The leader sees the spec before the later ones.
     tokio::select! {
         biased;
         sent = leecher.cluster.submit_signed(signed, Via::Gossip, TIMEOUT) => panic!("{sent:?}"),
         _ = async { (own().await, own().await) } => {}
     }
+
     assert!(matches!(
         master.cluster.task(id).await,
         Err(ClusterError::NoTask { .. })
@@ -438,6 +463,7 @@ async fn workers_check_neither_the_specs_nor_the_receipts_of_other_members() {
         leecher.net.gossip().subscribers(&topic).await.pop()
     })
     .await;
+
     let run = async |_| {
         let task = leecher
             .cluster
@@ -451,7 +477,8 @@ async fn workers_check_neither_the_specs_nor_the_receipts_of_other_members() {
             .unwrap();
     };
     futures::future::join_all((0..20).map(run)).await;
-    let heard = |node: &Node| {
+
+    let has_accepted = |node: &Node| {
         [TASKS, RECEIPTS].map(|topic| {
             node.cluster
                 .inner
@@ -462,7 +489,7 @@ async fn workers_check_neither_the_specs_nor_the_receipts_of_other_members() {
         })
     };
     assert_eq!(
-        [&master, &leecher, &worker].map(heard),
+        [&master, &leecher, &worker].map(has_accepted),
         [[true, false], [false, true], [false, false]]
     );
     stop_all([leecher, worker, master]).await;

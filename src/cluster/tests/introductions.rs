@@ -9,7 +9,7 @@ use crate::net::Direction;
 
 const ECHO: &str = "/test/echo";
 
-/// A member that accepts no connections.
+/// Joins a member that accepts no connections.
 async fn hidden(master: &Node, role: Role) -> Node {
     let dir = Arc::new(tempfile::tempdir().unwrap());
     let data = CountingDataPlane::default();
@@ -19,13 +19,15 @@ async fn hidden(master: &Node, role: Role) -> Node {
         .await
 }
 
-/// The connection of `from` to `to`, which it makes as to a provider without addresses.
+/// Connects `from` to `to` as to a provider without addresses. Returns the connection's address and
+/// direction.
 async fn reach(from: &Node, to: &Node) -> (Multiaddr, Direction) {
     let peer = to.net.local_peer();
     poll("a connection", async || {
         from.net.peers().reach(peer, Vec::new()).await.ok()
     })
     .await;
+
     let info = from
         .net
         .peers()
@@ -41,6 +43,7 @@ async fn a_member_that_cannot_be_dialled_is_asked_to_dial() {
     let master = Node::founder().await;
     let worker = Node::joined(&master, Role::Worker).await;
     let leecher = hidden(&master, Role::Leecher).await;
+
     let (address, direction) = reach(&worker, &leecher).await;
     assert!(
         crate::net::is_loopback(&address) && direction == Direction::Inbound,
@@ -79,6 +82,7 @@ async fn members_without_a_direct_way_are_relayed_beyond_the_limits_of_public_re
         inbound.stream.read_to_end(&mut received).await.unwrap();
         (inbound.peer, received)
     };
+
     let (_, (from, received)) =
         tokio::time::timeout(TIMEOUT, async { tokio::join!(sending, receiving) })
             .await
@@ -103,8 +107,9 @@ async fn non_members_and_removed_members_are_neither_introduced_nor_relayed() {
     let member = worker.cluster.link().unwrap();
     let former = removed.cluster.link().unwrap();
     let other = non_member.cluster.link();
-    let at = master.net.local_peer();
+    let master_peer = master.net.local_peer();
     let wanted = worker.net.local_peer();
+
     non_member
         .net
         .peers()
@@ -116,6 +121,7 @@ async fn non_members_and_removed_members_are_neither_introduced_nor_relayed() {
         .remove_leecher(removed.net.local_peer(), true)
         .await
         .unwrap();
+
     for peer in [
         non_member.net.local_peer(),
         removed.net.local_peer(),
@@ -123,7 +129,7 @@ async fn non_members_and_removed_members_are_neither_introduced_nor_relayed() {
     ] {
         let response = member
             .call(
-                at,
+                master_peer,
                 RpcRequest::Introduce {
                     peer,
                     addrs: Vec::new(),
@@ -133,6 +139,7 @@ async fn non_members_and_removed_members_are_neither_introduced_nor_relayed() {
             .await;
         assert_eq!(response.unwrap_err().kind(), Kind::NotFound);
     }
+
     for caller in [&former, &other.unwrap()] {
         let request = RpcRequest::Introduce {
             peer: wanted,
@@ -140,27 +147,29 @@ async fn non_members_and_removed_members_are_neither_introduced_nor_relayed() {
         };
         assert_eq!(
             caller
-                .call_member(at, request, TIMEOUT)
+                .call_member(master_peer, request, TIMEOUT)
                 .await
                 .unwrap_err()
                 .kind(),
             Kind::Denied
         );
         assert_eq!(
-            membership::relay::connect(caller, at, wanted, true)
+            membership::relay::connect(caller, master_peer, wanted, true)
                 .await
                 .unwrap_err()
                 .kind(),
             Kind::Denied
         );
     }
+
     // Only a master can make a member dial.
     let request = RpcRequest::Meet {
         peer: PeerId::random(),
         addrs: Vec::new(),
     };
-    let response: Result<RpcResponse, _> = member.call(at, request, TIMEOUT).await;
+    let response: Result<RpcResponse, _> = member.call(master_peer, request, TIMEOUT).await;
     assert_eq!(response.unwrap_err().kind(), Kind::Denied);
+
     drop((member, former));
     stop_all([removed, worker, non_member, master]).await;
 }

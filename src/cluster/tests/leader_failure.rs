@@ -43,6 +43,7 @@ async fn a_leader_failure_neither_loses_nor_duplicates_tasks() {
     drop(before);
     let running = async || (worker.data.runs.load(Ordering::SeqCst) >= 8).then_some(());
     poll("eight attempts run", running).await;
+
     let leader = poll("a leader is known", async || {
         leecher.cluster.status().await.ok()?.leader
     })
@@ -77,18 +78,18 @@ async fn a_leader_failure_neither_loses_nor_duplicates_tasks() {
         };
         assert_eq!(state, TaskState::Completed);
     }
+
     // Both survivors hold exactly the accepted tasks, each once and at the log index of its
     // receipt.
     for master in &masters {
         let state = master.cluster.raft().unwrap().state().clone();
         let caught_up = async || {
             let records = state.tasks(None, None, 1_000).unwrap();
-            records
+            let completed = records
                 .iter()
                 .filter(|r| r.state == TaskState::Completed)
-                .count()
-                .ge(&TASKS)
-                .then_some(records)
+                .count();
+            (completed >= TASKS).then_some(records)
         };
         let records = poll("everything is completed", caught_up).await;
         assert_eq!(records.iter().map(|r| r.id).collect::<BTreeSet<_>>(), ids);
@@ -101,6 +102,7 @@ async fn a_leader_failure_neither_loses_nor_duplicates_tasks() {
             assert_eq!((task, log_index), (*id, record.accepted_index));
         }
     }
+
     let hashes = async || {
         let hash = |m: &Node| m.cluster.raft().unwrap().state().state_hash().unwrap();
         (hash(&masters[0]) == hash(&masters[1])).then_some(())
@@ -122,25 +124,28 @@ async fn without_a_majority_the_status_has_no_leader() {
             voters(s) == 3 && s.leader.is_some()
         })
         .await;
+
         let stays = |m: &Node| m.cluster.raft().unwrap().status().is_leader == leader_stays;
         let mut masters = vec![first, second, third];
         masters.sort_by_key(|m| !stays(m));
         let others = masters.split_off(1);
-        let left = masters.remove(0);
-        assert!(stays(&left));
+        let survivor = masters.remove(0);
+        assert!(stays(&survivor));
+
         let mut dirs = Vec::new();
         for node in others {
             dirs.push(node.stop().await);
         }
-        let alone = until(&left, "no leader", |s| s.leader.is_none()).await;
+        let alone = until(&survivor, "no leader", |s| s.leader.is_none()).await;
         assert_eq!(alone.members.len(), 3);
+
         let back = Node::start_in(dirs.remove(0)).await;
-        until(&left, "a leader", |s| s.leader.is_some()).await;
+        until(&survivor, "a leader", |s| s.leader.is_some()).await;
         until(&back, "a leader at the one that is back", |s| {
             s.leader.is_some()
         })
         .await;
-        stop_all([back, left]).await;
+        stop_all([back, survivor]).await;
     }
 }
 
@@ -152,6 +157,7 @@ async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
     until(&second, "three voters", |s| voters(s) == 3).await;
     let leads = |m: &Node| m.cluster.raft().unwrap().status().is_leader;
     let (leading, others): (Vec<_>, Vec<_>) = [first, second, third].into_iter().partition(leads);
+
     // It accepts streams and never answers, like a crashed machine whose connections are still
     // open.
     let dead = &leading[0];
@@ -160,14 +166,15 @@ async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
         .net
         .streams()
         .accept(&[rpc::PROTOCOL], Class::Control, 64);
+
     let begin = time::now();
-    let gone = dead.net.local_peer();
+    let dead_peer = dead.net.local_peer();
     let mut status = others[0].cluster.raft().unwrap().watch();
     let elected = async {
         let another = status.wait_for(|now| {
             now.leader_info
                 .as_ref()
-                .is_some_and(|info| info.peer != gone)
+                .is_some_and(|info| info.peer != dead_peer)
         });
         tokio::time::timeout(TIMEOUT, another)
             .await
@@ -183,6 +190,7 @@ async fn requests_to_a_failed_leader_go_to_the_next_one_before_they_time_out() {
         (submitted, begin.elapsed())
     };
     let (elected, (submitted, took)) = tokio::join!(elected, submitting);
+
     // An election takes 0.4 to 1.6 s, a request times out after 3 s. A slower election proves
     // nothing.
     if elected < Duration::from_secs(2) {
@@ -203,6 +211,7 @@ async fn commands_wait_while_the_leader_is_replaced() {
         Node::joined(&first, Role::Master).await,
     ];
     until(&first, "three voters", |s| voters(s) == 3).await;
+
     let mut masters: Vec<Node> = others.into_iter().chain([first]).collect();
     let leader = poll("a leader", async || {
         masters
@@ -212,6 +221,7 @@ async fn commands_wait_while_the_leader_is_replaced() {
     .await;
     let dying = masters.remove(leader);
     dying.tasks.stop();
+
     let cluster = &masters[0].cluster;
     let cid = "bafkqaaa".parse().unwrap();
     let setting = cluster.set_setting("pins.max_copies", "5");
@@ -232,6 +242,7 @@ async fn masters_survive_the_first_as_soon_as_the_status_counts_three_voters() {
     let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
+
     // Raft lists them from the joint configuration on, which still needs the vote of the first.
     first
         .cluster
@@ -242,6 +253,7 @@ async fn masters_survive_the_first_as_soon_as_the_status_counts_three_voters() {
         .await
         .unwrap();
     assert_eq!(voters(&first.cluster.status().await.unwrap()), 3);
+
     first.tasks.stop();
     until(&second, "another leader", |s| {
         s.leader

@@ -6,6 +6,7 @@ use crate::cluster::link::{
     catalog_messages::{CatalogRequest, Site},
 };
 
+/// Submits a no-op task, and waits for its outcome.
 async fn submit(node: &Node, via: Via, limit: Duration) -> Result<(), ClusterError> {
     let submitted = node
         .cluster
@@ -24,6 +25,7 @@ async fn a_running_leecher_becomes_a_worker() {
     master.cluster.init().await.unwrap();
     let leecher = Node::joined(&master, Role::Leecher).await;
     let name = leecher.net.local_peer().to_string();
+
     // Each switch is complete when the call returns.
     for role in [Role::Master, Role::Worker] {
         assert_eq!(
@@ -64,6 +66,7 @@ async fn a_removed_leecher_is_told_so_and_can_join_again() {
     let leecher = Node::joined(&first, Role::Leecher).await;
     let other = Node::joined(&first, Role::Leecher).await;
     submit(&leecher, Via::Direct, TIMEOUT).await.unwrap();
+
     let error = first
         .cluster
         .remove_leecher(second.net.local_peer(), true)
@@ -76,14 +79,15 @@ async fn a_removed_leecher_is_told_so_and_can_join_again() {
         .remove_leecher(leecher.net.local_peer(), false)
         .await
         .unwrap();
-    let told = poll("it is told", async || {
+    let notified = poll("it is told", async || {
         let _ = leecher.cluster.status().await;
         leecher.cluster.membership().is_none().then_some(())
     });
     // No receipt will come for a task that it publishes meanwhile.
-    let (published, ()) = tokio::join!(submit(&leecher, Via::Gossip, TIMEOUT), told);
+    let (published, ()) = tokio::join!(submit(&leecher, Via::Gossip, TIMEOUT), notified);
     assert_eq!(published.unwrap_err().kind(), Kind::Denied);
     submit(&other, Via::Direct, TIMEOUT).await.unwrap();
+
     poll("its files are gone", async || {
         member_file::load(leecher.repo.dir())
             .unwrap()
@@ -119,6 +123,7 @@ async fn the_published_tasks_of_a_removed_leecher_are_dropped() {
         spec.sign(membership.certificate, node.repo.keypair())
             .unwrap()
     });
+
     let peer = removed.net.local_peer();
     removed.stop().await;
     let error = master
@@ -144,6 +149,7 @@ async fn the_published_tasks_of_a_removed_leecher_are_dropped() {
                 .is_ok()
         );
     }
+
     poll("the other one's task is accepted", async || {
         master.cluster.task(taken).await.ok()
     })
@@ -163,6 +169,7 @@ async fn without_a_leader_only_a_certificate_from_before_the_removal_is_denied()
         Node::joined(&master, Role::Master).await,
     ];
     until(&master, "three voters", |status| voters(status) == 3).await;
+
     let link = master.cluster.link().unwrap();
     let key = libp2p::identity::Keypair::generate_ed25519().public();
     let side = link.master.as_ref().unwrap();
@@ -176,6 +183,7 @@ async fn without_a_leader_only_a_certificate_from_before_the_removal_is_denied()
             .unwrap()
     };
     let removed_ms = poll("the removal is applied", applied).await;
+
     stop_all(others).await;
     poll("no majority answers", async || {
         side.raft.read_barrier().await.err()
@@ -194,6 +202,7 @@ async fn without_a_leader_only_a_certificate_from_before_the_removal_is_denied()
             epoch: 1,
         };
         let shown = side.key.certify(subject, issued_ms);
+
         let error = master
             .cluster
             .services()
@@ -203,6 +212,7 @@ async fn without_a_leader_only_a_certificate_from_before_the_removal_is_denied()
             .unwrap_err();
         assert_eq!(error.is_member_removed(), denied, "{error}");
     }
+
     drop(link);
     master.stop().await;
 }
@@ -217,6 +227,7 @@ async fn a_master_does_not_believe_another_peer_that_it_was_removed() {
         .net
         .peers()
         .add_address(peer.local_peer(), peer.peers().listen_addrs());
+
     let message = format!("{} was removed from the cluster", master.net.local_peer());
     let claim = ClusterError::Refused {
         kind: Kind::Denied,
@@ -237,12 +248,14 @@ async fn a_master_does_not_believe_another_peer_that_it_was_removed() {
             .unwrap();
         stream
     };
+
     let (removal, _stream) = tokio::join!(
         master.cluster.remove_leecher(peer.local_peer(), false),
         claiming
     );
     assert_eq!(removal.unwrap_err().kind(), Kind::NotFound);
     assert!(!master.cluster.link().unwrap().removed.is_cancelled());
+
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
     master.stop().await;
 }

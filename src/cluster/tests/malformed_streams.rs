@@ -16,25 +16,28 @@ async fn a_malformed_frame_ends_only_its_stream() {
     master.cluster.init_with(Timing::WAN).await.unwrap();
     let worker = Node::joined(&master, Role::Worker).await;
     let before = until(&worker, "a leader", |s| s.leader.is_some()).await;
+
     let tasks = Tasks::new();
     let (net, _) = unauthenticated_peer(&tasks).await;
     net.peers()
         .connect(master.addrs()[0].clone())
         .await
         .unwrap();
-    let head = |bytes: usize, body: &[u8]| [&(bytes as u32).to_be_bytes()[..], body].concat();
+
+    let framed = |bytes: usize, body: &[u8]| [&(bytes as u32).to_be_bytes()[..], body].concat();
     let other = cbor::to_vec(&("another", 7u8, [true; 3]));
     let payloads = [
         b"".to_vec(),
         b"\0\0".to_vec(),
-        head(100, b"ten bytes."),
-        head(u32::MAX as usize, b"much is announced"),
-        head(4, b"\xff\xff\xff\xff"),
-        head(other.len(), &other),
+        framed(100, b"ten bytes."),
+        framed(u32::MAX as usize, b"much is announced"),
+        framed(4, b"\xff\xff\xff\xff"),
+        framed(other.len(), &other),
         // Deeply nested lists.
-        head(20_000, &[0x81; 20_000]),
+        framed(20_000, &[0x81; 20_000]),
         vec![0xff; 200_000],
     ];
+
     let raft = [
         RAFT_PROTOCOL,
         SNAPSHOT_PROTOCOL,
@@ -53,6 +56,7 @@ async fn a_malformed_frame_ends_only_its_stream() {
             // The stream may be reset before the whole payload is sent.
             let _ = stream.write_all(payload).await;
             let _ = stream.close().await;
+
             let mut answer = Vec::new();
             let ended = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut answer)).await;
             let shown = &payload[..payload.len().min(20)];
@@ -63,6 +67,7 @@ async fn a_malformed_frame_ends_only_its_stream() {
             );
         }
     }
+
     let submitted = worker
         .cluster
         .submit("noop", None, BTreeMap::new(), Via::Gossip, TIMEOUT)
@@ -78,6 +83,7 @@ async fn a_malformed_frame_ends_only_its_stream() {
         (after.leader, after.term, after.members.len()),
         (before.leader, before.term, before.members.len())
     );
+
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
     stop_all([worker, master]).await;
 }
@@ -93,6 +99,7 @@ async fn a_call_whose_answer_breaks_off_fails_as_offline() {
     caller
         .peers()
         .add_address(master.local_peer(), master.peers().listen_addrs());
+
     let call = rpc::Call {
         certificate: None,
         ask: rpc::RpcRequest::Status,
@@ -106,14 +113,14 @@ async fn a_call_whose_answer_breaks_off_fails_as_offline() {
             stream.write_all(sent).await.unwrap();
             stream.close().await.unwrap();
         };
-        let error = tokio::join!(
+        let (response, ()) = tokio::join!(
             rpc::call(&caller, master.local_peer(), &call, TIMEOUT),
             breaking_off
-        )
-        .0
-        .unwrap_err();
+        );
+        let error = response.unwrap_err();
         assert_eq!(error.kind(), Kind::Offline, "{sent:?}: {error}");
     }
+
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
 }
 
@@ -128,6 +135,7 @@ async fn an_interrupted_join_is_repeated_with_the_same_member_or_with_a_master_f
         .token_create(Role::Worker, TIMEOUT)
         .await
         .unwrap();
+
     let tasks = Tasks::new();
     let (member, _) = unauthenticated_peer(&tasks).await;
     let mut inbound = member.streams().accept(&[rpc::PROTOCOL], Class::Control, 1);
@@ -156,7 +164,9 @@ async fn an_interrupted_join_is_repeated_with_the_same_member_or_with_a_master_f
         std::future::pending().await
     };
     tokio::select! {
-        joined = first.cluster.join(member.peers().listen_addrs(), &token, Role::Worker) => joined.unwrap(),
+        joined = first.cluster.join(member.peers().listen_addrs(), &token, Role::Worker) => {
+            joined.unwrap();
+        }
         () = recovering => {}
     }
 
@@ -172,16 +182,20 @@ async fn an_interrupted_join_is_repeated_with_the_same_member_or_with_a_master_f
             .pop()
     };
     poll("the master is announced", search).await;
+
     let failing = async {
         loop {
             answer(None).await;
         }
     };
     tokio::select! {
-        joined = second.cluster.join(member.peers().listen_addrs(), &token, Role::Worker) => joined.unwrap(),
+        joined = second.cluster.join(member.peers().listen_addrs(), &token, Role::Worker) => {
+            joined.unwrap();
+        }
         () = failing => {}
     }
     assert_eq!(master.cluster.status().await.unwrap().members.len(), 3);
+
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
     stop_all([second, first, master]).await;
 }
@@ -198,6 +212,7 @@ async fn silent_streams_and_long_polls_do_not_block_other_requests() {
         .await
         .unwrap()
         .id;
+
     let tasks = Tasks::new();
     let (net, _) = unauthenticated_peer(&tasks).await;
     net.peers()
@@ -236,6 +251,7 @@ async fn silent_streams_and_long_polls_do_not_block_other_requests() {
         ended = waits.next() => panic!("a wait has ended: {ended:?}"),
         _ = status => {}
     }
+
     drop(waits);
     assert!(tasks.shutdown(Duration::from_secs(20)).await);
     stop_all([leecher, master]).await;

@@ -7,17 +7,18 @@ async fn a_node_joins_without_an_address_by_way_of_a_peer_that_both_know() {
     let master = Node::start().await;
     let foreign = Node::start().await;
     let between = Node::start().await;
-    let joins = Node::start().await;
+    let joining = Node::start().await;
     let alone = Node::start().await;
     foreign.cluster.init().await.unwrap();
     master.cluster.init().await.unwrap();
-    for node in [&master, &foreign, &joins] {
+    for node in [&master, &foreign, &joining] {
         node.net
             .peers()
             .connect(between.addrs()[0].clone())
             .await
             .unwrap();
     }
+
     let token = master
         .cluster
         .token_create(Role::Worker, TIMEOUT)
@@ -25,23 +26,25 @@ async fn a_node_joins_without_an_address_by_way_of_a_peer_that_both_know() {
         .unwrap();
     // The master announces itself soon after it has met another node.
     poll("a join by the DHT", async || {
-        joins
+        joining
             .cluster
             .join(Vec::new(), &token, Role::Worker)
             .await
             .ok()
     })
     .await;
-    assert_eq!(joins.cluster.membership().unwrap().cluster, token.cluster);
+    assert_eq!(joining.cluster.membership().unwrap().cluster, token.cluster);
+
     let error = alone
         .cluster
         .join(Vec::new(), &token, Role::Worker)
         .await
         .unwrap_err();
     assert!(error.to_string().contains("--join"), "{error}");
-    stop_all([joins, alone, between, foreign, master]).await;
+    stop_all([joining, alone, between, foreign, master]).await;
 }
 
+/// Runs a no-op task to its end.
 async fn noop(node: &Node) {
     let submitted = node
         .cluster
@@ -65,7 +68,7 @@ fn member<'a>(status: &'a ClusterStatus, node: &Node) -> Option<&'a MemberStatus
         .find(|m| m.peer == node.net.local_peer())
 }
 
-async fn three() -> [Node; 3] {
+async fn three_masters() -> [Node; 3] {
     let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
@@ -75,8 +78,9 @@ async fn three() -> [Node; 3] {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leader_passes_the_leadership_on_and_leaves() {
-    let [first, second, third] = three().await;
+    let [first, second, third] = three_masters().await;
     let worker = Node::joined(&second, Role::Worker).await;
+
     let error = second
         .cluster
         .transfer_leader(Some(&peer(&worker)))
@@ -90,6 +94,7 @@ async fn the_leader_passes_the_leadership_on_and_leaves() {
     );
     worker.cluster.leave(false).await.unwrap();
     worker.stop().await;
+
     // Any master may be asked, and any voter may lead.
     let leader = second
         .cluster
@@ -98,6 +103,7 @@ async fn the_leader_passes_the_leadership_on_and_leaves() {
         .unwrap();
     assert_eq!(leader, third.net.local_peer());
     noop(&first).await;
+
     let cluster = third.cluster.leave(false).await.unwrap();
     assert!(
         third.cluster.membership().is_none()
@@ -109,13 +115,16 @@ async fn the_leader_passes_the_leadership_on_and_leaves() {
     .await;
     assert!(left.cluster == cluster && member(&left, &third).is_none());
     noop(&second).await;
-    // Of two voters too one can go.
+
+    // One of two voters can leave too.
     second.cluster.leave(false).await.unwrap();
     noop(&first).await;
+
     // The same repos join again, with new logs, and found clusters of their own after that.
     let second = second.join(&first, Role::Master).await;
     let third = third.join(&first, Role::Master).await;
     until(&third, "three voters again", |s| voters(s) == 3).await;
+
     third.cluster.leave(false).await.unwrap();
     let founded = third.cluster.init().await.unwrap();
     assert!(founded.cluster != cluster && founded.members.len() == 1);
@@ -125,7 +134,7 @@ async fn the_leader_passes_the_leadership_on_and_leaves() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leadership_does_not_pass_to_a_master_that_is_drained_or_removed() {
-    let [first, second, third] = three().await;
+    let [first, second, third] = three_masters().await;
     for (drained, other) in [(&second, &third), (&third, &second)] {
         first.cluster.drain(&peer(drained), true).await.unwrap();
         assert_eq!(
@@ -143,7 +152,8 @@ async fn the_leadership_does_not_pass_to_a_master_that_is_drained_or_removed() {
         })
         .await;
     }
-    // It votes until the leader's next look at the voters.
+
+    // The removed master votes until the leader next checks the voters.
     first.cluster.remove(&peer(&third), false).await.unwrap();
     assert_eq!(
         first.cluster.transfer_leader(None).await.unwrap(),
@@ -157,11 +167,13 @@ async fn a_leader_that_stops_hands_over_first() {
     let first = Node::founder().await;
     let second = Node::joined(&first, Role::Master).await;
     let third = Node::joined(&first, Role::Master).await;
+
     // The change of the voters has only begun: until its end they need the vote of the first.
     let mut changes = first.cluster.raft().unwrap().watch();
     changes.wait_for(|s| s.voters.len() == 3).await.unwrap();
     let status = first.cluster.raft().unwrap().status();
     assert!(status.is_leader);
+
     first.cluster.hand_over().await;
     // Without an election timeout: the next leader is known already.
     let next = first.cluster.raft().unwrap().status();
@@ -171,6 +183,7 @@ async fn a_leader_that_stops_hands_over_first() {
             && next.term == status.term + 1,
         "{next:?}"
     );
+
     first.stop().await;
     noop(&second).await;
     stop_all([third, second]).await;
@@ -184,9 +197,11 @@ async fn the_only_voter_leaves_after_another_master_has_taken_its_vote() {
         error.kind() == Kind::Conflict && error.to_string().contains("only master"),
         "{error}"
     );
+
     let second = Node::joined(&first, Role::Master).await;
     until(&first, "a learner", |s| s.members.len() == 2).await;
     noop(&first).await;
+
     first.cluster.leave(false).await.unwrap();
     let status = until(&second, "it leads", |s| {
         s.leader == Some(second.net.local_peer()) && s.members.len() == 1
@@ -200,8 +215,9 @@ async fn the_only_voter_leaves_after_another_master_has_taken_its_vote() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_are_drained_and_removed_by_a_master_and_told_so() {
-    let [first, second, third] = three().await;
+    let [first, second, third] = three_masters().await;
     let worker = Node::joined(&second, Role::Worker).await;
+
     let error = worker
         .cluster
         .remove(&peer(&third), false)
@@ -234,16 +250,17 @@ async fn members_are_drained_and_removed_by_a_master_and_told_so() {
         0,
         "a master runs the task"
     );
+
     second.cluster.drain(&peer(&worker), false).await.unwrap();
     until(&first, "it is back", |s| {
         member(s, &worker).is_some_and(|m| m.state == "alive")
     })
     .await;
 
-    for (by, gone) in [(&first, &worker), (&second, &third)] {
-        by.cluster.remove(&peer(gone), false).await.unwrap();
+    for (by, removed) in [(&first, &worker), (&second, &third)] {
+        by.cluster.remove(&peer(removed), false).await.unwrap();
         poll("it knows that it is no member", async || {
-            gone.cluster.membership().is_none().then_some(())
+            removed.cluster.membership().is_none().then_some(())
         })
         .await;
     }
@@ -251,7 +268,8 @@ async fn members_are_drained_and_removed_by_a_master_and_told_so() {
         s.members.len() == 2 && voters(s) == 2
     })
     .await;
-    // By the same repos.
+
+    // The same repos join again.
     let worker = worker.join(&first, Role::Worker).await;
     let third = third.join(&first, Role::Master).await;
     until(&first, "three voters again", |s| voters(s) == 3).await;
@@ -264,6 +282,7 @@ async fn a_running_member_switches_its_role() {
     let first = Node::founder().await;
     let second = Node::joined(&first, Role::Worker).await;
     let third = Node::joined(&first, Role::Worker).await;
+
     for node in [&second, &third] {
         let now = first
             .cluster
@@ -273,6 +292,7 @@ async fn a_running_member_switches_its_role() {
         assert_eq!(now.role, Role::Master);
     }
     until(&third, "three voters", |s| voters(s) == 3).await;
+
     // The leader gives up its own role.
     let leader = [&first, &second, &third]
         .into_iter()
@@ -287,6 +307,7 @@ async fn a_running_member_switches_its_role() {
             .role,
         Role::Worker
     );
+
     let others: Vec<_> = [&first, &second, &third]
         .into_iter()
         .filter(|node| peer(node) != peer(leader))
@@ -299,6 +320,7 @@ async fn a_running_member_switches_its_role() {
     })
     .await;
     noop(others[1]).await;
+
     others[0]
         .cluster
         .set_role(&peer(leader), Role::Leecher)
@@ -321,6 +343,7 @@ async fn a_drained_worker_finishes_its_task_and_gets_no_other() {
         (worker.data.runs.load(Ordering::SeqCst) > 0).then_some(())
     })
     .await;
+
     worker.data.gate.send_replace(false);
     let task = master
         .cluster
@@ -332,10 +355,12 @@ async fn a_drained_worker_finishes_its_task_and_gets_no_other() {
         (worker.data.runs.load(Ordering::SeqCst) == 2).then_some(())
     })
     .await;
+
     master.cluster.drain(&peer(&worker), true).await.unwrap();
     noop(&master).await;
     worker.data.gate.send_replace(true);
     master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
+
     let done = master.cluster.task(task).await.unwrap();
     assert_eq!(
         (done.state, done.attempts, done.worker),
@@ -352,6 +377,7 @@ async fn a_switch_of_roles_goes_on_after_a_restart() {
         let worker = Node::joined(&first, Role::Worker).await;
         let name = peer(&worker);
         let dir = worker.stop().await;
+
         let mut file = member_file::load(dir.path()).unwrap().unwrap();
         let token = first
             .cluster
@@ -367,6 +393,7 @@ async fn a_switch_of_roles_goes_on_after_a_restart() {
         if removed {
             first.cluster.remove(&name, false).await.unwrap();
         }
+
         let worker = Node::start_in(dir).await;
         poll("it is a master", async || {
             (worker.cluster.membership()?.role == Role::Master).then_some(())
@@ -380,7 +407,7 @@ async fn a_switch_of_roles_goes_on_after_a_restart() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_master_that_restarts_while_it_becomes_a_worker_can_be_a_master_again() {
-    let [first, second, third] = three().await;
+    let [first, second, third] = three_masters().await;
     let name = peer(&third);
     let dir = third.stop().await;
 
@@ -412,9 +439,10 @@ async fn a_master_that_restarts_while_it_becomes_a_worker_can_be_a_master_again(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn a_master_switches_roles_that_has_missed_its_own_removal() {
-    let [first, second, third] = three().await;
+    let [first, second, third] = three_masters().await;
     let name = peer(&third);
     let dir = third.stop().await;
+
     let mut file = member_file::load(dir.path()).unwrap().unwrap();
     let token = first
         .cluster
@@ -428,6 +456,7 @@ async fn a_master_switches_roles_that_has_missed_its_own_removal() {
     });
     member_file::save(dir.path(), &file).unwrap();
     first.cluster.remove(&name, true).await.unwrap();
+
     let third = Node::start_in(dir).await;
     poll("it is a worker", async || {
         (third.cluster.membership()?.role == Role::Worker).then_some(())
@@ -445,6 +474,7 @@ async fn members_hear_of_alerts_that_open_and_close_and_of_a_missing_leader() {
     let leecher = Node::joined(&master, Role::Leecher).await;
     let mut events = Box::pin(leecher.cluster.alert_events().unwrap());
     assert_eq!(events.next().await, Some(AlertEvent::Checked(0)));
+
     let mut hear = async |opens: bool, name: &str| {
         let mut wanted = events.as_mut().filter(|event| {
             std::future::ready(match event {
@@ -458,10 +488,12 @@ async fn members_hear_of_alerts_that_open_and_close_and_of_a_missing_leader() {
             .expect(name)
             .unwrap();
     };
+
     let second = Node::joined(&master, Role::Master).await;
     hear(true, "two-masters").await;
     second.cluster.leave(false).await.unwrap();
     hear(false, "two-masters").await;
+
     master.stop().await;
     hear(true, "no-leader").await;
     leecher.stop().await;

@@ -53,8 +53,11 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// is its input.
 struct CountingDataPlane {
     kinds: Vec<String>,
+    /// Attempts that have started.
     runs: AtomicUsize,
+    /// Outcomes that the leader has accepted.
     confirmed: AtomicUsize,
+    /// Outcomes that were refused or released.
     refused: AtomicUsize,
     gate: watch::Sender<bool>,
     /// Accepted outcomes are applied while this is set.
@@ -69,21 +72,21 @@ struct CountingDataPlane {
     hints: Mutex<BTreeMap<Cid, PeerId>>,
     /// Whether copies fail.
     broken: AtomicBool,
-    /// Whether they fail for lack of space.
+    /// Whether copies fail for lack of space.
     full: AtomicBool,
     /// Cloned by each running copy of [`endless`].
     endless: Arc<()>,
+    /// How often the node's membership has ended.
     left: AtomicUsize,
 }
 
 impl Default for CountingDataPlane {
     fn default() -> Self {
-        let [runs, confirmed, refused, left] = std::array::from_fn(|_| AtomicUsize::new(0));
         CountingDataPlane {
             kinds: vec!["noop".into()],
-            runs,
-            confirmed,
-            refused,
+            runs: AtomicUsize::new(0),
+            confirmed: AtomicUsize::new(0),
+            refused: AtomicUsize::new(0),
             gate: watch::Sender::new(true),
             settles: watch::Sender::new(true),
             stall_after: AtomicUsize::new(usize::MAX),
@@ -93,7 +96,7 @@ impl Default for CountingDataPlane {
             broken: AtomicBool::new(false),
             full: AtomicBool::new(false),
             endless: Arc::default(),
-            left,
+            left: AtomicUsize::new(0),
         }
     }
 }
@@ -136,6 +139,7 @@ impl DataPlane for CountingDataPlane {
         if self.runs.fetch_add(1, Ordering::SeqCst) >= self.stall_after.load(Ordering::SeqCst) {
             return Box::pin(std::future::pending());
         }
+
         let result = spec.input.filter(|_| spec.kind == "echo");
         let mut gate = self.gate.subscribe();
         Box::pin(async move {
@@ -184,6 +188,7 @@ impl DataPlane for CountingDataPlane {
                 std::future::pending().await
             });
         }
+
         if self.full.load(Ordering::SeqCst) {
             return Box::pin(async {
                 Err(CopyError {
@@ -192,6 +197,7 @@ impl DataPlane for CountingDataPlane {
                 })
             });
         }
+
         let broken = self.broken.load(Ordering::SeqCst) || cid.codec() == UNAVAILABLE_CODEC;
         if !broken {
             self.incomplete.lock().remove(&owner);
@@ -251,6 +257,7 @@ impl DataPlane for CountingDataPlane {
     }
 }
 
+/// A node with a real repo and network, and a [`CountingDataPlane`].
 pub(super) struct Node {
     _dir: Arc<tempfile::TempDir>,
     repo: Repo,
@@ -330,6 +337,7 @@ impl Node {
         let net = Net::start(net, Arc::new(MemoryDhtStore::default()), &tasks)
             .await
             .unwrap();
+
         let data = Arc::new(data);
         let options = ClusterOptions {
             repo: repo.clone(),
@@ -338,6 +346,7 @@ impl Node {
             timing: Timing::LAN,
         };
         let cluster = Cluster::start_by(clock, options, &tasks).await.unwrap();
+
         Node {
             _dir: dir,
             repo,
@@ -348,7 +357,7 @@ impl Node {
         }
     }
 
-    /// A master's features.
+    /// The services that only a master runs.
     pub(super) fn services(&self) -> Arc<health::Monitor> {
         self.cluster.services().unwrap().master.clone().unwrap()
     }
@@ -357,12 +366,14 @@ impl Node {
         self.net.peers().listen_addrs()
     }
 
+    /// Stops the node, and returns its folder for a restart.
     pub(super) async fn stop(self) -> Arc<tempfile::TempDir> {
         assert!(self.tasks.shutdown(Duration::from_secs(20)).await);
         self.repo.close().await;
         self._dir.clone()
     }
 
+    /// Starts a node, and joins it to the cluster of `master`.
     pub(super) async fn joined(master: &Node, role: Role) -> Node {
         Node::start().await.join(master, role).await
     }
@@ -387,7 +398,7 @@ async fn stop_all(nodes: impl IntoIterator<Item = Node>) {
     }
 }
 
-/// Blocking threads of a stopped node may hold the lock a little longer.
+/// Opens the repo once it is unlocked: blocking threads of a stopped node may still hold the lock.
 async fn open_repo(dir: &tempfile::TempDir) -> Repo {
     poll("the repo is unlocked", async || {
         let path = dir.path().to_owned();
@@ -402,18 +413,19 @@ async fn open_repo(dir: &tempfile::TempDir) -> Repo {
     .await
 }
 
-/// Repeats `ask` until it returns a value.
-pub(crate) async fn poll<T>(what: &str, mut ask: impl AsyncFnMut() -> Option<T>) -> T {
+/// Repeats `check` until it returns a value. Panics after [`TIMEOUT`], naming `what`.
+pub(crate) async fn poll<T>(what: &str, mut check: impl AsyncFnMut() -> Option<T>) -> T {
     let mut pause = tokio::time::interval(Duration::from_millis(50));
-    let asking = async {
+    let polling = async {
         loop {
-            if let Some(answer) = ask().await {
-                return answer;
+            if let Some(value) = check().await {
+                return value;
             }
             pause.tick().await;
         }
     };
-    tokio::time::timeout(TIMEOUT, asking)
+
+    tokio::time::timeout(TIMEOUT, polling)
         .await
         .unwrap_or_else(|_| panic!("never: {what}"))
 }
@@ -456,6 +468,7 @@ async fn bad_tokens_and_addresses_are_refused_with_reasons() {
         matches!(error, ClusterError::Token(TokenError::Role { .. })),
         "{error}"
     );
+
     let expired = master
         .cluster
         .token_create(Role::Worker, Duration::ZERO)
@@ -466,10 +479,12 @@ async fn bad_tokens_and_addresses_are_refused_with_reasons() {
         matches!(error, ClusterError::Token(TokenError::Expired { .. })),
         "{error}"
     );
+
     let other = ClusterKey::from_seed(random::bytes());
     let foreign = Token::create(&other, [1; 16], Role::Worker, u64::MAX);
     let error = try_join(&foreign, Role::Worker).await;
     assert!(error.to_string().contains("is for cluster"), "{error}");
+
     let mut forged = foreign;
     forged.cluster = cluster;
     let error = try_join(&forged, Role::Worker).await;
@@ -477,6 +492,7 @@ async fn bad_tokens_and_addresses_are_refused_with_reasons() {
         error.kind() == Kind::Denied && error.to_string().contains("altered"),
         "{error}"
     );
+
     // A peer without a cluster, and an address without a peer.
     let plain = Node::start().await;
     let error = node
@@ -484,7 +500,7 @@ async fn bad_tokens_and_addresses_are_refused_with_reasons() {
         .join(plain.addrs(), &worker, Role::Worker)
         .await
         .unwrap_err();
-    assert!(error.to_string().contains("in no cluster"), "{error}");
+    assert!(error.to_string().contains("not in a cluster"), "{error}");
     let unreachable = vec!["/ip4/127.0.0.1/tcp/1".parse().unwrap()];
     let error = node
         .cluster
@@ -492,6 +508,7 @@ async fn bad_tokens_and_addresses_are_refused_with_reasons() {
         .await
         .unwrap_err();
     assert_eq!(error.kind(), Kind::Offline, "{error}");
+
     assert!(node.cluster.membership().is_none());
     assert!(matches!(
         node.cluster.status().await,
@@ -511,6 +528,7 @@ async fn three_masters_vote_and_a_restarted_one_is_found_at_its_new_address() {
     let third = Node::joined(&second, Role::Master).await;
     until(&first, "three voters", |s| voters(s) == 3).await;
     until(&third, "the joined master knows", |s| voters(s) == 3).await;
+
     // Any master forwards to the leader.
     let worker = Node::joined(&third, Role::Worker).await;
     let submitted = third
@@ -555,6 +573,7 @@ async fn raft_timers_are_set_by_the_founder_and_adopted_by_joining_masters() {
     let first = Node::start().await;
     first.cluster.init_with(Timing::WAN).await.unwrap();
     let second = Node::joined(&first, Role::Master).await;
+
     // A joined master passes them on as well, and keeps them over a restart, whatever its own
     // options are.
     let second = Node::start_in(second.stop().await).await;
@@ -562,6 +581,7 @@ async fn raft_timers_are_set_by_the_founder_and_adopted_by_joining_masters() {
         s.leader.is_some()
     })
     .await;
+
     let third = Node::joined(&second, Role::Master).await;
     for node in [&first, &second, &third] {
         assert_eq!(node.cluster.raft().unwrap().timing(), Timing::WAN);
@@ -595,6 +615,7 @@ async fn a_silent_worker_loses_its_task_and_its_late_outcome_is_stale() {
     )
     .await
     .unwrap();
+
     let open = async || {
         let (_, mut stream) = silent
             .net
@@ -618,6 +639,7 @@ async fn a_silent_worker_loses_its_task_and_its_late_outcome_is_stale() {
         );
         stream
     };
+
     let mut stream = open().await;
     let submitted = master
         .cluster
@@ -629,6 +651,7 @@ async fn a_silent_worker_loses_its_task_and_its_late_outcome_is_stale() {
         panic!("{assigned:?}")
     };
     assert_eq!(task, submitted.id);
+
     let worker = Node::joined(&master, Role::Worker).await;
     let outcome = master
         .cluster
@@ -658,6 +681,7 @@ async fn a_silent_worker_loses_its_task_and_its_late_outcome_is_stale() {
     )
     .await
     .unwrap();
+
     loop {
         match frame::read(&mut stream, MAX_FRAME_BYTES).await.unwrap() {
             Some(ToWorker::CompleteAck { seq, verdict }) => {
@@ -678,6 +702,7 @@ async fn a_member_with_an_expired_certificate_can_join_again() {
     let cluster = master.cluster.init().await.unwrap().cluster;
     let worker = Node::joined(&master, Role::Worker).await;
     let dir = worker.stop().await;
+
     let key = member_file::load_key(master.repo.dir()).unwrap().unwrap();
     let mut file = member_file::load(dir.path()).unwrap().unwrap();
     let Certificate {
@@ -699,6 +724,7 @@ async fn a_member_with_an_expired_certificate_can_join_again() {
         issued_ms,
         Some(issued_ms + 1),
     );
+
     assert!(!Cluster::has_expired_on_disk(dir.path()).unwrap());
     member_file::save(dir.path(), &file).unwrap();
     assert!(Cluster::has_expired_on_disk(dir.path()).unwrap());
@@ -710,6 +736,7 @@ async fn a_member_with_an_expired_certificate_can_join_again() {
         advice.contains("expired") && advice.contains("--join") && !advice.contains("cluster init"),
         "{advice}"
     );
+
     let token = master
         .cluster
         .token_create(Role::Worker, TIMEOUT)
@@ -721,6 +748,7 @@ async fn a_member_with_an_expired_certificate_can_join_again() {
         .await
         .unwrap();
     assert_eq!(worker.cluster.membership().unwrap().cluster, cluster);
+
     let submitted = master
         .cluster
         .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)

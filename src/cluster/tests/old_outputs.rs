@@ -24,6 +24,7 @@ async fn all_old_outputs_are_released_after_one_heartbeat() {
             .unwrap();
         outbox.decided(seq, true, 0).unwrap();
     }
+
     let (mut runner, mut ends) = Runner::new(
         node.data.clone(),
         outbox,
@@ -32,6 +33,7 @@ async fn all_old_outputs_are_released_after_one_heartbeat() {
     );
     let mut messages = runner.due_for_resend().unwrap();
     assert!(messages.len() < COUNT / 2);
+
     while node.data.refused.load(Ordering::SeqCst) < COUNT {
         for message in messages {
             let ToLeader::Complete { seq, .. } = message else {

@@ -14,6 +14,7 @@ async fn concurrent_calls_get_their_own_responses_and_need_a_certificate() {
     let leecher = Node::joined(&master, Role::Leecher).await;
     let link = leecher.cluster.link().unwrap();
     let peer = master.net.local_peer();
+
     // Without retries, and more than the streams that a leecher may open at once.
     let run = async |_| {
         let signed = tasks::submit::sign(&link, "noop", None, BTreeMap::new(), TIMEOUT).unwrap();
@@ -72,6 +73,7 @@ async fn concurrent_calls_get_their_own_responses_and_need_a_certificate() {
         .await
         .unwrap();
         frame::write(&mut stream, &(1u64, request)).await.unwrap();
+
         let response = frame::read(&mut stream, pipeline::MAX_FRAME_BYTES)
             .await
             .unwrap();
@@ -80,6 +82,7 @@ async fn concurrent_calls_get_their_own_responses_and_need_a_certificate() {
         };
         assert_eq!(ClusterError::from(error).kind(), kind);
     }
+
     drop(link);
     stop_all([leecher, master]).await;
 }
@@ -110,22 +113,27 @@ async fn calls_reach_a_restarted_master_while_its_former_connection_is_open() {
     let mut calls = restarted
         .streams()
         .accept(&[pipeline::PROTOCOL], Class::Control, 1);
-    let mut greetings = leecher
+
+    let mut handshakes = leecher
         .net
         .streams()
         .accept(&["/greeting"], Class::Control, 1);
     restarted.peers().add_address(link.peer, leecher.addrs());
-    let (_, mut greeting) = restarted
+    let (_, mut handshake) = restarted
         .streams()
         .open(link.peer, &["/greeting"], Class::Control)
         .await
         .unwrap();
-    frame::write(&mut greeting, &()).await.unwrap();
-    greetings.recv().await.unwrap();
+    frame::write(&mut handshake, &()).await.unwrap();
+    handshakes.recv().await.unwrap();
+
     tokio::select! {
-        response = link.call(peer, request, TIMEOUT) => panic!("the former process was called: {response:?}"),
+        response = link.call(peer, request, TIMEOUT) => {
+            panic!("the former process was called: {response:?}")
+        }
         call = calls.recv() => assert_eq!(call.unwrap().peer, link.peer),
     }
+
     drop(link);
     stop_all([leecher, master]).await;
 }
@@ -134,6 +142,7 @@ async fn calls_reach_a_restarted_master_while_its_former_connection_is_open() {
 async fn one_call_runs_a_task_of_the_caller_and_of_no_other_author() {
     let master = Node::founder().await;
     let leecher = Node::joined(&master, Role::Leecher).await;
+
     for node in [&leecher, &master] {
         let run = async |kind, wait| {
             node.cluster
@@ -156,6 +165,7 @@ async fn one_call_runs_a_task_of_the_caller_and_of_no_other_author() {
             None,
             "it needed no receipt"
         );
+
         assert_eq!(
             run("for-a-later-worker", Duration::from_millis(20))
                 .await
@@ -185,6 +195,7 @@ async fn one_call_runs_a_task_of_the_caller_and_of_no_other_author() {
     let spec = tasks::submit::sign(&link, "noop", None, BTreeMap::new(), TIMEOUT)
         .unwrap()
         .spec;
+
     assert_eq!(
         call(TaskSpec {
             author: peer,
@@ -203,6 +214,7 @@ async fn one_call_runs_a_task_of_the_caller_and_of_no_other_author() {
         .await
         .is_err()
     );
+
     for _ in 0..2 {
         let response = call(spec.clone()).await.unwrap();
         assert!(
@@ -214,6 +226,7 @@ async fn one_call_runs_a_task_of_the_caller_and_of_no_other_author() {
         3,
         "a repeated spec is one task"
     );
+
     drop(link);
     stop_all([leecher, master]).await;
 }

@@ -26,6 +26,7 @@ async fn prefetched_tasks_wait_for_a_slot_and_are_returned_by_a_stalled_worker()
     let ids = submit(&master, MANY).await;
     let state = master.cluster.raft().unwrap().state().clone();
     let count = |of| state.tasks(Some(of), None, MANY).unwrap().len();
+
     let stalled = Node::start().await;
     stalled.data.stall_after.store(300, Ordering::SeqCst);
     let stalled = stalled.join(&master, Role::Worker).await;
@@ -37,6 +38,7 @@ async fn prefetched_tasks_wait_for_a_slot_and_are_returned_by_a_stalled_worker()
         stalled.cluster.link().unwrap().metrics.attempts() <= 8,
         "those that wait for a slot do not run"
     );
+
     poll("a prefetched task is not said to run", async || {
         let task = state
             .tasks(Some(TaskState::Assigned), None, MANY)
@@ -53,11 +55,13 @@ async fn prefetched_tasks_wait_for_a_slot_and_are_returned_by_a_stalled_worker()
             .then_some(())
     })
     .await;
+
     let other = Node::joined(&master, Role::Worker).await;
     poll("all others have run", async || {
         (count(TaskState::Completed) == MANY - 8).then_some(())
     })
     .await;
+
     let runs = [&stalled, &other].map(|node| node.data.runs.load(Ordering::SeqCst));
     assert_eq!(
         runs,

@@ -3,6 +3,7 @@
 use super::*;
 use crate::cluster::membership::admission;
 
+/// Runs a no-op task to its end, and returns its record.
 async fn noop(node: &Node) -> TaskRecord {
     let submitted = node
         .cluster
@@ -21,13 +22,12 @@ async fn noop(node: &Node) -> TaskRecord {
 async fn one_of_three_masters_goes_on_and_the_others_are_no_members_any_more() {
     let first = Node::start().await;
     let cluster = first.cluster.init().await.unwrap().cluster;
-    let [second, third] = [
-        Node::joined(&first, Role::Master).await,
-        Node::joined(&first, Role::Master).await,
-    ];
+    let second = Node::joined(&first, Role::Master).await;
+    let third = Node::joined(&first, Role::Master).await;
     until(&first, "three voters", |s| voters(s) == 3).await;
     let worker = Node::joined(&first, Role::Worker).await;
     let before = noop(&worker).await;
+
     let second = second.stop().await;
     let third = third.stop().await;
     let dir = first.stop().await;
@@ -48,6 +48,7 @@ async fn one_of_three_masters_goes_on_and_the_others_are_no_members_any_more() {
     );
     survivor.close().await;
     drop(survivor);
+
     let first = Node::start_in(dir).await;
     let status = until(&first, "it leads alone", |s| s.leader.is_some()).await;
     assert_eq!((voters(&status), status.members.len()), (1, 2));
@@ -71,11 +72,10 @@ async fn one_of_three_masters_goes_on_and_the_others_are_no_members_any_more() {
         second.cluster.membership().is_none().then_some(())
     })
     .await;
+
     let second = second.join(&first, Role::Master).await;
-    let third = {
-        drop(third);
-        Node::joined(&first, Role::Master).await
-    };
+    drop(third);
+    let third = Node::joined(&first, Role::Master).await;
     until(&third, "three voters", |s| voters(s) == 3).await;
     assert_eq!(
         [&first, &second, &third].map(|master| master.cluster.raft().unwrap().timing()),
@@ -100,6 +100,7 @@ async fn a_new_master_is_made_from_a_backup() {
         .await
         .unwrap();
     let settings = lost.cluster.settings().await.unwrap();
+
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup");
     assert!(
@@ -124,8 +125,8 @@ async fn a_new_master_is_made_from_a_backup() {
     let cut = folder.path().join("cut");
     std::fs::write(&cut, &bytes[..bytes.len() - 1]).unwrap();
     for (bad, why) in [
-        (&cut, "it is cut off"),
-        (&dir.path().join("version"), "it is no backup"),
+        (&cut, "the file is truncated"),
+        (&dir.path().join("version"), "not a cluster backup"),
     ] {
         let error = Cluster::restore(&new, bad).await.unwrap_err();
         assert!(
@@ -133,6 +134,7 @@ async fn a_new_master_is_made_from_a_backup() {
             "{error}"
         );
     }
+
     assert_eq!(
         Cluster::restore(&new, &backup).await.unwrap().removed.len(),
         1
@@ -143,6 +145,7 @@ async fn a_new_master_is_made_from_a_backup() {
     );
     new.close().await;
     drop(new);
+
     let master = Node::start_in(dir).await;
     worker.cluster.meet(master.addrs()).await.unwrap();
     assert_eq!(worker.cluster.task(before.id).await.unwrap(), before);
@@ -161,7 +164,7 @@ async fn a_new_master_is_made_from_a_backup() {
     stop_all([worker, master]).await;
 }
 
-/// A new master, made from a backup.
+/// Starts a new master from a backup.
 async fn restored(backup: &std::path::Path) -> Node {
     let dir = Arc::new(tempfile::tempdir().unwrap());
     let repo = open_repo(&dir).await;
@@ -180,6 +183,7 @@ async fn a_worker_that_a_restored_backup_does_not_know_is_no_member_and_joins_ag
     lost.cluster.backup(&backup).await.unwrap();
     let worker = Node::joined(&lost, Role::Worker).await;
     lost.stop().await;
+
     let master = restored(&backup).await;
     // It may learn of its removal here already.
     let _ = worker.cluster.meet(master.addrs()).await;
@@ -187,6 +191,7 @@ async fn a_worker_that_a_restored_backup_does_not_know_is_no_member_and_joins_ag
         worker.cluster.membership().is_none().then_some(())
     })
     .await;
+
     let worker = worker.join(&master, Role::Worker).await;
     noop(&worker).await;
     stop_all([worker, master]).await;
@@ -201,6 +206,7 @@ async fn a_member_takes_the_settings_of_a_restored_cluster_whose_revision_it_kno
     let worker = Node::joined(&lost, Role::Worker).await;
     let backup = folder.path().join("backup");
     lost.cluster.backup(&backup).await.unwrap();
+
     let values = worker.cluster.watch_member_values();
     let upload = async |bytes: u64| {
         let has = async || {
@@ -213,11 +219,13 @@ async fn a_member_takes_the_settings_of_a_restored_cluster_whose_revision_it_kno
         };
         poll("the worker has the value", has).await;
     };
+
     lost.cluster
         .set_setting("network.upload", "1000000")
         .await
         .unwrap();
     upload(1_000_000).await;
+
     lost.stop().await;
     let master = restored(&backup).await;
     master
@@ -241,6 +249,7 @@ async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one
         .unwrap();
     let former = Node::joined(&lost, Role::Worker).await;
     let worker = Node::joined(&lost, Role::Worker).await;
+
     let pins: Vec<Cid> = (0..20).map(cid).collect();
     lost.cluster.pin_add(pins.clone()).await.unwrap();
     poll("each has a part", async || {
@@ -250,10 +259,12 @@ async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one
         (shared && pins.iter().any(|pin| holds(&former, pin))).then_some(())
     })
     .await;
+
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup");
     lost.cluster.backup(&backup).await.unwrap();
     let own = *pins.iter().find(|pin| holds(&worker, pin)).unwrap();
+
     lost.cluster
         .drain(&former.net.local_peer().to_string(), true)
         .await
@@ -263,6 +274,7 @@ async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one
     })
     .await;
     former.stop().await;
+
     let follow = async |master: &Node| {
         worker.cluster.meet(master.addrs()).await.unwrap();
         poll("it has followed the new leader", async || {
@@ -275,6 +287,7 @@ async fn a_worker_keeps_the_copies_that_a_restored_backup_places_on_a_former_one
         })
         .await;
     };
+
     // After a recovery the restored cluster has the epoch that the worker knows.
     let dir = lost.stop().await;
     let repo = open_repo(&dir).await;
@@ -307,6 +320,7 @@ async fn a_backup_has_all_acknowledged_changes_or_fails() {
         .backup(&folder.path().join("new"))
         .await
         .unwrap();
+
     // It may lack the latest changes.
     first.stop().await;
     let error = second
@@ -327,6 +341,7 @@ async fn a_backup_has_all_acknowledged_changes_or_fails() {
         .unwrap();
     repo.close().await;
     drop(repo);
+
     let restored = Node::start_in(dir.into()).await;
     until(&restored, "it leads", |status| status.leader.is_some()).await;
     assert_eq!(restored.cluster.task(task.id).await.unwrap(), task);
@@ -341,6 +356,7 @@ async fn a_worker_of_an_earlier_restoration_of_the_same_backup_is_no_member() {
     let backup = folder.path().join("backup");
     lost.cluster.backup(&backup).await.unwrap();
     lost.stop().await;
+
     let first = restored(&backup).await;
     until(&first, "it leads", |status| status.leader.is_some()).await;
     // Its id is beyond the log of the second restoration.
@@ -349,6 +365,7 @@ async fn a_worker_of_an_earlier_restoration_of_the_same_backup_is_no_member() {
     }
     let worker = Node::joined(&first, Role::Worker).await;
     first.stop().await;
+
     let second = restored(&backup).await;
     until(&second, "it leads", |status| status.leader.is_some()).await;
 
@@ -361,6 +378,7 @@ async fn a_worker_of_an_earlier_restoration_of_the_same_backup_is_no_member() {
     };
     assert!(admission::refuse_removed(&link, &colliding).await.is_err());
     drop(link);
+
     let _ = worker.cluster.meet(second.addrs()).await;
     poll("it is no member", async || {
         worker.cluster.membership().is_none().then_some(())
@@ -377,12 +395,14 @@ async fn a_worker_of_a_later_epoch_than_the_restored_one_can_leave() {
     let backups = ["old", "new"].map(|name| folder.path().join(name));
     lost.cluster.backup(&backups[0]).await.unwrap();
     lost.stop().await;
+
     let lost = restored(&backups[0]).await;
     lost.cluster.backup(&backups[1]).await.unwrap();
     lost.stop().await;
     let lost = restored(&backups[1]).await;
     let worker = Node::joined(&lost, Role::Worker).await;
     lost.stop().await;
+
     let master = restored(&backups[0]).await;
     worker.cluster.meet(master.addrs()).await.unwrap();
     worker.cluster.leave(true).await.unwrap();
@@ -400,6 +420,7 @@ async fn a_master_whose_services_have_begun_to_start_is_a_member_even_if_the_cal
     });
     ended.await.transpose().unwrap();
     drop(founding);
+
     poll("it is a member", async || node.cluster.membership()).await;
     node.stop().await;
 }
@@ -410,6 +431,7 @@ async fn a_peer_without_a_certificate_does_not_become_a_members_master() {
     let other = Node::start().await;
     master.cluster.init().await.unwrap();
     let worker = Node::joined(&master, Role::Worker).await;
+
     let mut calls = other
         .net
         .streams()
@@ -433,6 +455,7 @@ async fn a_peer_without_a_certificate_does_not_become_a_members_master() {
                 .unwrap();
         }
     });
+
     let error = worker.cluster.meet(other.addrs()).await.unwrap_err();
     assert!(matches!(error, ClusterError::Protocol { .. }), "{error}");
     assert_eq!(

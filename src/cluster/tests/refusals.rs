@@ -4,7 +4,7 @@
 use super::*;
 use crate::cluster::model::SignedSpec;
 
-/// A master, and a leecher that has as many unfinished tasks as it may.
+/// Starts a master, and a leecher that has reached its quota of unfinished tasks.
 async fn at_quota() -> (Node, Node) {
     let master = Node::founder().await;
     master.data.gate.send_replace(false);
@@ -13,6 +13,7 @@ async fn at_quota() -> (Node, Node) {
         .set_setting("tasks.per_author", "1")
         .await
         .unwrap();
+
     let leecher = Node::joined(&master, Role::Leecher).await;
     let submit = async || {
         leecher
@@ -57,6 +58,7 @@ async fn explain_names_the_quota_that_has_refused_a_published_task() {
         TIMEOUT,
     )
     .unwrap();
+
     poll("the reason", async || {
         leecher
             .cluster
@@ -87,6 +89,7 @@ async fn a_submission_without_an_answer_names_its_task_and_no_earlier_refusal() 
     )
     .unwrap();
     let task = signed.spec.id();
+
     let calls = || master.cluster.inner.parts.metrics.calls("submit");
     let before = calls();
     let cut = async {
@@ -102,6 +105,7 @@ async fn a_submission_without_an_answer_names_its_task_and_no_earlier_refusal() 
             .submit_signed(signed, Via::Direct, Duration::from_secs(6)),
         cut
     );
+
     let error = sent.unwrap_err();
     assert!(
         error.kind() == Kind::Offline && error.to_string().contains(&format!("task status {task}")),
@@ -120,6 +124,7 @@ async fn a_master_without_a_majority_names_the_task_that_it_was_to_wait_for() {
     ];
     until(&first, "three voters", |status| voters(status) == 3).await;
     stop_all(others).await;
+
     let soon = Duration::from_secs(1);
     let error = first
         .cluster
@@ -154,6 +159,7 @@ async fn refusals_reach_their_author_at_a_limited_rate() {
         };
         poll("the refusal", refused).await.kind
     };
+
     assert_eq!(refusal(sign(TIMEOUT)).await, Kind::Busy);
     assert_eq!(
         refusal(SignedSpec {
@@ -179,6 +185,7 @@ async fn refusals_reach_their_author_at_a_limited_rate() {
         .await,
         Kind::Timeout
     );
+
     let refused = many
         .iter()
         .filter_map(|signed| author.receipts.refusal(&signed.spec.id()))
@@ -187,6 +194,7 @@ async fn refusals_reach_their_author_at_a_limited_rate() {
         refused <= 41 + began.elapsed().as_millis() / 100,
         "{refused}"
     );
+
     drop(author);
     stop_all([leecher, master]).await;
 }

@@ -1,6 +1,8 @@
 //! Pins are copied to as many members as the cluster's settings say, also after members are lost or
 //! drained.
 
+mod last_copy;
+
 use std::collections::BTreeSet;
 
 use super::*;
@@ -46,6 +48,13 @@ pub(super) fn holds(node: &Node, pin: &Cid) -> bool {
     node.data.copies.lock().values().any(|cid| cid == pin)
 }
 
+/// Makes the copies of these nodes fail, or succeed again.
+fn set_broken(nodes: &[Node], is_broken: bool) {
+    for node in nodes {
+        node.data.broken.store(is_broken, Ordering::SeqCst);
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow; .ci/run slow runs it"]
 async fn pins_keep_their_copies_when_workers_come_and_go() {
@@ -57,6 +66,7 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
         status.complete() == 1
     })
     .await;
+
     let mut workers = Vec::new();
     for _ in 0..3 {
         workers.push(
@@ -72,6 +82,7 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
         master.data.copies.lock().is_empty().then_some(())
     })
     .await;
+
     // The first two had everything before the third came.
     poll("all hold a part, and two each pin", async || {
         let of = |pin: &Cid| workers.iter().filter(|worker| holds(worker, pin)).count();
@@ -109,14 +120,11 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
         .unwrap();
     master.cluster.wait_outcome(task.id, TIMEOUT).await.unwrap();
     poll("two copies of the result", async || {
-        (workers
-            .iter()
-            .filter(|worker| holds(worker, &cid(77)))
-            .count()
-            == 2)
-            .then_some(())
+        let holders = workers.iter().filter(|worker| holds(worker, &cid(77)));
+        (holders.count() == 2).then_some(())
     })
     .await;
+
     master
         .cluster
         .set_setting("tasks.copy_results", "0")
@@ -131,10 +139,10 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
     .await;
 
     // A drained worker keeps its copies until others have them.
-    let gone = workers.pop().unwrap();
+    let drained = workers.pop().unwrap();
     master
         .cluster
-        .drain(&gone.net.local_peer().to_string(), true)
+        .drain(&drained.net.local_peer().to_string(), true)
         .await
         .unwrap();
     let elsewhere = |status: &PinStatus| {
@@ -142,11 +150,11 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
             && status
                 .replicas
                 .iter()
-                .all(|r| r.peer != gone.net.local_peer())
+                .all(|r| r.peer != drained.net.local_peer())
     };
     copied(&leecher, &pins, "two copies elsewhere", elsewhere).await;
     poll("it has dropped them", async || {
-        gone.data.copies.lock().is_empty().then_some(())
+        drained.data.copies.lock().is_empty().then_some(())
     })
     .await;
 
@@ -162,7 +170,7 @@ async fn pins_keep_their_copies_when_workers_come_and_go() {
             .then_some(())
     })
     .await;
-    stop_all(workers.into_iter().chain([gone, leecher, master])).await;
+    stop_all(workers.into_iter().chain([drained, leecher, master])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -184,6 +192,7 @@ async fn failed_copies_name_their_reason_and_lost_workers_are_replaced() {
             .to_string()
             .contains("pins.min_copies")
     );
+
     master
         .cluster
         .set_setting("pins.repair_delay", "0")
@@ -200,20 +209,17 @@ async fn failed_copies_name_their_reason_and_lost_workers_are_replaced() {
     for _ in 0..3 {
         workers.push(Node::joined(&master, Role::Worker).await);
     }
-    workers
-        .iter()
-        .for_each(|worker| worker.data.broken.store(true, Ordering::SeqCst));
+    set_broken(&workers, true);
     let pin = cid(1);
     workers[0].cluster.pin_add(vec![pin]).await.unwrap();
     let failed = |status: &PinStatus| {
         let reason =
-            |r: &ReplicaStatus| r.state == "failed" && r.reason.as_deref() == Some("no provider");
+            |r: &ReplicaStatus| r.is_failed() && r.reason.as_deref() == Some("no provider");
         status.replicas.len() == 2 && status.replicas.iter().all(reason)
     };
     copied(&master, &[pin], "both failed", failed).await;
-    workers
-        .iter()
-        .for_each(|worker| worker.data.broken.store(false, Ordering::SeqCst));
+
+    set_broken(&workers, false);
     workers[1].cluster.retry_pins().await.unwrap();
     copied(&master, &[pin], "two copies", |status| {
         status.complete() == 2
@@ -252,11 +258,13 @@ async fn a_lost_worker_stays_a_holder_until_another_has_its_copy() {
         status.complete() == 2
     })
     .await;
+
     lost.stop().await;
     poll("it is lost", async || {
         has_alert(&master, "member-lost").await.then_some(())
     })
     .await;
+
     // A new pool gets its holders when the leader looks at all groups.
     master
         .cluster
@@ -272,7 +280,7 @@ async fn a_lost_worker_stays_a_holder_until_another_has_its_copy() {
         status
             .replicas
             .iter()
-            .any(|copy| copy.peer == peer && copy.state == "away"),
+            .any(|copy| copy.peer == peer && copy.is_away()),
         "{status:?}"
     );
 
@@ -291,6 +299,7 @@ async fn recovering_pins_finds_copies_that_lost_blocks_unnoticed() {
         holds(&worker, &cid(1)).then_some(())
     })
     .await;
+
     *worker.data.incomplete.lock() = worker.data.copies.lock().clone();
     master.cluster.retry_pins().await.unwrap();
     poll("it is copied again", async || {
@@ -304,6 +313,7 @@ async fn recovering_pins_finds_copies_that_lost_blocks_unnoticed() {
 async fn a_recovery_between_two_reports_ends_the_wait_of_the_second() {
     let master = Node::founder().await;
     master.cluster.retry_pins().await.unwrap();
+
     let link = master.cluster.link().unwrap();
     let wait = Duration::from_secs(20);
     let groups = master
@@ -318,6 +328,7 @@ async fn a_recovery_between_two_reports_ends_the_wait_of_the_second() {
         groups,
         ..ReplicaReport::default()
     });
+
     let answer = link
         .call_leader(
             rpc::RpcRequest::Replicas {
@@ -334,6 +345,7 @@ async fn a_recovery_between_two_reports_ends_the_wait_of_the_second() {
         ),
         "{answer:?}"
     );
+
     drop(link);
     master.stop().await;
 }
@@ -345,224 +357,6 @@ async fn has_alert(node: &Node, name: &str) -> bool {
         .unwrap()
         .iter()
         .any(|alert| alert.name == name)
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_only_copy_stays_until_another_member_has_one() {
-    let master = drained_founder().await;
-    let first = Node::joined(&master, Role::Worker).await;
-    let pin = cid(1);
-    let name = first.net.local_peer().to_string();
-    master.cluster.pin_add(vec![pin]).await.unwrap();
-    let second = Node::start().await;
-    second.data.broken.store(true, Ordering::SeqCst);
-    copied(&master, &[pin], "one copy", |status| status.complete() == 1).await;
-    let second = second.join(&master, Role::Worker).await;
-
-    let refusals = [
-        master.cluster.remove(&name, false).await.unwrap_err(),
-        master
-            .cluster
-            .set_role(&name, Role::Leecher)
-            .await
-            .unwrap_err(),
-        first.cluster.leave(false).await.unwrap_err(),
-    ];
-    for error in refusals {
-        assert!(
-            error
-                .to_string()
-                .contains(&format!("the only copy of {pin}")),
-            "{error}"
-        );
-    }
-
-    // As a master it has a new number.
-    master.cluster.set_role(&name, Role::Master).await.unwrap();
-    let calls = || {
-        [&master, &first]
-            .iter()
-            .map(|node| node.cluster.inner.parts.metrics.calls("replicas"))
-            .sum::<u64>()
-    };
-    let before = calls();
-    poll("both have followed the leader for a while", async || {
-        master.cluster.retry_pins().await.unwrap();
-        (calls() > before + 40).then_some(())
-    })
-    .await;
-    assert!(holds(&first, &pin));
-    assert!(
-        master
-            .cluster
-            .remove(&name, false)
-            .await
-            .unwrap_err()
-            .to_string()
-            .contains("the only copy")
-    );
-    master.cluster.drain(&name, true).await.unwrap();
-    poll("its copy keeps the drain open", async || {
-        has_alert(&master, "draining").await.then_some(())
-    })
-    .await;
-    master
-        .cluster
-        .set_setting("pins.target_copies", "1")
-        .await
-        .unwrap();
-    second.data.broken.store(false, Ordering::SeqCst);
-    poll("the copy has moved", async || {
-        master.cluster.retry_pins().await.unwrap();
-        (!holds(&first, &pin)).then_some(())
-    })
-    .await;
-    assert!(holds(&second, &pin));
-
-    // The last worker cannot pass its copies on.
-    master
-        .cluster
-        .drain(&second.net.local_peer().to_string(), true)
-        .await
-        .unwrap();
-    poll("the alerts", async || {
-        (has_alert(&master, "draining").await && has_alert(&master, "few-holders").await)
-            .then_some(())
-    })
-    .await;
-    second.cluster.leave(true).await.unwrap();
-    assert_eq!(second.data.left.load(Ordering::SeqCst), 1);
-    stop_all([first, second, master]).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_copy_of_a_member_that_was_just_removed_does_not_count() {
-    let master = Node::founder().await;
-    let workers = [
-        Node::joined(&master, Role::Worker).await,
-        Node::joined(&master, Role::Worker).await,
-    ];
-    master.cluster.pin_add(vec![cid(1)]).await.unwrap();
-    copied(&master, &[cid(1)], "two copies", |status| {
-        status.complete() == 2
-    })
-    .await;
-    master.data.broken.store(true, Ordering::SeqCst);
-    let [first, second] = workers
-        .each_ref()
-        .map(|worker| worker.net.local_peer().to_string());
-    master.cluster.remove(&first, false).await.unwrap();
-    let error = master.cluster.remove(&second, false).await.unwrap_err();
-    assert!(error.to_string().contains("the only copy"), "{error}");
-    stop_all(workers.into_iter().chain([master])).await;
-}
-
-/// After a switch of roles only its report tells of its copies, and a new leader has none.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_running_member_is_not_removed_before_it_has_reported_its_copies() {
-    let master = Node::founder().await;
-    master.cluster.pin_add(vec![cid(1)]).await.unwrap();
-    copied(&master, &[cid(1)], "a copy", |status| {
-        status.complete() == 1
-    })
-    .await;
-    let link = master.cluster.link().unwrap();
-    let peer = PeerId::random();
-    let member = model::MemberInfo {
-        peer,
-        storage_id: [1; 16],
-        role: Role::Worker,
-        addrs: Vec::new(),
-    };
-    let admitted = link
-        .propose_one(
-            state::Command::Admit {
-                member,
-                token_id: [0; 16],
-            },
-            TIMEOUT,
-        )
-        .await;
-    let Ok(state::Reply::Admitted { node, .. }) = admitted else {
-        panic!("{admitted:?}")
-    };
-    let check =
-        || crate::cluster::pins::server::check_copies_elsewhere(&master.services().pins, node);
-    poll("it is refused", async || {
-        check()
-            .err()
-            .filter(|error| error.to_string().contains("has not reported"))
-    })
-    .await;
-    drop(link);
-    master.stop().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_former_worker_keeps_its_copy_while_new_numbers_lack_their_minimum() {
-    let master = drained_founder().await;
-    let pin = cid(1);
-    let workers = [
-        Node::joined(&master, Role::Worker).await,
-        Node::joined(&master, Role::Worker).await,
-    ];
-    master
-        .cluster
-        .pin_add_to(Pool::new(Some(2), 3, None).unwrap(), vec![pin])
-        .await
-        .unwrap();
-    copied(&master, &[pin], "two copies", |status| {
-        status.complete() == 2
-    })
-    .await;
-    master
-        .cluster
-        .set_role(&workers[0].net.local_peer().to_string(), Role::Master)
-        .await
-        .unwrap();
-    workers[0].data.broken.store(true, Ordering::SeqCst);
-    master
-        .cluster
-        .pin_add_to(Pool::new(Some(2), 2, None).unwrap(), vec![pin])
-        .await
-        .unwrap();
-    copied(&master, &[pin], "a new copy", |status| {
-        status.target == 2 && status.complete() == 1 && status.replicas.len() == 2
-    })
-    .await;
-    let link = master.cluster.link().unwrap();
-    let ending =
-        crate::cluster::pins::superseded::end_of_move(&master.services().pins, &pin).unwrap();
-    assert_eq!(ending, Some(Vec::new()));
-    assert!(workers.iter().all(|worker| holds(worker, &pin)));
-    drop(link);
-    stop_all(workers.into_iter().chain([master])).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn of_two_holders_that_leave_at_once_one_stays() {
-    let master = Node::founder().await;
-    let workers = [
-        Node::joined(&master, Role::Worker).await,
-        Node::joined(&master, Role::Worker).await,
-    ];
-    master.cluster.pin_add(vec![cid(1)]).await.unwrap();
-    copied(&master, &[cid(1)], "two copies", |status| {
-        status.complete() == 2
-    })
-    .await;
-    master.data.broken.store(true, Ordering::SeqCst);
-    let left =
-        futures::future::join_all(workers.iter().map(|worker| worker.cluster.leave(false))).await;
-    let refusals: Vec<String> = left
-        .into_iter()
-        .filter_map(|left| Some(left.err()?.to_string()))
-        .collect();
-    assert!(
-        matches!(&refusals[..], [refusal] if refusal.contains("the only copy")),
-        "{refusals:?}"
-    );
-    stop_all(workers.into_iter().chain([master])).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -579,6 +373,7 @@ async fn a_holder_that_cannot_copy_gets_a_substitute() {
             .all(|member| member.state == "alive")
     })
     .await;
+
     workers[0].data.broken.store(true, Ordering::SeqCst);
     let pins: Vec<Cid> = (0..20).map(cid).collect();
     master.cluster.pin_add(pins.clone()).await.unwrap();
@@ -586,6 +381,7 @@ async fn a_holder_that_cannot_copy_gets_a_substitute() {
         status.complete() == 2
     })
     .await;
+
     assert!(
         pins.iter()
             .all(|pin| holds(&workers[1], pin) && holds(&workers[2], pin))
@@ -607,6 +403,7 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
             .all(|member| member.state == "alive")
     })
     .await;
+
     let [one, two, three] =
         [0, 10, 20].map(|first| (first..first + 10).map(cid).collect::<Vec<_>>());
     let pool = |target| Pool::new(None, target, None).unwrap();
@@ -621,6 +418,7 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
         .pin_add_to(pool(3), three.clone())
         .await
         .unwrap();
+
     let holders = |pin: &Cid| workers.iter().filter(|worker| holds(worker, pin)).count();
     let have = async |pins: &[Cid], copies: usize| {
         copied(&master, pins, "the target", |status| {
@@ -637,9 +435,7 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
     }
 
     // While the new copies fail, the old ones stay.
-    workers
-        .iter()
-        .for_each(|worker| worker.data.broken.store(true, Ordering::SeqCst));
+    set_broken(&workers, true);
     master
         .cluster
         .pin_add_to(pool(3), one.clone())
@@ -650,7 +446,7 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
         status
             .replicas
             .iter()
-            .filter(|copy| copy.state == "failed")
+            .filter(|copy| copy.is_failed())
             .count()
     };
     for pins in [&one, &three] {
@@ -660,6 +456,7 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
         .await;
     }
     assert!(one.iter().all(|pin| holders(pin) == 1) && three.iter().all(|pin| holders(pin) == 3));
+
     assert_eq!(
         master.cluster.pins(None).await.unwrap().pins.len(),
         30,
@@ -671,9 +468,8 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
         (3, 1),
         "the copy that will go is listed: {moving:?}"
     );
-    workers
-        .iter()
-        .for_each(|worker| worker.data.broken.store(false, Ordering::SeqCst));
+
+    set_broken(&workers, false);
     master.cluster.retry_pins().await.unwrap();
     have(&one, 3).await;
     have(&three, 2).await;
@@ -701,6 +497,7 @@ async fn pins_have_their_own_numbers_of_copies_and_change_them_without_a_loss() 
         .await
         .unwrap_err();
     assert!(error.to_string().contains("1/3/4, 1/4/5"), "{error}");
+
     workers[1]
         .cluster
         .pin_remove((0..120).map(cid).collect())
@@ -728,6 +525,7 @@ async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
         status.complete() == 1 && holds(&worker, &pin)
     })
     .await;
+
     let calls = || master.cluster.inner.parts.metrics.calls("replicas");
     let before = calls();
     // As between a master's start and its first reading of the state.
@@ -737,6 +535,7 @@ async fn a_leader_that_has_not_read_the_placement_takes_no_group_away() {
         .progress
         .groups
         .send_replace(Default::default());
+
     poll("the worker has asked twice", async || {
         master.cluster.retry_pins().await.unwrap();
         (calls() > before + 1).then_some(())
@@ -752,11 +551,15 @@ async fn a_pin_that_no_member_can_copy_does_not_keep_a_drained_one_a_holder() {
     let drained = Node::joined(&master, Role::Worker).await;
     let pins = [unavailable(0)];
     master.cluster.pin_add(pins.to_vec()).await.unwrap();
-    let fails_at = |status: &PinStatus, node: &Node| matches!(&status.replicas[..], [copy] if copy.peer == node.net.local_peer() && copy.state == "failed");
+    let fails_at = |status: &PinStatus, node: &Node| {
+        let peer = node.net.local_peer();
+        matches!(&status.replicas[..], [copy] if copy.peer == peer && copy.is_failed())
+    };
     copied(&master, &pins, "it has failed", |status| {
         fails_at(status, &drained)
     })
     .await;
+
     let other = Node::joined(&master, Role::Worker).await;
     master
         .cluster
@@ -782,6 +585,7 @@ async fn a_pin_that_only_a_lost_worker_has_does_not_keep_a_drained_one_a_holder(
     let drained = Node::joined(&master, Role::Worker).await;
     let lost = Node::joined(&master, Role::Worker).await;
     drained.data.broken.store(true, Ordering::SeqCst);
+
     let pins = [cid(1)];
     let lost_peer = lost.net.local_peer();
     master.cluster.pin_add(pins.to_vec()).await.unwrap();
@@ -789,11 +593,13 @@ async fn a_pin_that_only_a_lost_worker_has_does_not_keep_a_drained_one_a_holder(
         status.complete() == 1 && status.replicas.len() == 2
     })
     .await;
+
     lost.stop().await;
     poll("it is lost", async || {
         has_alert(&master, "member-lost").await.then_some(())
     })
     .await;
+
     let failing = async || {
         let node = Node::start().await;
         node.data.broken.store(true, Ordering::SeqCst);
@@ -801,6 +607,7 @@ async fn a_pin_that_only_a_lost_worker_has_does_not_keep_a_drained_one_a_holder(
     };
     let one = failing().await;
     let two = failing().await;
+
     master
         .cluster
         .drain(&drained.net.local_peer().to_string(), true)
@@ -832,6 +639,7 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
         .await
         .unwrap();
     leader.data.broken.store(true, Ordering::SeqCst);
+
     let maker = Node::with_kinds(&["echo"])
         .await
         .join(&leader, Role::Worker)
@@ -841,6 +649,7 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
     let copier = Node::joined(&leader, Role::Worker).await;
     let follower = Node::joined(&leader, Role::Master).await;
     follower.data.broken.store(true, Ordering::SeqCst);
+
     let mut expected = BTreeMap::from([(cid(0), maker.net.local_peer())]);
     for (n, origin) in (1..).zip([&maker, &follower, &leader]) {
         origin.cluster.pin_add(vec![cid(n)]).await.unwrap();
@@ -851,6 +660,7 @@ async fn a_member_that_copies_content_is_told_which_member_has_it() {
         .submit("echo", Some(cid(0)), BTreeMap::new(), Via::Gossip, TIMEOUT)
         .await
         .unwrap();
+
     poll("all are copied", async || {
         expected.keys().all(|cid| holds(&copier, cid)).then_some(())
     })
@@ -871,6 +681,7 @@ async fn a_later_copy_is_fetched_from_a_holder_instead_of_the_member_that_added_
         status.complete() == 1 && status.replicas.iter().all(|r| r.peer == peer)
     };
     copied(&master, &[pin], "the worker's copy", only_there).await;
+
     let copier = Node::joined(&master, Role::Worker).await;
     poll("a second copy", async || holds(&copier, &pin).then_some(())).await;
     assert_eq!(*copier.data.hints.lock(), [(pin, peer)].into());

@@ -16,6 +16,7 @@ async fn settings_are_changed_voted_on_and_rolled_back() {
             .value,
         2
     );
+
     let second = Node::joined(&first, Role::Master).await;
     let alert = async |node: &Node, open: bool| {
         let alerts = node.cluster.alerts().await.ok()?;
@@ -25,6 +26,7 @@ async fn settings_are_changed_voted_on_and_rolled_back() {
         alert(&first, true).await
     })
     .await;
+
     let third = Node::joined(&first, Role::Master).await;
     poll("the alert is over", async || alert(&second, false).await).await;
     let resources = poll("all have reported", async || {
@@ -53,6 +55,7 @@ async fn settings_are_changed_voted_on_and_rolled_back() {
             .contains("cluster config propose pins.min_copies 1"),
         "{refused}"
     );
+
     // None of three changes at the same time is lost.
     let (a, b, c) = tokio::join!(
         first.cluster.set_setting("pins.repair_delay", "7"),
@@ -73,6 +76,7 @@ async fn settings_are_changed_voted_on_and_rolled_back() {
         second.cluster.all_settings().await.unwrap().proposals,
         std::slice::from_ref(&proposal)
     );
+
     assert_eq!(
         second
             .cluster
@@ -91,19 +95,14 @@ async fn settings_are_changed_voted_on_and_rolled_back() {
             .kind(),
         Kind::NotFound
     );
+
     let value = async |name: &str| {
-        let settings = third.cluster.all_settings().await.unwrap();
-        (
-            settings
-                .settings
-                .iter()
-                .find(|setting| setting.name == name)
-                .unwrap()
-                .value,
-            settings.revision,
-        )
+        let all = third.cluster.all_settings().await.unwrap();
+        let setting = all.settings.iter().find(|setting| setting.name == name);
+        (setting.unwrap().value, all.revision)
     };
     assert_eq!(value("pins.min_copies").await, (3, 5));
+
     assert_eq!(
         first
             .cluster
@@ -114,6 +113,7 @@ async fn settings_are_changed_voted_on_and_rolled_back() {
         Kind::Denied,
         "that is guarded too"
     );
+
     assert_eq!(
         first
             .cluster
@@ -153,6 +153,7 @@ async fn revoked_tokens_admit_no_more() {
         .join(master.addrs(), &token, Role::Worker)
         .await
         .unwrap();
+
     let listed = master.cluster.tokens().await.unwrap();
     assert_eq!(
         (listed.len(), listed[0].role, listed[0].revoked),
@@ -166,6 +167,7 @@ async fn revoked_tokens_admit_no_more() {
             .unwrap()
             .revoked
     );
+
     let refused = late
         .cluster
         .join(master.addrs(), &token, Role::Worker)
@@ -177,6 +179,7 @@ async fn revoked_tokens_admit_no_more() {
     );
     let status = master.cluster.status().await.unwrap();
     assert_eq!(status.members.len(), 3, "those that joined with it stay");
+
     // A token without a record, as an older build makes it, is revoked by its text.
     let key = member_file::load_key(master.repo.dir()).unwrap().unwrap();
     let unlisted = Token::create(&key, [7; 16], Role::Leecher, u64::MAX);
@@ -199,6 +202,7 @@ async fn revoked_tokens_admit_no_more() {
             .kind(),
         Kind::Denied
     );
+
     assert!(matches!(
         worker.cluster.tokens().await,
         Err(ClusterError::NeedsMaster { .. })
@@ -220,9 +224,10 @@ async fn a_proposal_ends_after_a_week() {
         second.cluster.all_settings().await.unwrap().proposals.len(),
         1
     );
-    [&first, &second]
-        .iter()
-        .for_each(|master| master.cluster.set_clock_wrong(8 * 24 * 3_600_000));
+
+    for master in [&first, &second] {
+        master.cluster.set_clock_wrong(8 * 24 * 3_600_000);
+    }
     poll("it is not listed", async || {
         second
             .cluster
@@ -234,6 +239,7 @@ async fn a_proposal_ends_after_a_week() {
             .then_some(())
     })
     .await;
+
     assert_eq!(
         second
             .cluster
@@ -279,6 +285,7 @@ async fn a_master_that_has_just_joined_knows_the_pins_and_the_revoked_tokens() {
         .token_revoke(&token.to_string())
         .await
         .unwrap();
+
     let second = Node::joined(&first, Role::Master).await;
     let (page, joined) = tokio::join!(
         second.cluster.pins(None),
@@ -318,11 +325,13 @@ async fn alerts_stay_open_while_the_leader_changes() {
         .pin_add(vec![crate::base::cid::parse("bafkqaatcga").unwrap()])
         .await
         .unwrap();
+
     let others = [
         Node::joined(&first, Role::Master).await,
         Node::joined(&first, Role::Master).await,
     ];
     until(&first, "three voters", |status| voters(status) == 3).await;
+
     let is_open = async || {
         first
             .cluster
@@ -333,6 +342,7 @@ async fn alerts_stay_open_while_the_leader_changes() {
             .any(|alert| alert.name == "few-holders")
     };
     poll("the alert", async || is_open().await.then_some(())).await;
+
     for _ in 0..3 {
         first.cluster.transfer_leader(None).await.unwrap();
         assert!(is_open().await);

@@ -11,6 +11,7 @@ async fn removals_and_the_history_outgrow_their_strings() {
         (cluster.feature_level().await.unwrap() >= state::ROWS_LEVEL).then_some(())
     })
     .await;
+
     for seconds in 2..=50 {
         cluster
             .set_setting("pins.repair_delay", &seconds.to_string())
@@ -20,6 +21,7 @@ async fn removals_and_the_history_outgrow_their_strings() {
     assert_eq!(cluster.roll_back_settings(1).await.unwrap(), 51);
     let changes = cluster.all_settings().await.unwrap().changes;
     assert_eq!((changes.len(), &changes[50].after), (51, &changes[0].after));
+
     for _ in 0..12 {
         futures::future::try_join_all(
             (0..100).map(|_| cluster.remove_leecher(PeerId::random(), true)),

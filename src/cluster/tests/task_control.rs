@@ -10,15 +10,14 @@ async fn members_follow_tasks_and_only_their_authors_and_masters_cancel_them() {
         .await
         .join(&master, Role::Worker)
         .await;
-    let [author, other] = [
-        Node::joined(&master, Role::Leecher).await,
-        Node::joined(&master, Role::Leecher).await,
-    ];
+    let author = Node::joined(&master, Role::Leecher).await;
+    let other = Node::joined(&master, Role::Leecher).await;
     let submit = |kind| {
         author
             .cluster
             .submit(kind, None, BTreeMap::new(), Via::Direct, TIMEOUT)
     };
+
     worker.data.gate.send_replace(false);
     let running = submit("noop").await.unwrap().id;
     let mut seen = 0;
@@ -33,6 +32,7 @@ async fn members_follow_tasks_and_only_their_authors_and_masters_cancel_them() {
         (record.state == TaskState::Assigned).then_some(record)
     });
     let assigned = assigned.await;
+
     let explained = other.cluster.explain_task(running).await.unwrap();
     assert!(
         explained.reason.contains("runs attempt 1") && explained.members.is_empty(),
@@ -53,6 +53,7 @@ async fn members_follow_tasks_and_only_their_authors_and_masters_cancel_them() {
         (output.worker, output.fence),
         (Some(worker.net.local_peer()), assigned.fence)
     );
+
     // Another attempt is read from its start.
     let old = Some(Fence { epoch: 1, index: 1 });
     assert_eq!(
@@ -105,6 +106,7 @@ async fn members_follow_tasks_and_only_their_authors_and_masters_cancel_them() {
             .unwrap()
             .is_empty()
     );
+
     assert_eq!(
         other.cluster.cancel_task(waiting).await.unwrap_err().kind(),
         Kind::Denied
@@ -126,6 +128,7 @@ async fn members_follow_tasks_and_only_their_authors_and_masters_cancel_them() {
         master.cluster.cancel_task(running).await.unwrap().state,
         TaskState::Cancelled
     );
+
     worker.data.gate.send_replace(true);
     let again = other.cluster.retry_task(running, TIMEOUT).await.unwrap().id;
     other.cluster.wait_outcome(again, TIMEOUT).await.unwrap();
@@ -145,6 +148,7 @@ async fn a_worker_that_is_about_to_stop_returns_its_tasks() {
         (raft.state().level().unwrap() == state::FEATURE_LEVEL).then_some(())
     })
     .await;
+
     let stopping = Node::joined(&master, Role::Worker).await;
     stopping.data.gate.send_replace(false);
     let task = master
@@ -166,6 +170,7 @@ async fn a_worker_that_is_about_to_stop_returns_its_tasks() {
         record.state == TaskState::Pending || record.attempts == 2,
         "{record:?}"
     );
+
     master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
     assert_eq!(
         master.cluster.task(task).await.unwrap().worker,
@@ -178,7 +183,10 @@ async fn a_worker_that_is_about_to_stop_returns_its_tasks() {
         .collect();
     assert_eq!(
         failures,
-        [(stopping.net.local_peer(), "its worker was stopped")]
+        [(
+            stopping.net.local_peer(),
+            "the worker shut down before the task finished"
+        )]
     );
     stop_all([stopping, other, master]).await;
 }
@@ -196,6 +204,7 @@ async fn a_worker_that_is_about_to_stop_keeps_the_last_attempt_of_a_task() {
         .await
         .unwrap()
         .id;
+
     let record = || raft.state().task(&task).unwrap().unwrap();
     for attempt in 1..=state::MAX_ATTEMPTS {
         poll("it is assigned", async || {
@@ -216,6 +225,7 @@ async fn a_worker_that_is_about_to_stop_keeps_the_last_attempt_of_a_task() {
                 .unwrap();
         }
     }
+
     let runs = async || {
         master
             .cluster
@@ -251,6 +261,7 @@ async fn the_output_of_a_task_is_followed_past_the_loss_of_its_worker() {
         .await
         .unwrap()
         .id;
+
     let read = async |attempt, offset| {
         reader
             .cluster
@@ -258,6 +269,7 @@ async fn the_output_of_a_task_is_followed_past_the_loss_of_its_worker() {
             .await
     };
     let first = poll("it runs", async || read(None, 0).await.unwrap().fence).await;
+
     lost.stop().await;
     let silent = read(Some(first), 7).await.unwrap();
     assert_eq!(
@@ -275,13 +287,14 @@ async fn the_output_of_a_task_is_followed_past_the_loss_of_its_worker() {
         Some(read(Some(first), 7).await.unwrap()).filter(|part| !part.running)
     });
     assert_eq!(ended.await.data, b"printed");
+
     let peer = next.net.local_peer();
     next.stop().await;
     let error = read(None, 0).await.unwrap_err();
     assert!(
         error
             .to_string()
-            .contains(&format!("only {peer} has what the task printed")),
+            .contains(&format!("the task's output: only {peer} has it")),
         "{error}"
     );
     stop_all([reader, master]).await;

@@ -20,6 +20,7 @@ async fn an_unknown_kind_is_refused_with_a_list_of_known_kinds() {
         )
         .await
         .unwrap();
+
     // Without any worker only a kind that looks like a misspelling is refused.
     let error = submit(&master, "nop", Via::Direct).await.unwrap_err();
     assert!(
@@ -41,6 +42,7 @@ async fn an_unknown_kind_is_refused_with_a_list_of_known_kinds() {
             "{error}"
         );
     }
+
     // A gossiped task is accepted, and fails at once.
     let task = submit(&leecher, "nop", Via::Gossip).await.unwrap().id;
     let outcome = leecher.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
@@ -71,6 +73,7 @@ async fn an_unknown_kind_is_refused_with_a_list_of_known_kinds() {
             .await
             .contains("1 of 1 workers are away")
     );
+
     let back = CountingDataPlane {
         kinds: vec!["own".into()],
         ..CountingDataPlane::default()
@@ -88,19 +91,21 @@ async fn a_custom_kind_waits_for_the_first_worker_that_runs_it() {
         submit(&master, "rendering", Via::Gossip).await,
     ];
     let tasks = tasks.map(|submitted| submitted.unwrap().id);
+
     for task in tasks {
         let waits = poll("what it waits for", async || {
             master.cluster.task_waits(task).await.unwrap()
         })
         .await;
-        let said = [
+        let expected = [
             "'rendering'",
             "No worker is admitted",
             "ipfs-kit cluster token create",
             "daemon --join",
         ];
-        assert!(said.iter().all(|part| waits.contains(part)), "{waits}");
+        assert!(expected.iter().all(|part| waits.contains(part)), "{waits}");
     }
+
     let worker = Node::with_kinds(&["rendering"])
         .await
         .join(&master, Role::Worker)
@@ -109,6 +114,7 @@ async fn a_custom_kind_waits_for_the_first_worker_that_runs_it() {
         master.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
         assert_eq!(master.cluster.task_waits(task).await.unwrap(), None);
     }
+
     // The task waits for a worker that is full.
     worker.data.gate.send_replace(false);
     let mut last = None;
@@ -121,6 +127,7 @@ async fn a_custom_kind_waits_for_the_first_worker_that_runs_it() {
             .await
             .contains("no worker has a free slot")
     );
+
     worker.data.gate.send_replace(true);
     master
         .cluster

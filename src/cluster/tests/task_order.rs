@@ -4,7 +4,7 @@ use super::*;
 
 /// Submits tasks with a priority; returns their ids.
 async fn submit(node: &Node, priority: u8, count: usize) -> Vec<TaskId> {
-    let mut out = Vec::new();
+    let mut ids = Vec::new();
     for _ in 0..count {
         let cluster = &node.cluster;
         let sent = cluster.submit_with_priority(
@@ -15,9 +15,9 @@ async fn submit(node: &Node, priority: u8, count: usize) -> Vec<TaskId> {
             Via::Direct,
             TIMEOUT,
         );
-        out.push(sent.await.unwrap().id);
+        ids.push(sent.await.unwrap().id);
     }
-    out
+    ids
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -29,27 +29,30 @@ async fn authors_take_turns_and_priority_brings_tasks_forward() {
         status.members.iter().any(|m| m.role == Role::Worker)
     })
     .await;
+
     // The worker has eight slots and ends none.
     worker.data.gate.send_replace(false);
     let many = submit(&master, 0, 60).await;
     let few = submit(&leecher, 0, 4).await;
     let urgent = submit(&master, 20, 1).await;
     worker.data.gate.send_replace(true);
+
     let mut ended = Vec::new();
     for id in many.iter().chain(&few).chain(&urgent) {
         master.cluster.wait_outcome(*id, TIMEOUT).await.unwrap();
         ended.push((master.cluster.task(*id).await.unwrap().changed_index, *id));
     }
     ended.sort_unstable();
-    let place = |id: &TaskId| ended.iter().position(|(_, other)| other == id).unwrap();
+
+    let rank = |id: &TaskId| ended.iter().position(|(_, other)| other == id).unwrap();
     // Behind the eight that ran already come at most those that are assigned while these end, then
     // they take turns.
-    let last = few.iter().map(place).max().unwrap();
+    let last = few.iter().map(rank).max().unwrap();
     assert!(last < 40, "the leecher's last task was number {last} of 65");
     assert!(
-        place(&urgent[0]) < 40,
+        rank(&urgent[0]) < 40,
         "the urgent task was number {} of 65",
-        place(&urgent[0])
+        rank(&urgent[0])
     );
     stop_all([leecher, worker, master]).await;
 }
@@ -69,6 +72,7 @@ async fn an_author_with_too_many_tasks_waits_and_others_do_not() {
         .set_setting("tasks.per_author", "12")
         .await
         .unwrap();
+
     let limit = Duration::from_secs(5);
     let one = async || {
         master
@@ -81,6 +85,7 @@ async fn an_author_with_too_many_tasks_waits_and_others_do_not() {
         refused.to_string().contains("tasks.per_author"),
         "{refused}"
     );
+
     submit(&leecher, 0, 12).await;
     // A member that calls a master learns the same reason.
     let further = async || {
@@ -96,6 +101,7 @@ async fn an_author_with_too_many_tasks_waits_and_others_do_not() {
         _ => None,
     })
     .await;
+
     worker.data.gate.send_replace(true);
     poll("there is capacity again", async || one().await.ok()).await;
     stop_all([leecher, worker, master]).await;

@@ -4,7 +4,7 @@ use super::*;
 use crate::base::PeerId;
 
 /// Submits a task by RPC, waits for its outcome, and returns the member that ran it.
-async fn ran(node: &Node, kind: &str) -> PeerId {
+async fn run_task(node: &Node, kind: &str) -> PeerId {
     let submitted = node
         .cluster
         .submit(kind, None, BTreeMap::new(), Via::Direct, TIMEOUT)
@@ -13,6 +13,7 @@ async fn ran(node: &Node, kind: &str) -> PeerId {
     runner(node, submitted.id).await
 }
 
+/// Waits for a task to complete, and returns the member that ran it.
 async fn runner(node: &Node, task: TaskId) -> PeerId {
     let outcome = node.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
     let ReceiptBody::Outcome {
@@ -31,13 +32,14 @@ async fn a_master_runs_tasks_that_no_worker_can() {
     let master = Node::with_kinds(&["noop", "echo"]).await;
     master.cluster.init().await.unwrap();
     let own = master.net.local_peer();
-    assert_eq!(ran(&master, "noop").await, own);
+    assert_eq!(run_task(&master, "noop").await, own);
     let published = master
         .cluster
         .submit("noop", None, BTreeMap::new(), Via::Gossip, TIMEOUT)
         .await
         .unwrap();
     assert_eq!(runner(&master, published.id).await, own);
+
     // Its outputs become cluster pins, as a worker's do.
     let input: Cid = "bafkqaaa".parse().unwrap();
     let submitted = master
@@ -58,12 +60,13 @@ async fn a_master_runs_tasks_that_no_worker_can() {
     // Once a worker is admitted, it runs its kinds; the master runs the others.
     let worker = Node::joined(&master, Role::Worker).await;
     for _ in 0..3 {
-        assert_eq!(ran(&master, "noop").await, worker.net.local_peer());
+        assert_eq!(run_task(&master, "noop").await, worker.net.local_peer());
     }
-    assert_eq!(ran(&worker, "echo").await, own);
+    assert_eq!(run_task(&worker, "echo").await, own);
+
     // When the worker has stopped, the master runs them again.
     worker.stop().await;
-    assert_eq!(ran(&master, "noop").await, own);
+    assert_eq!(run_task(&master, "noop").await, own);
     master.stop().await;
 }
 
@@ -76,6 +79,7 @@ async fn a_master_finishes_its_tasks_after_a_leadership_transfer() {
         voters(s) == 3 && s.leader.is_some()
     })
     .await;
+
     let masters = [first, second, third];
     for master in &masters {
         master.data.gate.send_replace(false);
@@ -87,6 +91,7 @@ async fn a_master_finishes_its_tasks_after_a_leadership_transfer() {
         .unwrap();
     let runs = |m: &&Node| m.data.runs.load(Ordering::SeqCst) > 0;
     let runs = poll("a master runs it", async || masters.iter().find(runs)).await;
+
     // First it becomes the leader, then another master does.
     let raft = runs.cluster.raft().unwrap();
     let own = raft.status().node;
@@ -105,6 +110,7 @@ async fn a_master_finishes_its_tasks_after_a_leadership_transfer() {
         };
         poll("the leadership is transferred", handed).await;
     }
+
     for master in &masters {
         master.data.gate.send_replace(true);
     }
@@ -124,6 +130,7 @@ async fn without_a_leader_a_master_reports_no_task_as_unknown() {
     // The second of two masters is a learner.
     let second = Node::joined(&first, Role::Master).await;
     until(&second, "a leader", |s| s.leader.is_some()).await;
+
     let dir = second.stop().await;
     let task = first
         .cluster
@@ -163,6 +170,7 @@ async fn without_a_leader_a_master_reports_no_task_as_unknown() {
         .await
         .unwrap();
     second.cluster.wait_outcome(task, TIMEOUT).await.unwrap();
+
     for node in [&first, &second] {
         assert!(matches!(
             node.cluster.task(unknown).await,

@@ -11,6 +11,7 @@ async fn masters_without_the_log_are_not_promoted() {
         .token_create(Role::Master, TIMEOUT)
         .await
         .unwrap();
+
     // Two admitted masters that send heartbeats, but run no Raft.
     let mut silent = Vec::new();
     for _ in 0..2 {
@@ -26,6 +27,7 @@ async fn masters_without_the_log_are_not_promoted() {
             .unwrap();
         silent.push((node, joined.admission.certificate));
     }
+
     let send_heartbeats = async || {
         for (node, certificate) in &silent {
             let ask = rpc::RpcRequest::Hello {
@@ -41,12 +43,14 @@ async fn masters_without_the_log_are_not_promoted() {
                 .unwrap();
         }
     };
+
     let raft = first.cluster.raft().unwrap();
     let listening = async || {
         send_heartbeats().await;
         (raft.status().learners.len() == 2).then_some(())
     };
     poll("both are to listen", listening).await;
+
     // Longer than the leader takes to promote two learners that hold the log.
     let mut heartbeats = 0;
     let waited = async || {
@@ -56,12 +60,14 @@ async fn masters_without_the_log_are_not_promoted() {
     };
     poll("thirty heartbeats", waited).await;
     assert_eq!(raft.status().voters.len(), 1);
+
     // If they were voters, there would be no majority and no task would be accepted.
     first
         .cluster
         .submit("noop", None, BTreeMap::new(), Via::Direct, TIMEOUT)
         .await
         .unwrap();
+
     for (node, _) in silent {
         node.stop().await;
     }
@@ -75,6 +81,7 @@ async fn a_removed_voter_is_replaced_and_an_unfinished_change_completed() {
     for _ in 0..3 {
         masters.push(Node::joined(&masters[0], Role::Master).await);
     }
+
     let leader = async || {
         let leads = |m: &&Node| m.cluster.raft().unwrap().status().is_leader;
         masters
@@ -96,6 +103,7 @@ async fn a_removed_voter_is_replaced_and_an_unfinished_change_completed() {
         )
         .await
     };
+
     let (_, status) = settled(3, 1).await;
     let spare = status.learners[0].0;
     let removed = status
@@ -104,6 +112,7 @@ async fn a_removed_voter_is_replaced_and_an_unfinished_change_completed() {
         .map(|(node, _)| *node)
         .find(|node| *node != status.node)
         .unwrap();
+
     let link = masters[0].cluster.link().unwrap();
     link.propose_one(Command::Remove { node: removed }, TIMEOUT)
         .await
@@ -128,6 +137,7 @@ async fn five_masters_join_at_once_and_one_of_six_stands_by() {
     let first = Node::founder().await;
     let others =
         futures::future::join_all((0..5).map(|_| Node::joined(&first, Role::Master))).await;
+
     for master in &others {
         until(master, "six masters, five voters", |s| {
             s.members.len() == 6 && voters(s) == 5
@@ -152,6 +162,7 @@ async fn a_standby_master_takes_the_vote_of_a_dead_one() {
     let standby = Node::joined(&first, Role::Master).await;
     let peer = standby.net.local_peer();
     let dead_peer = dead.net.local_peer();
+
     dead.stop().await;
     let mut status = standby.cluster.raft().unwrap().watch();
     let grace = Duration::from_millis(plan::voters::LOST_FOR_GOOD_MS);
