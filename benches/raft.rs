@@ -30,6 +30,7 @@ use tokio_util::compat::TokioAsyncReadCompatExt;
 
 type Listeners = Arc<Mutex<HashMap<(PeerId, StreamKind), mpsc::Sender<InboundStream>>>>;
 
+/// Connects masters by in-memory pipes.
 struct LocalLink {
     me: PeerId,
     listeners: Listeners,
@@ -50,6 +51,7 @@ impl Link for LocalLink {
                 .get(&(to.peer, kind))
                 .cloned()
                 .ok_or("no listener")?;
+
             let (near, far) = io::duplex(256 * 1024);
             let stream: BoxDuplex = Box::new(far.compat());
             listener
@@ -61,12 +63,16 @@ impl Link for LocalLink {
     }
 
     fn accept(&self, kind: StreamKind) -> mpsc::Receiver<InboundStream> {
-        let (to, out) = mpsc::channel(64);
-        self.listeners.lock().unwrap().insert((self.me, kind), to);
-        out
+        let (sender, receiver) = mpsc::channel(64);
+        self.listeners
+            .lock()
+            .unwrap()
+            .insert((self.me, kind), sender);
+        receiver
     }
 }
 
+/// Starts master number `n`, with its repo below `dir`.
 async fn master(
     dir: &Path,
     n: u8,
@@ -77,6 +83,7 @@ async fn master(
     let key = repo.keypair().public();
     let node = NodeId::new(1, n.into());
     let peer = key.to_peer_id();
+
     let cluster = ClusterKey::from_seed([9; 32]);
     let subject = Subject {
         peer_key: key,
@@ -88,6 +95,7 @@ async fn master(
         cluster: cluster.id(),
         certificate: cluster.certify(subject, 0),
     };
+
     let options = RaftOptions {
         node,
         repo,
@@ -110,8 +118,9 @@ async fn master(
     )
 }
 
-async fn measure(raft: &Raft, clients: usize, length: Duration) {
-    let end = Instant::now() + length;
+/// Proposes commands from concurrent clients, and prints their rate and latencies.
+async fn measure(raft: &Raft, clients: usize, duration: Duration) {
+    let end = Instant::now() + duration;
     let running = (0..clients).map(|_| {
         let raft = raft.clone();
         tokio::spawn(async move {
@@ -128,16 +137,18 @@ async fn measure(raft: &Raft, clients: usize, length: Duration) {
             times
         })
     });
+
     let all = futures::future::join_all(running).await;
     let mut times: Vec<u128> = all.into_iter().flat_map(Result::unwrap).collect();
     times.sort_unstable();
-    let rate = times.len() as f64 / length.as_secs_f64();
-    let at = |q: f64| times[((times.len() - 1) as f64 * q) as usize];
+
+    let rate = times.len() as f64 / duration.as_secs_f64();
+    let quantile = |q: f64| times[((times.len() - 1) as f64 * q) as usize];
     println!(
         "{clients:4} clients: {rate:8.0} commands/s, p50 {} us, p99 {} us, max {} us",
-        at(0.5),
-        at(0.99),
-        at(1.0)
+        quantile(0.5),
+        quantile(0.99),
+        quantile(1.0)
     );
 }
 
@@ -150,9 +161,11 @@ async fn main() {
     let dir = tempfile::tempdir().unwrap();
     let tasks = Tasks::new();
     let listeners = Listeners::default();
+
     let (first, _, me) = master(dir.path(), 1, &listeners, &tasks).await;
     first.initialize(me).await.unwrap();
     first.watch().wait_for(|s| s.is_leader).await.unwrap();
+
     let mut others = Vec::new();
     for n in 2..=3 {
         let (raft, node, info) = master(dir.path(), n, &listeners, &tasks).await;
@@ -163,6 +176,7 @@ async fn main() {
         .promote(others.iter().map(|(_, node)| *node).collect())
         .await
         .unwrap();
+
     for clients in [1, 64, 256] {
         measure(&first, clients, Duration::from_secs(seconds)).await;
     }

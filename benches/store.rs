@@ -27,6 +27,7 @@ fn repo() -> (tempfile::TempDir, Repo, Runtime) {
     (dir, repo, runtime.expect("the runtime starts"))
 }
 
+/// Creates 1 MiB of distinct blocks of this size.
 fn batch(block_bytes: usize) -> Vec<NewBlock> {
     (0..(1 << 20) / block_bytes)
         .map(|_| {
@@ -44,6 +45,7 @@ fn batch(block_bytes: usize) -> Vec<NewBlock> {
 #[divan::bench(args = [262_144, 1024], sample_count = 300, sample_size = 1)]
 fn put_and_sync_1_mib(bencher: Bencher<'_, '_>, block_bytes: usize) {
     let (_dir, repo, runtime) = repo();
+
     bencher
         .counter(BytesCount::new(1u64 << 20))
         .with_inputs(|| batch(block_bytes))
@@ -64,6 +66,7 @@ fn get(bencher: Bencher<'_, '_>, block_bytes: usize) {
     runtime
         .block_on(repo.blocks().put(blocks))
         .expect("it stores");
+
     let mut at = 0;
     bencher
         .counter(BytesCount::new(block_bytes))
@@ -76,6 +79,7 @@ fn get(bencher: Bencher<'_, '_>, block_bytes: usize) {
         });
 }
 
+/// Appends entries, and waits until they are durable.
 fn append(wal: &Wal, entries: Vec<(u64, Bytes)>) {
     let (tx, rx) = mpsc::sync_channel(1);
     wal.append(
@@ -91,6 +95,7 @@ fn wal_append(bencher: Bencher<'_, '_>, entries: u64) {
     let (_dir, repo, _runtime) = repo();
     let (wal, _) = repo.open_wal("bench").expect("the log opens");
     let entry = Bytes::from(vec![0x5a; 256]);
+
     let mut next = 0;
     bencher.counter(ItemsCount::new(entries)).bench_local(|| {
         append(
@@ -110,11 +115,12 @@ fn bare_file_append(bencher: Bencher<'_, '_>, entries: u64) {
         file.write_all(&vec![0; 1 << 20]).expect("there is space");
     }
     file.sync_all().expect("it syncs");
+
     let bytes = vec![0x5a; entries as usize * 256];
-    let mut at = 0;
+    let mut offset = 0;
     bencher.counter(ItemsCount::new(entries)).bench_local(|| {
-        file.write_all_at(&bytes, at).expect("there is space");
+        file.write_all_at(&bytes, offset).expect("there is space");
         file.sync_data().expect("it syncs");
-        at += bytes.len() as u64;
+        offset += bytes.len() as u64;
     });
 }

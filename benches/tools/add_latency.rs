@@ -31,25 +31,29 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
     let file = Path::new(file);
     let count = count.parse::<usize>()?;
     let client = Client::connect(api)?;
-    let over = Arc::new(AtomicBool::new(false));
+
+    let stdin_closed = Arc::new(AtomicBool::new(false));
     if count == 0 {
-        let over = Arc::clone(&over);
+        let stdin_closed = Arc::clone(&stdin_closed);
         std::thread::spawn(move || {
             let _ = std::io::stdin().read_to_end(&mut Vec::new());
-            over.store(true, Ordering::Release);
+            stdin_closed.store(true, Ordering::Release);
         });
     }
+
     let mut state = std::time::SystemTime::now()
         .duration_since(std::time::UNIX_EPOCH)?
         .as_nanos() as u64
         | 1;
     let mut bytes = vec![0; BYTES];
     let mut times = Vec::new();
-    while if count > 0 {
-        times.len() < count
-    } else {
-        !over.load(Ordering::Acquire) || times.is_empty()
-    } {
+    let is_done = |adds: usize| match count {
+        0 => stdin_closed.load(Ordering::Acquire) && adds > 0,
+        _ => adds >= count,
+    };
+
+    while !is_done(times.len()) {
+        // A linear congruential generator gives each add new bytes.
         for part in bytes.chunks_exact_mut(8) {
             state = state
                 .wrapping_mul(6_364_136_223_846_793_005)
@@ -57,6 +61,7 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
             part.copy_from_slice(&(state ^ state >> 29).to_le_bytes());
         }
         std::fs::write(file, &bytes)?;
+
         let begin = Instant::now();
         client
             .add(
@@ -71,6 +76,7 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         times.push(begin.elapsed());
         tokio::time::sleep(PAUSE).await;
     }
+
     for time in times {
         println!("{:.2}", time.as_secs_f64() * 1000.0);
     }

@@ -30,6 +30,7 @@ struct Idle {
 fn transport(name: &str, key: &Keypair) -> Result<Boxed<(PeerId, StreamMuxerBox)>, Fail> {
     let tcp = tcp::tokio::Transport::default().upgrade(Version::V1Lazy);
     let yamux = yamux::Config::default();
+
     match name {
         "noise" => Ok(tcp
             .authenticate(noise::Config::new(key)?)
@@ -42,8 +43,8 @@ fn transport(name: &str, key: &Keypair) -> Result<Boxed<(PeerId, StreamMuxerBox)
         "quic" => {
             let mut config = quic::Config::new(key);
             // As in go-libp2p, which most peers run.
-            (config.max_idle_timeout, config.keep_alive_interval) =
-                (30_000, Duration::from_secs(15));
+            config.max_idle_timeout = 30_000;
+            config.keep_alive_interval = Duration::from_secs(15);
             Ok(quic::tokio::Transport::new(config)
                 .map(|(peer, muxer), _| (peer, StreamMuxerBox::new(muxer)))
                 .boxed())
@@ -57,6 +58,7 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
     let [address, count, name] = *arguments else {
         return Err(USAGE.into());
     };
+
     for _ in 0..count.parse::<usize>()? {
         let key = Keypair::generate_ed25519();
         let behaviour = Idle {
@@ -73,6 +75,7 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
             key.public().to_peer_id(),
             config,
         );
+
         swarm.dial(address.parse::<Multiaddr>()?)?;
         loop {
             match swarm.select_next_some().await {
@@ -83,6 +86,7 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         }
         tokio::spawn(swarm.count());
     }
+
     println!("connected");
     Ok(tokio::signal::ctrl_c().await?)
 }

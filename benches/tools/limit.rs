@@ -24,13 +24,14 @@ use ring::digest::{SHA256, digest};
 use crate::Fail;
 
 const PIECE_BYTES: usize = 256 * 1024;
-/// The queue of pieces between two steps.
+/// The capacity of the queue between two steps, in pieces.
 const QUEUE: usize = 16;
 
 pub fn run(arguments: &[&str]) -> Result<(), Fail> {
     if let ["syncs", file, count] = arguments {
         return syncs(Path::new(file), count.parse()?);
     }
+
     let begin = Instant::now();
     match arguments {
         ["import", file, dir] => import(Path::new(file), Path::new(dir))?,
@@ -42,10 +43,13 @@ pub fn run(arguments: &[&str]) -> Result<(), Fail> {
         )?,
         _ => {
             return Err(
-                "usage: limit import FILE DIR | limit files DIR FOLDERS FILES BYTES | limit syncs FILE COUNT".into()
+                "usage: limit import FILE DIR | limit files DIR FOLDERS FILES BYTES | \
+             limit syncs FILE COUNT"
+                    .into(),
             );
         }
     }
+
     println!("{:.3}", begin.elapsed().as_secs_f64());
     Ok(())
 }
@@ -64,6 +68,7 @@ fn import(file: &Path, dir: &Path) -> Result<(), Fail> {
             }
         }
     });
+
     let (to_hash, hashing) = sync_channel::<Vec<u8>>(QUEUE);
     let (to_write, writing) = sync_channel::<Vec<u8>>(QUEUE);
     let hasher = thread::spawn(move || -> Result<(), Fail> {
@@ -73,6 +78,7 @@ fn import(file: &Path, dir: &Path) -> Result<(), Fail> {
         }
         Ok(())
     });
+
     let mut target = File::create_new(dir.join("segment"))?;
     let writer = thread::spawn(move || -> Result<(), Fail> {
         for piece in writing {
@@ -80,18 +86,19 @@ fn import(file: &Path, dir: &Path) -> Result<(), Fail> {
         }
         Ok(target.sync_data()?)
     });
+
     let (mut socket, _) = listener.accept()?;
     loop {
         let mut piece = Vec::with_capacity(PIECE_BYTES);
-        if (&mut socket)
+        let count = (&mut socket)
             .take(PIECE_BYTES as u64)
-            .read_to_end(&mut piece)?
-            == 0
-        {
+            .read_to_end(&mut piece)?;
+        if count == 0 {
             break;
         }
         to_hash.send(piece)?;
     }
+
     drop(to_hash);
     for step in [sender, hasher, writer] {
         step.join().map_err(|_| "a step panicked")??;
@@ -101,10 +108,12 @@ fn import(file: &Path, dir: &Path) -> Result<(), Fail> {
 
 fn syncs(file: &Path, count: usize) -> Result<(), Fail> {
     const BYTES: usize = 500;
-    // Allocated before, so that a sync writes the data only.
+
+    // Preallocated, so that a sync writes only the data.
     let file = File::create(file)?;
     file.write_all_at(&vec![0; count * BYTES], 0)?;
     file.sync_all()?;
+
     let mut times = Vec::with_capacity(count);
     for round in 0..count {
         thread::sleep(Duration::from_millis(2));
@@ -113,15 +122,16 @@ fn syncs(file: &Path, count: usize) -> Result<(), Fail> {
         file.sync_data()?;
         times.push(begin.elapsed());
     }
+
     times.sort();
-    let at = |part: f64| {
+    let quantile_ms = |part: f64| {
         times[((times.len() - 1) as f64 * part).round() as usize].as_secs_f64() * 1000.0
     };
     println!(
         "disk sync p50 {:.2} p99 {:.2} max {:.2} n {count}",
-        at(0.5),
-        at(0.99),
-        at(1.0)
+        quantile_ms(0.5),
+        quantile_ms(0.99),
+        quantile_ms(1.0)
     );
     Ok(())
 }

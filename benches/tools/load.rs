@@ -39,9 +39,9 @@ struct BatchReply {
 }
 
 async fn batch(client: &Client, direct: bool, size: usize) -> Result<(), Fail> {
-    let order =
+    let request =
         json!({"tasks": vec![json!({"kind": "noop"}); size], "direct": direct, "wait_ms": 20_000});
-    let reply: BatchReply = client.post_json("/api/v1/tasks/batch", &order).await?;
+    let reply: BatchReply = client.post_json("/api/v1/tasks/batch", &request).await?;
     match reply.tasks.iter().find(|task| task.state != "completed") {
         Some(task) => Err(format!("{task:?}").into()),
         None => Ok(()),
@@ -49,11 +49,12 @@ async fn batch(client: &Client, direct: bool, size: usize) -> Result<(), Fail> {
 }
 
 async fn task(client: &Client, direct: bool, wait_ms: Option<u64>) -> Result<(), Fail> {
-    let order = json!({"kind": "noop", "direct": direct, "wait_ms": wait_ms});
-    let mut task: TaskReply = client.post_json("/api/v1/tasks", &order).await?;
+    let request = json!({"kind": "noop", "direct": direct, "wait_ms": wait_ms});
+    let mut task: TaskReply = client.post_json("/api/v1/tasks", &request).await?;
     if task.outcome_index.is_none() {
         task = client.task_wait(&task.id).await?;
     }
+
     if task.state == "completed" {
         Ok(())
     } else {
@@ -78,27 +79,28 @@ async fn change_pin(client: &Client, route: &'static str, number: u64) -> Result
 
 #[tokio::main(flavor = "current_thread")]
 pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
-    let (url, what, clients, seconds) = match *arguments {
-        [url, what, clients, seconds] if WORK.contains(&what) => {
-            (url, what, clients.parse::<usize>()?, seconds)
+    let (url, work, clients, seconds) = match *arguments {
+        [url, work, clients, seconds] if WORK.contains(&work) => {
+            (url, work, clients.parse::<usize>()?, seconds)
         }
         _ => return Err(format!("usage: load API_URL {} CLIENTS SECONDS", WORK.join("|")).into()),
     };
-    let size = if what.ends_with("batches") {
+    let size = if work.ends_with("batches") {
         clients.clamp(1, BATCH_TASKS)
     } else {
         1
     };
 
-    let length = Duration::from_secs(seconds.parse()?);
+    let duration = Duration::from_secs(seconds.parse()?);
     let began = Instant::now();
     let one_client = async |_| {
         let client = Client::connect(url)?.with_timeout(Some(Duration::from_secs(60)));
         let mut times = Vec::new();
         let mut number = 0;
-        while began.elapsed() < length {
+
+        while began.elapsed() < duration {
             let start = Instant::now();
-            match what {
+            match work {
                 "tasks" => task(&client, true, Some(5_000)).await?,
                 "receipts" => task(&client, true, None).await?,
                 "pubsub" => task(&client, false, None).await?,
@@ -125,6 +127,7 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         }
         Ok::<_, Fail>(times)
     };
+
     let mut times = futures::future::try_join_all((0..clients / size).map(one_client))
         .await?
         .concat();

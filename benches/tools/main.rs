@@ -24,6 +24,7 @@ type Fail = Box<dyn std::error::Error + Send + Sync>;
 fn main() -> Result<(), Fail> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
+
     match arguments.as_slice() {
         ["add_latency", rest @ ..] => add_latency::run(rest),
         ["crash_writer", rest @ ..] => crash_writer::run(rest),
@@ -35,7 +36,8 @@ fn main() -> Result<(), Fail> {
         ["task_latency", rest @ ..] => task_latency::run(rest),
         ["workers", rest @ ..] => workers::run(rest),
         _ => Err(
-            "usage: tools add_latency|crash_writer|idle_peers|limit|load|pin_many|raw_stream|task_latency|workers ARGUMENT…"
+            "usage: tools add_latency|crash_writer|idle_peers|limit|load|pin_many|raw_stream|\
+             task_latency|workers ARGUMENT…"
                 .into(),
         ),
     }

@@ -22,24 +22,28 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
         return Err("usage: pin_many HOST:PORT < CIDS".into());
     };
     let cids: Vec<String> = io::stdin().lock().lines().collect::<Result<_, _>>()?;
+
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     let (mut sender, connection) =
         hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
     tokio::spawn(connection);
+
     let begin = Instant::now();
     for cid in &cids {
         let request = Request::post(format!("/api/v0/pin/add?arg={cid}"))
             .header(HOST, *address)
             .body(Empty::<Bytes>::new())?;
         sender.ready().await?;
-        let answer = sender.send_request(request).await?;
-        let status = answer.status();
-        let body = answer.into_body().collect().await?.to_bytes();
+        let response = sender.send_request(request).await?;
+
+        let status = response.status();
+        let body = response.into_body().collect().await?.to_bytes();
         if !status.is_success() {
             return Err(format!("{cid}: {status}: {}", String::from_utf8_lossy(&body)).into());
         }
     }
+
     println!("{:.3}", begin.elapsed().as_secs_f64());
     Ok(())
 }

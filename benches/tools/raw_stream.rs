@@ -24,6 +24,7 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
     let mut options = NetOptions::new(Keypair::generate_ed25519());
     options.listen.push("/ip4/127.0.0.1/udp/0/quic-v1".parse()?);
     let net = Net::start(options, Arc::new(MemoryDhtStore::default()), &tasks).await?;
+
     match arguments {
         ["serve"] => serve(net).await,
         ["pull", address, bytes] => {
@@ -36,7 +37,8 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
 }
 
 async fn serve(net: Net) -> Result<(), Fail> {
-    let mut asked = net.streams().accept(&[PROTOCOL], Class::Bulk, 16);
+    let mut requests = net.streams().accept(&[PROTOCOL], Class::Bulk, 16);
+
     let mut addresses: Vec<String> = net
         .peers()
         .listen_addrs()
@@ -47,20 +49,22 @@ async fn serve(net: Net) -> Result<(), Fail> {
     for address in addresses {
         println!("{address}/p2p/{}", net.local_peer());
     }
-    while let Some(mut inbound) = asked.recv().await {
+
+    while let Some(mut inbound) = requests.recv().await {
         tokio::spawn(async move {
             let mut length = [0; 8];
             if inbound.stream.read_exact(&mut length).await.is_err() {
                 return;
             }
+
             let piece = vec![7; PIECE_BYTES];
-            let mut left = usize::try_from(u64::from_be_bytes(length)).unwrap_or(0);
-            while left > 0 {
-                let part = left.min(PIECE_BYTES);
+            let mut remaining = usize::try_from(u64::from_be_bytes(length)).unwrap_or(0);
+            while remaining > 0 {
+                let part = remaining.min(PIECE_BYTES);
                 if inbound.stream.write_all(&piece[..part]).await.is_err() {
                     return;
                 }
-                left -= part;
+                remaining -= part;
             }
             let _ = inbound.stream.close().await;
         });
@@ -70,6 +74,7 @@ async fn serve(net: Net) -> Result<(), Fail> {
 
 async fn pull(net: Net, address: Multiaddr, bytes: u64) -> Result<(), Fail> {
     let peer = net.peers().connect(address).await?;
+
     // One warm-up, then the measured run.
     for measured in [false, true] {
         let (_, mut stream) = net.streams().open(peer, &[PROTOCOL], Class::Bulk).await?;
@@ -77,13 +82,15 @@ async fn pull(net: Net, address: Multiaddr, bytes: u64) -> Result<(), Fail> {
         let begin = Instant::now();
         stream.write_all(&wanted.to_be_bytes()).await?;
         stream.flush().await?;
+
         let mut piece = vec![0; PIECE_BYTES];
-        let mut left = usize::try_from(wanted)?;
-        while left > 0 {
-            let part = left.min(PIECE_BYTES);
+        let mut remaining = usize::try_from(wanted)?;
+        while remaining > 0 {
+            let part = remaining.min(PIECE_BYTES);
             stream.read_exact(&mut piece[..part]).await?;
-            left -= part;
+            remaining -= part;
         }
+
         if measured {
             println!("{:.0}", wanted as f64 / begin.elapsed().as_secs_f64());
         }

@@ -1,4 +1,5 @@
-//! Writes the Rust types of `proto/*.proto` beside them, or those of the folder that the argument names.
+//! Writes the Rust types of `proto/*.proto` beside them, or those of the folder that the
+//! argument names.
 
 use std::{error::Error, fs, path::PathBuf};
 
@@ -10,24 +11,26 @@ fn main() -> Result<(), Box<dyn Error>> {
     );
     let built = std::env::temp_dir().join(format!("generate-proto-{}", std::process::id()));
     fs::create_dir_all(&built)?;
+
     for entry in fs::read_dir(&folder)? {
         let file = entry?.file_name();
         let Some(name) = file.to_str().and_then(|file| file.strip_suffix(".proto")) else {
             continue;
         };
+
         let set = protox::compile([folder.join(format!("{name}.proto"))], [&folder])?;
         prost_build::Config::new()
             .bytes(["."])
             .out_dir(&built)
             .compile_fds(set)?;
-        let (made, types) = (
-            fs::read(built.join(format!("ipfs_kit.{name}.rs")))?,
-            folder.join(format!("{name}.rs")),
-        );
-        // A new date would make cargo compile the crate again.
-        if fs::read(&types).ok().as_ref() != Some(&made) {
-            fs::write(types, made)?;
+
+        let generated = fs::read(built.join(format!("ipfs_kit.{name}.rs")))?;
+        let target = folder.join(format!("{name}.rs"));
+        // A new modification time would make cargo compile the crate again.
+        if fs::read(&target).ok().as_ref() != Some(&generated) {
+            fs::write(target, generated)?;
         }
     }
+
     Ok(fs::remove_dir_all(built)?)
 }

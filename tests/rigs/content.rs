@@ -78,11 +78,12 @@ pub async fn write(repo: Repo, run: u64) -> Result<(), Fail> {
         let content = content.clone();
         tasks.spawn(async move { adds(&content, (run * 10 + adder) * 1_000_000).await });
     }
-    let pinned = content.clone();
-    tasks.spawn(async move { pins(&pinned, (run * 10 + 8) * 1_000_000).await });
-    let tidied = content.clone();
-    tasks.spawn(async move { compactions(tidied.repo(), (run * 10 + 9) * 1_000_000).await });
+    let pinning = content.clone();
+    tasks.spawn(async move { pins(&pinning, (run * 10 + 8) * 1_000_000).await });
+    let compacting = content.clone();
+    tasks.spawn(async move { compactions(compacting.repo(), (run * 10 + 9) * 1_000_000).await });
     tasks.spawn(async move { changes(&content, run).await });
+
     match tasks.join_next().await {
         Some(ended) => ended?,
         None => Err("nothing ran".into()),
@@ -90,13 +91,14 @@ pub async fn write(repo: Repo, run: u64) -> Result<(), Fail> {
 }
 
 /// The content of an add by its number: a file or a directory.
-fn added(seed: u64) -> Tree {
+fn content_of_add(seed: u64) -> Tree {
     if seed.is_multiple_of(2) {
         return Tree::from([(
             String::new(),
             Some(noise(seed, 1 + (seed * 7919 % 900_000) as usize)),
         )]);
     }
+
     let mut out = Tree::from([(String::new(), None)]);
     for n in 0..1 + seed % 60 {
         let folder = format!("f{}", n % 3);
@@ -104,6 +106,7 @@ fn added(seed: u64) -> Tree {
         out.insert(format!("{folder}/{n}"), Some(bytes));
         out.insert(folder, None);
     }
+
     // One file of several blocks among many of a single block.
     out.insert("big".into(), Some(noise(seed, 600_000)));
     out
@@ -117,9 +120,10 @@ fn pieces(bytes: &[u8]) -> impl Stream<Item = io::Result<Bytes>> + Send + use<> 
     stream::iter(pieces)
 }
 
+/// Adds files and directories, with seeds from `first` on.
 async fn adds(content: &Content, first: u64) -> Result<(), Fail> {
     for seed in first.. {
-        let tree = added(seed);
+        let tree = content_of_add(seed);
         let cid = match tree.get("") {
             Some(Some(bytes)) => {
                 content
@@ -148,6 +152,7 @@ async fn adds(content: &Content, first: u64) -> Result<(), Fail> {
                     .cid
             }
         };
+
         say(&format!("add {cid} {seed}"));
     }
     Ok(())
@@ -165,6 +170,7 @@ async fn pins(content: &Content, first: u64) -> Result<(), Fail> {
             .add_bytes(noise(seed, 1 + (seed * 7919 % 400_000) as usize), options)
             .await?
             .cid;
+
         match pinned.first().copied().filter(|_| pinned.len() > 8) {
             Some(old) if seed.is_multiple_of(2) => {
                 say(&format!("begin-update {old} {cid}"));
@@ -206,11 +212,13 @@ async fn compactions(repo: &Repo, first: u64) -> Result<(), Fail> {
             });
         }
         let cids: Vec<Cid> = batch.iter().map(|new| *new.block.cid()).collect();
+
         repo.blocks().put(batch).await?;
         repo.blocks().remove(cids.clone()).await?;
         repo.blocks().sync().await?;
         // One suffices: they were put in one batch.
         say(&format!("removed {}", cids[0]));
+
         repo.blocks().compact(1).await?;
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -242,12 +250,14 @@ fn change(tree: &Tree, folder: &str, number: u64) -> Change {
             .get(at as usize % files.len().max(1))
             .map(|path| (*path).clone())
     };
+
     let bytes = noise(number, 1 + (number * 7919 % 90_000) as usize);
     let fresh = Change::Write {
         path: format!("{folder}/d{}/f{}", number % 4, number % 10),
         offset: 0,
         bytes,
     };
+
     match (number % 6, picked(number / 3)) {
         (1, Some(path)) => Change::Write {
             path,
@@ -280,15 +290,16 @@ fn apply(tree: &mut Tree, change: Change) {
             } else {
                 std::mem::take(file)
             };
+
             let start = offset as usize;
             let end = offset as usize + bytes.len();
             new.resize(new.len().max(end), 0);
             new[start..end].copy_from_slice(&bytes);
             *file = new;
-            folders_above(tree, &path);
+            insert_parents(tree, &path);
         }
         Change::Mkdir(path) => {
-            folders_above(tree, &path);
+            insert_parents(tree, &path);
             tree.insert(path, None);
         }
         Change::Cp(from, to) => _ = tree.insert(to, tree[&from].clone()),
@@ -300,7 +311,7 @@ fn apply(tree: &mut Tree, change: Change) {
     }
 }
 
-fn folders_above(tree: &mut Tree, path: &str) {
+fn insert_parents(tree: &mut Tree, path: &str) {
     for (at, _) in path.match_indices('/').filter(|(at, _)| *at > 0) {
         tree.insert(path[..at].to_owned(), None);
     }
@@ -310,14 +321,17 @@ fn folder_of(run: u64) -> String {
     format!("/run-{run}")
 }
 
+/// Removes the directory of an old run from the files tree, then keeps changing that of this run.
 async fn changes(content: &Content, run: u64) -> Result<(), Fail> {
     let files = content.files();
     let path = |text: &str| FilesPath::parse(text);
+
     if let Some(old) = run.checked_sub(RETAINED_RUNS).filter(|old| *old > 0) {
         say(&format!("begin-gone {old}"));
         files.rm(&[folder_of(old)], true, true).await?;
         say(&format!("gone {old}"));
     }
+
     let folder = folder_of(run);
     let mut tree = Tree::new();
     for number in 0.. {
@@ -329,10 +343,9 @@ async fn changes(content: &Content, run: u64) -> Result<(), Fail> {
                 offset,
                 bytes,
             } => {
-                let (offset, truncate) = (*offset, *offset == 0);
                 let options = WriteOptions {
-                    offset,
-                    truncate,
+                    offset: *offset,
+                    truncate: *offset == 0,
                     create: true,
                     parents: true,
                     ..WriteOptions::default()
@@ -366,23 +379,35 @@ async fn changes(content: &Content, run: u64) -> Result<(), Fail> {
                 }
             }
         }
+
         apply(&mut tree, change);
         say(&format!("change {run} {number}"));
     }
     Ok(())
 }
 
+/// The changes of the files tree in one run.
+#[derive(Default)]
+struct RunChanges {
+    acknowledged: u64,
+    /// Whether one more change had begun.
+    has_pending: bool,
+}
+
 /// The acknowledged operations of the workload.
 #[derive(Default)]
 pub struct Known {
+    /// The seed of each added root.
     adds: BTreeMap<String, u64>,
-    /// Acknowledged changes of each run, and whether another one was pending.
-    runs: BTreeMap<u64, (u64, bool)>,
-    going: BTreeSet<u64>,
-    gone: BTreeSet<u64>,
-    removed: BTreeSet<String>,
+    runs: BTreeMap<u64, RunChanges>,
+    /// Runs for which the removal of their directory has begun.
+    removing_runs: BTreeSet<u64>,
+    /// Runs for which that removal was acknowledged.
+    removed_runs: BTreeSet<u64>,
+    removed_blocks: BTreeSet<String>,
     /// Whether roots are pinned; those in an unknown state are absent.
     pins: BTreeMap<String, bool>,
+    /// The old and the new root of a pin whose update has begun, but was not acknowledged.
     update: Option<(String, String)>,
 }
 
@@ -395,6 +420,7 @@ impl Known {
                 .and_then(|word| word.parse::<u64>().ok())
                 .unwrap_or(0)
         };
+
         match words {
             ["add", cid, _] => {
                 self.adds.insert((*cid).to_owned(), number(2));
@@ -413,11 +439,15 @@ impl Known {
                     .extend([((*from).to_owned(), false), ((*to).to_owned(), true)]);
                 self.update = None;
             }
-            ["begin-change", ..] => self.runs.entry(number(1)).or_default().1 = true,
-            ["change", ..] => _ = self.runs.insert(number(1), (number(2) + 1, false)),
-            ["begin-gone", _] => _ = self.going.insert(number(1)),
-            ["gone", _] => _ = self.gone.insert(number(1)),
-            ["removed", cid] => _ = self.removed.insert((*cid).to_owned()),
+            ["begin-change", ..] => self.runs.entry(number(1)).or_default().has_pending = true,
+            ["change", ..] => {
+                let changes = self.runs.entry(number(1)).or_default();
+                changes.acknowledged = number(2) + 1;
+                changes.has_pending = false;
+            }
+            ["begin-gone", _] => _ = self.removing_runs.insert(number(1)),
+            ["gone", _] => _ = self.removed_runs.insert(number(1)),
+            ["removed", cid] => _ = self.removed_blocks.insert((*cid).to_owned()),
             _ => return false,
         }
         true
@@ -425,11 +455,7 @@ impl Known {
 
     /// A summary for the user.
     pub fn summary(&self) -> String {
-        let changes: u64 = self
-            .runs
-            .values()
-            .map(|(acknowledged, _)| acknowledged)
-            .sum();
+        let changes: u64 = self.runs.values().map(|run| run.acknowledged).sum();
         format!(
             "{} adds, {} pins, {changes} changes of files",
             self.adds.len(),
@@ -441,9 +467,10 @@ impl Known {
     pub async fn lost(&self, repo: &Repo) -> Result<Vec<String>, Fail> {
         let content = Content::new(repo.clone(), None, None);
         let mut lost = Vec::new();
+
         for (text, seed) in &self.adds {
             match read(&content, text.parse()?).await {
-                Ok(tree) if tree == added(*seed) => {}
+                Ok(tree) if tree == content_of_add(*seed) => {}
                 Ok(tree) => lost.push(format!(
                     "add {text}: {} entries, or other bytes than were added",
                     tree.len()
@@ -451,14 +478,16 @@ impl Known {
                 Err(error) => lost.push(format!("add {text}: {error}")),
             }
         }
-        for (text, there) in &self.pins {
-            if repo.pins().get(&text.parse()?)?.is_some() != *there {
+
+        for (text, is_pinned) in &self.pins {
+            if repo.pins().get(&text.parse()?)?.is_some() != *is_pinned {
                 lost.push(format!(
                     "pin {text}: should {}be there",
-                    if *there { "" } else { "not " }
+                    if *is_pinned { "" } else { "not " }
                 ));
             }
         }
+
         // A pin whose update was interrupted is at one of the two roots.
         if let Some((from, to)) = &self.update {
             let at = |text: &String| -> Result<bool, Fail> {
@@ -473,7 +502,8 @@ impl Known {
                 ));
             }
         }
-        for text in &self.removed {
+
+        for text in &self.removed_blocks {
             if repo.blocks().has(&text.parse()?).await? {
                 lost.push(format!("block {text}: it was removed and is there"));
             }
@@ -484,39 +514,50 @@ impl Known {
                 .iter()
                 .map(|damage| format!("{damage:?}")),
         );
-        if self.runs.is_empty() {
-            return Ok(lost);
+
+        if !self.runs.is_empty() {
+            let files = read(&content, content.files().root()?).await?;
+            lost.extend(self.lost_changes(&files));
         }
-        let now = read(&content, content.files().root()?).await?;
-        for (run, (acknowledged, more)) in &self.runs {
+        Ok(lost)
+    }
+
+    /// Compares the files tree with each run's acknowledged changes; returns the differences.
+    fn lost_changes(&self, files: &Tree) -> Vec<String> {
+        let mut lost = Vec::new();
+        for (run, changes) in &self.runs {
             let folder = folder_of(*run);
             let below = format!("{folder}/");
-            let here: Tree = now
+            let actual: Tree = files
                 .iter()
                 .map(|(path, bytes)| (format!("/{path}"), bytes))
                 .filter(|(path, _)| *path == folder || path.starts_with(&below))
                 .map(|(path, bytes)| (path, bytes.clone()))
                 .collect();
-            let mut tree = Tree::new();
-            for number in 0..*acknowledged {
-                let change = change(&tree, &folder, number);
-                apply(&mut tree, change);
+
+            let mut expected = Tree::new();
+            for number in 0..changes.acknowledged {
+                let change = change(&expected, &folder, number);
+                apply(&mut expected, change);
             }
-            let mut fine = here == tree && !self.gone.contains(run);
-            fine |= here.is_empty() && self.going.contains(run);
-            if *more && !fine && !self.gone.contains(run) {
-                let change = change(&tree, &folder, *acknowledged);
-                apply(&mut tree, change);
-                fine = here == tree;
+
+            let mut is_intact = actual == expected && !self.removed_runs.contains(run);
+            is_intact |= actual.is_empty() && self.removing_runs.contains(run);
+            // The change that the crash interrupted may have been applied.
+            if changes.has_pending && !is_intact && !self.removed_runs.contains(run) {
+                let change = change(&expected, &folder, changes.acknowledged);
+                apply(&mut expected, change);
+                is_intact = actual == expected;
             }
-            if !fine {
+
+            if !is_intact {
                 lost.push(format!(
                     "files of run {run}: {} entries, neither before nor after a change",
-                    here.len()
+                    actual.len()
                 ));
             }
         }
-        Ok(lost)
+        lost
     }
 }
 
@@ -526,6 +567,7 @@ async fn read(content: &Content, root: Cid) -> Result<Tree, Fail> {
     let mut file = String::new();
     let mut events = content.walk(root);
     let name = |path: Vec<Vec<u8>>| String::from_utf8_lossy(&path.join(&b'/')).into_owned();
+
     while let Some(event) = events.try_next().await? {
         match event {
             TreeEvent::Attributes(_) => {}

@@ -28,10 +28,19 @@ use content::{Fail, noise, say};
 const WAL: &str = "rig";
 const KV: &str = "rig";
 const BLOCK_WRITERS: u64 = 3;
+const MAX_APPENDS_IN_FLIGHT: usize = 16;
+
+/// A range of log entries that has become durable.
+struct Appended {
+    first: u64,
+    last: u64,
+    term: u64,
+}
 
 #[tokio::main]
 pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
-    let usage = "usage: crash_writer write REPO | crash_writer content REPO | crash_writer check REPO < ACKNOWLEDGEMENTS";
+    let usage = "usage: crash_writer write REPO | crash_writer content REPO | \
+                 crash_writer check REPO < ACKNOWLEDGEMENTS";
     match arguments {
         ["write", repo] => write(Path::new(repo)).await,
         ["content", repo] => {
@@ -48,11 +57,13 @@ pub async fn run(arguments: &[&str]) -> Result<(), Fail> {
     }
 }
 
+/// The bytes of the log entry with this index and term.
 fn entry(index: u64, term: u64) -> Bytes {
     let length = 20 + (index * 37 % 3000) as usize;
     Bytes::from(noise(index.wrapping_mul(1_000_003) ^ (term << 40), length))
 }
 
+/// Parses a decimal number; 0 if it is invalid.
 fn number(bytes: &[u8]) -> u64 {
     std::str::from_utf8(bytes)
         .ok()
@@ -60,13 +71,14 @@ fn number(bytes: &[u8]) -> u64 {
         .unwrap_or(0)
 }
 
+/// The last key of a table as a number; 0 if the table is empty.
 fn last_number(kv: &Arc<dyn Kv>, table: &str) -> Result<u64, Fail> {
     Ok(kv.last(table)?.map_or(0, |(key, _)| {
         u64::from_be_bytes(key.try_into().unwrap_or_default())
     }))
 }
 
-/// The number of this run.
+/// Records a new run, and returns its number.
 fn begin(repo: &Repo) -> Result<u64, Fail> {
     let run = last_number(repo.state(), "rig-runs")? + 1;
     let mut batch = Batch::new();
@@ -92,12 +104,15 @@ async fn write(dir: &Path) -> Result<(), Fail> {
             }
         });
     }
-    let state = (repo.clone(), fail.clone());
+
+    let state_repo = repo.clone();
+    let state_fail = fail.clone();
     tokio::spawn(async move {
-        if let Err(error) = states(state.0, run).await {
-            let _ = state.1.send(format!("states: {error}")).await;
+        if let Err(error) = states(state_repo, run).await {
+            let _ = state_fail.send(format!("states: {error}")).await;
         }
     });
+
     let log = tokio::spawn(async move { entries(wal, recovered).await });
     tokio::select! {
         error = failed.recv() => Err(error.unwrap_or_default().into()),
@@ -121,14 +136,17 @@ async fn blocks(repo: Repo, first: u64) -> Result<(), Fail> {
                 links: Vec::new(),
             });
         }
+
         repo.blocks().put(batch).await?;
         repo.blocks().sync().await?;
         for cid in &cids {
             say(&format!("block {cid}"));
         }
+
         repo.pins().add(&cids[0], PinKind::Recursive, None).await?;
         say(&format!("pin {}", cids[0]));
         pinned.push(cids[0]);
+
         if pinned.len() > 20 {
             let old = pinned.remove(0);
             say(&format!("begin-unpin {old}"));
@@ -144,6 +162,7 @@ async fn blocks(repo: Repo, first: u64) -> Result<(), Fail> {
 async fn states(repo: Repo, run: u64) -> Result<(), Fail> {
     let kv = repo.open_kv(KV)?;
     let mut next = last_number(&kv, "applied")? + 1;
+
     loop {
         let writer = kv.clone();
         next = tokio::task::spawn_blocking(move || -> Result<u64, Fail> {
@@ -165,6 +184,7 @@ async fn states(repo: Repo, run: u64) -> Result<(), Fail> {
             Ok(next + 20)
         })
         .await??;
+
         say(&format!("state {}", next - 1));
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
     }
@@ -180,21 +200,24 @@ async fn entries(
         .last
         .or(recovered.purged.as_ref().map(|(index, _)| *index))
         .map_or(1, |last| last + 1);
-    let mut floor = recovered.purged.as_ref().map_or(0, |(index, _)| *index);
+    let mut purged_index = recovered.purged.as_ref().map_or(0, |(index, _)| *index);
     let mut term = recovered.vote.as_deref().map_or(0, number);
-    let (done, mut acknowledged) = mpsc::channel::<Result<(u64, u64, u64), String>>(256);
+    let (done, mut acknowledged) = mpsc::channel(256);
+
     loop {
         term += 1;
         wal.save_vote(term.to_string().into_bytes()).await?;
         say(&format!("vote {term}"));
-        if next > floor + 12 {
+
+        if next > purged_index + 12 {
             let keep = next - 6;
             say(&format!("begin-truncate {keep}"));
             wal.truncate_after(Some(keep)).await?;
             say(&format!("truncate {keep}"));
             next = keep + 1;
         }
-        let mut under_way = 0;
+
+        let mut in_flight = 0;
         let mut last = next - 1;
         for _ in 0..120 {
             let batch: Vec<(u64, Bytes)> = (next..next + 1 + next % 5)
@@ -203,50 +226,59 @@ async fn entries(
             let first = next;
             let to = next + batch.len() as u64 - 1;
             next = to + 1;
+
             let done = done.clone();
             wal.append(
                 batch,
                 Box::new(move |result| {
                     let _ = done.try_send(
                         result
-                            .map(|()| (first, to, term))
+                            .map(|()| Appended {
+                                first,
+                                last: to,
+                                term,
+                            })
                             .map_err(|error| error.to_string()),
                     );
                 }),
             );
-            under_way += 1;
-            while under_way >= 16 {
+
+            in_flight += 1;
+            while in_flight >= MAX_APPENDS_IN_FLIGHT {
                 last = acknowledge(&mut acknowledged).await?;
-                under_way -= 1;
+                in_flight -= 1;
             }
         }
-        while under_way > 0 {
+
+        while in_flight > 0 {
             last = acknowledge(&mut acknowledged).await?;
-            under_way -= 1;
+            in_flight -= 1;
         }
+
         wal.save_committed(last.to_string().into_bytes()).await?;
-        if last > floor + 2000 {
-            floor = last - 500;
-            say(&format!("begin-purge {floor}"));
-            wal.purge_upto(floor, floor.to_string().into_bytes())
+        if last > purged_index + 2000 {
+            purged_index = last - 500;
+            say(&format!("begin-purge {purged_index}"));
+            wal.purge_upto(purged_index, purged_index.to_string().into_bytes())
                 .await?;
         }
     }
 }
 
-async fn acknowledge(
-    done: &mut mpsc::Receiver<Result<(u64, u64, u64), String>>,
-) -> Result<u64, Fail> {
-    let (first, last, term) = done.recv().await.ok_or("the log's thread is gone")??;
+/// Waits for the next durable append, prints its entries, and returns its last index.
+async fn acknowledge(done: &mut mpsc::Receiver<Result<Appended, String>>) -> Result<u64, Fail> {
+    let Appended { first, last, term } = done.recv().await.ok_or("the log's thread is gone")??;
     for index in first..=last {
         say(&format!("entry {index} {term}"));
     }
     Ok(last)
 }
 
+/// The writes that were acknowledged before the crash.
 #[derive(Default)]
 struct Acknowledged {
     blocks: BTreeSet<String>,
+    /// The term of each log entry, by index.
     entries: BTreeMap<u64, u64>,
     purged: u64,
     vote: u64,
@@ -262,6 +294,7 @@ fn read_acknowledgements() -> Acknowledged {
         if known.content.read(&words) {
             continue;
         }
+
         let value = |at: usize| {
             words
                 .get(at)
@@ -279,14 +312,17 @@ fn read_acknowledgements() -> Acknowledged {
             _ => {}
         }
     }
+
     known.entries = known.entries.split_off(&(known.purged + 1));
     known
 }
 
+/// Compares the repo with the acknowledgements on standard input.
 async fn check(dir: &Path) -> Result<(), Fail> {
     let known = read_acknowledgements();
     let repo = Repo::open(dir, StoreOptions::default())?;
     let mut lost = Vec::new();
+
     for text in &known.blocks {
         let cid: Cid = text.parse()?;
         let found = repo.blocks().get(&cid).await;
@@ -298,6 +334,7 @@ async fn check(dir: &Path) -> Result<(), Fail> {
         }
     }
     lost.extend(known.content.lost(&repo).await?);
+
     let (wal, recovered) = repo.open_wal(WAL)?;
     if recovered.vote.as_deref().map_or(0, number) < known.vote {
         lost.push(format!(
@@ -306,11 +343,12 @@ async fn check(dir: &Path) -> Result<(), Fail> {
             recovered.vote.as_deref().map(number)
         ));
     }
+
     let first = known.entries.keys().next().copied();
     let last = known.entries.keys().last().copied();
     if let (Some(first), Some(last)) = (first, last) {
         let mut at = first;
-        let mut held = BTreeMap::new();
+        let mut stored = BTreeMap::new();
         while at <= last {
             let part = match wal.read(at, last + 1, 1 << 20).await {
                 Ok(part) if !part.is_empty() => part,
@@ -323,35 +361,39 @@ async fn check(dir: &Path) -> Result<(), Fail> {
                 }
             };
             at = part.last().map_or(last, |(index, _)| *index) + 1;
-            held.extend(part);
+            stored.extend(part);
         }
+
         for (index, term) in &known.entries {
-            if held.get(index) != Some(&entry(*index, *term)) {
+            if stored.get(index) != Some(&entry(*index, *term)) {
                 lost.push(format!("entry {index} of term {term}"));
             }
         }
     }
+
     let kv = repo.open_kv(KV)?;
     let applied = last_number(&kv, "applied")?;
     if applied < known.state {
         lost.push(format!("state {}: the engine holds {applied}", known.state));
     }
-    let whole = kv.scan("mirror", Bound::Unbounded, Bound::Unbounded, usize::MAX)?;
-    if whole.len() as u64 != applied
-        || whole.iter().any(|(key, value)| {
-            let key = u64::from_be_bytes(key.as_slice().try_into().unwrap_or_default());
-            *value != noise(key, 200)
-        })
-    {
+
+    let mirrored = kv.scan("mirror", Bound::Unbounded, Bound::Unbounded, usize::MAX)?;
+    let has_wrong_value = mirrored.iter().any(|(key, value)| {
+        let key = u64::from_be_bytes(key.as_slice().try_into().unwrap_or_default());
+        *value != noise(key, 200)
+    });
+    if mirrored.len() as u64 != applied || has_wrong_value {
         lost.push(format!(
             "state: {} mirrored of {applied} applied; a batch was torn",
-            whole.len()
+            mirrored.len()
         ));
     }
+
     if last_number(repo.state(), "rig-runs")? < known.run {
         lost.push(format!("run {}", known.run));
     }
     repo.close().await;
+
     for line in lost.iter().take(20) {
         println!("LOST {line}");
     }
@@ -364,6 +406,7 @@ async fn check(dir: &Path) -> Result<(), Fail> {
         known.content.summary(),
         lost.len()
     );
+
     if lost.is_empty() {
         Ok(())
     } else {

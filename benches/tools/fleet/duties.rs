@@ -1,5 +1,5 @@
-//! What a real worker costs the leader beside its session: topics, the roster, pins, settings and
-//! calls.
+//! The load that a real worker puts on the leader besides its session: topics, the roster, pins,
+//! settings and calls.
 
 use futures::{AsyncWriteExt, future::join_all};
 use ipfs_kit::{
@@ -17,9 +17,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{CALL_TIMEOUT, CallWithLevel, Fail, RETRY_PAUSE, Worker, lock};
+use super::{CALL_TIMEOUT, CallWithLevel, Fail, RETRY_DELAY, Worker, lock};
 
-/// These four are as in a real worker.
+// These four constants have the values of a real worker.
 const PINS_WAIT_MS: u32 = 10_000;
 const SETTINGS_WAIT_MS: u32 = 20_000;
 const ROSTER: &str = "/ipfs-kit/roster/1.0.0";
@@ -28,7 +28,8 @@ const CALLS: &[&str] = &[
     "/ipfs-kit/cluster/1.3.0",
     rpc::PROTOCOL_1_1,
 ];
-/// The size that it reports for every input.
+
+/// The size that a simulated worker reports for every input.
 const INPUT_BYTES: u64 = 1 << 20;
 
 #[derive(Serialize)]
@@ -38,7 +39,7 @@ struct RosterOpening<'a> {
     digest: [u8; 32],
 }
 
-/// The calls of masters that it answers.
+/// A call from a master that a simulated worker answers.
 #[derive(Deserialize)]
 struct MasterCall {
     ask: MasterRequest,
@@ -103,8 +104,9 @@ impl Worker {
             .await
             .ok();
         self.fleet.counts().messages += 2;
+
         if response.is_none() {
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
         response
     }
@@ -132,7 +134,7 @@ impl Worker {
         join_all(names.map(read)).await;
     }
 
-    /// Ends if the leader's release has no roster.
+    /// Follows the leader's roster. Returns if the leader's release has none.
     async fn keep_roster(&self, net: &Net) {
         loop {
             match net
@@ -144,7 +146,7 @@ impl Worker {
                 Err(NetError::Unsupported { .. }) => return,
                 Err(_) => {}
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -157,6 +159,7 @@ impl Worker {
             },
         )
         .await?;
+
         while frame::read_bytes(&mut stream, rpc::MAX_ANSWER_BYTES)
             .await?
             .is_some()
@@ -166,7 +169,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Reads the pins of its groups, and reports them as copied.
+    /// Reads the pins of the worker's groups, and reports them as copied.
     async fn poll_pins(&self, net: &Net) {
         let resources = Resources {
             disk_free: 1 << 40,
@@ -178,6 +181,7 @@ impl Worker {
             resources,
             ..ReplicaReport::default()
         });
+
         loop {
             let request = RpcRequest::Replicas {
                 report: report.clone(),

@@ -35,14 +35,14 @@ type Fail = Box<dyn std::error::Error + Send + Sync>;
 const CONCURRENT_JOINS: usize = 32;
 const MAX_JOIN_TRIES: u32 = 20;
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// After a failed call, and between a crash and the next start.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The delay after a failed call, and between a crash and the next start.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What all workers have seen.
+/// Totals over all workers.
 #[derive(Default, Serialize)]
 pub struct Counts {
     pub workers: usize,
@@ -52,11 +52,13 @@ pub struct Counts {
     pub lost: usize,
     /// Frames of sessions and calls, in both directions.
     pub messages: usize,
-    /// Queries for an input, and those answered with yes.
+    /// Queries whether a worker stores an input.
     pub queries: usize,
+    /// Queries for an input that the worker stored.
     pub held: usize,
-    /// Attempts, and those whose worker stored the input.
+    /// Attempts that were assigned.
     pub attempts: usize,
+    /// Attempts whose worker stored the input.
     pub local: usize,
     /// The leader's queries and assignments for each input.
     #[serde(skip)]
@@ -65,7 +67,7 @@ pub struct Counts {
 
 #[derive(Default)]
 pub struct Options {
-    /// The workers only keep their sessions, which leaves the processor to more of them.
+    /// The workers only keep their sessions, so that one machine can simulate more of them.
     pub sessions_only: bool,
     /// A worker that lacks an input does not answer the query for it.
     pub only_holders_answer: bool,
@@ -81,14 +83,14 @@ pub struct Fleet {
     tasks: Tasks,
 }
 
-/// What a worker keeps across a restart.
+/// The state that a worker keeps across a restart.
 struct Worker {
     fleet: Arc<Fleet>,
     cluster: ClusterId,
     key: Keypair,
     storage_id: [u8; 16],
     admission: Admission,
-    /// The master that it takes for the leader.
+    /// The master that the worker believes to be the leader.
     leader: watch::Sender<PeerId>,
     stored: Mutex<HashSet<Cid>>,
 }
@@ -128,7 +130,9 @@ impl Fleet {
 
     /// Lets the workers that have run longest crash and start again.
     pub fn restart(&self, count: usize) {
-        (0..count).for_each(|_| self.crash.notify_one());
+        for _ in 0..count {
+            self.crash.notify_one();
+        }
     }
 
     async fn join(self: &Arc<Self>, address: &Multiaddr, token: &Token) -> Result<(), Fail> {
@@ -144,11 +148,12 @@ impl Fleet {
             peer_key,
             addrs: Vec::new(),
         };
+
         let mut tries = 1;
         let (master, admission) = loop {
             match timeout(CALL_TIMEOUT, admit(&net, address, token, &request)).await {
                 // A busy master resets streams, and real workers try again too.
-                Err(_) | Ok(Err(_)) if tries < MAX_JOIN_TRIES => sleep(RETRY_PAUSE).await,
+                Err(_) | Ok(Err(_)) if tries < MAX_JOIN_TRIES => sleep(RETRY_DELAY).await,
                 admitted => break admitted??,
             }
             tries += 1;
@@ -179,6 +184,7 @@ async fn start_net(key: &Keypair, tasks: &Tasks) -> Result<Net, Fail> {
     Ok(Net::start(options, Arc::new(MemoryDhtStore::default()), tasks).await?)
 }
 
+/// Runs the join handshake. Returns the master's peer ID and the admission.
 async fn admit(
     net: &Net,
     address: &Multiaddr,
@@ -231,9 +237,9 @@ impl Worker {
             }
 
             tasks.stop();
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_DELAY).await;
             tasks = self.fleet.tasks.child();
-            // Its session is then missing from the counts.
+            // A worker that fails to restart shows as a missing session in the counts.
             let Ok(restarted) = start_net(&self.key, &tasks).await else {
                 return;
             };

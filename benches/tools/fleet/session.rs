@@ -23,7 +23,8 @@ use tokio::{
 use super::{Fail, Fleet, Worker, lock};
 
 const CAPACITY: u32 = 2;
-/// These five are as in a real worker.
+
+// These five constants have the values of a real worker.
 const PREFETCHES: &str = "#ipfs-kit.prefetch";
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const ACK_TIMEOUT: Duration = Duration::from_millis(2 * wire::BEAT_MS + 500);
@@ -134,12 +135,13 @@ impl Worker {
         open: &mut Option<Open<'a>>,
     ) -> Option<()> {
         let (reader, mut writer) = stream.split();
-        let mut downs = pin!(stream::unfold(reader, |mut reader| async move {
-            let down: ToWorker = frame::read(&mut reader, wire::MAX_FRAME_BYTES)
+        let mut incoming = pin!(stream::unfold(reader, |mut reader| async move {
+            let message: ToWorker = frame::read(&mut reader, wire::MAX_FRAME_BYTES)
                 .await
                 .ok()??;
-            Some((down, reader))
+            Some((message, reader))
         }));
+
         for (_, outcome) in attempts.outbox.values() {
             frame::write(&mut writer, outcome).await.ok()?;
         }
@@ -152,44 +154,49 @@ impl Worker {
         };
         let mut silence = pin!(sleep(ack_timeout()));
         let mut seq = 0;
+
         loop {
-            let up = tokio::select! {
+            let outgoing = tokio::select! {
                 biased;
                 _ = beats.tick() => {
                     seq += 1;
                     Some(ToLeader::Beat { seq, running: attempts.list() })
                 }
-                down = downs.next() => {
-                    if matches!(down, Some(ToWorker::BeatAck { .. })) {
+                message = incoming.next() => {
+                    if matches!(message, Some(ToWorker::BeatAck { .. })) {
                         silence.set(sleep(ack_timeout()));
                         self.fleet.counts().open += usize::from(open.is_none());
                         open.get_or_insert_with(|| Open(&self.fleet));
                     }
-                    self.receive(down?, attempts)
+                    self.receive(message?, attempts)
                 }
-                Some(end) = attempts.ends.next() => end.ok().map(|(attempt, spec)| self.complete(attempt, &spec, attempts)),
+                Some(end) = attempts.ends.next() => {
+                    end.ok().map(|(attempt, spec)| self.complete(attempt, &spec, attempts))
+                }
                 () = &mut silence => return None,
             };
 
-            if let Some(up) = up {
-                frame::write(&mut writer, &up).await.ok()?;
+            if let Some(outgoing) = outgoing {
+                frame::write(&mut writer, &outgoing).await.ok()?;
                 self.fleet.counts().messages += 1;
             }
         }
     }
 
-    fn receive(&self, down: ToWorker, attempts: &mut Attempts) -> Option<ToLeader> {
+    /// Handles a message from the leader, and returns the reply, if any.
+    fn receive(&self, message: ToWorker, attempts: &mut Attempts) -> Option<ToLeader> {
         let mut counts = self.fleet.counts();
         counts.messages += 1;
 
-        match down {
+        match message {
             ToWorker::HoldsQuery { query, cid } => {
                 let held = lock(&self.stored).contains(&cid);
                 counts.queries += 1;
                 counts.held += usize::from(held);
                 *counts.by_input.entry(cid).or_default() += 1;
-                return (held || !self.fleet.options.only_holders_answer)
-                    .then_some(ToLeader::Holds { query, held });
+                if held || !self.fleet.options.only_holders_answer {
+                    return Some(ToLeader::Holds { query, held });
+                }
             }
             ToWorker::Assign { task, fence, spec } if !attempts.list().contains(&(task, fence)) => {
                 counts.attempts += 1;
