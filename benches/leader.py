@@ -94,7 +94,7 @@ class Cluster:
         self.inputs = [cid for cid in blocks if cid.startswith("bafk")]
 
         # An overloaded leader never finds all copies complete, which shows in the share of tasks on a holder.
-        command = [BIN, "--repo", self.leader.repo, "cluster", "pin", "add", "--wait", *self.inputs]
+        command = [BIN, "--repo", str(self.leader.repo), "cluster", "pin", "add", "--wait", *self.inputs]
         try:
             subprocess.run(command, stdout=subprocess.DEVNULL, timeout=max(10, 2 * WINDOW), check=True)
         except subprocess.SubprocessError:

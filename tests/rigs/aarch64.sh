@@ -17,6 +17,7 @@ worker() { "${EMULATED[@]}" --timeout 5m "$@"; }
 is_member() { master cluster peers | grep -F "$WORKER"; }
 
 has_copy() {
+  # shellcheck disable=SC2016 # jq expands it.
   master cluster pin status "$CID" --format json | jq_true --arg peer "$WORKER" 'any(.. | objects; .peer == $peer and .state == "pinned")'
 }
 
