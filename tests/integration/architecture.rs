@@ -54,16 +54,17 @@ struct Source {
 #[test]
 fn imports_follow_the_layers() {
     let layers = layers();
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for file in sources() {
         let Some(folder) = &file.folder else { continue };
         let Some(layer) = layers.get(folder) else {
-            wrong.push(format!(
+            violations.push(format!(
                 "{}: folder `{folder}` has no row in docs/architecture.md; add one in its layer",
                 file.path
             ));
             continue;
         };
+
         for (line, name) in crate_paths(&file.code) {
             let Some(other) = layers.get(&name) else {
                 continue;
@@ -71,22 +72,27 @@ fn imports_follow_the_layers() {
             if &name == folder || other < layer {
                 continue;
             }
+
             let why = if other == layer {
                 format!(
-                    "`{folder}` and `{name}` are both in layer {layer} and must not import each other; let the layer above connect them, or move what both need to a lower one"
+                    "`{folder}` and `{name}` are both in layer {layer} and must not import each \
+                     other; let the layer above connect them, or move what both need to a \
+                     lower one"
                 )
             } else {
                 format!(
-                    "`{name}` is in layer {other}, above `{folder}` in layer {layer}; pass it in as a trait or a value, or move what is needed to a lower layer"
+                    "`{name}` is in layer {other}, above `{folder}` in layer {layer}; pass it \
+                     in as a trait or a value, or move what is needed to a lower layer"
                 )
             };
-            wrong.push(format!(
+            violations.push(format!(
                 "{}:{line}: imports crate::{name}, but {why}",
                 file.path
             ));
         }
     }
-    check(wrong);
+
+    assert_no_violations(violations);
 }
 
 #[test]
@@ -97,7 +103,8 @@ fn every_folder_has_a_layer() {
         "the table of layers in docs/architecture.md lost rows; it names {} folders",
         layers.len()
     );
-    let mut wrong = Vec::new();
+
+    let mut violations = Vec::new();
     for entry in fs::read_dir(root().join("src")).expect("src exists") {
         let path = entry.expect("src is readable").path();
         let name = path
@@ -106,27 +113,32 @@ fn every_folder_has_a_layer() {
             .to_string_lossy()
             .into_owned();
         if path.is_dir() && !layers.contains_key(&name) {
-            wrong.push(format!("src/{name}: has no row in the table of layers of docs/architecture.md; add it there"));
+            violations.push(format!(
+                "src/{name}: has no row in the table of layers of \
+                docs/architecture.md; add it there"
+            ));
         }
         if path.is_file() && name != "lib" && name != "main" {
-            wrong.push(format!(
+            violations.push(format!(
                 "src/{name}.rs: lies beside the folders; move it into the one it belongs to"
             ));
         }
     }
-    check(wrong);
+
+    assert_no_violations(violations);
 }
 
 #[test]
 fn large_dependencies_are_imported_by_one_module() {
-    let mut wrong = Vec::new();
-    let limited = limited();
+    let mut violations = Vec::new();
+    let restricted_dependencies = restricted_dependencies();
     assert!(
-        limited.len() >= 5,
+        restricted_dependencies.len() >= 5,
         "the table of dependencies in docs/architecture.md lost rows"
     );
+
     for file in sources() {
-        for dependency in &limited {
+        for dependency in &restricted_dependencies {
             if dependency
                 .only_in
                 .split(", ")
@@ -135,8 +147,8 @@ fn large_dependencies_are_imported_by_one_module() {
                 continue;
             }
             for (number, line) in file.code.lines().enumerate() {
-                if names(line, &dependency.name) {
-                    wrong.push(format!(
+                if uses_path(line, &dependency.name) {
+                    violations.push(format!(
                         "{}:{}: names {}, which only {} may: {}",
                         file.path,
                         number + 1,
@@ -148,23 +160,26 @@ fn large_dependencies_are_imported_by_one_module() {
             }
         }
     }
-    check(wrong);
+
+    assert_no_violations(violations);
 }
 
 #[test]
 fn sans_io_files_do_no_io() {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     let mut cores = 0;
     for file in sources() {
         if !file.text.starts_with("//! Sans-IO:") {
             continue;
         }
+
         cores += 1;
         for (number, line) in file.product.lines().enumerate() {
             for (token, instead) in IMPURE {
                 if line.contains(token) {
-                    wrong.push(format!(
-                        "{}:{}: a sans-IO file names `{token}`: {instead}, or drop \"Sans-IO:\" from its first line",
+                    violations.push(format!(
+                        "{}:{}: a sans-IO file names `{token}`: {instead}, or drop \"Sans-IO:\" \
+                         from its first line",
                         file.path,
                         number + 1
                     ));
@@ -172,42 +187,46 @@ fn sans_io_files_do_no_io() {
             }
         }
     }
+
     assert!(cores > 0, "no file under src opens with `//! Sans-IO:`");
-    check(wrong);
+    assert_no_violations(violations);
 }
 
 #[test]
 fn files_have_a_module_comment_and_a_length_limit() {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for file in sources() {
         if !file.text.starts_with("//! ") {
-            wrong.push(format!(
+            violations.push(format!(
                 "{}: does not open with a `//!` sentence that says what it is",
                 file.path
             ));
         }
+
         let lines = file.text.lines().count();
         if lines > MAX_LINES {
-            wrong.push(format!(
+            violations.push(format!(
                 "{}: has {lines} lines; split it by meaning (limit {MAX_LINES})",
                 file.path
             ));
         }
     }
-    check(wrong);
+
+    assert_no_violations(violations);
 }
 
 #[test]
 fn only_the_command_line_prints() {
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for file in sources() {
         if file.path.starts_with("src/cli/") || file.path == "src/main.rs" {
             continue;
         }
+
         for (number, line) in file.product.lines().enumerate() {
             for token in ["println!", "eprintln!", "print!(", "dbg!("] {
                 if line.contains(token) {
-                    wrong.push(format!(
+                    violations.push(format!(
                         "{}:{}: prints with {token}; use tracing, or return the text to cli",
                         file.path,
                         number + 1
@@ -217,7 +236,8 @@ fn only_the_command_line_prints() {
             }
         }
     }
-    check(wrong);
+
+    assert_no_violations(violations);
 }
 
 /// Such a read compiles for macOS, and finds nothing there.
@@ -226,7 +246,7 @@ fn only_the_platform_module_reads_proc() {
     // Programs of tasks are refused on macOS.
     let exempt = ["src/base/platform/linux/", "src/work/process/"];
 
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for file in sources()
         .iter()
         .filter(|file| !exempt.iter().any(|folder| file.path.starts_with(folder)))
@@ -236,7 +256,7 @@ fn only_the_platform_module_reads_proc() {
                 .iter()
                 .any(|path| line.contains(path))
             {
-                wrong.push(format!(
+                violations.push(format!(
                     "{}:{}: reads a file that only Linux has; use base::platform",
                     file.path,
                     number + 1
@@ -244,7 +264,7 @@ fn only_the_platform_module_reads_proc() {
             }
         }
     }
-    check(wrong);
+    assert_no_violations(violations);
 }
 
 /// A `parse()` whose type is inferred escapes this check; `limits` finds those that a route
@@ -261,7 +281,7 @@ fn ids_are_decoded_within_a_limit() {
     let unlimited = regex::Regex::new(&unlimited.join("|")).unwrap();
     let exempt = ["src/base/id_text.rs", "tests.rs", "vectors.rs", "fuzz.rs"];
 
-    let mut wrong = Vec::new();
+    let mut violations = Vec::new();
     for file in sources()
         .iter()
         .filter(|file| !exempt.iter().any(|end| file.path.ends_with(end)))
@@ -272,30 +292,33 @@ fn ids_are_decoded_within_a_limit() {
             .enumerate()
             .filter(|(_, line)| unlimited.is_match(line))
         {
-            wrong.push(format!(
+            violations.push(format!(
                 "{}:{}: decodes text of any length; use base::id_text",
                 file.path,
                 number + 1
             ));
         }
     }
-    check(wrong);
+    assert_no_violations(violations);
 }
 
 #[test]
 fn the_import_parser_handles_all_forms() {
-    let code = "use crate::net::Peers;\nuse crate::{base::{Cid, Block}, store, dag::pb};\nlet x = crate::cluster::model::Token;\npub(crate) fn f() {}\n";
+    let code = "use crate::net::Peers;\nuse crate::{base::{Cid, Block}, store, dag::pb};\nlet x \
+        = crate::cluster::model::Token;\npub(crate) fn f() {}\n";
     let found: Vec<String> = crate_paths(code)
         .into_iter()
         .map(|(_, name)| name)
         .collect();
     assert_eq!(found, ["net", "base", "store", "dag", "cluster"]);
-    assert!(names("use sled::Db;", "sled"));
-    assert!(names("    clap::Parser", "clap"));
-    assert!(!names("mod sled;", "sled"));
-    assert!(!names("handled::x", "sled"));
-    assert!(names("use libp2p::Swarm;", "libp2p::Swarm"));
-    assert!(!names("use libp2p::SwarmX;", "libp2p::Swarm"));
+
+    assert!(uses_path("use sled::Db;", "sled"));
+    assert!(uses_path("    clap::Parser", "clap"));
+    assert!(!uses_path("mod sled;", "sled"));
+    assert!(!uses_path("handled::x", "sled"));
+    assert!(uses_path("use libp2p::Swarm;", "libp2p::Swarm"));
+    assert!(!uses_path("use libp2p::SwarmX;", "libp2p::Swarm"));
+
     assert_eq!(
         strip_comments("a // b\n\"http://x\" c\n"),
         "a \n\"http://x\" c\n"
@@ -306,8 +329,8 @@ fn root() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
-fn check(wrong: Vec<String>) {
-    assert!(wrong.is_empty(), "\n{}\n", wrong.join("\n"));
+fn assert_no_violations(violations: Vec<String>) {
+    assert!(violations.is_empty(), "\n{}\n", violations.join("\n"));
 }
 
 /// The table between two marker comments of docs/architecture.md, as rows of cells.
@@ -320,6 +343,7 @@ fn table(marker: &str) -> Vec<Vec<String>> {
     let end = text
         .find(&format!("<!-- end of {marker}"))
         .expect("docs/architecture.md holds the end marker");
+
     text[start..end]
         .lines()
         .filter(|line| line.starts_with('|'))
@@ -340,16 +364,17 @@ fn layers() -> BTreeMap<String, u32> {
         .collect()
 }
 
-struct Limited {
+/// A row of the table of dependencies that only some modules may import.
+struct RestrictedDependency {
     name: String,
     only_in: String,
     because: String,
 }
 
-fn limited() -> Vec<Limited> {
+fn restricted_dependencies() -> Vec<RestrictedDependency> {
     table("dependencies")
         .into_iter()
-        .map(|row| Limited {
+        .map(|row| RestrictedDependency {
             name: row[0].clone(),
             only_in: row[1].clone(),
             because: row[2].clone(),
@@ -370,6 +395,7 @@ fn walk(dir: &Path, out: &mut Vec<Source>) {
         .map(|e| e.expect("an entry").path())
         .collect();
     entries.sort();
+
     for path in entries {
         if path.is_dir() {
             walk(&path, out);
@@ -382,6 +408,7 @@ fn walk(dir: &Path, out: &mut Vec<Source>) {
                 .replace('\\', "/");
             let parts: Vec<&str> = relative.split('/').collect();
             let folder = (parts.len() > 2).then(|| parts[1].to_owned());
+
             let code = strip_comments(&text);
             let is_test =
                 parts.last().is_some_and(|name| *name == "tests.rs") || parts.contains(&"tests");
@@ -390,6 +417,7 @@ fn walk(dir: &Path, out: &mut Vec<Source>) {
             } else {
                 before_tests(&code)
             };
+
             out.push(Source {
                 path: relative,
                 folder,
@@ -429,6 +457,7 @@ fn strip_comments(text: &str) -> String {
             }
             at += 1;
         }
+
         out.push_str(&line[..cut]);
         out.push('\n');
     }
@@ -443,6 +472,7 @@ fn crate_paths(code: &str) -> Vec<(usize, String)> {
         if before.is_some_and(|c| c.is_alphanumeric() || c == '_' || c == '$') {
             continue;
         }
+
         let line = code[..at].matches('\n').count() + 1;
         let rest = &code[at + "crate::".len()..];
         if let Some(group) = rest.strip_prefix('{') {
@@ -482,7 +512,7 @@ fn first_segment(path: &str) -> String {
 
 /// Whether a line of code uses `name` as a path: a whole word that is followed by `::`, `;`, ` as `
 /// or, for a path with two segments, by anything that is not part of a word.
-fn names(line: &str, name: &str) -> bool {
+fn uses_path(line: &str, name: &str) -> bool {
     let word = |c: char| c.is_alphanumeric() || c == '_';
     let trimmed = line.trim_start();
     if trimmed.starts_with(&format!("mod {name};"))
@@ -490,6 +520,7 @@ fn names(line: &str, name: &str) -> bool {
     {
         return false;
     }
+
     line.match_indices(name).any(|(at, _)| {
         let before = line[..at].chars().next_back();
         let after = &line[at + name.len()..];
@@ -498,10 +529,12 @@ fn names(line: &str, name: &str) -> bool {
         {
             return false;
         }
+
         let next = after.chars().next();
         if next.is_some_and(word) {
             return false;
         }
+
         let type_name = name
             .rsplit("::")
             .next()

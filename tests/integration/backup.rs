@@ -8,14 +8,7 @@ use crate::common::{Daemon, Start, binary, binary_path, program};
 fn a_failed_backup_leaves_no_file_and_can_be_repeated() {
     let repo = tempfile::tempdir().unwrap();
     let backups = tempfile::tempdir().unwrap();
-    let master = Daemon::start(
-        repo.path(),
-        &Start {
-            namespace: "backup",
-            ..Start::default()
-        },
-    );
-    master.json(&["cluster", "init"]);
+    let master = Daemon::found(repo.path(), &Start::in_namespace("backup"));
     let file = backups.path().join("monday.cluster");
     let args = ["cluster", "backup", file.to_str().unwrap()];
 
@@ -54,6 +47,7 @@ fn a_recovery_with_a_mistyped_repo_creates_none() {
         .args(["cluster", "recover", "--confirm"])
         .output()
         .unwrap();
+
     assert!(
         String::from_utf8_lossy(&failed.stderr).contains("there is no repo at"),
         "{failed:?}"

@@ -11,45 +11,27 @@ use std::{
     time::Duration,
 };
 
-use crate::common::{Daemon, FORM, Start, binary, eventually, form, http, timed};
+use crate::common::{
+    ABSENT, Daemon, FORM, JSON, Start, binary, binary_path, eventually, form, host_and_port, http,
+    ok_on, run_on, run_on_terminal, text_at, timed, until, write_file,
+};
 use rustix::process::Signal;
 use serde_json::Value;
 
 /// CIDv0 of "hello world\n" in Kubo.
 const HELLO: &str = "QmT78zSuBmuS4z925WZfrqQ1qHaJ56DQaTfyMUF7F8ff5o";
-/// A valid CID without providers.
-const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
-
-fn offline(repo: &Path, args: &[&str]) -> Output {
-    binary()
-        .arg("--repo")
-        .arg(repo)
-        .args(args)
-        .output()
-        .unwrap()
-}
-
-fn ok(repo: &Path, args: &[&str]) -> String {
-    let out = offline(repo, args);
-    assert!(
-        out.status.success(),
-        "{args:?}: {}",
-        String::from_utf8_lossy(&out.stderr)
-    );
-    String::from_utf8(out.stdout).unwrap()
-}
 
 fn json(repo: &Path, args: &[&str]) -> Value {
     let mut all = args.to_vec();
     all.extend(["--format", "json"]);
-    let text = ok(repo, &all);
+    let text = ok_on(repo, &all);
     assert_eq!(text.lines().count(), 1, "one object a command: {text}");
     serde_json::from_str(&text).unwrap()
 }
 
 /// Expects exit code 1, empty standard output and an error message, which it returns.
 fn fails(repo: &Path, args: &[&str]) -> String {
-    let out = offline(repo, args);
+    let out = run_on(repo, args);
     assert_eq!(out.status.code(), Some(1), "{args:?}");
     assert!(
         out.stdout.is_empty(),
@@ -59,15 +41,11 @@ fn fails(repo: &Path, args: &[&str]) -> String {
     String::from_utf8(out.stderr).unwrap()
 }
 
-fn write(at: &Path, bytes: impl AsRef<[u8]>) -> String {
-    std::fs::write(at, bytes).unwrap();
-    at.to_string_lossy().into_owned()
-}
-
 #[test]
 fn content_works_without_a_daemon() {
     let folder = tempfile::tempdir().unwrap();
     let repo = folder.path().join("repo");
+
     let first = json(&repo, &["init"]);
     assert_eq!(first["created"], true);
     let again = json(&repo, &["init"]);
@@ -76,30 +54,35 @@ fn content_works_without_a_daemon() {
         (&Value::from(false), &first["id"])
     );
 
-    let hello = write(&folder.path().join("hello.txt"), "hello world\n");
+    let hello = write_file(&folder.path().join("hello.txt"), "hello world\n");
     let added = json(&repo, &["add", &hello]);
     assert_eq!(added["cid"], HELLO);
     assert_eq!(
         (&added["name"], &added["size"], &added["files"]),
         (&"hello.txt".into(), &12.into(), &1.into())
     );
-    assert_eq!(ok(&repo, &["add", "--quiet", &hello]), format!("{HELLO}\n"));
-    assert_eq!(ok(&repo, &["cat", HELLO]), "hello world\n");
     assert_eq!(
-        ok(&repo, &["cat", HELLO, "--offset", "6", "--length", "5"]),
+        ok_on(&repo, &["add", "--quiet", &hello]),
+        format!("{HELLO}\n")
+    );
+    assert_eq!(ok_on(&repo, &["cat", HELLO]), "hello world\n");
+    assert_eq!(
+        ok_on(&repo, &["cat", HELLO, "--offset", "6", "--length", "5"]),
         "world"
     );
     assert_eq!(
-        ok(&repo, &["cat", &format!("/ipfs/{HELLO}")]),
+        ok_on(&repo, &["cat", &format!("/ipfs/{HELLO}")]),
         "hello world\n"
     );
 
     let pins = json(&repo, &["list-pins"]);
     assert_eq!(pins["pins"][0]["cid"], HELLO);
     assert_eq!(pins["pins"][0]["type"], "recursive");
+
     assert_eq!(json(&repo, &["unpin", HELLO])["cid"], HELLO);
     assert!(fails(&repo, &["unpin", HELLO]).contains("not pinned"));
     assert_eq!(json(&repo, &["list-pins"])["pins"], Value::Array(vec![]));
+
     assert_eq!(
         json(&repo, &["pin", HELLO, "--name", "greeting"])["type"],
         "recursive"
@@ -123,23 +106,25 @@ fn directories_round_trip() {
     let folder = tempfile::tempdir().unwrap();
     let repo = folder.path().join("repo");
     json(&repo, &["init"]);
+
     let tree = folder.path().join("tree");
     std::fs::create_dir_all(tree.join("inner/empty")).unwrap();
-    write(&tree.join("a b+c%20ä.txt"), "odd name");
-    write(
+    write_file(&tree.join("a b+c%20ä.txt"), "odd name");
+    write_file(
         &tree.join("inner/big"),
         (0..3_000_000u32)
             .map(|n| (n % 251) as u8)
             .collect::<Vec<_>>(),
     );
-    write(&tree.join("inner/nothing"), "");
-    write(&tree.join(".hidden"), "not added");
+    write_file(&tree.join("inner/nothing"), "");
+    write_file(&tree.join(".hidden"), "not added");
     std::os::unix::fs::symlink("../a b+c%20ä.txt", tree.join("inner/link")).unwrap();
-    write(&tree.join(OsStr::from_bytes(b"no \xff UTF-8")), "");
+    write_file(&tree.join(OsStr::from_bytes(b"no \xff UTF-8")), "");
 
     let text = tree.to_str().unwrap();
     let refused = fails(&repo, &["add", text]);
     assert!(refused.contains("-r"), "{refused}");
+
     let added = json(&repo, &["add", "-r", text]);
     let cid = added["cid"].as_str().unwrap();
     assert_eq!(
@@ -168,15 +153,16 @@ fn directories_round_trip() {
     );
 
     assert_eq!(
-        ok(&repo, &["cat", &format!("{cid}/a b+c%20ä.txt")]),
+        ok_on(&repo, &["cat", &format!("{cid}/a b+c%20ä.txt")]),
         "odd name"
     );
     let text = fails(&repo, &["cat", cid]);
     assert!(text.contains("directory"), "{text}");
     let text = fails(&repo, &["cat", &format!("{cid}/inner/missing")]);
     assert!(text.contains("missing"), "{text}");
+
     // A file is written into an existing directory under its own name.
-    ok(
+    ok_on(
         &repo,
         &[
             "get",
@@ -186,6 +172,7 @@ fn directories_round_trip() {
         ],
     );
     assert!(out.join("nothing").is_file());
+
     // Without -o the name is the last segment of the path, in the working directory.
     let here = folder.path().join("here");
     std::fs::create_dir(&here).unwrap();
@@ -201,6 +188,7 @@ fn directories_round_trip() {
             (&path.as_str().into(), &name.into())
         );
     }
+
     let same = std::process::Command::new("diff")
         .args(["-r", "--no-dereference"])
         .arg(&tree)
@@ -212,6 +200,7 @@ fn directories_round_trip() {
         std::fs::read(tree.join("inner/big")).unwrap()
     );
     assert_eq!(std::fs::read_dir(&here).unwrap().count(), 2);
+
     // An existing symlink is not followed.
     let trap = folder.path().join("trap");
     std::fs::create_dir_all(&trap).unwrap();
@@ -226,6 +215,7 @@ fn invalid_input_returns_a_specific_error() {
     let repo = folder.path().join("repo");
     let missing = fails(&repo, &["list-pins"]);
     assert!(missing.contains("init"), "{missing}");
+
     json(&repo, &["init"]);
     for args in [
         &["cat", "nonsense"][..],
@@ -237,6 +227,7 @@ fn invalid_input_returns_a_specific_error() {
         let text = fails(&repo, args);
         assert!(text.starts_with("error: "), "{args:?}: {text}");
     }
+
     let text = fails(&repo, &["cat", ABSENT, "--timeout", "2s"]);
     assert!(text.contains("not found locally"), "{text}");
     for args in [
@@ -248,6 +239,7 @@ fn invalid_input_returns_a_specific_error() {
         let text = fails(&repo, args);
         assert!(text.contains("daemon"), "{args:?}: {text}");
     }
+
     assert!(fails(&repo, &["pin", "add"]).contains("at least one CID"));
     assert!(fails(&repo, &["add", "/does/not/exist"]).contains("/does/not/exist"));
     assert!(fails(&repo, &["connect", "no-port"]).contains("HOST:PORT"));
@@ -255,10 +247,11 @@ fn invalid_input_returns_a_specific_error() {
     assert!(fails(&repo, &["daemon", "--swarm", "/ip4/1.2.3/tcp/1"]).contains("/ip4/1.2.3/tcp/1"));
     assert!(fails(&repo, &["daemon", "--dht-namespace", "a/b"]).contains("a/b"));
     assert!(fails(&repo, &["--api-url", "127.0.0.1:1", "id"]).contains("no daemon answers"));
+
     // Usage errors of clap have exit code 2.
-    assert_eq!(offline(&repo, &["connect"]).status.code(), Some(2));
+    assert_eq!(run_on(&repo, &["connect"]).status.code(), Some(2));
     assert_eq!(
-        offline(&repo, &["id", "--timeout", "soon"]).status.code(),
+        run_on(&repo, &["id", "--timeout", "soon"]).status.code(),
         Some(2)
     );
 }
@@ -274,6 +267,7 @@ fn a_repo_has_one_daemon_and_stale_addresses_are_ignored() {
         daemon.api
     );
     assert!(daemon.swarm[0].starts_with("/ip4/127.0.0.1/tcp/"));
+
     let id = json(&repo, &["id"]);
     assert_eq!(id["id"], daemon.peer.as_str());
     assert!(id["addresses"].to_string().contains(&daemon.peer));
@@ -281,8 +275,9 @@ fn a_repo_has_one_daemon_and_stale_addresses_are_ignored() {
 
     let second = Daemon::try_start(&repo, &Start::default()).err().unwrap();
     assert!(second.contains("in use"), "{second}");
+
     let port = daemon.api.rsplit('/').next().unwrap();
-    let other = offline(
+    let other = run_on(
         &folder.path().join("other"),
         &[
             "daemon",
@@ -295,17 +290,18 @@ fn a_repo_has_one_daemon_and_stale_addresses_are_ignored() {
     let text = String::from_utf8_lossy(&other.stderr).into_owned();
     assert!(!other.status.success() && text.contains("--api"), "{text}");
 
-    let hello = write(&folder.path().join("hello"), "hello world\n");
+    let hello = write_file(&folder.path().join("hello"), "hello world\n");
     assert_eq!(daemon.json(&["add", &hello])["cid"], HELLO);
+
     let repo = daemon.kill();
     assert!(repo.join("api").exists());
-    assert_eq!(ok(&repo, &["cat", HELLO]), "hello world\n");
-    assert!(fails(&repo, &["peers"]).contains("no daemon runs"));
+    assert_eq!(ok_on(&repo, &["cat", HELLO]), "hello world\n");
+    assert!(fails(&repo, &["peers"]).contains("no daemon is running"));
 
     // The address file of another repo's daemon is ignored.
     let unrelated = Daemon::start(&folder.path().join("unrelated"), &Start::default());
     std::fs::write(repo.join("api"), &unrelated.api).unwrap();
-    assert_eq!(ok(&repo, &["cat", HELLO]), "hello world\n");
+    assert_eq!(ok_on(&repo, &["cat", HELLO]), "hello world\n");
 
     // Several listen addresses replace the default.
     let quic = vec!["--swarm", "/ip4/127.0.0.1/udp/0/quic-v1"];
@@ -322,6 +318,7 @@ fn a_repo_has_one_daemon_and_stale_addresses_are_ignored() {
         daemon.swarm
     );
     assert_eq!(daemon.ok(&["cat", HELLO]), b"hello world\n");
+
     // The flag overrides the environment variable.
     let named = |flags: &[&str]| -> Value {
         let mut id = binary();
@@ -337,21 +334,20 @@ fn a_repo_has_one_daemon_and_stale_addresses_are_ignored() {
         named(&["--api-url", &daemon.api])["id"],
         daemon.peer.as_str()
     );
+
     daemon.signal(Signal::TERM);
-    eventually("the daemon takes its address away", || {
-        (!repo.join("api").exists()).then_some(())
+    until("the daemon takes its address away", || {
+        !repo.join("api").exists()
     });
 }
 
 #[test]
 fn two_daemons_exchange_content() {
     let folder = tempfile::tempdir().unwrap();
-    let start = Start {
-        namespace: "exchange",
-        ..Start::default()
-    };
+    let start = Start::in_namespace("exchange");
     let one = Daemon::start(&folder.path().join("one"), &start);
     let two = Daemon::start(&folder.path().join("two"), &start);
+
     let connected = one.json(&["connect", &two.address()]);
     assert_eq!(connected["id"], two.peer.as_str());
     let peers = eventually("the peer is listed", || {
@@ -366,19 +362,18 @@ fn two_daemons_exchange_content() {
             .starts_with("/ip4/127.0.0.1/")
     );
     assert_eq!(peers["peers"][0]["direction"], "inbound");
-    eventually("a ping has come back", || {
-        two.json(&["peers"])["peers"][0]["latency"]
-            .is_string()
-            .then_some(())
+
+    until("a ping has come back", || {
+        two.json(&["peers"])["peers"][0]["latency"].is_string()
     });
 
-    let big = write(
+    let big = write_file(
         &folder.path().join("big"),
         (0..5_000_000u32)
             .map(|n| (n * 7 % 253) as u8)
             .collect::<Vec<_>>(),
     );
-    let cid = one.json(&["add", &big])["cid"].as_str().unwrap().to_owned();
+    let cid = text_at(&one.json(&["add", &big]), "cid");
     let found = eventually("the DHT knows the provider", || {
         let out = two.run(&[
             "routing",
@@ -395,6 +390,7 @@ fn two_daemons_exchange_content() {
     });
     assert_eq!(found["providers"][0]["id"], one.peer.as_str());
     assert!(found["providers"][0]["from"].is_string());
+
     assert_eq!(two.ok(&["cat", &cid]), std::fs::read(&big).unwrap());
     assert_eq!(two.json(&["pin", &cid])["cid"], cid.as_str());
 
@@ -416,6 +412,7 @@ fn two_daemons_exchange_content() {
         );
     }
     assert!(!out.exists());
+
     let wrong = format!("{}/p2p/{}", two.swarm[0], one.peer);
     let unrelated = Daemon::start(&folder.path().join("three"), &start);
     unrelated.fails(&["connect", &wrong]);
@@ -433,6 +430,7 @@ fn foreign_origins_and_hosts_are_rejected() {
     let id = "POST /api/v0/id";
     assert_eq!(http(&daemon, id, &[], "").0, 200);
     assert_eq!(http(&daemon, id, &[("Origin", "http://{host}")], "").0, 200);
+
     for headers in [
         &[("Origin", "https://evil.example")][..],
         &[("Origin", "null")],
@@ -451,6 +449,7 @@ fn foreign_origins_and_hosts_are_rejected() {
             assert_eq!(status, 403, "{path} {headers:?}: {body}");
         }
     }
+
     assert_eq!(http(&daemon, "GET /api/v0/id", &[], "").0, 405);
     assert_eq!(http(&daemon, "POST /api/v0/nothing", &[], "").0, 404);
 }
@@ -459,6 +458,7 @@ fn foreign_origins_and_hosts_are_rejected() {
 fn rpc_responses_have_kubos_format() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = Daemon::start(&folder.path().join("repo"), &Start::default());
+
     let (status, head, body) = http(
         &daemon,
         "POST /api/v0/add?progress=true",
@@ -488,6 +488,7 @@ fn rpc_responses_have_kubos_format() {
         "{head}"
     );
     assert!(head.contains("x-content-length: 12"), "{head}");
+
     let (_, head, _) = http(&daemon, &format!("POST /api/v0/get?arg={HELLO}"), &[], "");
     assert!(head.contains("application/x-tar"), "{head}");
 
@@ -528,6 +529,7 @@ fn rpc_responses_have_kubos_format() {
         "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e"
     );
     assert_eq!(put["Size"], 11);
+
     let (status, _, body) = http(
         &daemon,
         &format!(
@@ -541,12 +543,10 @@ fn rpc_responses_have_kubos_format() {
 
     let tree = folder.path().join("tree");
     std::fs::create_dir_all(tree.join("inner")).unwrap();
-    write(&tree.join("hello.txt"), "hello world\n");
+    write_file(&tree.join("hello.txt"), "hello world\n");
     std::os::unix::fs::symlink("hello.txt", tree.join("link")).unwrap();
-    let cid = daemon.json(&["add", "-r", tree.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let cid = text_at(&daemon.json(&["add", "-r", tree.to_str().unwrap()]), "cid");
+
     let ls = value(&format!("POST /api/v0/ls?arg={cid}"));
     let object = &ls["Objects"][0];
     assert_eq!(
@@ -554,6 +554,7 @@ fn rpc_responses_have_kubos_format() {
         (&cid.as_str().into(), 1),
         "{ls}"
     );
+
     // UnixFS type numbers: 1 is a directory, 2 a file, 4 a symbolic link.
     for (link, (name, size, kind)) in object["Links"].as_array().unwrap().iter().zip([
         ("hello.txt", 12, 2),
@@ -605,6 +606,7 @@ fn rpc_responses_have_kubos_format() {
             );
         }
     }
+
     let (status, _, body) = http(&daemon, "GET /health", &[], "");
     assert!(status == 200 && body.contains(r#""status":"ok""#), "{body}");
     let (status, _, body) = http(&daemon, "GET /metrics", &[], "");
@@ -612,15 +614,9 @@ fn rpc_responses_have_kubos_format() {
         status == 200 && body.contains("ipfs_kit_blocks ") && body.contains("# EOF"),
         "{body}"
     );
+
     // The cache metrics count: a small block that was read before is a hit.
-    let hits = || -> u64 {
-        let (_, _, body) = http(&daemon, "GET /metrics", &[], "");
-        body.lines()
-            .find_map(|line| line.strip_prefix("ipfs_kit_cache_hits_total "))
-            .unwrap()
-            .parse()
-            .unwrap()
-    };
+    let hits = || daemon.metric("ipfs_kit_cache_hits_total").unwrap();
     daemon.ok(&["cat", HELLO]);
     let before = hits();
     daemon.ok(&["cat", HELLO]);
@@ -630,18 +626,14 @@ fn rpc_responses_have_kubos_format() {
 #[test]
 fn a_single_node_cluster_has_the_documented_responses() {
     let folder = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(
-        &folder.path().join("repo"),
-        &Start {
-            namespace: "one",
-            ..Start::default()
-        },
-    );
+    let daemon = Daemon::start(&folder.path().join("repo"), &Start::in_namespace("one"));
+
     let text = daemon.fails(&["cluster", "status"]);
     assert!(text.contains("cluster"), "{text}");
     let founded = daemon.json(&["cluster", "init", "--timing", "wan"]);
     assert!(founded["cluster"].is_string());
     assert!(daemon.fails(&["cluster", "init"]).contains("already"));
+
     let status = daemon.status_when("it leads itself", |s| s["leader"] == daemon.peer.as_str());
     for key in ["term", "committed", "applied"] {
         assert!(status[key].is_u64(), "{key}: {status}");
@@ -663,6 +655,7 @@ fn a_single_node_cluster_has_the_documented_responses() {
         daemon.json(&["cluster", "peers"])["peers"][0]["id"],
         daemon.peer.as_str()
     );
+
     let token = daemon.json(&[
         "cluster", "token", "create", "--role", "worker", "--ttl", "1h",
     ]);
@@ -677,6 +670,7 @@ fn a_single_node_cluster_has_the_documented_responses() {
             .code(),
         Some(2)
     );
+
     let token = daemon.json(&["cluster", "token", "create", "--role", "leecher"]);
     let left = token["expires_ms"]
         .as_u64()
@@ -700,6 +694,7 @@ fn a_single_node_cluster_has_the_documented_responses() {
         (&id.into(), &"pending".into(), &Value::Null)
     );
     assert!(daemon.fails(&["task", "result", id]).contains("pending"));
+
     for args in [
         &["task", "status", "nonsense"][..],
         &["task", "submit", "noop", "nonsense"],
@@ -709,30 +704,20 @@ fn a_single_node_cluster_has_the_documented_responses() {
 
     // A daemon restarted on the repo without --join is the same member.
     let peer = daemon.peer.clone();
-    let daemon = Daemon::start(
-        &daemon.stop(),
-        &Start {
-            namespace: "one",
-            ..Start::default()
-        },
-    );
+    let daemon = Daemon::start(&daemon.stop(), &Start::in_namespace("one"));
     assert_eq!(daemon.peer, peer);
     daemon.status_when("it leads itself again", |s| s["leader"] == peer.as_str());
 }
 
 /// Simulates a full disk: limits every file to `kib` KiB.
-fn cramped(repo: &Path, kib: u32, args: &[&str]) -> Output {
+fn run_on_full_disk(repo: &Path, kib: u32, args: &[&str]) -> Output {
     let mut shell = std::process::Command::new("sh");
     // With SIGXFSZ trapped, writes fail as on a full disk instead of ending the process.
     shell
         .arg("-c")
         .arg(format!("trap '' XFSZ; ulimit -f {}; exec \"$@\"", kib * 2))
         .arg("sh");
-    shell
-        .arg(crate::common::binary_path())
-        .arg("--repo")
-        .arg(repo)
-        .args(args);
+    shell.arg(binary_path()).arg("--repo").arg(repo).args(args);
     shell
         .env_remove("IPFS_KIT_PATH")
         .env_remove("IPFS_KIT_API_URL")
@@ -745,30 +730,30 @@ fn a_full_disk_loses_nothing_acknowledged() {
     let folder = tempfile::tempdir().unwrap();
     let repo = folder.path().join("repo");
     json(&repo, &["init"]);
-    let hello = write(&folder.path().join("hello"), "hello world\n");
+    let hello = write_file(&folder.path().join("hello"), "hello world\n");
     assert_eq!(json(&repo, &["add", &hello])["cid"], HELLO);
-    let big = write(&folder.path().join("big"), vec![7u8; 1 << 20].repeat(24));
+
+    let big = write_file(&folder.path().join("big"), vec![7u8; 1 << 20].repeat(24));
     let capacity = std::fs::metadata(repo.join("repo.redb")).unwrap().len() / 1024 + 4096;
     // Distinct chunks, which are not deduplicated.
     let mut bytes = std::fs::read(&big).unwrap();
-    bytes
-        .chunks_mut(1024)
-        .enumerate()
-        .for_each(|(n, chunk)| chunk[..8].copy_from_slice(&n.to_le_bytes()));
-    write(&folder.path().join("big"), bytes);
-    let out = cramped(&repo, capacity as u32, &["add", &big]);
+    for (n, chunk) in bytes.chunks_mut(1024).enumerate() {
+        chunk[..8].copy_from_slice(&n.to_le_bytes());
+    }
+    write_file(&folder.path().join("big"), bytes);
+
+    let out = run_on_full_disk(&repo, capacity as u32, &["add", &big]);
     let text = String::from_utf8_lossy(&out.stderr).into_owned();
     assert_eq!(out.status.code(), Some(1), "{text}");
     assert!(
         out.stdout.is_empty() && text.starts_with("error: ") && text.contains("storing"),
         "{text}"
     );
+
     // Earlier content is intact, and with free space writes work again.
-    assert_eq!(ok(&repo, &["cat", HELLO]), "hello world\n");
-    let cid = json(&repo, &["add", &big])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    assert_eq!(ok_on(&repo, &["cat", HELLO]), "hello world\n");
+    let cid = text_at(&json(&repo, &["add", &big]), "cid");
+
     let full = std::fs::OpenOptions::new()
         .write(true)
         .open("/dev/full")
@@ -785,9 +770,10 @@ fn a_full_disk_loses_nothing_acknowledged() {
         out.status.code() == Some(1) && text.contains("standard output"),
         "{text}"
     );
+
     // A `get` to a full disk leaves no partial file.
     let target = folder.path().join("target");
-    let out = cramped(
+    let out = run_on_full_disk(
         &repo,
         capacity as u32,
         &["get", &cid, "-o", target.to_str().unwrap()],
@@ -803,13 +789,7 @@ fn a_full_disk_loses_nothing_acknowledged() {
 #[test]
 fn a_daemon_rejects_garbage_and_oversized_requests() {
     let folder = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(
-        &folder.path().join("repo"),
-        &Start {
-            namespace: "shed",
-            ..Start::default()
-        },
-    );
+    let daemon = Daemon::start(&folder.path().join("repo"), &Start::in_namespace("shed"));
     // A block and a request body over their limits.
     let (status, _, body) = http(
         &daemon,
@@ -819,25 +799,23 @@ fn a_daemon_rejects_garbage_and_oversized_requests() {
     );
     assert!(status == 400 || status == 500, "{status} {body}");
     assert!(body.contains(r#""Type":"error""#), "{body}");
-    let json = ("Content-Type", "application/json");
+
     let long = format!(r#"{{"kind":"{}"}}"#, "x".repeat(300 * 1024));
-    let (status, _, body) = http(&daemon, "POST /api/v1/tasks", &[json], long);
+    let (status, _, body) = http(&daemon, "POST /api/v1/tasks", &[JSON], long);
     assert!(status == 400 && body.contains("limit"), "{status} {body}");
     for text in ["", "{", "[]", r#"{"kind":7}"#] {
-        let (status, _, body) = http(&daemon, "POST /api/v1/tasks", &[json], text);
+        let (status, _, body) = http(&daemon, "POST /api/v1/tasks", &[JSON], text);
         assert!(
             status == 400 && body.contains(r#""Type":"error""#),
             "{text}: {status} {body}"
         );
     }
+
     let (status, _, body) = http(&daemon, "POST /api/v0/add", &[FORM], "--xyz\r\nno form");
     assert!(status == 400 && body.contains("form"), "{status} {body}");
+
     // Garbage instead of a handshake or HTTP does not stop the daemon.
-    let place = |address: &str| {
-        let parts: Vec<&str> = address.split('/').collect();
-        format!("{}:{}", parts[2], parts[4])
-    };
-    for address in [place(&daemon.swarm[0]), place(&daemon.api)] {
+    for address in [host_and_port(&daemon.swarm[0]), host_and_port(&daemon.api)] {
         for garbage in [
             &[0xff; 4096][..],
             b"\x13/multistream/1.0.0\n\xff\xff\xff\xff\xff\xff\xff\xff\xff\xff",
@@ -849,6 +827,7 @@ fn a_daemon_rejects_garbage_and_oversized_requests() {
             let _ = stream.read_to_end(&mut Vec::new());
         }
     }
+
     // The swarm port is in use, and the API port by another program.
     let other = folder.path().join("other");
     let text = fails(
@@ -865,17 +844,19 @@ fn a_daemon_rejects_garbage_and_oversized_requests() {
         text.contains("cannot listen") && text.contains("choose another"),
         "{text}"
     );
+
     let text = fails(
         &folder.path().join("x"),
         &[
             "--api-url",
-            &place(&daemon.swarm[0]),
+            &host_and_port(&daemon.swarm[0]),
             "id",
             "--timeout",
             "3s",
         ],
     );
     assert!(text.starts_with("error: "), "{text}");
+
     let long = "Q".repeat(100_000);
     assert!(daemon.fails(&["cat", &long]).starts_with("error: "));
     assert_eq!(daemon.json(&["id"])["id"], daemon.peer.as_str());
@@ -887,13 +868,8 @@ fn get_never_writes_outside_its_output() {
     use ipfs_kit::dag::{pb::PbLink, pb::PbNode, unixfs, unixfs::UnixFs};
 
     let folder = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(
-        &folder.path().join("repo"),
-        &Start {
-            namespace: "hostile",
-            ..Start::default()
-        },
-    );
+    let daemon = Daemon::start(&folder.path().join("repo"), &Start::in_namespace("hostile"));
+
     let put = |kind: unixfs::DataType, data: Option<&[u8]>, links: &[(&str, &str)]| {
         let mut node = UnixFs::new(kind);
         node.data = data.map(|d| d.to_vec().into());
@@ -919,9 +895,11 @@ fn get_never_writes_outside_its_output() {
             .unwrap()
             .to_owned()
     };
+
     let safe = folder.path().join("safe");
     std::fs::create_dir_all(safe.join("a")).unwrap();
-    let kept = write(&safe.join("kept"), "untouched");
+    let kept = write_file(&safe.join("kept"), "untouched");
+
     let evil = put(unixfs::DataType::File, Some(b"evil"), &[]);
     let inner = put(
         unixfs::DataType::Directory,
@@ -936,6 +914,7 @@ fn get_never_writes_outside_its_output() {
     let to_file = put(unixfs::DataType::Symlink, Some(kept.as_bytes()), &[]);
     let up = put(unixfs::DataType::Symlink, Some(b".."), &[]);
     let absolute = format!("{}/new", safe.display());
+
     let roots: Vec<Vec<(&str, &str)>> = vec![
         vec![("../kept", &evil)],
         vec![("../new", &evil)],
@@ -949,10 +928,12 @@ fn get_never_writes_outside_its_output() {
         vec![("x", &to_file), ("x", &evil)],
         vec![("x", &up), ("x", &inner)],
     ];
+
     for links in roots {
         let cid = put(unixfs::DataType::Directory, None, &links);
         let out = safe.join("a/out");
         let _ = daemon.run(&["get", &cid, "-o", out.to_str().unwrap()]);
+
         let names = |at: &Path| -> Vec<String> {
             let mut names: Vec<_> = std::fs::read_dir(at)
                 .unwrap()
@@ -972,8 +953,10 @@ fn get_never_writes_outside_its_output() {
             "untouched",
             "{links:?}"
         );
+
         let _ = std::fs::remove_dir_all(&out).or_else(|_| std::fs::remove_file(&out));
     }
+
     // The same blocks again, through the symlink created by the first `get`.
     let trap = put(unixfs::DataType::Directory, None, &[("x", &to_safe)]);
     let out = safe.join("a/out");
@@ -987,28 +970,25 @@ fn get_never_writes_outside_its_output() {
 #[test]
 fn an_interrupted_get_leaves_no_files() {
     let folder = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(
-        &folder.path().join("repo"),
-        &Start {
-            namespace: "half",
-            ..Start::default()
-        },
-    );
+    let daemon = Daemon::start(&folder.path().join("repo"), &Start::in_namespace("half"));
+
     let tree = folder.path().join("tree");
     let out = folder.path().join("out");
     std::fs::create_dir_all(&tree).unwrap();
     std::fs::create_dir_all(&out).unwrap();
     std::fs::write(tree.join("first"), vec![1; 3_000_000]).unwrap();
     std::fs::write(tree.join("last"), "missing").unwrap();
+
     let add = |path: &std::path::Path| {
-        daemon.json(&["add", "-r", "--pin=false", path.to_str().unwrap()])["cid"]
-            .as_str()
-            .unwrap()
-            .to_owned()
+        text_at(
+            &daemon.json(&["add", "-r", "--pin=false", path.to_str().unwrap()]),
+            "cid",
+        )
     };
     let whole = add(&tree);
     let last = add(&tree.join("last"));
     daemon.ok(&["block", "rm", &last]);
+
     for (signal, archive) in [(Signal::INT, false), (Signal::TERM, true)] {
         let mut get = binary();
         get.args(["--api-url", &daemon.api, "get", &whole, "--timeout", "0"])
@@ -1021,6 +1001,7 @@ fn an_interrupted_get_leaves_no_files() {
         eventually("it has begun", || {
             std::fs::read_dir(&out).unwrap().next().map(drop)
         });
+
         rustix::process::kill_process(rustix::process::Pid::from_child(&get), signal).unwrap();
         assert_eq!(get.wait().unwrap().code(), Some(1));
         assert_eq!(std::fs::read_dir(&out).unwrap().count(), 0, "{signal:?}");
@@ -1030,13 +1011,8 @@ fn an_interrupted_get_leaves_no_files() {
 #[test]
 fn a_stopping_daemon_does_not_wait_for_clients() {
     let folder = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(
-        &folder.path().join("repo"),
-        &Start {
-            namespace: "stop",
-            ..Start::default()
-        },
-    );
+    let daemon = Daemon::start(&folder.path().join("repo"), &Start::in_namespace("stop"));
+
     let mut waiting = binary();
     waiting.args(["--api-url", &daemon.api, "cat", ABSENT, "--timeout", "0"]);
     let waiting = waiting
@@ -1044,13 +1020,13 @@ fn a_stopping_daemon_does_not_wait_for_clients() {
         .spawn()
         .unwrap();
     // An unfinished request does not delay the stop either.
-    let parts: Vec<&str> = daemon.api.split('/').collect();
-    let mut half = TcpStream::connect(format!("{}:{}", parts[2], parts[4])).unwrap();
+    let mut half = daemon.connect();
     half.write_all(b"POST /api/v0/id HTTP/1.1\r\nHost").unwrap();
-    eventually("the want is sent", || {
+    until("the want is sent", || {
         let (_, _, body) = http(&daemon, "GET /metrics", &[], "");
-        body.contains("ipfs_kit_bitswap_wants 1").then_some(())
+        body.contains("ipfs_kit_bitswap_wants 1")
     });
+
     let (repo, took) = timed(|| daemon.stop());
     assert!(took < Duration::from_secs(5), "SIGTERM took {took:?}");
     let out = waiting.wait_with_output().unwrap();
@@ -1059,14 +1035,9 @@ fn a_stopping_daemon_does_not_wait_for_clients() {
         out.status.code() == Some(1) && text.contains("stopping"),
         "{text}"
     );
+
     // SIGINT stops it the same way.
-    let mut daemon = Daemon::start(
-        &repo,
-        &Start {
-            namespace: "stop",
-            ..Start::default()
-        },
-    );
+    let mut daemon = Daemon::start(&repo, &Start::in_namespace("stop"));
     daemon.signal(Signal::INT);
     let (status, took) = timed(|| daemon.child.wait().unwrap());
     assert!(
@@ -1077,73 +1048,26 @@ fn a_stopping_daemon_does_not_wait_for_clients() {
 }
 
 /// Runs a command against the daemon with a terminal as standard error; returns its output there.
-fn seen(daemon: &Daemon, args: &[&str]) -> String {
-    use rustix::{
-        fs::{Mode, OFlags},
-        pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
-        termios::{Winsize, tcsetwinsize},
-    };
-    let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
-    grantpt(&master).unwrap();
-    unlockpt(&master).unwrap();
-    tcsetwinsize(
-        &master,
-        Winsize {
-            ws_row: 24,
-            ws_col: 110,
-            ws_xpixel: 0,
-            ws_ypixel: 0,
-        },
-    )
-    .unwrap();
-    let name = ptsname(&master, Vec::new()).unwrap();
-    let terminal = rustix::fs::open(
-        name.as_c_str(),
-        OFlags::RDWR | OFlags::NOCTTY,
-        Mode::empty(),
-    )
-    .unwrap();
-    let mut command = binary();
-    command
-        .args(["--api-url", &daemon.api])
-        .args(args)
-        .env("TERM", "xterm")
-        .stderr(terminal);
-    let mut child = command.stdout(std::process::Stdio::null()).spawn().unwrap();
-    // Reading a pseudo-terminal ends with EIO once no process has it open.
-    drop(command);
-    let mut master = std::fs::File::from(master);
-    let mut seen = Vec::new();
-    let mut piece = [0; 4096];
-    while let Ok(count @ 1..) = master.read(&mut piece) {
-        seen.extend_from_slice(&piece[..count]);
-    }
-    child.wait().unwrap();
-    String::from_utf8_lossy(&seen).into_owned()
+fn stderr_on_terminal(daemon: &Daemon, args: &[&str]) -> String {
+    let mut command = daemon.command();
+    command.args(args);
+    run_on_terminal(command).1
 }
 
 #[test]
 fn a_single_node_cluster_runs_tasks_and_reports_unknown_kinds() {
     let folder = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(
-        &folder.path().join("repo"),
-        &Start {
-            namespace: "alone",
-            ..Start::default()
-        },
-    );
-    daemon.json(&["cluster", "init"]);
+    let daemon = Daemon::found(&folder.path().join("repo"), &Start::in_namespace("alone"));
+
     let task = daemon.json(&["task", "submit", "noop", "--wait"]);
     assert_eq!(
         (&task["state"], &task["worker"]),
         (&"completed".into(), &daemon.peer.as_str().into()),
         "{task}"
     );
-    let words = write(&folder.path().join("words"), "four words are here\n");
-    let cid = daemon.json(&["add", &words])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+
+    let words = write_file(&folder.path().join("words"), "four words are here\n");
+    let cid = text_at(&daemon.json(&["add", &words]), "cid");
     let task = daemon.json(&["task", "submit", "word-count", &cid, "--wait"]);
     let counted = daemon.ok(&["task", "result", task["id"].as_str().unwrap()]);
     assert_eq!(
@@ -1163,6 +1087,7 @@ fn a_single_node_cluster_runs_tasks_and_reports_unknown_kinds() {
             "{args:?}: {text}"
         );
     }
+
     // Other reasons for waiting are reported with a suggested command.
     let waits = |args: &[&str], parts: &[&str]| {
         let text =
@@ -1183,10 +1108,8 @@ fn a_single_node_cluster_runs_tasks_and_reports_unknown_kinds() {
         &["word-count", ABSENT],
         &["did not hold the input", "ipfs-kit routing findprovs"],
     );
-    let id = daemon.json(&["task", "submit", "rendering"])["id"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+
+    let id = text_at(&daemon.json(&["task", "submit", "rendering"]), "id");
     assert!(
         daemon.json(&["task", "status", &id])["waiting"]
             .as_str()
@@ -1196,8 +1119,9 @@ fn a_single_node_cluster_runs_tasks_and_reports_unknown_kinds() {
     let out = daemon.run(&["task", "status", &id]);
     assert!(out.status.success() && !String::from_utf8_lossy(&out.stdout).contains("No worker"));
     assert!(String::from_utf8_lossy(&out.stderr).contains("No worker is admitted"));
+
     // A terminal also shows the elapsed time.
-    let text = seen(
+    let text = stderr_on_terminal(
         &daemon,
         &["task", "submit", "rendering", "--wait", "--timeout", "3s"],
     );

@@ -29,9 +29,12 @@ fn paths(code: &str) -> Vec<String> {
         } else if c == '{' && word.ends_with("::") {
             prefixes.push(std::mem::take(&mut word));
         } else {
-            found
-                .extend((!word.is_empty()).then(|| prefixes.concat() + &std::mem::take(&mut word)));
-            prefixes.pop_if(|_| c == '}');
+            if !word.is_empty() {
+                found.push(prefixes.concat() + &std::mem::take(&mut word));
+            }
+            if c == '}' {
+                prefixes.pop();
+            }
         }
     }
     found
@@ -58,12 +61,14 @@ fn imports(dir: &Path, depth: usize, found: &mut Vec<(String, String)>) {
             imports(&file, depth + 1, found);
             continue;
         }
+
         let text = fs::read_to_string(&file).unwrap();
         let lines = text.lines().take_while(|line| *line != "mod tests {");
         let code = lines
             .filter(|line| !line.trim_start().starts_with("//"))
             .collect::<Vec<_>>()
             .join("\n");
+
         for path in paths(&code) {
             let name = target(&path, depth + usize::from(!file.ends_with("mod.rs")));
             found.extend(name.map(|name| (file.display().to_string(), name.to_owned())));
@@ -81,16 +86,17 @@ fn folders_of_the_cluster_import_only_from_lower_layers() {
         layers.keys().all(|folder| dir.join(folder).is_dir()),
         "{layers:?}"
     );
-    // What is no folder is defined or re-exported by `mod.rs`.
+
+    // A name that is not a folder is defined or re-exported by `mod.rs`.
     let layer = |name: &str| {
-        *layers
-            .get(if dir.join(name).is_dir() {
-                name
-            } else {
-                HANDLE
-            })
-            .unwrap_or(&FEATURES)
+        let folder = if dir.join(name).is_dir() {
+            name
+        } else {
+            HANDLE
+        };
+        *layers.get(folder).unwrap_or(&FEATURES)
     };
+
     for name in fs::read_dir(&dir)
         .unwrap()
         .map(|entry| entry.unwrap().file_name().into_string().unwrap())
@@ -102,6 +108,7 @@ fn folders_of_the_cluster_import_only_from_lower_layers() {
             dir.join(&name).is_dir(),
             "src/cluster/{name} belongs into the folder of its feature"
         );
+
         let mut found = Vec::new();
         imports(&dir.join(&name), 1, &mut found);
         wrong.extend(
@@ -110,6 +117,7 @@ fn folders_of_the_cluster_import_only_from_lower_layers() {
                 .filter(|(_, used)| *used != name && layer(used) >= layer(&name)),
         );
     }
+
     assert!(
         wrong.is_empty(),
         "these files import from their own layer or above: {wrong:#?}"
@@ -119,7 +127,8 @@ fn folders_of_the_cluster_import_only_from_lower_layers() {
 #[test]
 fn nested_relative_and_inline_paths_are_found() {
     let found = paths(
-        "use crate::{base::A, cluster::{pins::{B}, C as X}}; use super::D; fn f() { super::super::tasks::e() }",
+        "use crate::{base::A, cluster::{pins::{B}, C as X}}; use super::D; fn f() { \
+         super::super::tasks::e() }",
     );
     assert_eq!(
         found

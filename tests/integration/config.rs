@@ -41,6 +41,7 @@ fn the_configuration_page_matches_the_code() {
     let (written, _) = rest
         .split_once("\n<!-- end of settings -->")
         .expect("the second marker");
+
     if std::env::var_os("UPDATE_DOCS").is_some() {
         return fs::write(path, page.replace(written, &table())).unwrap();
     }
@@ -57,6 +58,7 @@ fn the_example_on_the_configuration_page_is_valid() {
     )
     .unwrap();
     let folder = tempfile::tempdir().unwrap();
+
     let mut seen = 0;
     for (kind, name) in [("```yaml\n", "f.yaml"), ("```json\n", "f.json")] {
         for example in page.split(kind).skip(1) {
@@ -76,9 +78,11 @@ fn the_example_on_the_configuration_page_is_valid() {
             seen += 1;
         }
     }
+
     assert!(seen >= 2, "the page has lost its examples");
 }
 
+/// A temporary home directory with a working directory `work`.
 struct Sandbox {
     folder: tempfile::TempDir,
 }
@@ -139,6 +143,7 @@ fn special_files_are_not_replaced_by_settings_or_archives() {
             .unwrap()
             .success()
     );
+
     let get = sandbox.run(&[], &["get", "bafkqaaa", "--archive", "-o", "pipe.tar"]);
     // Lets the command read an empty file.
     let writing = ["-c", "while [ -p pipe.tar ]; do : >pipe.tar; done"];
@@ -160,8 +165,9 @@ fn special_files_are_not_replaced_by_settings_or_archives() {
     );
     writer.kill().unwrap();
     writer.wait().unwrap();
+
     let refused = |out: &Output| {
-        !out.status.success() && String::from_utf8_lossy(&out.stderr).contains("ordinary file")
+        !out.status.success() && String::from_utf8_lossy(&out.stderr).contains("regular file")
     };
     assert!(refused(&get) && refused(&set), "{get:?}\n{set:?}");
     assert!(!work.join("pipe.tar").is_file());
@@ -175,6 +181,7 @@ fn settings_are_set_shown_and_checked() {
         sandbox.ok(&["config", "get", "swarm.connections"]),
         "1024\n"
     );
+
     // The first `set` creates a file in the repo; later ones keep its content.
     let file = sandbox.folder.path().join(".ipfs_kit/config.yaml");
     assert!(
@@ -195,6 +202,7 @@ fn settings_are_set_shown_and_checked() {
         "# by hand\nswarm:\n  connections: 78\nstorage:\n  segment_size: 64MiB\n"
     );
     assert_eq!(sandbox.ok(&["config", "get", "swarm.connections"]), "78\n");
+
     let shown: Value =
         serde_json::from_str(&sandbox.ok(&["config", "show", "--format", "json"])).unwrap();
     let row = |name: &str| {
@@ -226,11 +234,7 @@ fn settings_are_set_shown_and_checked() {
             .ok(&["config", "show"])
             .contains("swarm.connections")
     );
-    assert!(
-        sandbox
-            .ok(&["config", "check"])
-            .contains("nothing is wrong")
-    );
+    assert!(sandbox.ok(&["config", "check"]).contains("no errors found"));
 
     // The environment overrides the file, and the working directory's file that of the repo.
     let out = sandbox.run(
@@ -244,6 +248,7 @@ fn settings_are_set_shown_and_checked() {
             .stdout,
         b"worker\n"
     );
+
     fs::write(
         sandbox.folder.path().join("work/ipfs_config.json"),
         "{\"swarm\": {\"connections\": 80}}",
@@ -254,6 +259,7 @@ fn settings_are_set_shown_and_checked() {
         sandbox.ok(&["config", "get", "storage.segment_size"]),
         "256MiB\n"
     );
+
     sandbox.ok(&["config", "set", "role", "worker"]);
     let json = fs::read_to_string(sandbox.folder.path().join("work/ipfs_config.json")).unwrap();
     assert_eq!(
@@ -270,13 +276,14 @@ fn settings_are_set_shown_and_checked() {
     );
     let text = sandbox.fails(&[], &["config", "set", "swarm.conections", "7"]);
     assert!(
-        text.contains("no setting 'swarm.conections'; the nearest is 'swarm.connections'"),
+        text.contains("no setting 'swarm.conections'; did you mean 'swarm.connections'"),
         "{text}"
     );
     assert_eq!(
         fs::read_to_string(sandbox.folder.path().join("work/ipfs_config.json")).unwrap(),
         json
     );
+
     fs::write(&file, "swarm:\n  connections: 0\n  connectoins: 5\n").unwrap();
     let named = file.to_str().unwrap();
     let text = sandbox.fails(&[], &["--config", named, "config", "check"]);
@@ -284,12 +291,14 @@ fn settings_are_set_shown_and_checked() {
         text.contains("config.yaml:2:16: swarm.connections is 0; allowed: 1 to 100000"),
         "{text}"
     );
+
     // Commands fail on invalid settings; unknown ones are a warning.
     assert!(
         sandbox
             .fails(&[], &["--config", named, "id"])
             .contains("config.yaml:2:16")
     );
+
     fs::write(&file, "swarm:\n  connectoins: 5\n").unwrap();
     let text = sandbox.fails(&[], &["--config", named, "config", "check"]);
     assert!(
@@ -302,6 +311,7 @@ fn settings_are_set_shown_and_checked() {
             .status
             .success()
     );
+
     fs::write(
         &file,
         "resources: {max_memory: 1GB, max_storage: 2GB}\nplugins: [{name: one}, {name: two}]\n",
@@ -323,6 +333,7 @@ fn settings_are_set_shown_and_checked() {
         sandbox.ok(&["--config", named, "config", "get", "storage.max"]),
         "2GB\n"
     );
+
     let text = sandbox.fails(&[("IPFS_KIT_ROLE", "king")], &["config", "check"]);
     assert!(
         text.contains("IPFS_KIT_ROLE") && text.contains("master, worker or leecher"),
@@ -341,6 +352,7 @@ fn effective_settings_can_be_saved_and_loaded() {
     sandbox.ok(&["init"]);
     sandbox.ok(&["config", "set", "swarm.connections", "77"]);
     let variables = [("IPFS_KIT_LOG", "debug")];
+
     for file in ["saved.yaml", "saved.json"] {
         let args = [
             "--role",
@@ -357,6 +369,7 @@ fn effective_settings_can_be_saved_and_loaded() {
             "{}",
             String::from_utf8_lossy(&out.stderr)
         );
+
         let get = |key: &str| sandbox.ok(&["--config", file, "config", "get", key]);
         let read = [
             "swarm.connections",
@@ -370,19 +383,20 @@ fn effective_settings_can_be_saved_and_loaded() {
         assert!(
             sandbox
                 .ok(&["--config", file, "config", "check"])
-                .contains("nothing is wrong")
+                .contains("no errors found")
         );
         // Existing files are not overwritten.
         assert!(
             sandbox
                 .fails(&[], &["config", "save", file])
-                .contains("is there already; name another file")
+                .contains("already exists; choose another file")
         );
         assert_eq!(
             sandbox.ok(&["--config", file, "config", "get", "role"]),
             "worker\n"
         );
     }
+
     // The flag overrides the variable, for every command.
     let out = sandbox.run(
         &[("IPFS_KIT_ROLE", "master")],
@@ -404,12 +418,14 @@ fn effective_settings_can_be_saved_and_loaded() {
 #[test]
 fn saving_settings_preserves_symlinks_and_modes() {
     use std::os::unix::fs::PermissionsExt;
+
     let sandbox = Sandbox::new();
     let real = sandbox.folder.path().join("real.yaml");
     let link = sandbox.folder.path().join("link.yaml");
     fs::write(&real, "role: worker\n").unwrap();
     fs::set_permissions(&real, fs::Permissions::from_mode(0o640)).unwrap();
     std::os::unix::fs::symlink(&real, &link).unwrap();
+
     sandbox.ok(&[
         "--config",
         link.to_str().unwrap(),
@@ -418,6 +434,7 @@ fn saving_settings_preserves_symlinks_and_modes() {
         "role",
         "master",
     ]);
+
     assert!(link.is_symlink());
     assert_eq!(fs::read_to_string(&real).unwrap(), "role: master\n");
     assert_eq!(
@@ -432,12 +449,14 @@ fn commands_follow_settings_and_environment() {
     sandbox.ok(&["init"]);
     let file = sandbox.folder.path().join("work/hello");
     fs::write(&file, "hello world\n").unwrap();
+
     sandbox.ok(&["config", "set", "import.profile", "unixfs-v1-2025"]);
     let cid = sandbox.ok(&["add", "-q", "hello"]);
     assert!(
         cid.starts_with("bafkrei"),
         "the profile decides CIDs without a daemon: {cid}"
     );
+
     let out = sandbox.run(&[("IPFS_KIT_FORMAT", "json")], &["add", "hello"]);
     let added: Value = serde_json::from_slice(&out.stdout).unwrap();
     assert_eq!(added["cid"], cid.trim());
@@ -471,6 +490,7 @@ fn a_daemon_applies_its_settings_file() {
         ..Start::default()
     };
     let daemon = Daemon::start(&repo, &start);
+
     let file = sandbox.folder.path().join("hello");
     fs::write(&file, "hello world\n").unwrap();
     let cid = daemon.json(&["add", file.to_str().unwrap()])["cid"].clone();
@@ -482,30 +502,32 @@ fn a_daemon_applies_its_settings_file() {
             .contains("/ip4/203.0.113.7/tcp/4001"),
         "{id}"
     );
+
     // A request without a timeout uses the configured one.
     let absent = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
-    let said = binary()
+    let output = binary()
         .env("IPFS_KIT_CONFIG", &config)
         .args(["--api-url", &daemon.api, "cat", absent])
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&said.stderr).into_owned();
-    assert!(said.contains("within 1 s"), "{said}");
+    let output = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.contains("within 1 s"), "{output}");
+
     let mut later = binary();
     later
         .env("IPFS_KIT_CONFIG", &config)
         .env("IPFS_KIT_TIMEOUT", "2s");
-    let said = later
+    let output = later
         .args(["--api-url", &daemon.api, "cat", absent])
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&said.stderr).into_owned();
+    let output = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(
-        said.contains("within 2 s"),
-        "the variable goes before the file: {said}"
+        output.contains("within 2 s"),
+        "the variable goes before the file: {output}"
     );
-    let parts: Vec<&str> = daemon.api.split('/').collect();
-    let mut plain = std::net::TcpStream::connect(format!("{}:{}", parts[2], parts[4])).unwrap();
+
+    let mut plain = daemon.connect();
     let request = format!(
         "POST /api/v0/cat?arg={absent} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n"
     );
@@ -513,6 +535,7 @@ fn a_daemon_applies_its_settings_file() {
     let mut answer = String::new();
     plain.read_to_string(&mut answer).unwrap();
     assert!(answer.contains("within 1 s"), "{answer}");
+
     daemon.stop();
     let log = fs::read_to_string(repo.join("logs/daemon.log")).unwrap();
     let lines: Vec<Value> = log
@@ -523,6 +546,7 @@ fn a_daemon_applies_its_settings_file() {
         lines.iter().any(|line| line["message"] == "stopping"),
         "{log}"
     );
+
     // A log level that omits this message.
     fs::remove_file(repo.join("logs/daemon.log")).unwrap();
     fs::write(&config, text.replace("level: trace", "level: warn")).unwrap();
@@ -536,31 +560,25 @@ fn a_daemon_applies_its_settings_file() {
 #[test]
 fn a_member_joins_with_the_address_and_token_in_its_settings() {
     let sandbox = Sandbox::new();
-    let master = Daemon::start(
+    let master = Daemon::found(
         &sandbox.folder.path().join("master"),
-        &Start {
-            namespace: "set",
-            ..Start::default()
-        },
+        &Start::in_namespace("set"),
     );
-    master.json(&["cluster", "init"]);
     master.status_when("it leads itself", |status| {
         status["leader"] == master.peer.as_str()
     });
-    let token = master.json(&["cluster", "token", "create", "--role", "worker"]);
+
+    let token = master.join_token("worker");
     let repo = sandbox.folder.path().join("worker");
     fs::create_dir_all(&repo).unwrap();
-    fs::write(
-        repo.join("token"),
-        format!("\u{feff}{}\r\n", token["token"].as_str().unwrap()),
-    )
-    .unwrap();
+    fs::write(repo.join("token"), format!("\u{feff}{token}\r\n")).unwrap();
     let config = repo.join("config.yaml");
     let text = format!(
         "role: worker\ncluster:\n  join: [{}]\n  token_file: token\ndht: {{namespace: set}}\n",
         master.address()
     );
     fs::write(&config, text).unwrap();
+
     let start = Start {
         extra: vec!["--config", config.to_str().unwrap()],
         ..Start::default()
@@ -569,6 +587,7 @@ fn a_member_joins_with_the_address_and_token_in_its_settings() {
     let peer = worker.peer.clone();
     let there = |status: &Value| status["members"].to_string().contains(&peer);
     master.status_when("the worker is a member", there);
+
     // The size of the block cache depends on the role.
     let cache = |daemon: &Daemon| -> u64 {
         let client = ipfs_kit::Client::connect(&daemon.api).unwrap();
@@ -587,6 +606,7 @@ fn a_member_joins_with_the_address_and_token_in_its_settings() {
         (32 << 20, 16 << 20),
         "the master was a plain peer when it started"
     );
+
     // Restarted with the same settings, it keeps its membership.
     let repo = worker.stop();
     fs::remove_file(repo.join("token")).unwrap();
@@ -606,6 +626,7 @@ fn settings_that_are_set_at_the_same_time_are_all_kept() {
         ("storage.max", "3GiB"),
         ("logging.level", "warn"),
     ];
+
     let set = |(key, value)| {
         let mut command = binary();
         command
@@ -615,10 +636,10 @@ fn settings_that_are_set_at_the_same_time_are_all_kept() {
             .stdout(std::process::Stdio::null());
         command.spawn().unwrap()
     };
-    settings
-        .map(set)
-        .into_iter()
-        .for_each(|mut command| assert!(command.wait().unwrap().success()));
+    for mut command in settings.map(set) {
+        assert!(command.wait().unwrap().success());
+    }
+
     let text = fs::read_to_string(&file).unwrap();
     assert!(
         settings.iter().all(|(_, value)| text.contains(value)),
@@ -638,6 +659,7 @@ fn an_empty_rust_log_does_not_silence_the_log() {
             .output()
             .unwrap()
     };
+
     assert!(run(&["init"]).status.success());
     let log = String::from_utf8(run(&["id", "--verbose"]).stderr).unwrap();
     assert!(log.contains("DEBUG"), "{log}");

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use ipfs_kit::base::time;
 
-use crate::common::{Cluster, eventually};
+use crate::common::{Cluster, until};
 
 const RATE: u64 = 2 << 20;
 /// A quarter of a second at the rate, and two blocks.
@@ -36,14 +36,17 @@ fn assert_copied_within_rate(folder: &Path, chunks: usize) {
         "pins.copy_rate",
         &RATE.to_string(),
     ]);
+
     let root = master.json(&["add", "-r", folder.to_str().unwrap()]);
-    let entries = String::from_utf8(master.ok(&["refs", root["cid"].as_str().unwrap()])).unwrap();
+    let entries = master.text(&["refs", root["cid"].as_str().unwrap()]);
+
     let began = time::now();
     master.ok(&["cluster", "pin", "add"]
         .into_iter()
         .chain(entries.lines())
         .collect::<Vec<_>>());
-    eventually("the copies", || {
+
+    until("the copies", || {
         let received = worker.json(&["bitswap", "stat"])["bytes_received"]
             .as_u64()
             .unwrap();
@@ -52,14 +55,16 @@ fn assert_copied_within_rate(folder: &Path, chunks: usize) {
             received <= BURST + RATE * elapsed.as_millis() as u64 / 1_000,
             "{received} bytes in {elapsed:?}"
         );
-        (received >= (chunks * CHUNK) as u64).then_some(())
+        received >= (chunks * CHUNK) as u64
     });
 }
 
 #[test]
 fn pins_of_one_block_do_not_arrive_in_a_burst() {
     let folder = tempfile::tempdir().unwrap();
-    (0..32).for_each(|n| write(&folder.path().join(n.to_string()), 1));
+    for n in 0..32 {
+        write(&folder.path().join(n.to_string()), 1);
+    }
     assert_copied_within_rate(folder.path(), 32);
 }
 
@@ -68,7 +73,9 @@ fn large_files_behind_small_ones_do_not_arrive_in_a_burst() {
     let folder = tempfile::tempdir().unwrap();
     for pin in ["a", "b"].map(|name| folder.path().join(name)) {
         fs::create_dir(&pin).unwrap();
-        (0..100).for_each(|n| fs::write(pin.join(n.to_string()), n.to_string()).unwrap());
+        for n in 0..100 {
+            fs::write(pin.join(n.to_string()), n.to_string()).unwrap();
+        }
         write(&pin.join("large"), 16);
     }
     assert_copied_within_rate(folder.path(), 32);

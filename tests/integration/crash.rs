@@ -9,7 +9,7 @@ use std::{
     ffi::OsStr,
     fs,
     io::{BufRead, BufReader},
-    path::{Path, PathBuf},
+    path::Path,
     process::{Command, Output, Stdio},
     sync::{
         Mutex,
@@ -18,7 +18,10 @@ use std::{
     time::Duration,
 };
 
-use crate::common::{Cluster, Daemon, Random, Start, binary, eventually, loudly, with_role};
+use crate::common::{
+    Cluster, Daemon, Random, Start, binary, eventually, files_below, loudly, noise, text_at, until,
+    voter_count, with_role,
+};
 use ipfs_kit::Client;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -34,15 +37,7 @@ const CLIENTS: u64 = 4;
 fn file(number: u64) -> Vec<u8> {
     // One block, several, or enough for the kill to hit the middle of an import.
     let len = [300, 70_000, 900_000, 3_000_000][(number % 4) as usize];
-    let mut state = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut out = Vec::with_capacity(len + 8);
-    while out.len() < len {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        out.extend_from_slice(&state.to_le_bytes());
-    }
-    out
+    noise(number, len)
 }
 
 /// The acknowledged state of a file's pin. During a change either state is valid.
@@ -53,6 +48,7 @@ enum Pinned {
     Either,
 }
 
+/// The state that the writers share: what the daemon has acknowledged to them.
 #[derive(Default)]
 struct Acknowledged {
     /// The number of each file and the state of its pin, by CID.
@@ -90,11 +86,13 @@ fn write(api: &str, folder: &Path, numbers: std::ops::Range<u64>, acknowledged: 
             .output()
             .unwrap()
     };
-    let mut mine: Vec<(String, u64)> = Vec::new();
+
+    let mut added_files: Vec<(String, u64)> = Vec::new();
     for number in numbers {
         if acknowledged.stop.load(Ordering::Relaxed) {
             return;
         }
+
         let path = folder.join(number.to_string());
         fs::write(&path, file(number)).unwrap();
         let out = run(&["add", path.to_str().unwrap(), "--format", "json"]);
@@ -103,12 +101,13 @@ fn write(api: &str, folder: &Path, numbers: std::ops::Range<u64>, acknowledged: 
             let added: Value = serde_json::from_slice(&out.stdout).unwrap();
             let cid = added["cid"].as_str().unwrap().to_owned();
             acknowledged.note(&cid, number, Pinned::Yes);
-            mine.push((cid, number));
+            added_files.push((cid, number));
         }
+
         if number % 3 != 0 {
             continue;
         }
-        let Some((cid, number)) = mine.get(mine.len() / 2) else {
+        let Some((cid, number)) = added_files.get(added_files.len() / 2) else {
             continue;
         };
         for (subcommand, after) in [("unpin", Pinned::No), ("pin", Pinned::Yes)] {
@@ -133,13 +132,14 @@ fn check(daemon: &Daemon, acknowledged: &Acknowledged) {
         .iter()
         .map(|p| p["cid"].as_str().unwrap())
         .collect();
+
     let mut files = acknowledged.files.lock().unwrap();
     for (cid, (number, pinned)) in files.iter_mut() {
-        let there = pins.contains(&cid.as_str());
+        let is_pinned = pins.contains(&cid.as_str());
         match *pinned {
-            Pinned::Either => *pinned = if there { Pinned::Yes } else { Pinned::No },
+            Pinned::Either => *pinned = if is_pinned { Pinned::Yes } else { Pinned::No },
             expected => assert_eq!(
-                there,
+                is_pinned,
                 expected == Pinned::Yes,
                 "the pin of {cid} (file {number})"
             ),
@@ -169,12 +169,10 @@ fn killing_a_daemon_during_gc_loses_nothing_pinned() {
 /// Collects garbage until the daemon dies.
 fn collect(api: &str, acknowledged: &Acknowledged) {
     while !acknowledged.stop.load(Ordering::Relaxed) {
-        drop(
-            binary()
-                .args(["--api-url", api, "repo", "gc", "--silent"])
-                .output()
-                .unwrap(),
-        );
+        binary()
+            .args(["--api-url", api, "repo", "gc", "--silent"])
+            .output()
+            .unwrap();
     }
 }
 
@@ -199,18 +197,21 @@ fn killed_while_writing(collected: bool) {
         extra,
         ..Start::default()
     };
+
     let mut next = 1;
     for round in 0..KILLS {
         let daemon = Daemon::start(&repo, &start);
         check(&daemon, &acknowledged);
+
         let before = acknowledged.files.lock().unwrap().len();
         // Waits for further acknowledgements first: a kill before any would test nothing.
         let enough = 1 + random.below(8) as usize;
-        let moment = Duration::from_micros(random.below(150_000));
+        let kill_delay = Duration::from_micros(random.below(150_000));
         acknowledged.stop.store(false, Ordering::Relaxed);
         let api = daemon.api.clone();
+
         std::thread::scope(|scope| {
-            let _ending = StopOnDrop(&acknowledged);
+            let _stop = StopOnDrop(&acknowledged);
             for client in 0..CLIENTS {
                 let api = &api;
                 let acknowledged = &acknowledged;
@@ -220,14 +221,16 @@ fn killed_while_writing(collected: bool) {
             if collected {
                 scope.spawn(|| collect(&api, &acknowledged));
             }
-            eventually("files are acknowledged", || {
-                (acknowledged.files.lock().unwrap().len() >= before + enough).then_some(())
+
+            until("files are acknowledged", || {
+                acknowledged.files.lock().unwrap().len() >= before + enough
             });
             // No event to wait on: the kill is to come at any moment.
             #[allow(clippy::disallowed_methods)]
-            std::thread::sleep(moment);
+            std::thread::sleep(kill_delay);
             daemon.kill();
         });
+
         next += CLIENTS * 1000;
         println!(
             "kill {round}: {} files acknowledged",
@@ -246,12 +249,14 @@ fn killed_while_writing(collected: bool) {
             String::from_utf8_lossy(&out.stderr)
         );
     }
+
     let daemon = Daemon::start(&repo, &start);
     check(&daemon, &acknowledged);
     if collected {
         daemon.ok(&["repo", "gc", "--silent"]);
         check(&daemon, &acknowledged);
     }
+
     let repo = daemon.stop();
     // Verifies the hash of every block.
     let runtime = tokio::runtime::Runtime::new().unwrap();
@@ -275,6 +280,7 @@ fn submit(apis: &[String], client: u64, accepted: &Mutex<BTreeSet<String>>, stop
         if stop.load(Ordering::Relaxed) {
             return;
         }
+
         let api = &apis[turn as usize % apis.len()];
         let mut task = binary();
         task.args([
@@ -306,10 +312,11 @@ fn killing_masters_loses_no_accepted_task_and_no_term() {
     let mut random = Random::new();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut cluster = Cluster::start(3, 1);
-    let places: Vec<String> = cluster.masters.iter().map(|m| m.swarm[0].clone()).collect();
+    let swarm_addresses: Vec<String> = cluster.masters.iter().map(|m| m.swarm[0].clone()).collect();
     let accepted: Mutex<BTreeSet<String>> = Mutex::default();
     let count = || accepted.lock().unwrap().len();
     let mut terms = vec![0; 3];
+
     for round in 0..MASTER_KILLS {
         // One master, and in every other round two or all.
         let victims = if round % 2 == 0 {
@@ -320,18 +327,20 @@ fn killing_masters_loses_no_accepted_task_and_no_term() {
         let first = random.below(3) as usize;
         let victims: Vec<usize> = (0..victims).map(|n| (first + n) % 3).collect();
         let enough = count() + 4 + random.below(8) as usize;
-        let moment = Duration::from_micros(random.below(150_000));
+        let kill_delay = Duration::from_micros(random.below(150_000));
         let apis = cluster
             .masters
             .iter()
             .map(|m| m.api.clone())
             .collect::<Vec<_>>();
         let stop = AtomicBool::new(false);
+
         for (master, term) in cluster.masters.iter().zip(&mut terms) {
             *term = master.json(&["cluster", "status"])["term"]
                 .as_u64()
                 .unwrap();
         }
+
         std::thread::scope(|scope| {
             for client in 0..CLIENTS {
                 let apis = &apis;
@@ -339,18 +348,20 @@ fn killing_masters_loses_no_accepted_task_and_no_term() {
                 let stop = &stop;
                 scope.spawn(move || submit(apis, client, accepted, stop));
             }
-            eventually("tasks are accepted", || (count() >= enough).then_some(()));
+
+            until("tasks are accepted", || count() >= enough);
             // No event to wait on: the kill is to come at any moment.
             #[allow(clippy::disallowed_methods)]
-            std::thread::sleep(moment);
+            std::thread::sleep(kill_delay);
             for at in &victims {
                 cluster.masters[*at].signal(Signal::KILL);
             }
+
             let killed_at = count();
             // A majority continues; a minority accepts nothing.
             if victims.len() == 1 {
-                eventually("the survivors accept more", || {
-                    (count() > killed_at + CLIENTS as usize).then_some(())
+                until("the survivors accept more", || {
+                    count() > killed_at + CLIENTS as usize
                 });
             }
             stop.store(true, Ordering::Relaxed);
@@ -363,13 +374,14 @@ fn killing_masters_loses_no_accepted_task_and_no_term() {
         for at in &victims {
             let start = Start {
                 namespace: &cluster.namespace,
-                swarm: &places[*at],
+                swarm: &swarm_addresses[*at],
                 ..Start::default()
             };
             let repo = cluster.masters[*at].repo.clone();
             cluster.masters[*at].child.wait().unwrap();
             cluster.masters[*at] = Daemon::start(&repo, &start);
         }
+
         for (master, term) in cluster.masters.iter().zip(&terms) {
             let status = master.status_when("a leader, and every master alive", |s| {
                 s["leader"].is_string()
@@ -379,6 +391,7 @@ fn killing_masters_loses_no_accepted_task_and_no_term() {
                 status["term"].as_u64().unwrap() >= *term,
                 "term {term} before the kill: {status}"
             );
+
             let client = Client::connect(&master.api).unwrap();
             for id in accepted.lock().unwrap().iter() {
                 let task = runtime.block_on(client.task_status(id));
@@ -398,33 +411,22 @@ fn killing_masters_loses_no_accepted_task_and_no_term() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_leader_killed_during_a_log_sync_reuses_no_log_index() {
     let folder = tempfile::tempdir().unwrap();
-    let plain = Start {
-        namespace: "stalled-syncs",
-        ..Start::default()
-    };
+    let plain = Start::in_namespace("stalled-syncs");
     let first = Daemon::start(&folder.path().join("0"), &plain);
     // With these timers the followers wait over six seconds before an election.
     first.json(&["cluster", "init", "--timing", "wan"]);
-    let token = first.json(&["cluster", "token", "create", "--role", "master"])["token"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+
+    let token = first.join_token("master");
     let address = first.address();
     let join = Start {
         join: Some((&address, &token, "master")),
         ..plain.clone()
     };
     let others = ["1", "2"].map(|name| Daemon::start(&folder.path().join(name), &join));
-    let status = first.status_when("three masters vote", |s| {
-        with_role(s, "master")
-            .iter()
-            .filter(|m| m["voter"] == true)
-            .count()
-            == 3
-    });
+    let status = first.status_when("three masters vote", |s| voter_count(s) == 3);
     assert_eq!(status["leader"], first.peer.as_str());
 
-    let wals = files(&first.repo.join("raft/cluster"))
+    let wals = files_below(&first.repo.join("raft/cluster"))
         .into_iter()
         .find(|f| f.extension().is_some_and(|e| e == "wal"));
     let mut tracer = match first.delay_syncs(
@@ -435,22 +437,25 @@ fn a_leader_killed_during_a_log_sync_reuses_no_log_index() {
         Ok(tracer) => tracer,
         Err(why) => {
             return loudly(&format!(
-                "LEFT OUT: no sync can be stalled on this machine: {why}"
+                "SKIPPED: no sync can be stalled on this machine: {why}"
             ));
         }
     };
+
     let committed = || {
         first.json(&["cluster", "status"])["committed"]
             .as_u64()
             .unwrap()
     };
     let before = committed();
-    eventually("the others have stored some entries", || {
+    until("the others have stored some entries", || {
         first.fails(&["task", "submit", "noop", "--direct", "--timeout", "300ms"]);
-        (committed() >= before + 2).then_some(())
+        committed() >= before + 2
     });
+
     let swarm = first.swarm[0].clone();
     first.signal(Signal::KILL);
+
     // A traced process is reaped only after its tracer has seen its death, and this tracer sleeps
     // for a minute.
     tracer.kill().unwrap();
@@ -466,14 +471,11 @@ fn a_leader_killed_during_a_log_sync_reuses_no_log_index() {
     );
     let task = back.json(&["task", "submit", "noop", "--direct", "--timeout", "60s"]);
     let id = task["id"].as_str().unwrap();
+
     back.kill();
     for other in &others {
-        eventually("a survivor knows what was acknowledged", || {
-            other
-                .run(&["task", "status", id])
-                .status
-                .success()
-                .then_some(())
+        until("a survivor knows what was acknowledged", || {
+            other.run(&["task", "status", id]).status.success()
         });
     }
 }
@@ -485,19 +487,20 @@ fn a_deleted_or_damaged_cache_directory_is_rebuilt() {
     let daemon = Daemon::start(&repo, &Start::default());
     let path = folder.path().join("file");
     fs::write(&path, file(2)).unwrap();
-    let cid = daemon.json(&["add", path.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let cid = text_at(&daemon.json(&["add", path.to_str().unwrap()]), "cid");
+
     let peer = daemon.peer.clone();
     daemon.stop();
+
     let soft = repo.join("soft");
     let each = |change: &dyn Fn(&Path)| {
-        let mut files = files(&soft);
+        let files = files_below(&soft);
         assert!(!files.is_empty());
-        files.drain(..).for_each(|file| change(&file));
+        for file in &files {
+            change(file);
+        }
     };
-    let harms: [(&str, &dyn Fn()); 5] = [
+    let damages: [(&str, &dyn Fn()); 5] = [
         ("deleted", &|| fs::remove_dir_all(&soft).unwrap()),
         ("overwritten", &|| {
             each(&|file| {
@@ -524,61 +527,38 @@ fn a_deleted_or_damaged_cache_directory_is_rebuilt() {
             fs::write(repo.join("soft.opening"), "").unwrap()
         }),
     ];
-    for (harm, run) in harms {
+
+    for (damage, run) in damages {
         run();
-        println!("soft folder: {harm}");
+        println!("soft folder: {damage}");
         let daemon = Daemon::start(&repo, &Start::default());
-        assert_eq!(daemon.peer, peer, "{harm}");
-        assert_eq!(daemon.ok(&["cat", &cid]), file(2), "{harm}");
+        assert_eq!(daemon.peer, peer, "{damage}");
+        assert_eq!(daemon.ok(&["cat", &cid]), file(2), "{damage}");
         assert_eq!(
             daemon.json(&["list-pins"])["pins"][0]["cid"],
             cid.as_str(),
-            "{harm}"
+            "{damage}"
         );
         daemon.json(&["add", path.to_str().unwrap()]);
         daemon.stop();
-        assert!(soft.is_dir(), "{harm}");
+        assert!(soft.is_dir(), "{damage}");
     }
-}
-
-/// All files below a directory.
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let mut out = Vec::new();
-    let mut open = vec![folder.to_owned()];
-    while let Some(folder) = open.pop() {
-        for entry in fs::read_dir(folder).unwrap() {
-            let path = entry.unwrap().path();
-            if path.is_dir() {
-                open.push(path)
-            } else {
-                out.push(path)
-            }
-        }
-    }
-    out
 }
 
 #[test]
 fn a_master_with_a_damaged_log_refuses_to_start() {
     let folder = tempfile::tempdir().unwrap();
     let repo = folder.path().join("repo");
-    let start = Start {
-        namespace: "damaged-log",
-        ..Start::default()
-    };
-    let daemon = Daemon::start(&repo, &start);
-    daemon.json(&["cluster", "init"]);
+    let start = Start::in_namespace("damaged-log");
+    let daemon = Daemon::found(&repo, &start);
     daemon.status_when("it leads itself", |s| s["leader"] == daemon.peer.as_str());
-    let submit = |_| {
-        daemon.json(&["task", "submit", "noop", "--direct"])["id"]
-            .as_str()
-            .unwrap()
-            .to_owned()
-    };
+
+    let submit = |_| text_at(&daemon.json(&["task", "submit", "noop", "--direct"]), "id");
     let acknowledged: Vec<String> = (0..8).map(submit).collect();
     daemon.kill();
+
     let wals = || {
-        files(&repo.join("raft/cluster"))
+        files_below(&repo.join("raft/cluster"))
             .into_iter()
             .filter(|f| f.extension().is_some_and(|e| e == "wal"))
     };
@@ -586,25 +566,28 @@ fn a_master_with_a_damaged_log_refuses_to_start() {
     assert_eq!(wals().count(), 1);
     let good = fs::read(&log).unwrap();
     let used = good.iter().rposition(|&byte| byte != 0).unwrap();
+
     for at in [used / 2, used / 3, 40] {
         let mut bad = good.clone();
         bad[at] ^= 0x10;
         fs::write(&log, &bad).unwrap();
-        let said = Daemon::try_start(&repo, &start)
+
+        let error = Daemon::try_start(&repo, &start)
             .err()
             .unwrap_or_else(|| panic!("byte {at} of {used}: it started"));
-        assert!(said.contains("damaged"), "byte {at}: {said}");
+        assert!(error.contains("damaged"), "byte {at}: {error}");
         assert!(
-            said.contains(log.file_name().unwrap().to_str().unwrap()),
-            "the file is named: {said}"
+            error.contains(log.file_name().unwrap().to_str().unwrap()),
+            "the file is named: {error}"
         );
-        assert!(said.contains("join anew"), "what to do is said: {said}");
+        assert!(error.contains("join again"), "what to do is said: {error}");
         assert_eq!(
             fs::read(&log).unwrap(),
             bad,
             "a damaged log is left as it is"
         );
     }
+
     // With the original log it is a member again.
     fs::write(&log, &good).unwrap();
     let daemon = Daemon::start(&repo, &start);
@@ -637,7 +620,11 @@ fn writer() {
 
 /// Starts a daemon, by `wrapper` if it has words, without reading its output; returns it and its
 /// API address.
-fn started(wrapper: &[&str], repo: &Path, out: fn() -> Stdio) -> (std::process::Child, String) {
+fn spawn_unread(
+    wrapper: &[&str],
+    repo: &Path,
+    out: fn() -> Stdio,
+) -> (std::process::Child, String) {
     let plain = binary();
     let mut words = wrapper.iter().map(OsStr::new).chain([plain.get_program()]);
     let mut command = Command::new(words.next().unwrap());
@@ -648,6 +635,7 @@ fn started(wrapper: &[&str], repo: &Path, out: fn() -> Stdio) -> (std::process::
             None => command.env_remove(name),
         };
     }
+
     command.arg("--repo").arg(repo).args([
         "daemon",
         "--api",
@@ -663,6 +651,7 @@ fn started(wrapper: &[&str], repo: &Path, out: fn() -> Stdio) -> (std::process::
         .unwrap();
     // The read ends of the pipes are closed before it writes.
     drop((child.stdout.take(), child.stderr.take()));
+
     let api = eventually("the daemon has an address", || {
         assert_eq!(child.try_wait().unwrap(), None, "it ended");
         fs::read_to_string(repo.join("api")).ok()
@@ -670,7 +659,7 @@ fn started(wrapper: &[&str], repo: &Path, out: fn() -> Stdio) -> (std::process::
     (child, api)
 }
 
-fn answers(api: &str) -> bool {
+fn responds(api: &str) -> bool {
     binary()
         .args(["--api-url", api, "id"])
         .output()
@@ -687,9 +676,10 @@ fn sighup_stops_a_daemon_unless_ignored() {
         (&["nohup"][..], true),
         (&["env", "--default-signal=HUP"], false),
     ] {
-        let (mut child, api) = started(wrapper, &folder.path().join("repo"), Stdio::null);
+        let (mut child, api) = spawn_unread(wrapper, &folder.path().join("repo"), Stdio::null);
         let pid = rustix::process::Pid::from_child(&child);
         let hang_up = || rustix::process::kill_process(pid, Signal::HUP).unwrap();
+
         hang_up();
         if ignored {
             let status = fs::read_to_string(format!("/proc/{}/status", child.id())).unwrap();
@@ -703,9 +693,10 @@ fn sighup_stops_a_daemon_unless_ignored() {
                 0,
                 "it listens for hangups"
             );
-            assert!(answers(&api));
+            assert!(responds(&api));
             rustix::process::kill_process(pid, Signal::TERM).unwrap();
         }
+
         assert!(child.wait().unwrap().success(), "{wrapper:?}");
     }
 }
@@ -713,8 +704,8 @@ fn sighup_stops_a_daemon_unless_ignored() {
 #[test]
 fn a_daemon_survives_closed_output_pipes() {
     let folder = tempfile::tempdir().unwrap();
-    let (mut child, api) = started(&[], &folder.path().join("repo"), Stdio::piped);
-    assert!(answers(&api));
+    let (mut child, api) = spawn_unread(&[], &folder.path().join("repo"), Stdio::piped);
+    assert!(responds(&api));
     rustix::process::kill_process(rustix::process::Pid::from_child(&child), Signal::TERM).unwrap();
     assert!(child.wait().unwrap().success());
 }
@@ -728,6 +719,7 @@ fn adds_pins_files_and_compaction_survive_kills() {
     let repo = folder.path().join("repo");
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut known = content::Known::default();
+
     for run in 1..=KILLS as u64 {
         let mut writer = Command::new(std::env::current_exe().unwrap())
             .args(["--ignored", "--exact", "crash::writer", "--nocapture"])
@@ -736,8 +728,9 @@ fn adds_pins_files_and_compaction_survive_kills() {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
         let enough = 10 + random.below(60);
-        let moment = Duration::from_micros(random.below(100_000));
+        let kill_delay = Duration::from_micros(random.below(100_000));
         let mut lines = BufReader::new(writer.stdout.take().unwrap()).lines();
         let mut acknowledged = 0;
         for line in lines.by_ref().map_while(Result::ok) {
@@ -752,12 +745,13 @@ fn adds_pins_files_and_compaction_survive_kills() {
         );
         // No event to wait on: the kill is to come at any moment.
         #[allow(clippy::disallowed_methods)]
-        std::thread::sleep(moment);
+        std::thread::sleep(kill_delay);
         writer.kill().unwrap();
         writer.wait().unwrap();
         for line in lines.map_while(Result::ok) {
             known.read(&line.split_whitespace().collect::<Vec<_>>());
         }
+
         let lost = runtime.block_on(async {
             let repo = content::open(&repo).unwrap();
             let lost = known.lost(&repo).await.unwrap();

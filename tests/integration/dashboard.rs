@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, io::Read};
 
 use serde_json::{Value, json};
 
-use crate::common::{Daemon, Start, binary, eventually, http, http_bytes};
+use crate::common::{Daemon, Start, eventually, http, http_bytes, ok_on};
 
 const REQUIRED: (&str, &str) = ("IPFS_KIT_API_AUTH", "required");
 
@@ -22,19 +22,9 @@ fn start(env: &[(&str, &str)]) -> (tempfile::TempDir, Daemon) {
     (folder, daemon)
 }
 
+/// Runs a command through the repo's socket, which needs no token.
 fn run(daemon: &Daemon, args: &[&str]) -> String {
-    let out = binary()
-        .arg("--repo")
-        .arg(&daemon.repo)
-        .args(args)
-        .output()
-        .unwrap();
-    assert!(
-        out.status.success(),
-        "{}",
-        String::from_utf8_lossy(&out.stderr)
-    );
-    String::from_utf8(out.stdout).unwrap().trim().to_owned()
+    ok_on(&daemon.repo, args).trim().to_owned()
 }
 
 fn get(daemon: &Daemon, path: &str, headers: &[(&str, &str)]) -> Value {
@@ -48,11 +38,9 @@ fn the_files_need_no_token_and_are_small_and_cached() {
     let (_folder, daemon) = start(&[REQUIRED]);
     assert_eq!(
         run(&daemon, &["ui"]),
-        format!(
-            "http://127.0.0.1:{}/ui/",
-            daemon.api.split('/').nth(4).unwrap()
-        )
+        format!("http://127.0.0.1:{}/ui/", daemon.api_port())
     );
+
     let mut compressed = 0;
     for file in ["", "app.js", "app.css", "icon.svg"] {
         let request = format!("GET /ui/{file}");
@@ -63,6 +51,7 @@ fn the_files_need_no_token_and_are_small_and_cached() {
             status == 200 && head.contains("default-src 'none'") && !head.contains("unsafe"),
             "{head}"
         );
+
         let gzipped = http_bytes(&daemon, &request, &[("Accept-Encoding", "br, gzip")], "").2;
         let mut unpacked = vec![];
         flate2::read::GzDecoder::new(&gzipped[..])
@@ -70,6 +59,7 @@ fn the_files_need_no_token_and_are_small_and_cached() {
             .unwrap();
         assert!(unpacked == plain, "{file}");
         compressed += gzipped.len();
+
         let etag = head
             .lines()
             .find_map(|line| line.strip_prefix("etag: w/"))
@@ -86,6 +76,7 @@ fn the_files_need_no_token_and_are_small_and_cached() {
         );
     }
     assert!(compressed < 200_000, "{compressed}");
+
     assert!(
         http(&daemon, "GET /ui", &[], "")
             .1
@@ -105,6 +96,7 @@ fn a_session_has_the_scopes_of_its_token() {
             &[("Authorization", &format!("Bearer {token}"))],
         )
     });
+
     assert_eq!(
         (&tasks["token"], &tasks["scopes"]),
         (&json!("tasks"), &json!(["tasks"]))
@@ -131,6 +123,7 @@ fn pages_have_each_local_pin_once() {
         run(&daemon, &["add", "-q", file.to_str().unwrap()])
     };
     let added: BTreeSet<String> = (0..4).map(add).collect();
+
     let first = get(&daemon, "/api/v2/pins?limit=2", &[]);
     let last = get(
         &daemon,
@@ -140,6 +133,7 @@ fn pages_have_each_local_pin_once() {
         ),
         &[],
     );
+
     let listed = [&first, &last]
         .into_iter()
         .flat_map(|page| page["pins"].as_array().unwrap());
@@ -157,6 +151,7 @@ fn pages_have_each_local_pin_once() {
 fn settings_name_their_origin() {
     let (_folder, daemon) = start(&[("IPFS_KIT_API_RATE_LIMIT", "7")]);
     let listed = get(&daemon, "/api/v2/config", &[]);
+
     for (key, value, origin) in [
         ("api.rate_limit", "7", "$IPFS_KIT_API_RATE_LIMIT"),
         ("api.address", "127.0.0.1:0", "command line"),

@@ -10,12 +10,12 @@ use std::{
 use rustix::process::{Pid, Signal};
 
 use crate::{
-    common::{binary, eventually},
+    common::{binary, until},
     journey::{folder_of_text, wc},
 };
 
 /// Processes whose command line contains the directory, by process id.
-fn naming(folder: &Path) -> Vec<(i32, String)> {
+fn processes_in(folder: &Path) -> Vec<(i32, String)> {
     let name = folder.to_str().unwrap();
     let read = |entry: std::fs::DirEntry| {
         let pid = entry.file_name().to_str()?.parse().ok()?;
@@ -28,14 +28,17 @@ fn naming(folder: &Path) -> Vec<(i32, String)> {
     all.filter(|(_, line)| line.contains(name)).collect()
 }
 
-/// The command lines of these processes.
+/// The command lines of the processes that name the directory.
 fn processes(folder: &Path) -> Vec<String> {
-    naming(folder).into_iter().map(|(_, line)| line).collect()
+    processes_in(folder)
+        .into_iter()
+        .map(|(_, line)| line)
+        .collect()
 }
 
 /// The process ids of a demo's daemons.
 fn daemons(folder: &Path) -> Vec<Pid> {
-    let all = naming(folder)
+    let all = processes_in(folder)
         .into_iter()
         .filter(|(_, line)| line.contains(" daemon "));
     all.filter_map(|(pid, _)| Pid::from_raw(pid)).collect()
@@ -45,7 +48,7 @@ fn daemons(folder: &Path) -> Vec<Pid> {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn an_interrupted_demo_leaves_no_process_and_no_directory() {
     // SIGTERM during a step, and SIGINT at the final prompt.
-    for (signal, moment, code) in [
+    for (signal, line_start, code) in [
         (Signal::TERM, "4. ", 1),
         (Signal::INT, "The cluster lives until Ctrl-C", 0),
     ] {
@@ -54,6 +57,7 @@ fn an_interrupted_demo_leaves_no_process_and_no_directory() {
         std::fs::write(&input, "three words here\n").unwrap();
         let temporary = folder.path().join("temporary");
         std::fs::create_dir(&temporary).unwrap();
+
         let mut demo = binary();
         demo.env("TMPDIR", &temporary)
             .arg("demo")
@@ -63,10 +67,11 @@ fn an_interrupted_demo_leaves_no_process_and_no_directory() {
         let mut lines =
             std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
         assert!(
-            lines.any(|l| l.is_ok_and(|l| l.starts_with(moment))),
-            "the demo comes to {moment}"
+            lines.any(|l| l.is_ok_and(|l| l.starts_with(line_start))),
+            "the demo comes to {line_start}"
         );
         assert!(processes(&temporary).len() >= 5);
+
         if signal == Signal::INT {
             // The suggested commands are complete.
             let commands = lines
@@ -89,14 +94,16 @@ fn an_interrupted_demo_leaves_no_process_and_no_directory() {
                 );
             }
         }
+
         let pid = rustix::process::Pid::from_raw(demo.id() as i32).unwrap();
         rustix::process::kill_process(pid, signal).unwrap();
-        let said: Vec<String> = lines.map_while(Result::ok).collect();
-        assert_eq!(demo.wait().unwrap().code(), Some(code), "{said:?}");
+        let stdout: Vec<String> = lines.map_while(Result::ok).collect();
+        assert_eq!(demo.wait().unwrap().code(), Some(code), "{stdout:?}");
         assert!(
-            said.iter().any(|l| l.contains("Removing the cluster")),
-            "{said:?}"
+            stdout.iter().any(|l| l.contains("Removing the cluster")),
+            "{stdout:?}"
         );
+
         assert_eq!(processes(&temporary), Vec::<String>::new());
         let left: Vec<_> = std::fs::read_dir(&temporary).unwrap().collect();
         assert!(left.is_empty(), "the demo left {left:?}");
@@ -109,22 +116,24 @@ fn the_demo_ends_well_and_leaves_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let input = tempfile::tempdir().unwrap();
     folder_of_text(input.path(), 3);
+
     let out = binary()
         .env("TMPDIR", folder.path())
         .args(["demo", "--exit"])
         .arg(input.path())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&out.stdout);
+
+    let stdout = String::from_utf8_lossy(&out.stdout);
     assert!(
         out.status.success(),
-        "{said}\n{}",
+        "{stdout}\n{}",
         String::from_utf8_lossy(&out.stderr)
     );
-    assert!(said.contains("Verdict: every step went well"), "{said}");
+    assert!(stdout.contains("Verdict: every step went well"), "{stdout}");
     assert!(
-        said.contains(&format!("{} words", wc(input.path())["words"])),
-        "{said}"
+        stdout.contains(&format!("{} words", wc(input.path())["words"])),
+        "{stdout}"
     );
     for words in [
         "provider record: worker-1 holds it, at /ip4/127.0.0.1/tcp/",
@@ -143,8 +152,9 @@ fn the_demo_ends_well_and_leaves_nothing() {
         " 9 of 10 results were reused",
         "it is healthy",
     ] {
-        assert!(said.contains(words), "{words}: {said}");
+        assert!(stdout.contains(words), "{words}: {stdout}");
     }
+
     let left: Vec<_> = std::fs::read_dir(folder.path()).unwrap().collect();
     assert!(left.is_empty(), "the demo left {left:?}");
 }
@@ -155,25 +165,29 @@ fn a_failing_demo_names_the_step_and_cleans_up() {
     let folder = tempfile::tempdir().unwrap();
     let input = tempfile::tempdir().unwrap();
     folder_of_text(input.path(), 3);
+
     // A socket cannot be added.
     let _socket = std::os::unix::net::UnixListener::bind(input.path().join("socket")).unwrap();
+
     let out = binary()
         .env("TMPDIR", folder.path())
         .args(["demo", "--exit"])
         .arg(input.path())
         .output()
         .unwrap();
-    let said = String::from_utf8_lossy(&out.stdout);
-    let why = String::from_utf8_lossy(&out.stderr);
-    assert_eq!(out.status.code(), Some(1), "{said}\n{why}");
+
+    let stdout = String::from_utf8_lossy(&out.stdout);
+    let stderr = String::from_utf8_lossy(&out.stderr);
+    assert_eq!(out.status.code(), Some(1), "{stdout}\n{stderr}");
     assert!(
-        why.contains("Verdict: FAILED") && why.contains("socket"),
-        "{said}\n{why}"
+        stderr.contains("Verdict: FAILED") && stderr.contains("socket"),
+        "{stdout}\n{stderr}"
     );
     assert!(
-        said.contains("3. worker-1 adds") && !said.contains("went well"),
-        "{said}"
+        stdout.contains("3. worker-1 adds") && !stdout.contains("went well"),
+        "{stdout}"
     );
+
     let left: Vec<_> = std::fs::read_dir(folder.path()).unwrap().collect();
     assert!(left.is_empty(), "the demo left {left:?}");
 }
@@ -182,7 +196,7 @@ fn a_failing_demo_names_the_step_and_cleans_up() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn killing_the_demo_stops_its_daemons() {
     // During their start, and while all run.
-    for (moment, processes_then) in [("2. ", 1), ("4. ", 5)] {
+    for (line_start, processes_then) in [("2. ", 1), ("4. ", 5)] {
         let folder = tempfile::tempdir().unwrap();
         let mut demo = binary()
             .env("TMPDIR", folder.path())
@@ -193,15 +207,16 @@ fn killing_the_demo_stops_its_daemons() {
         let mut lines =
             std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
         assert!(
-            lines.any(|l| l.is_ok_and(|l| l.starts_with(moment))),
-            "the demo comes to {moment}"
+            lines.any(|l| l.is_ok_and(|l| l.starts_with(line_start))),
+            "the demo comes to {line_start}"
         );
         assert!(processes(folder.path()).len() >= processes_then);
+
         demo.kill().unwrap();
         demo.wait().unwrap();
-        eventually("the daemons and their folders are gone", || {
+        until("the daemons and their folders are gone", || {
             let left = std::fs::read_dir(folder.path()).unwrap().next().is_some();
-            (!left && processes(folder.path()).is_empty()).then_some(())
+            !left && processes(folder.path()).is_empty()
         });
     }
 }
@@ -213,34 +228,33 @@ fn a_demo_with_a_hanging_daemon_times_out_and_cleans_up() {
     let mut demo = binary();
     demo.env("TMPDIR", folder.path())
         .args(["demo", "--exit", "--timeout", "30s"]);
-    let mut run = || {
-        let mut demo = demo
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .unwrap();
-        let mut lines =
-            std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
-        assert!(
-            lines.any(|l| l.is_ok_and(|l| l.starts_with("2. "))),
-            "the demo begins its second step"
-        );
-        // Stops (SIGSTOP) all daemons started so far; SIGTERM alone does not end them.
-        let hanging = daemons(folder.path());
-        for pid in &hanging {
-            rustix::process::kill_process(*pid, Signal::STOP).unwrap();
-        }
-        let said: Vec<String> = lines.map_while(Result::ok).collect();
-        (hanging.len(), said, demo.wait_with_output().unwrap())
-    };
-    let (hanging, said, out) = run();
-    let why = String::from_utf8_lossy(&out.stderr);
-    assert!(hanging > 0);
-    assert_eq!(out.status.code(), Some(1), "{said:?}\n{why}");
+    let mut demo = demo
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
+    let mut lines = std::io::BufRead::lines(std::io::BufReader::new(demo.stdout.take().unwrap()));
     assert!(
-        why.contains("Verdict: FAILED: no progress for 30s while waiting for "),
-        "{said:?}\n{why}"
+        lines.any(|l| l.is_ok_and(|l| l.starts_with("2. "))),
+        "the demo begins its second step"
     );
+
+    // Stops (SIGSTOP) all daemons started so far; SIGTERM alone does not end them.
+    let hanging = daemons(folder.path());
+    for pid in &hanging {
+        rustix::process::kill_process(*pid, Signal::STOP).unwrap();
+    }
+    let stdout: Vec<String> = lines.map_while(Result::ok).collect();
+    let out = demo.wait_with_output().unwrap();
+
+    let stderr = String::from_utf8_lossy(&out.stderr);
+    assert!(!hanging.is_empty());
+    assert_eq!(out.status.code(), Some(1), "{stdout:?}\n{stderr}");
+    assert!(
+        stderr.contains("Verdict: FAILED: no progress for 30s while waiting for "),
+        "{stdout:?}\n{stderr}"
+    );
+
     assert_eq!(processes(folder.path()), Vec::<String>::new());
     let left: Vec<_> = std::fs::read_dir(folder.path()).unwrap().collect();
     assert!(left.is_empty(), "the demo left {left:?}");
@@ -273,12 +287,12 @@ fn a_demo_in_an_empty_folder_outlasts_a_pause_of_its_daemons() {
     std::thread::sleep(Duration::from_secs(40));
     send(Signal::CONT);
 
-    let said = Vec::from_iter(lines.map_while(Result::ok)).join("\n");
-    assert!(demo.wait().unwrap().success(), "{said}");
+    let stdout = Vec::from_iter(lines.map_while(Result::ok)).join("\n");
+    assert!(demo.wait().unwrap().success(), "{stdout}");
     assert_eq!(paused.len(), 6);
     assert!(
-        said.contains("dataset:manual@2") && said.contains("it is healthy"),
-        "{said}"
+        stdout.contains("dataset:manual@2") && stdout.contains("it is healthy"),
+        "{stdout}"
     );
 }
 
@@ -297,18 +311,19 @@ fn a_demo_whose_member_dies_names_it() {
         "a third master joins"
     );
 
-    let (pid, _) = naming(folder.path())
+    let (pid, _) = processes_in(folder.path())
         .into_iter()
         .find(|(_, line)| line.contains("/master-3 daemon"))
         .unwrap();
     rustix::process::kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
 
     let out = demo.wait_with_output().unwrap();
-    let why = String::from_utf8_lossy(&out.stderr);
-    assert_eq!(out.status.code(), Some(1), "{why}");
+    let stderr = String::from_utf8_lossy(&out.stderr);
+    assert_eq!(out.status.code(), Some(1), "{stderr}");
     assert!(
-        why.trim_end()
+        stderr
+            .trim_end()
             .ends_with("FAILED: the process of master-3 has ended"),
-        "{why}"
+        "{stderr}"
     );
 }

@@ -4,7 +4,6 @@ use std::{
     io::{BufRead, BufReader, Read, Write},
     net::TcpStream,
     process::{Child, ChildStderr, ChildStdout, Stdio},
-    time::Duration,
 };
 
 use serde_json::{Value, json};
@@ -21,7 +20,7 @@ pub struct Follower {
 }
 
 impl Follower {
-    /// Returns once it is subscribed.
+    /// Starts the command and waits until it has subscribed.
     pub fn start(daemon: &Daemon, args: &[&str]) -> Follower {
         let mut command = binary();
         command
@@ -39,6 +38,7 @@ impl Follower {
             .stderr(Stdio::piped())
             .spawn()
             .unwrap();
+
         let out = BufReader::new(child.stdout.take().unwrap());
         let errors = BufReader::new(child.stderr.take().unwrap());
         let mut follower = Follower {
@@ -47,9 +47,10 @@ impl Follower {
             errors,
             seen: Vec::new(),
         };
-        let mut said = String::new();
-        follower.errors.read_line(&mut said).unwrap();
-        assert!(said.starts_with("waiting for"), "{said}");
+
+        let mut notice = String::new();
+        follower.errors.read_line(&mut notice).unwrap();
+        assert!(notice.starts_with("waiting for"), "{notice}");
         follower
     }
 
@@ -66,10 +67,10 @@ impl Follower {
         self.seen.last().unwrap().clone()
     }
 
-    /// Waits until an event of this type with these facts has come; returns its position.
+    /// Waits for an event of this type whose data has these fields; returns its position in `seen`.
     #[track_caller]
     fn has(&mut self, kind: &str, facts: Value) -> usize {
-        let is_it = |event: &Value| {
+        let matches = |event: &Value| {
             event["type"] == kind
                 && facts
                     .as_object()
@@ -77,15 +78,16 @@ impl Follower {
                     .iter()
                     .all(|(key, value)| event["data"][key] == *value)
         };
+
         loop {
-            match self.seen.iter().position(is_it) {
+            match self.seen.iter().position(matches) {
                 Some(position) => return position,
                 None => drop(self.item()),
             }
         }
     }
 
-    /// The rest of its output, when it has ended.
+    /// Waits for the command to end; returns its unread output.
     pub fn output(mut self) -> std::process::Output {
         let mut stdout = Vec::new();
         let mut stderr = Vec::new();
@@ -101,7 +103,8 @@ impl Follower {
 
 impl Drop for Follower {
     fn drop(&mut self) {
-        let _ = (self.child.kill(), self.child.wait());
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 
@@ -114,36 +117,20 @@ fn add(daemon: &Daemon, text: &str) -> String {
         .into()
 }
 
-fn connect(daemon: &Daemon) -> TcpStream {
-    let stream = TcpStream::connect((
-        "127.0.0.1",
-        daemon
-            .api
-            .rsplit(['/', ':'])
-            .next()
-            .unwrap()
-            .parse()
-            .unwrap(),
-    ))
-    .unwrap();
-    stream
-        .set_read_timeout(Some(Duration::from_secs(60)))
-        .unwrap();
-    stream
-}
-
 /// Reads server-sent events. HTTP/1.0 has no chunks.
 fn sse(daemon: &Daemon, headers: &str) -> impl FnMut() -> Value + use<> {
-    let mut stream = connect(daemon);
+    let mut stream = daemon.connect();
     let host = stream.peer_addr().unwrap();
     write!(
         stream,
         "GET /api/v2/events?topics=pins HTTP/1.0\r\nHost: {host}\r\n{headers}\r\n"
     )
     .unwrap();
+
     let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
     let head: String = lines.by_ref().take_while(|line| !line.is_empty()).collect();
     assert!(head.contains("text/event-stream"), "{head}");
+
     move || {
         let [id, data, end] = [(); 3].map(|()| lines.next().unwrap());
         let event: Value = serde_json::from_str(data.strip_prefix("data: ").unwrap()).unwrap();
@@ -156,7 +143,7 @@ fn websocket(
     daemon: &Daemon,
     header: Option<(&'static str, &str)>,
 ) -> Result<WebSocket<TcpStream>, String> {
-    let stream = connect(daemon);
+    let stream = daemon.connect();
     let mut request = format!(
         "ws://{}/api/v2/events/ws?topics=pins",
         stream.peer_addr().unwrap()
@@ -166,6 +153,7 @@ fn websocket(
     if let Some((name, value)) = header {
         request.headers_mut().insert(name, value.parse().unwrap());
     }
+
     tungstenite::client(request, stream)
         .map(|(socket, _)| socket)
         .map_err(|error| error.to_string())
@@ -217,6 +205,7 @@ fn all_transports_carry_the_same_events_and_end_with_the_daemon() {
         ],
         [&added; 2]
     );
+
     node.ok(&["pin", "rm", &cid]);
     let resumed = without_heartbeats(sse(&node, &format!("Last-Event-ID: {}\r\n", added["id"])));
     assert_eq!(
@@ -231,6 +220,7 @@ fn all_transports_carry_the_same_events_and_end_with_the_daemon() {
         !ended.status.success() && String::from_utf8_lossy(&ended.stderr).contains("--after"),
         "{ended:?}"
     );
+
     let node = Daemon::start(&repo, &Start::default());
     assert_eq!(
         node.json(&[
@@ -249,6 +239,7 @@ fn all_transports_carry_the_same_events_and_end_with_the_daemon() {
 fn wrong_requests_web_pages_and_revoked_tokens_get_no_events() {
     let folder = tempfile::tempdir().unwrap();
     let node = Daemon::start(folder.path(), &Start::default());
+
     for (query, why) in [
         ("?topics=pin", "use peers"),
         ("?after=x", "number"),
@@ -261,6 +252,7 @@ fn wrong_requests_web_pages_and_revoked_tokens_get_no_events() {
             "{query}: {status} {body}"
         );
     }
+
     assert!(
         websocket(&node, Some(("origin", "https://other.example")))
             .unwrap_err()
@@ -278,6 +270,7 @@ fn wrong_requests_web_pages_and_revoked_tokens_get_no_events() {
     .unwrap();
     node.ok(&["auth", "revoke", "reader"]);
     assert_eq!(close_code(socket), 1008);
+
     assert!(
         node.fails(&["events", "-n", "1", "--timeout", "100ms"])
             .contains("only 0 of 1")
@@ -291,6 +284,7 @@ fn members_of_every_role_report_the_tasks_pins_members_and_alerts_of_their_clust
     let worker = &cluster.workers[0];
     let mut followers =
         [master, &cluster.leecher, worker].map(|member| Follower::start(member, &["events"]));
+
     let cid = add(master, "three short words");
     let task = master.json(&["task", "submit", "word-count", &cid, "--wait", "--direct"]);
     master.ok(&["cluster", "pin", "add", &cid]);
@@ -314,19 +308,15 @@ fn members_of_every_role_report_the_tasks_pins_members_and_alerts_of_their_clust
         ];
         assert!(order.is_sorted(), "{:#?}", follower.seen);
     }
+
     followers[2].has("copy.added", json!({"cid": cid}));
     master.ok(&["cluster", "pin", "rm", &cid]);
     followers[2].has("copy.removed", json!({"cid": cid}));
 
     let folder = tempfile::tempdir().unwrap();
-    let token = master.json(&["cluster", "token", "create", "--role", "master"]);
+    let token = master.join_token("master");
     let address = master.address();
-    let join = vec![
-        "--join",
-        &address,
-        "--token",
-        token["token"].as_str().unwrap(),
-    ];
+    let join = vec!["--join", &address, "--token", &token];
     let second = Daemon::start(
         folder.path(),
         &Start {
@@ -343,6 +333,7 @@ fn members_of_every_role_report_the_tasks_pins_members_and_alerts_of_their_clust
         );
         follower.has("alert.opened", json!({"name": "two-masters"}));
     }
+
     second.ok(&["cluster", "leave"]);
     for follower in &mut followers {
         follower.has("member.left", json!({"peer": second.peer}));
@@ -359,20 +350,23 @@ fn a_member_reports_the_gap_and_follows_another_master_when_the_leader_dies() {
         .status_when("a leader", |status| status["leader"].is_string())["leader"]
         .take();
     let mut follower = Follower::start(&cluster.leecher, &["events"]);
+
     let at = cluster
         .masters
         .iter()
         .position(|master| leader == *master.peer)
         .unwrap();
     cluster.masters.remove(at).kill();
+
     while !follower.item()["message"]
         .as_str()
         .unwrap()
-        .contains("sends them again")
+        .contains("from a master has resumed")
     {}
     follower.has("missed", json!({"topic": "tasks"}));
     follower.has("member.elected", json!({}));
     follower.has("member.changed", json!({"peer": leader}));
+
     let task = cluster.masters[0].json(&["task", "submit", "word-count"]);
     let failed = follower.has("task.failed", json!({"task": task["id"]}));
     assert!(follower.seen[failed]["data"]["error"].is_string());

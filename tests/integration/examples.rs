@@ -64,6 +64,7 @@ fn adding_and_reading() {
 #[test]
 fn pins() {
     let Some(output) = run("02_pins") else { return };
+
     assert!(
         output.starts_with("the draft is pinned: false\n"),
         "{output}"
@@ -76,6 +77,7 @@ fn pins() {
     ] {
         assert!(output.contains(line), "'{line}' in:\n{output}");
     }
+
     let end =
         output.split_once("after the update the old one is pinned: false\nunpinning again: Qm");
     assert!(

@@ -1,35 +1,21 @@
 //! Tests of the `files` commands (MFS), with and without a daemon, in JSON and text.
 
-use std::{
-    fs,
-    io::Write,
-    path::Path,
-    process::{Output, Stdio},
-};
+use std::{fs, path::Path, process::Output};
 
-use crate::common::{Daemon, Start, binary, http};
+use crate::common::{Daemon, Start, binary, http, run_with_input, text_at};
 use serde_json::{Value, json};
 
 /// The CID of the empty directory.
 const EMPTY: &str = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn";
 
+/// The command line, with the flags that select its repo or daemon.
 struct Cli<'a> {
     to: &'a [&'a str],
 }
 
 impl Cli<'_> {
     fn run(&self, args: &[&str], input: &[u8]) -> Output {
-        let mut command = binary();
-        command
-            .args(self.to)
-            .args(args)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped());
-        let mut child = command.spawn().unwrap();
-        // A command that does not read its input may have ended.
-        let _ = child.stdin.take().unwrap().write_all(input);
-        child.wait_with_output().unwrap()
+        run_with_input(binary().args(self.to).args(args), input)
     }
 
     fn ok(&self, args: &[&str], input: &str) -> String {
@@ -61,9 +47,10 @@ impl Cli<'_> {
     }
 }
 
-fn work(cli: &Cli, folder: &Path) {
+fn exercise(cli: &Cli, folder: &Path) {
     assert_eq!(cli.ok(&["files", "stat", "--hash", "/"], "").trim(), EMPTY);
     assert_eq!(cli.ok(&["files", "ls"], ""), "");
+
     cli.ok(&["files", "mkdir", "-p", "/a/b"], "");
     cli.ok(&["files", "write", "--create", "/a/b/f"], "hello");
     cli.ok(&["files", "write", "--offset", "5", "/a/b/f"], " world");
@@ -72,6 +59,7 @@ fn work(cli: &Cli, folder: &Path) {
         cli.ok(&["files", "read", "-o", "6", "-n", "3", "/a/b/f"], ""),
         "wor"
     );
+
     let file = folder.join("file");
     fs::write(&file, "from a file").unwrap();
     cli.ok(
@@ -85,11 +73,12 @@ fn work(cli: &Cli, folder: &Path) {
         ],
         "",
     );
-    let added = cli.json(&["add", "--pin=false", file.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let added = text_at(
+        &cli.json(&["add", "--pin=false", file.to_str().unwrap()]),
+        "cid",
+    );
     cli.ok(&["files", "cp", &format!("/ipfs/{added}"), "/a/"], "");
+
     let entries = cli.json(&["files", "ls", "-l", "/a"]);
     assert_eq!(
         entries["entries"][0],
@@ -97,6 +86,7 @@ fn work(cli: &Cli, folder: &Path) {
     );
     assert_eq!(entries["entries"][1]["type"], "directory");
     cli.ok(&["files", "mv", &format!("/a/{added}"), "/a/named"], "");
+
     // `add --to-files`, to a path or into a directory: without a pin only the tree protects the
     // content.
     cli.ok(&["files", "mkdir", "/to"], "");
@@ -126,6 +116,7 @@ fn work(cli: &Cli, folder: &Path) {
     cli.ok(&["repo", "gc"], "");
     assert_eq!(cli.ok(&["files", "ls", "/to"], ""), "file\nother\n");
     assert_eq!(cli.ok(&["files", "read", "/to/other"], ""), "from a file");
+
     assert!(
         cli.fails(&["add", "--to-files", "/to/", file])
             .contains("/to/file")
@@ -145,6 +136,7 @@ fn work(cli: &Cli, folder: &Path) {
         cli.fails(&["add", "--to-files", "/x", "-"])
             .contains("--stdin-name")
     );
+
     cli.ok(&["files", "rm", "-r", "/to"], "");
     assert_eq!(cli.ok(&["files", "ls", "/a"], ""), "b\nnamed\n");
     cli.ok(&["files", "cp", "/a", "/copy"], "");
@@ -161,6 +153,7 @@ fn work(cli: &Cli, folder: &Path) {
         shown.contains("Mode: -rw-r----- (0640)\nMtime: 6 Sep 2021, 14:18:46 UTC\n"),
         "{shown}"
     );
+
     cli.ok(&["files", "chcid", "--cid-version", "1", "/copy"], "");
     let stat = cli.json(&["files", "stat", "--with-local", "/copy"]);
     assert!(
@@ -179,16 +172,17 @@ fn work(cli: &Cli, folder: &Path) {
     );
     assert!(
         cli.fails(&["files", "mkdir", "/none/b"])
-            .contains("/none; make it by 'files mkdir -p'")
+            .contains("/none; create it with `files mkdir -p`")
     );
     assert!(
         cli.fails(&["files", "write", "/none", file])
-            .contains("/none; --create makes it")
+            .contains("/none; pass `--create` to create it")
     );
     assert!(
         cli.fails(&["files", "rm", "/copy"])
             .contains("use -r to remove directories")
     );
+
     // An IPFS path instead of a path of the tree.
     let content = format!("/ipfs/{added}");
     let content = content.as_str();
@@ -202,10 +196,11 @@ fn work(cli: &Cli, folder: &Path) {
     for subcommand in commands {
         let text = cli.fails(&[&["files"], subcommand].concat());
         assert!(
-            text.contains("'files cp' puts it there"),
+            text.contains("copy it there with `files cp`"),
             "{subcommand:?}: {text}"
         );
     }
+
     assert!(cli.fails(&["files", "chroot"]).contains("--confirm"));
     let root = cli.ok(&["files", "flush"], "");
     let changed = cli.json(&["files", "chroot", "--confirm"]);
@@ -223,20 +218,17 @@ fn the_files_tree_works_with_and_without_a_daemon() {
     let alone = folder.path().join("alone");
     let repo = folder.path().join("served");
     let at = alone.to_str().unwrap();
-    Cli {
+    let offline = Cli {
         to: &["--repo", at],
-    }
-    .ok(&["init"], "");
-    work(
-        &Cli {
-            to: &["--repo", at],
-        },
-        folder.path(),
-    );
+    };
+    offline.ok(&["init"], "");
+    exercise(&offline, folder.path());
+
     let daemon = Daemon::start(&repo, &Start::default());
     let to = ["--api-url", daemon.api.as_str()];
     let cli = Cli { to: &to };
-    work(&cli, folder.path());
+    exercise(&cli, folder.path());
+
     // A clean stop persists unflushed changes.
     cli.ok(&["files", "mkdir", "--flush=false", "/unflushed"], "");
     let repo = daemon.stop();
@@ -246,7 +238,7 @@ fn the_files_tree_works_with_and_without_a_daemon() {
     assert_eq!(after.ok(&["files", "ls"], ""), "copy\nunflushed\n");
 }
 
-/// `parents` is sent by kubo-rpc-client, but no option of Kubo.
+/// kubo-rpc-client sends `parents`, which is not an option of Kubo.
 #[test]
 fn mv_creates_parents_on_request() {
     let folder = tempfile::tempdir().unwrap();
@@ -256,14 +248,16 @@ fn mv_creates_parents_on_request() {
     };
     cli.ok(&["files", "write", "--create", "/a"], "moved");
     cli.ok(&["files", "write", "--create", "/b"], "stays");
-    let ask = |query: &str| http(&daemon, &format!("POST /api/v0/files/{query}"), &[], "");
-    assert_eq!(ask("mv?arg=/a&arg=/x/y/a").0, 500);
-    assert_eq!(ask("mv?arg=/a&arg=/x/y/a&parents=true").0, 200);
+
+    let request = |query: &str| http(&daemon, &format!("POST /api/v0/files/{query}"), &[], "");
+    assert_eq!(request("mv?arg=/a&arg=/x/y/a").0, 500);
+    assert_eq!(request("mv?arg=/a&arg=/x/y/a&parents=true").0, 200);
     assert_eq!(cli.ok(&["files", "read", "/x/y/a"], ""), "moved");
     assert_eq!(cli.ok(&["files", "ls"], ""), "b\nx\n");
+
     // With several sources, the second is not mistaken for the destination.
     for subcommand in ["mv", "cp"] {
-        let (status, _, body) = ask(&format!(
+        let (status, _, body) = request(&format!(
             "{subcommand}?arg=/x/y/a&arg=/b&arg=/x/&force=true"
         ));
         assert!(

@@ -23,7 +23,7 @@ use libp2p::{
 };
 use quinn::crypto::rustls::QuicClientConfig;
 
-use crate::common::{Daemon, Start, WAIT_TIMEOUT, eventually, timed};
+use crate::common::{Daemon, Start, WAIT_TIMEOUT, eventually, host_and_port, text_at, timed};
 
 const QUIC: &str = "/ip4/127.0.0.1/udp/0/quic-v1";
 /// Connection attempts, and how many of them stay open at a time.
@@ -33,12 +33,11 @@ const OPEN: usize = 400;
 const BYTES: usize = 64 << 20;
 
 fn socket_address(daemon: &Daemon) -> SocketAddr {
-    let parts: Vec<&str> = daemon.swarm[0].split('/').collect();
-    format!("{}:{}", parts[2], parts[4]).parse().unwrap()
+    host_and_port(&daemon.swarm[0]).parse().unwrap()
 }
 
-/// Most memory that a process had, in MiB.
-fn peak(daemon: &Daemon) -> u64 {
+/// The daemon's peak resident memory, in MiB.
+fn peak_memory_mib(daemon: &Daemon) -> u64 {
     let status = fs::read_to_string(format!("/proc/{}/status", daemon.child.id())).unwrap();
     let line = status
         .lines()
@@ -57,6 +56,7 @@ fn peak(daemon: &Daemon) -> u64 {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn an_idle_quic_connection_takes_little_memory() {
     const PEERS: u64 = 150;
+
     let folder = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let settings = folder.path().join("config.yaml");
@@ -71,6 +71,7 @@ fn an_idle_quic_connection_takes_little_memory() {
             ..Start::default()
         },
     );
+
     let mut open = Vec::new();
     let mut peak_with_more_peers = || {
         for _ in 0..PEERS {
@@ -89,14 +90,10 @@ fn an_idle_quic_connection_takes_little_memory() {
                 (transport, connection)
             }));
         }
-        let listed = || {
-            String::from_utf8(daemon.ok(&["swarm", "peers"]))
-                .unwrap()
-                .matches("/quic-v1")
-                .count()
-        };
+
+        let listed = || daemon.text(&["swarm", "peers"]).matches("/quic-v1").count();
         eventually("all peers are connected", || {
-            (listed() == open.len()).then(|| peak(&daemon))
+            (listed() == open.len()).then(|| peak_memory_mib(&daemon))
         })
     };
     // The first ones also load the code.
@@ -117,6 +114,7 @@ fn quic_handshakes_that_are_never_finished_keep_no_peer_out() {
     };
     let [server, client] =
         ["server", "client"].map(|name| Daemon::start(&folder.path().join(name), &start));
+
     let target = socket_address(&server);
     let keypair = Keypair::generate_ed25519();
     let tls = QuicClientConfig::try_from(libp2p::tls::make_client_config(&keypair, None).unwrap())
@@ -126,9 +124,11 @@ fn quic_handshakes_that_are_never_finished_keep_no_peer_out() {
     // No time passes for these connections.
     #[allow(clippy::disallowed_methods)]
     let now = std::time::Instant::now();
+
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let mut answer = [0; 2048];
     socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+
     // More than `swarm.pending_connections`. As if their senders were forged, they ignore the
     // answer.
     for _ in 0..400 {
@@ -146,6 +146,7 @@ fn quic_handshakes_that_are_never_finished_keep_no_peer_out() {
             socket.recv(&mut answer).expect("the daemon answers");
         }
     }
+
     client.json(&["connect", &server.address()]);
     assert!(client.json(&["ping", &server.peer, "-n", "1"]).is_object());
 }
@@ -154,13 +155,11 @@ fn quic_handshakes_that_are_never_finished_keep_no_peer_out() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn ten_thousand_connections_neither_fill_the_memory_nor_stop_a_fetch() {
     let folder = tempfile::tempdir().unwrap();
-    let start = Start {
-        namespace: "flood",
-        ..Start::default()
-    };
+    let start = Start::in_namespace("flood");
     let [server, client] =
         ["server", "client"].map(|name| Daemon::start(&folder.path().join(name), &start));
     client.json(&["connect", &server.address()]);
+
     let add = |name: &str| {
         let file = folder.path().join(name);
         let seed = name.len() as u64;
@@ -168,16 +167,14 @@ fn ten_thousand_connections_neither_fill_the_memory_nor_stop_a_fetch() {
             .flat_map(|n| (n ^ seed).wrapping_mul(0x9E37_79B9_7F4A_7C15).to_le_bytes())
             .collect();
         fs::write(&file, bytes).unwrap();
-        server.json(&["add", file.to_str().unwrap()])["cid"]
-            .as_str()
-            .unwrap()
-            .to_owned()
+        text_at(&server.json(&["add", file.to_str().unwrap()]), "cid")
     };
     let quiet = add("quiet");
     let loud = add("in a flood");
+
     let fetch = |cid: &str| timed(|| client.json(&["pin", "add", cid])).1;
     let alone = fetch(&quiet);
-    let before = peak(&server);
+    let before = peak_memory_mib(&server);
 
     let target = socket_address(&server);
     let attempts = AtomicUsize::new(0);
@@ -206,16 +203,20 @@ fn ten_thousand_connections_neither_fill_the_memory_nor_stop_a_fetch() {
                 }
             });
         }
+
         let flooded = fetch(&loud);
         done.store(true, Ordering::Relaxed);
         flooded
     });
-    let grown = peak(&server) - before;
+
+    let grown = peak_memory_mib(&server) - before;
     let tried = attempts.load(Ordering::Relaxed);
     println!(
-        "{BYTES} bytes took {alone:?}, and {flooded:?} during {tried} connections; the server's memory grew by {grown} MiB"
+        "{BYTES} bytes took {alone:?}, and {flooded:?} during {tried} connections; the server's \
+         memory grew by {grown} MiB"
     );
     assert!(grown < 64, "the server's memory grew by {grown} MiB");
+
     // Four threads that do nothing but connect leave an honest peer less of two cores; the guard is
     // generous.
     assert!(

@@ -1,13 +1,9 @@
 //! Tests of IPLD formats on the command line and over HTTP: dag, block, cid, refs, resolve, CAR
 //! archives.
 
-use std::{
-    io::Write,
-    path::Path,
-    process::{Output, Stdio},
-};
+use std::{path::Path, process::Output};
 
-use crate::common::{Daemon, Start, binary};
+use crate::common::{Daemon, Start, binary, run_with_input, text_at};
 use serde_json::{Value, json};
 
 /// `{"object":{"with":{"4":"nested","objects":{"!":"!"}}}}` of the published fixtures, as DAG-CBOR
@@ -16,23 +12,12 @@ const NESTED: &str = "{\"object\": {\"with\": {\"objects\": {\"!\": \"!\"}, \"4\
 const NESTED_CBOR: &str = "bafyreib7zq4mhl7fwtmftjn7d7mmlwf6gi32vimlsjkn25w2e5xlhz2deu";
 const NESTED_JSON: &str = "baguqeeraf5gk7lfzh2l2hgbsqiv5z4oj5kxhnv6keki7zvcsont3ejnou4bq";
 
-fn fed(repo: &Path, args: &[&str], input: &[u8]) -> Output {
-    let mut child = binary()
-        .arg("--repo")
-        .arg(repo)
-        .args(args)
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    // A command that rejects its arguments does not read its input.
-    let _ = child.stdin.take().unwrap().write_all(input);
-    child.wait_with_output().unwrap()
+fn run(repo: &Path, args: &[&str], input: &[u8]) -> Output {
+    run_with_input(binary().arg("--repo").arg(repo).args(args), input)
 }
 
 fn ok(repo: &Path, args: &[&str], input: impl AsRef<[u8]>) -> String {
-    let out = fed(repo, args, input.as_ref());
+    let out = run(repo, args, input.as_ref());
     assert!(
         out.status.success(),
         "{args:?}: {}",
@@ -48,7 +33,7 @@ fn object(repo: &Path, args: &[&str], input: impl AsRef<[u8]>) -> Value {
 }
 
 fn fails(repo: &Path, args: &[&str], input: impl AsRef<[u8]>) -> String {
-    let out = fed(repo, args, input.as_ref());
+    let out = run(repo, args, input.as_ref());
     assert_eq!(
         out.status.code(),
         Some(1),
@@ -68,6 +53,7 @@ fn repo(folder: &tempfile::TempDir, name: &str) -> std::path::PathBuf {
 fn values_are_stored_read_and_resolved_in_all_codecs() {
     let folder = tempfile::tempdir().unwrap();
     let repo = repo(&folder, "repo");
+
     assert_eq!(ok(&repo, &["dag", "put"], NESTED), NESTED_CBOR);
     assert_eq!(
         object(&repo, &["dag", "put", "--store-codec", "dag-json"], NESTED)["cids"],
@@ -100,10 +86,10 @@ fn values_are_stored_read_and_resolved_in_all_codecs() {
     let tree = folder.path().join("tree");
     std::fs::create_dir(&tree).unwrap();
     std::fs::write(tree.join("a.txt"), "in the folder").unwrap();
-    let dir = object(&repo, &["add", "-r", tree.to_str().unwrap()], "")["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let dir = text_at(
+        &object(&repo, &["add", "-r", tree.to_str().unwrap()], ""),
+        "cid",
+    );
     let list = ok(
         &repo,
         &["dag", "put", "--store-codec", "dag-json"],
@@ -114,6 +100,7 @@ fn values_are_stored_read_and_resolved_in_all_codecs() {
         &["dag", "put"],
         format!("{{\"list\": {{\"/\": \"{list}\"}}, \"deep\": {{\"er\": 5}}}}"),
     );
+
     assert_eq!(
         ok(&repo, &["cat", &format!("/ipfs/{map}/list/1/a.txt")], ""),
         "in the folder"
@@ -128,6 +115,7 @@ fn values_are_stored_read_and_resolved_in_all_codecs() {
         "in the multibase of the question: {file}"
     );
     assert_eq!(ok(&repo, &["cat", &file], ""), "in the folder");
+
     assert_eq!(
         ok(&repo, &["resolve", &format!("{map}/list/2")], ""),
         format!("/ipfs/{list}/2")
@@ -141,7 +129,7 @@ fn values_are_stored_read_and_resolved_in_all_codecs() {
     assert!(base36.starts_with('k'), "{base36}");
 
     assert!(fails(&repo, &["dag", "get", &format!("{map}/nowhere")], "").contains("nowhere"));
-    assert!(fails(&repo, &["cat", &format!("{map}/deep/er")], "").contains("into the middle"));
+    assert!(fails(&repo, &["cat", &format!("{map}/deep/er")], "").contains("it ends inside block"));
     assert!(fails(&repo, &["dag", "put"], "{\"a\":1,\"a\":2}").contains("occurs twice"));
     assert!(fails(&repo, &["dag", "put", "--store-codec", "dag-pb"], "{}").contains("Links"));
     assert!(fails(&repo, &["dag", "put", "--store-codec", "nonsense"], "1").contains("nonsense"));
@@ -185,11 +173,12 @@ fn car_archives_round_trip() {
     std::fs::create_dir_all(tree.join("sub")).unwrap();
     std::fs::write(tree.join("big"), vec![3; 1_000_000]).unwrap();
     std::fs::write(tree.join("sub/small"), "small").unwrap();
-    let cid = object(&one, &["add", "-r", tree.to_str().unwrap()], "")["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    let archive = fed(&one, &["dag", "export", &cid], b"");
+    let cid = text_at(
+        &object(&one, &["add", "-r", tree.to_str().unwrap()], ""),
+        "cid",
+    );
+
+    let archive = run(&one, &["dag", "export", &cid], b"");
     assert!(archive.status.success());
     let file = folder.path().join("tree.car");
     std::fs::write(&file, &archive.stdout).unwrap();
@@ -210,10 +199,11 @@ fn car_archives_round_trip() {
         json!(cid)
     );
     assert_eq!(
-        fed(&two, &["dag", "export", &cid], b"").stdout,
+        run(&two, &["dag", "export", &cid], b"").stdout,
         archive.stdout,
         "the same bytes again"
     );
+
     let text = ok(&two, &["dag", "import", "--stats"], &archive.stdout);
     assert!(
         text.starts_with(&format!("Pinned root\t{cid}\tsuccess\nImported ")),
@@ -230,12 +220,14 @@ fn car_archives_round_trip() {
         .to_owned();
     ok(&one, &["unpin", &cid], "");
     ok(&one, &["block", "rm", &big], "");
+
     let error = fails(&one, &["dag", "export", &cid, "--offline"], "");
     assert!(
         error.contains(&big) && error.contains("not found locally"),
         "{error}"
     );
-    let part = fed(&one, &["dag", "export", "--local-only", &cid], b"").stdout;
+
+    let part = run(&one, &["dag", "export", "--local-only", &cid], b"").stdout;
     assert!(part.len() < archive.stdout.len());
     let three = repo(&folder, "three");
     let error = fails(&three, &["dag", "import"], &part);
@@ -245,6 +237,7 @@ fn car_archives_round_trip() {
     );
     assert_eq!(object(&three, &["list-pins"], "")["pins"], json!([]));
     ok(&three, &["dag", "import", "--local-only"], &part);
+
     let cut = fails(
         &three,
         &["dag", "import"],
@@ -257,6 +250,7 @@ fn car_archives_round_trip() {
 fn blocks_are_removed_unless_pinned() {
     let folder = tempfile::tempdir().unwrap();
     let repo = repo(&folder, "repo");
+
     let raw = ok(&repo, &["block", "put"], "hello world");
     assert_eq!(
         raw,
@@ -264,6 +258,7 @@ fn blocks_are_removed_unless_pinned() {
     );
     assert_eq!(object(&repo, &["block", "stat", &raw], "")["size"], 11);
     assert_eq!(ok(&repo, &["block", "get", &raw], ""), "hello world");
+
     let cbor = ok(
         &repo,
         &[
@@ -277,6 +272,7 @@ fn blocks_are_removed_unless_pinned() {
         b"\xa0",
     );
     assert!(ok(&repo, &["cid", "format", "-f", "%P", &cbor], "") == "cidv1-dag-cbor-blake3-32");
+
     let v0 = ok(
         &repo,
         &["block", "put", "--cid-version", "0"],
@@ -300,11 +296,13 @@ fn blocks_are_removed_unless_pinned() {
             "{error}"
         );
     }
+
     assert_eq!(
         ok(&repo, &["block", "rm", &cbor, &v0], ""),
         format!("removed {cbor}\nremoved {v0}")
     );
     assert!(fails(&repo, &["block", "get", &cbor, "--offline"], "").contains("not found locally"));
+
     // The empty directory is built in and need not be stored.
     assert_eq!(
         ok(&repo, &["block", "get", &v0, "--offline"], "").as_bytes(),
@@ -322,6 +320,7 @@ fn cid_commands_need_no_repo() {
     let nowhere = Path::new("/nonexistent/repo");
     let v0 = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn";
     let v1 = "bafybeiczsscdsbs7ffqz55asqdf3smv6klcw3gofszvwlyarci47bgf354";
+
     assert_eq!(ok(nowhere, &["cid", "base32", v0], ""), v1);
     assert_eq!(
         ok(
@@ -331,6 +330,7 @@ fn cid_commands_need_no_repo() {
         ),
         format!("{v0}\n{v0}")
     );
+
     let shown = object(nowhere, &["cid", "inspect", v0], "");
     assert_eq!(
         (&shown["cid_v1"], &shown["multicodec"]["name"]),
@@ -341,6 +341,7 @@ fn cid_commands_need_no_repo() {
         text.contains("Multibase:  base58btc (implicit)\nMulticodec: dag-pb (0x70, implicit)"),
         "{text}"
     );
+
     assert!(
         fails(
             nowhere,
@@ -354,6 +355,7 @@ fn cid_commands_need_no_repo() {
         .contains("peer id")
     );
     assert!(fails(nowhere, &["cid", "base32", "nonsense"], "").contains("nonsense"));
+
     assert!(
         ok(nowhere, &["cid", "bases", "--prefix", "--numeric"], "").contains("b      98  base32\n")
     );
@@ -368,15 +370,13 @@ fn cid_commands_need_no_repo() {
 #[test]
 fn malformed_blocks_do_not_count_as_complete() {
     let folder = tempfile::tempdir().unwrap();
-    let start = Start {
-        namespace: "malformed",
-        ..Start::default()
-    };
+    let start = Start::in_namespace("malformed");
     let one = Daemon::start(&folder.path().join("one"), &start);
     let two = Daemon::start(&folder.path().join("two"), &start);
     one.ok(&["connect", &two.address()]);
     let file = folder.path().join("bad");
     std::fs::write(&file, b"\x1a\x00 is no node").unwrap();
+
     for codec in ["dag-pb", "dag-cbor", "dag-json"] {
         let put = one.json(&["block", "put", "--cid-codec", codec, file.to_str().unwrap()]);
         let cid = put["blocks"][0]["cid"].as_str().unwrap();
@@ -385,6 +385,7 @@ fn malformed_blocks_do_not_count_as_complete() {
             let error = two.fails(&["pin", cid, "--timeout", "20s"]);
             assert!(error.contains(&format!("malformed {codec}")), "{error}");
         }
+
         assert_eq!(two.json(&["list-pins"])["pins"], json!([]));
         assert_eq!(
             two.ok(&["block", "get", cid]),

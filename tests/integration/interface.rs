@@ -4,13 +4,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::common::{Daemon, FORM, Start, binary, form, http, http_bytes};
+use crate::common::{ABSENT, Daemon, FORM, JSON, Start, binary, form, http, http_bytes};
 use crate::released::{RELEASES, fixture};
 use serde::Deserialize;
 use serde_json::{Value, json};
-
-/// A well-formed CID of a block that no peer stores.
-const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
 
 /// The types of a value that the page calls `any`.
 const ANY: &str = "text, number, boolean, list or null";
@@ -63,7 +60,7 @@ fn takes_json(route: &str) -> bool {
     route.starts_with("POST /api/v1") || route.starts_with("POST /api/v2")
 }
 
-/// What is wrong with a command line, which is read up to `--help` and does nothing.
+/// The error for a command line, if it is refused. With `--help` it is parsed but not run.
 fn refused(command: &str, words: &[String]) -> Option<String> {
     let out = binary()
         .args(command.split(' '))
@@ -71,6 +68,7 @@ fn refused(command: &str, words: &[String]) -> Option<String> {
         .arg("--help")
         .output()
         .unwrap();
+
     let usage = format!("Usage: ipfs-kit {}", command.trim_start_matches("ipfs "));
     let shown = out.status.success() && String::from_utf8_lossy(&out.stdout).contains(&usage);
     (!shown).then(|| {
@@ -96,7 +94,9 @@ fn commands_take_the_flags_they_took() {
         let name = |flag: &str| flag.split(['=', '|']).next().unwrap().to_owned();
         let mut taken: BTreeSet<String> = own.iter().map(|flag| name(flag)).collect();
         // Its argument ROLE has always hidden the flag.
-        taken.extend((command == "cluster set-role").then(|| "--role".to_owned()));
+        if command == "cluster set-role" {
+            taken.insert("--role".to_owned());
+        }
         let shared = released
             .every_command
             .iter()
@@ -144,14 +144,10 @@ fn aliases_lead_to_the_same_commands() {
 #[test]
 fn routes_answer_and_read_the_parameters_they_read() {
     let folder = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(
+    let daemon = Daemon::found(
         &folder.path().join("repo"),
-        &Start {
-            namespace: "interface",
-            ..Start::default()
-        },
+        &Start::in_namespace("interface"),
     );
-    daemon.json(&["cluster", "init"]);
 
     std::fs::create_dir(folder.path().join("dir")).unwrap();
     std::fs::write(folder.path().join("dir/f"), "{}").unwrap();
@@ -171,12 +167,7 @@ fn routes_answer_and_read_the_parameters_they_read() {
         let request = route.replace("{dir}", dir).replace("{absent}", ABSENT);
         if takes_json(route) {
             let body = json!({ parameter: [&nonsense] }).to_string();
-            return http(
-                &daemon,
-                &request,
-                &[("Content-Type", "application/json")],
-                body,
-            );
+            return http(&daemon, &request, &[JSON], body);
         }
 
         let request = format!(

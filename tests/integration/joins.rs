@@ -2,7 +2,7 @@
 
 use std::{fs, net::TcpListener, path::Path, sync::Arc, time::Duration};
 
-use crate::common::{Cluster, Daemon, Start, binary, eventually, timed, with_role};
+use crate::common::{Cluster, Daemon, Start, binary, host_and_port, timed, until, with_role};
 use ipfs_kit::{
     base::{Keypair, Tasks},
     cluster::rpc,
@@ -11,28 +11,7 @@ use ipfs_kit::{
 use rustix::process::Signal;
 
 fn founder(folder: &Path, namespace: &str) -> Daemon {
-    let first = Daemon::start(
-        &folder.join("first"),
-        &Start {
-            namespace,
-            ..Start::default()
-        },
-    );
-    first.json(&["cluster", "init"]);
-    first
-}
-
-fn token(master: &Daemon, role: &str) -> String {
-    master.json(&["cluster", "token", "create", "--role", role])["token"]
-        .as_str()
-        .unwrap()
-        .to_owned()
-}
-
-/// The HOST:PORT of a daemon's swarm.
-fn host_and_port(daemon: &Daemon) -> String {
-    let parts: Vec<&str> = daemon.swarm[0].split('/').collect();
-    format!("{}:{}", parts[2], parts[4])
+    Daemon::found(&folder.join("first"), &Start::in_namespace(namespace))
 }
 
 #[test]
@@ -40,16 +19,17 @@ fn nodes_join_by_every_form_of_address() {
     let folder = tempfile::tempdir().unwrap();
     let first = founder(folder.path(), "forms");
     let cluster = first.json(&["cluster", "status"])["cluster"].clone();
-    let leecher = token(&first, "leecher");
+    let leecher = first.join_token("leecher");
     let forms = [
         first.address(),
         first.swarm[0].clone(),
-        host_and_port(&first),
+        host_and_port(&first.swarm[0]),
     ];
     assert!(
         forms[0].contains("/p2p/") && !forms[1].contains("/p2p/") && !forms[2].contains('/'),
         "{forms:?}"
     );
+
     for (n, form) in forms.iter().enumerate() {
         let start = Start {
             join: Some((form, &leecher, "leecher")),
@@ -74,7 +54,8 @@ fn nodes_join_by_every_form_of_address() {
 fn a_join_to_unresponsive_members_times_out() {
     let folder = tempfile::tempdir().unwrap();
     let first = founder(folder.path(), "mute");
-    let worker = token(&first, "worker");
+    let worker = first.join_token("worker");
+
     let join = |name: &str, addresses: &[String]| {
         let more = addresses[1..]
             .iter()
@@ -99,7 +80,10 @@ fn a_join_to_unresponsive_members_times_out() {
         .map(|l| l.local_addr().unwrap().to_string())
         .collect();
     // They do not prevent a join while another address responds.
-    let (joined, took) = join("lucky", &[&silent[..], &[host_and_port(&first)]].concat());
+    let (joined, took) = join(
+        "lucky",
+        &[&silent[..], &[host_and_port(&first.swarm[0])]].concat(),
+    );
     assert!(
         joined.is_ok() && took < Duration::from_secs(10),
         "after {took:?}: {:?}",
@@ -122,8 +106,9 @@ fn a_join_to_unresponsive_members_times_out() {
     };
     let mutes = runtime.block_on(async { [mute().await, mute().await, mute().await] });
     let addresses: Vec<String> = mutes.iter().map(|(address, ..)| address.clone()).collect();
+
     for (name, addresses) in [
-        ("stopped", vec![host_and_port(&stopped)]),
+        ("stopped", vec![host_and_port(&stopped.swarm[0])]),
         ("mute", addresses.clone()),
         (
             "all",
@@ -152,17 +137,19 @@ fn a_member_that_was_removed_while_it_was_off_joins_again_with_a_token() {
     let first = founder(folder.path(), "again");
     let address = first.address();
     for role in ["worker", "master"] {
-        let token = token(&first, role);
+        let token = first.join_token(role);
         let repo = folder.path().join(role);
         let start = Start {
             join: Some((&address, &token, role)),
             namespace: "again",
             ..Start::default()
         };
+
         let member = Daemon::start(&repo, &start);
         let peer = member.peer.clone();
         member.stop();
         first.json(&["cluster", "remove", &peer]);
+
         let member = Daemon::start(&repo, &start);
         let listed = first.json(&["cluster", "status"])["members"].clone();
         assert!(
@@ -182,15 +169,17 @@ fn a_worker_with_a_new_key_is_no_member_and_joins_again() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(folder.path(), "new-key");
     let address = master.address();
-    let token = token(&master, "worker");
+    let token = master.join_token("worker");
     let start = Start {
         join: Some((&address, &token, "worker")),
         namespace: "new-key",
         ..Start::default()
     };
+
     let repo = Daemon::start(&folder.path().join("worker"), &start).stop();
     let new = Daemon::start(&folder.path().join("new"), &Start::default()).stop();
     std::fs::copy(new.join("identity.key"), repo.join("identity.key")).unwrap();
+
     let worker = Daemon::start(&repo, &start);
     assert!(
         master.json(&["cluster", "status"])["members"]
@@ -218,10 +207,11 @@ fn a_joiner_waits_for_its_token_file_and_its_master() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(folder.path(), "late");
     let swarm = master.swarm[0].clone();
-    let token = token(&master, "worker");
+    let token = master.join_token("worker");
     let token_file = folder.path().join("token");
     let master = master.stop();
     let repo = folder.path().join("worker");
+
     let settings = format!("cluster: {{join: [{swarm}], token_file: {token_file:?}}}");
     let (settings, log) = logged_settings(folder.path(), "worker", &settings);
     let start = |extra| {
@@ -241,25 +231,24 @@ fn a_joiner_waits_for_its_token_file_and_its_master() {
         by_flag.contains("trying again") && by_flag.contains("gave up after 1s"),
         "{by_flag}"
     );
+
     std::thread::scope(|scope| {
         let joining = scope.spawn(|| start(vec!["--config", &settings, "--timeout", "1ms"]));
-        eventually("its API says what it waits for", || {
+        until("its API says what it waits for", || {
             let out = binary()
                 .arg("--repo")
                 .arg(&repo)
                 .args(["cluster", "status"])
                 .output()
                 .unwrap();
-            String::from_utf8_lossy(&out.stderr)
-                .contains("cluster.token_file")
-                .then_some(())
+            String::from_utf8_lossy(&out.stderr).contains("cluster.token_file")
         });
+
         fs::write(&token_file, &token).unwrap();
-        eventually("its log names the master", || {
-            log()
-                .contains(&format!("cannot join: {swarm}"))
-                .then_some(())
+        until("its log names the master", || {
+            log().contains(&format!("cannot join: {swarm}"))
         });
+
         let master = Daemon::start(
             &master,
             &Start {
@@ -290,13 +279,14 @@ fn a_running_member_finds_a_restored_master_at_its_join_address() {
     let folder = tempfile::tempdir().unwrap();
     let lost = founder(folder.path(), "restored");
     let swarm = lost.swarm[0].clone();
-    let token = token(&lost, "worker");
+    let token = lost.join_token("worker");
     let start = Start {
         join: Some((&swarm, &token, "worker")),
         namespace: "restored",
         ..Start::default()
     };
     let worker = Daemon::start(&folder.path().join("worker"), &start);
+
     let [backup, repo] = ["backup", "new"].map(|name| folder.path().join(name));
     lost.ok(&["cluster", "backup", backup.to_str().unwrap()]);
     lost.kill();
@@ -308,6 +298,7 @@ fn a_running_member_finds_a_restored_master_at_its_join_address() {
         .output()
         .unwrap();
     assert!(restored.status.success(), "{restored:?}");
+
     let master = Daemon::start(
         &repo,
         &Start {
@@ -331,9 +322,11 @@ fn a_master_without_a_majority_lists_only_those_as_alive_that_it_reaches() {
     cluster
         .masters
         .sort_by_key(|master| leader != master.peer.as_str());
+
     // A machine that is gone closes no connection.
     cluster.masters[1].signal(Signal::STOP);
     cluster.masters.remove(0).kill();
+
     let survivor = &cluster.masters[1];
     for asked in [survivor, &cluster.workers[0]] {
         let status = asked.status_when("no leader", |status| status["leader"].is_null());
@@ -363,31 +356,34 @@ fn cloned_members_do_not_flood_the_logs() {
         };
         (Daemon::start(&folder.path().join(name), &start), log)
     };
+
     let (master, log) = start("master", None);
     master.ok(&["cluster", "init"]);
     let address = master.address();
-    let token = token(&master, "worker");
+    let token = master.join_token("worker");
     let repo = start("worker", Some((address.as_str(), token.as_str(), "worker")))
         .0
         .stop();
+
     let copied = std::process::Command::new("cp")
         .arg("-a")
         .args([repo, folder.path().join("clone")])
         .status();
     assert!(copied.unwrap().success());
-    let clones = [start("worker", None), start("clone", None)];
+    let (_worker, worker_log) = start("worker", None);
+    let (_clone, clone_log) = start("clone", None);
     // It takes more than ten sessions.
-    eventually("the alert", || {
+    until("the alert", || {
         master
             .json(&["cluster", "alerts"])
             .to_string()
             .contains("member-duplicated")
-            .then_some(())
     });
-    eventually("a clone says why", || {
-        clones[1].1().contains("a copy of this repo").then_some(())
+    until("a clone says why", || {
+        clone_log().contains("a copy of this repo")
     });
-    for log in [log(), clones[0].1(), clones[1].1()] {
+
+    for log in [log(), worker_log(), clone_log()] {
         assert!(
             log.lines().filter(|line| line.contains("session")).count() < 10,
             "{log}"

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path, process::Command, time::Duration};
 
-use crate::common::{Cluster, Daemon, Start, eventually, timed, with_role};
+use crate::common::{Cluster, Daemon, Start, eventually, text_at, timed, until, with_role};
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -15,6 +15,7 @@ pub fn wc(path: &Path) -> BTreeMap<&'static str, u64> {
         .args(["-type", "f", "-exec", "wc", "-lwc", "{}", ";"])
         .output()
         .unwrap();
+
     let mut sum = BTreeMap::from([("lines", 0), ("words", 0), ("bytes", 0), ("files", 0)]);
     for line in String::from_utf8(out.stdout).unwrap().lines() {
         for (key, number) in ["lines", "words", "bytes"]
@@ -28,6 +29,7 @@ pub fn wc(path: &Path) -> BTreeMap<&'static str, u64> {
     sum
 }
 
+/// The counts in the result of a `word-count` task.
 fn counted(daemon: &Daemon, task: &Value) -> BTreeMap<&'static str, u64> {
     numbers(
         &serde_json::from_slice(&daemon.ok(&["task", "result", task["id"].as_str().unwrap()]))
@@ -84,6 +86,7 @@ fn tasks_fail_over_and_killed_members_return() {
             .any(|p| p["id"] == worker.peer.as_str()),
         "{peers}"
     );
+
     let fetched = tempfile::tempdir().unwrap();
     let out = fetched.path().join("out");
     cluster
@@ -124,6 +127,7 @@ fn tasks_fail_over_and_killed_members_return() {
     cluster.masters[0].status_when("a new leader", |s| {
         s["leader"].is_string() && s["leader"] != leader
     });
+
     let task = cluster
         .leecher
         .json(&["task", "submit", "word-count", &cid, "--wait"]);
@@ -158,10 +162,11 @@ fn tasks_fail_over_and_killed_members_return() {
     folder_of_text(fresh.path(), 2);
     let worker = cluster.workers.remove(0);
     let peer = worker.peer.clone();
-    let input = worker.json(&["add", "-r", fresh.path().to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let input = text_at(
+        &worker.json(&["add", "-r", fresh.path().to_str().unwrap()]),
+        "cid",
+    );
+
     let task = cluster
         .leecher
         .json(&["task", "submit", "word-count", &input, "--wait"]);
@@ -171,6 +176,7 @@ fn tasks_fail_over_and_killed_members_return() {
         (&"completed".into(), &Value::from(peer.clone())),
         "{task}"
     );
+
     let back = cluster.restart(&repo);
     back.ok(&["repo", "gc", "--silent"]);
     let result = back.ok(&["--offline", "cat", task["result"].as_str().unwrap()]);
@@ -178,6 +184,7 @@ fn tasks_fail_over_and_killed_members_return() {
         numbers(&serde_json::from_slice(&result).unwrap()),
         wc(fresh.path())
     );
+
     cluster.masters[0].status_when("the returned worker is alive", |s| {
         with_role(s, "worker")
             .iter()
@@ -204,14 +211,12 @@ fn tasks_run_on_workers_that_store_their_input() {
             std::fs::write(&path, format!("input number {n}\n").repeat(n + 1)).unwrap();
             let worker = &cluster.workers[n % 2];
             (
-                worker.json(&["add", path.to_str().unwrap()])["cid"]
-                    .as_str()
-                    .unwrap()
-                    .to_owned(),
+                text_at(&worker.json(&["add", path.to_str().unwrap()]), "cid"),
                 worker,
             )
         })
         .collect();
+
     for (cid, holder) in inputs {
         let task = cluster
             .leecher
@@ -219,6 +224,7 @@ fn tasks_run_on_workers_that_store_their_input() {
         assert_eq!(task["state"], "completed", "{task}");
         assert_eq!(task["worker"], holder.peer.as_str(), "{task}");
     }
+
     // A failed task is reported, also by the exit code.
     let out = cluster
         .leecher
@@ -238,6 +244,7 @@ fn tasks_run_on_workers_that_store_their_input() {
         cluster.leecher.json(&["task", "status", id])["state"],
         "failed"
     );
+
     // So is a kind that no worker supports; the error lists the supported ones.
     let out = cluster
         .leecher
@@ -269,14 +276,11 @@ fn tasks_of_a_stopped_worker_are_reassigned() {
     let cluster = Cluster::start(1, 2);
     let stopped = &cluster.workers[0];
     stopped.signal(Signal::STOP);
+
     let ids: Vec<String> = (0..6)
-        .map(|_| {
-            cluster.leecher.json(&["task", "submit", "noop"])["id"]
-                .as_str()
-                .unwrap()
-                .to_owned()
-        })
+        .map(|_| text_at(&cluster.leecher.json(&["task", "submit", "noop"]), "id"))
         .collect();
+
     let ended = |id: &String| {
         eventually("every task ends", || {
             let task = cluster.masters[0].json(&["task", "status", id]);
@@ -295,11 +299,13 @@ fn tasks_of_a_stopped_worker_are_reassigned() {
         before.iter().any(|t| t["attempts"].as_u64() > Some(1)),
         "it never had one: {before:?}"
     );
+
     cluster.masters[0].status_when("the stopped worker is lost, and still listed", |s| {
         with_role(s, "worker")
             .iter()
             .any(|m| m["peer"] == stopped.peer.as_str() && m["state"] == "lost")
     });
+
     // The late report of the resumed worker changes nothing.
     stopped.signal(Signal::CONT);
     cluster.masters[0].status_when("the woken worker is alive again", |s| {
@@ -312,15 +318,7 @@ fn tasks_of_a_stopped_worker_are_reassigned() {
 
 /// The value of a daemon's counter; 0 while it is absent.
 fn counter(daemon: &Daemon, name: &str) -> u64 {
-    let client = ipfs_kit::Client::connect(&daemon.api).unwrap();
-    let text = tokio::runtime::Runtime::new()
-        .unwrap()
-        .block_on(client.metrics())
-        .unwrap();
-    let value = text
-        .lines()
-        .find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
-    value.unwrap_or_default()
+    daemon.metric(name).unwrap_or(0)
 }
 
 #[test]
@@ -334,10 +332,7 @@ fn a_late_outcome_of_a_stopped_worker_is_refused() {
     let text = texts.path().join("text");
     std::fs::write(&text, line.repeat(150_000)).unwrap();
     let first = &cluster.workers[0];
-    let cid = first.json(&["add", text.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let cid = text_at(&first.json(&["add", text.to_str().unwrap()]), "cid");
     first.json(&["files", "mkdir", "/ten"]);
     first.json(&["files", "mkdir", "/hundred"]);
     for n in 0..10 {
@@ -346,27 +341,26 @@ fn a_late_outcome_of_a_stopped_worker_is_refused() {
     for n in 0..10 {
         first.json(&["files", "cp", "/ten", &format!("/hundred/{n}")]);
     }
-    let input = first.json(&["files", "stat", "/hundred"])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let input = text_at(&first.json(&["files", "stat", "/hundred"]), "cid");
     // Both workers store the input.
     for worker in &cluster.workers {
         worker.json(&["pin", &input]);
     }
-    let task = cluster
-        .leecher
-        .json(&["task", "submit", "word-count", &input])["id"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    let look = || master.json(&["task", "status", &task]);
+
+    let task = text_at(
+        &cluster
+            .leecher
+            .json(&["task", "submit", "word-count", &input]),
+        "id",
+    );
+    let task_status = || master.json(&["task", "status", &task]);
     let stopped = eventually("an attempt runs", || {
-        let running = |worker: &&Daemon| counter(worker, "cluster_attempts ") == 1;
+        let running = |worker: &&Daemon| counter(worker, "cluster_attempts") == 1;
         cluster.workers.iter().find(running)
     });
     stopped.signal(Signal::STOP);
-    let before = look();
+
+    let before = task_status();
     assert_eq!(
         (&before["state"], &before["worker"]),
         (&"assigned".into(), &stopped.peer.as_str().into()),
@@ -384,11 +378,12 @@ fn a_late_outcome_of_a_stopped_worker_is_refused() {
     };
 
     let after = eventually("the other worker does it", || {
-        Some(look()).filter(|task| task["state"] == "completed")
+        Some(task_status()).filter(|task| task["state"] == "completed")
     });
     assert_ne!(after["worker"], stopped.peer.as_str(), "{after}");
     assert_eq!(after["attempts"].as_u64(), Some(2), "{after}");
     assert!(fence(&after) > fence(&before), "{before} {after}");
+
     let counted: Value =
         serde_json::from_slice(&cluster.leecher.ok(&["task", "result", &task])).unwrap();
     let files = 100;
@@ -399,15 +394,15 @@ fn a_late_outcome_of_a_stopped_worker_is_refused() {
     );
 
     // The late outcome of the resumed worker is refused and changes nothing.
-    let stale = r#"cluster_outcomes_total{verdict="stale"} "#;
+    let stale = r#"cluster_outcomes_total{verdict="stale"}"#;
     assert_eq!(counter(master, stale), 0);
     stopped.signal(Signal::CONT);
-    eventually("a late outcome was told and refused", || {
-        (counter(master, stale) > 0).then_some(())
+    until("a late outcome was told and refused", || {
+        counter(master, stale) > 0
     });
-    assert_eq!(look(), after);
+    assert_eq!(task_status(), after);
     assert_eq!(
-        counter(master, r#"cluster_outcomes_total{verdict="accepted"} "#),
+        counter(master, r#"cluster_outcomes_total{verdict="accepted"}"#),
         1
     );
 }
@@ -415,14 +410,11 @@ fn a_late_outcome_of_a_stopped_worker_is_refused() {
 #[test]
 fn a_failed_join_reports_the_reason() {
     let folder = tempfile::tempdir().unwrap();
-    let first = Daemon::start(
+    let first = Daemon::found(
         &folder.path().join("first"),
-        &Start {
-            namespace: "refusals",
-            ..Start::default()
-        },
+        &Start::in_namespace("refusals"),
     );
-    first.json(&["cluster", "init"]);
+
     let token = |role: &str, ttl: &str| {
         let token = first.json(&["cluster", "token", "create", "--role", role, "--ttl", ttl]);
         token["token"].as_str().unwrap().to_owned()
@@ -445,14 +437,17 @@ fn a_failed_join_reports_the_reason() {
         );
         text
     };
+
     let text = refused("a", &address, &worker, "master");
     assert!(text.contains("worker"), "the token's role is named: {text}");
     let text = refused("b", "/ip4/127.0.0.1/tcp/1", &worker, "worker");
     assert!(text.contains("/tcp/1"), "the address is named: {text}");
+
     let mut forged = worker.clone().into_bytes();
     let at = forged.len() - 10;
     forged[at] = if forged[at] == b'A' { b'B' } else { b'A' };
     refused("c", &address, &String::from_utf8(forged).unwrap(), "worker");
+
     // A server that accepts the connection and never responds.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let text = refused(
@@ -462,20 +457,16 @@ fn a_failed_join_reports_the_reason() {
         "worker",
     );
     assert!(text.contains("cannot join"), "{text}");
+
     let text = refused("d", &address, "not-a-token", "worker");
     assert!(text.contains("token"), "{text}");
 
     // The token of another cluster is detected by its cluster id.
-    let other = Daemon::start(
+    let other = Daemon::found(
         &folder.path().join("other"),
-        &Start {
-            namespace: "refusals",
-            ..Start::default()
-        },
+        &Start::in_namespace("refusals"),
     );
-    other.json(&["cluster", "init"]);
-    let foreign = other.json(&["cluster", "token", "create", "--role", "worker"]);
-    let text = refused("e", &address, foreign["token"].as_str().unwrap(), "worker");
+    let text = refused("e", &address, &other.join_token("worker"), "worker");
     assert!(text.contains("cluster"), "{text}");
 }
 
@@ -488,26 +479,24 @@ fn a_cluster_recovers_when_all_masters_are_killed() {
     let before = cluster.masters[0].json(&["cluster", "status"]);
     // No worker is running, so the task is accepted and waits.
     let worker = cluster.workers.remove(0).kill();
-    let waiting = cluster.leecher.json(&["task", "submit", "noop"])["id"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let waiting = text_at(&cluster.leecher.json(&["task", "submit", "noop"]), "id");
 
-    let places: Vec<String> = cluster.masters.iter().map(|m| m.swarm[0].clone()).collect();
+    let swarm_addresses: Vec<String> = cluster.masters.iter().map(|m| m.swarm[0].clone()).collect();
     for master in &cluster.masters {
         master.signal(Signal::KILL);
     }
     let repos: Vec<_> = cluster.masters.drain(..).map(Daemon::kill).collect();
     // A member that starts without a quorum keeps trying.
     cluster.workers.push(cluster.restart(&worker));
-    for (repo, place) in repos.iter().zip(&places) {
+    for (repo, swarm_address) in repos.iter().zip(&swarm_addresses) {
         let start = Start {
             namespace: &cluster.namespace,
-            swarm: place,
+            swarm: swarm_address,
             ..Start::default()
         };
         cluster.masters.push(Daemon::start(repo, &start));
     }
+
     let ids = |s: &Value, role: &str| -> std::collections::BTreeSet<String> {
         with_role(s, role)
             .iter()
@@ -532,34 +521,30 @@ fn a_cluster_recovers_when_all_masters_are_killed() {
             waiting.as_str()
         );
     }
+
     // The worker and the leecher reconnect, and the waiting task completes.
-    eventually("the task that waited is done", || {
+    until("the task that waited is done", || {
         let task = cluster.masters[0].json(&["task", "status", &waiting]);
-        (task["state"] == "completed").then_some(())
+        task["state"] == "completed"
     });
     let task = cluster.leecher.json(&["task", "submit", "noop", "--wait"]);
     assert_eq!(task["state"], "completed", "{task}");
 
     // A restarted leecher is still a DHT client.
-    let carries = |daemon: &Daemon| {
+    let serves_dht = |daemon: &Daemon| {
         daemon.json(&["id"])["protocols"]
             .to_string()
             .contains("/kad/")
     };
     assert!(
-        cluster.masters.iter().all(carries)
-            && carries(&cluster.workers[0])
-            && !carries(&cluster.leecher)
+        cluster.masters.iter().all(serves_dht)
+            && serves_dht(&cluster.workers[0])
+            && !serves_dht(&cluster.leecher)
     );
+
     let leecher = cluster.leecher.stop();
-    let leecher = Daemon::start(
-        &leecher,
-        &Start {
-            namespace: &cluster.namespace,
-            ..Start::default()
-        },
-    );
-    assert!(!carries(&leecher));
+    let leecher = Daemon::start(&leecher, &Start::in_namespace(&cluster.namespace));
+    assert!(!serves_dht(&leecher));
     assert_eq!(
         leecher.json(&["cluster", "status"])["me"]["role"],
         "leecher"
@@ -569,19 +554,13 @@ fn a_cluster_recovers_when_all_masters_are_killed() {
 #[test]
 fn content_is_found_at_the_new_address_of_a_restarted_daemon() {
     let folder = tempfile::tempdir().unwrap();
-    let start = Start {
-        namespace: "roots",
-        ..Start::default()
-    };
+    let start = Start::in_namespace("roots");
     let between = Daemon::start(&folder.path().join("c"), &start);
     let holder = Daemon::start(&folder.path().join("a"), &start);
     // The first announcement reaches no peer: the provider has no connection.
     let text = folder.path().join("text");
     std::fs::write(&text, "announced again\n".repeat(40_000)).unwrap();
-    let cid = holder.json(&["add", text.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let cid = text_at(&holder.json(&["add", text.to_str().unwrap()]), "cid");
     let peer = holder.peer.clone();
     let old = holder.swarm[0].clone();
     let repo = holder.stop();
@@ -591,7 +570,8 @@ fn content_is_found_at_the_new_address_of_a_restarted_daemon() {
     let holder = Daemon::start(&repo, &start);
     assert!(holder.peer == peer && holder.swarm[0] != old);
     holder.json(&["connect", &between.address()]);
-    let ask = |daemon: &Daemon| -> Option<Value> {
+
+    let find_provider = |daemon: &Daemon| -> Option<Value> {
         let out = daemon.run(&[
             "routing",
             "findprovs",
@@ -608,11 +588,12 @@ fn content_is_found_at_the_new_address_of_a_restarted_daemon() {
     };
     // The node between received the record and returns it from its store.
     let record = eventually("the record was announced", || {
-        ask(&between).filter(|r| r["from"] == between.peer.as_str())
+        find_provider(&between).filter(|r| r["from"] == between.peer.as_str())
     });
     assert_eq!(record["id"], peer.as_str(), "{record}");
+
     let record = eventually("the record is found", || {
-        ask(&seeker).filter(|r| r["id"] == peer.as_str())
+        find_provider(&seeker).filter(|r| r["id"] == peer.as_str())
     });
     assert!(
         record["addresses"].to_string().contains(&holder.swarm[0]),
@@ -624,7 +605,7 @@ fn content_is_found_at_the_new_address_of_a_restarted_daemon() {
     holder.stop();
     seeker.stop();
     let between = Daemon::start(&between.stop(), &start);
-    let record = ask(&between).expect("the record was kept over the restart");
+    let record = find_provider(&between).expect("the record was kept over the restart");
     assert_eq!(
         (&record["id"], &record["from"]),
         (&peer.into(), &between.peer.as_str().into()),
@@ -636,37 +617,32 @@ fn content_is_found_at_the_new_address_of_a_restarted_daemon() {
 fn dht_namespaces_are_separate() {
     let folder = tempfile::tempdir().unwrap();
     let start = |name: &str, namespace| {
-        Daemon::start(
-            &folder.path().join(name),
-            &Start {
-                namespace,
-                ..Start::default()
-            },
-        )
+        Daemon::start(&folder.path().join(name), &Start::in_namespace(namespace))
     };
     let one = start("one", "here");
     let near = start("near", "here");
     let far = start("far", "elsewhere");
+
     let speaks =
         |daemon: &Daemon, name: &str| daemon.json(&["id"])["protocols"].to_string().contains(name);
     assert!(speaks(&one, "/ipfs-kit/here/kad/1.0.0") && !speaks(&one, "/ipfs/lan/kad/1.0.0"));
     assert!(
         speaks(&far, "/ipfs-kit/elsewhere/kad/1.0.0") && !speaks(&far, "/ipfs-kit/here/kad/1.0.0")
     );
+
     for other in [&near, &far] {
         other.json(&["connect", &one.address()]);
     }
     let text = folder.path().join("text");
     std::fs::write(&text, "in one DHT only\n").unwrap();
-    let cid = one.json(&["add", text.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let cid = text_at(&one.json(&["add", text.to_str().unwrap()]), "cid");
+
     let find = ["routing", "findprovs", &cid, "-n", "1", "--timeout", "5s"];
-    eventually("the same DHT knows the provider", || {
-        near.run(&find).status.success().then_some(())
+    until("the same DHT knows the provider", || {
+        near.run(&find).status.success()
     });
     assert!(far.fails(&find).contains("no peer"));
+
     // Bitswap needs a connection only, not the DHT.
     assert_eq!(far.ok(&["cat", &cid]), b"in one DHT only\n");
 }

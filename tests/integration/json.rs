@@ -8,14 +8,14 @@ use std::{
     process::{Output, Stdio},
 };
 
-use crate::common::{self, Cluster, binary, eventually};
+use crate::common::{
+    ABSENT, Cluster, Daemon, Start, binary, eventually, text_at, until, with_role, write_file,
+};
 use serde_json::Value;
 
 /// Keys and the types they may have, by their path.
 type Keys = BTreeMap<String, BTreeSet<String>>;
 
-/// A well-formed CID of a block that no peer stores.
-const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
 const TYPES: [&str; 6] = ["text", "number", "boolean", "null", "any", "object"];
 
 /// The page: its tables by command, and the commands that print no JSON.
@@ -34,6 +34,7 @@ fn page() -> (BTreeMap<String, Keys>, BTreeSet<String>) {
     let (text, bytes) = text
         .split_once("## Commands without JSON")
         .expect("the section is there");
+
     let mut tables = BTreeMap::new();
     let mut commands = Vec::new();
     for line in text.lines() {
@@ -55,6 +56,7 @@ fn page() -> (BTreeMap<String, Keys>, BTreeSet<String>) {
                 types.iter().all(|t| TYPES.contains(&t.as_str())) && !what.is_empty(),
                 "{line}"
             );
+
             let key = quoted(key).remove(0);
             for command in &commands {
                 let table = tables
@@ -67,11 +69,12 @@ fn page() -> (BTreeMap<String, Keys>, BTreeSet<String>) {
             }
         }
     }
+
     (tables, quoted(bytes).into_iter().collect())
 }
 
-/// Every key of a value, with the type found; `known` says which objects repeat the keys beside
-/// them, and where any type is.
+/// Collects every key of a value with its type. `known` says which objects repeat the keys beside
+/// them, and which keys may have any type.
 fn flatten(value: &Value, path: &str, known: &Keys, out: &mut Keys) {
     let is = |kind: &str| known.get(path).is_some_and(|types| types.contains(kind));
     let found = match value {
@@ -96,9 +99,9 @@ fn flatten(value: &Value, path: &str, known: &Keys, out: &mut Keys) {
             if items.is_empty() && known.contains_key(&path) {
                 out.entry(path.clone()).or_default();
             }
-            items
-                .iter()
-                .for_each(|item| flatten(item, &path, known, out));
+            for item in items.iter() {
+                flatten(item, &path, known, out);
+            }
             return;
         }
         // The page has the type of a list's items, and says in words when the list is null.
@@ -110,6 +113,7 @@ fn flatten(value: &Value, path: &str, known: &Keys, out: &mut Keys) {
         Value::Number(_) => "number",
         Value::String(_) => "text",
     };
+
     out.entry(path.to_owned())
         .or_default()
         .insert(found.to_owned());
@@ -122,7 +126,7 @@ struct Printed {
 }
 
 impl Printed {
-    /// Takes in what a command printed: one object, on one line.
+    /// Checks a command's output, one object on one line, against its table, and records its keys.
     fn take(&mut self, command: &str, out: &Output) -> Value {
         let text = String::from_utf8_lossy(&out.stdout);
         let why = String::from_utf8_lossy(&out.stderr);
@@ -134,6 +138,7 @@ impl Printed {
         let value: Value =
             serde_json::from_str(&text).unwrap_or_else(|e| panic!("'{command}': {e}: {text}"));
         assert!(value.is_object(), "'{command}': {value}");
+
         let table = self
             .tables
             .get(command)
@@ -144,9 +149,11 @@ impl Printed {
             let documented = table.get(key);
             assert!(
                 documented.is_some_and(|documented| types.is_subset(documented)),
-                "docs/reference/json.md says of '{command}' that {key} is {documented:?}; printed was {types:?}: {value}"
+                "docs/reference/json.md says of '{command}' that {key} is {documented:?}; \
+                 printed was {types:?}: {value}"
             );
         }
+
         let seen = self.seen.entry(command.to_owned()).or_default();
         for (key, types) in found {
             seen.entry(key).or_default().extend(types);
@@ -181,19 +188,7 @@ impl Printed {
     }
 }
 
-fn write(at: &Path, bytes: impl AsRef<[u8]>) -> String {
-    std::fs::write(at, bytes).unwrap();
-    at.to_str().unwrap().to_owned()
-}
-
-fn text(value: &Value, key: &str) -> String {
-    value[key]
-        .as_str()
-        .unwrap_or_else(|| panic!("{key}: {value}"))
-        .to_owned()
-}
-
-/// The commands of which `--help` lists no further ones, below `words`.
+/// Collects the commands below `words` that have no subcommands in `--help`.
 fn leaves(words: &[String], out: &mut BTreeSet<String>) {
     let help = binary().args(words).arg("--help").output().unwrap();
     let help = String::from_utf8(help.stdout).unwrap();
@@ -206,6 +201,7 @@ fn leaves(words: &[String], out: &mut BTreeSet<String>) {
         .filter_map(|line| line.split_whitespace().next())
         .filter(|name| *name != "help")
         .collect();
+
     if below.is_empty() {
         out.insert(words.join(" "));
     }
@@ -220,18 +216,21 @@ fn every_command_is_on_the_page_and_the_page_names_no_others() {
     let mut all = BTreeSet::new();
     leaves(&[], &mut all);
     assert!(all.len() > 40, "the help lists {all:?}");
+
     // It has subcommands and is a command itself.
     all.insert("pin".into());
+
     let named: BTreeSet<String> = tables.keys().chain(&bytes).cloned().collect();
     let missing: Vec<_> = all.difference(&named).collect();
     assert!(
         missing.is_empty(),
         "docs/reference/json.md does not say what these print: {missing:?}"
     );
-    let strange: Vec<_> = named.difference(&all).collect();
+
+    let unknown: Vec<_> = named.difference(&all).collect();
     assert!(
-        strange.is_empty(),
-        "docs/reference/json.md names commands there are none of: {strange:?}"
+        unknown.is_empty(),
+        "docs/reference/json.md names commands there are none of: {unknown:?}"
     );
 }
 
@@ -245,6 +244,7 @@ fn what_commands_print_is_what_the_page_says() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let repo = at("repo").to_str().unwrap().to_owned();
+
     without_a_daemon(&mut printed, &["--repo", &repo], &at);
     settings(&mut printed, &["--repo", &repo], &at);
     keeping(&mut printed, &at);
@@ -260,9 +260,11 @@ fn what_commands_print_is_what_the_page_says() {
         "master",
     );
     printed.run(&[], "cluster secret", &[]);
+    lone_master(&mut printed, &at);
     cluster(&mut printed, &at);
     members(&mut printed);
     demo(&mut printed, &at);
+
     let missing = printed.missing();
     assert!(
         missing.is_empty(),
@@ -272,9 +274,10 @@ fn what_commands_print_is_what_the_page_says() {
 
 fn names(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> PathBuf) {
     let mut run = |command: &str, args: &[&str]| printed.run(base, command, args);
-    let name = text(&run("key gen", &["draft"]), "id");
+
+    let name = text_at(&run("key gen", &["draft"]), "id");
     run("key rename", &["draft", "site"]);
-    let file = text(
+    let file = text_at(
         &run(
             "key export",
             &["site", "-o", at("site.key").to_str().unwrap()],
@@ -284,11 +287,13 @@ fn names(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> PathBuf) {
     run("key rm", &["site"]);
     run("key import", &["site", &file]);
     run("key list", &[]);
-    let signature = text(&run("key sign", &[&file]), "signature");
+
+    let signature = text_at(&run("key sign", &[&file]), "signature");
     run("key verify", &[&file, "-s", &signature]);
+
     run("name publish", &["-k", "site", "bafkqaaa"]);
     run("name resolve", &[&name]);
-    let record = write(
+    let record = write_file(
         &at("record"),
         binary()
             .args(base)
@@ -305,10 +310,16 @@ fn versions_and_plugins(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let daemon = crate::plugins::start(&at(""), "");
     let mut run =
         |command: &str, args: &[&str]| printed.run(&["--api-url", &daemon.api], command, args);
+
     for kind in ["dataset", "model"] {
         run(
             &format!("{kind} push"),
-            &["net", &write(&at("weights"), "1"), "--from", "bafkqaaa"],
+            &[
+                "net",
+                &write_file(&at("weights"), "1"),
+                "--from",
+                "bafkqaaa",
+            ],
         );
         run(&format!("{kind} tag"), &["net", "best"]);
         run(&format!("{kind} ls"), &[]);
@@ -321,7 +332,7 @@ fn versions_and_plugins(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
             &format!("{kind} push"),
             &[
                 "net",
-                &write(&at("weights"), "2"),
+                &write_file(&at("weights"), "2"),
                 "--metric",
                 "a=1",
                 "--param",
@@ -331,6 +342,7 @@ fn versions_and_plugins(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         run(&format!("{kind} diff"), &["net@1", "net"]);
         run(&format!("{kind} rm"), &["net@1", "--force"]);
     }
+
     run("plugin call", &["Greeter.greet"]);
     run("plugin list", &[]);
     run("plugin disable", &["Greeter"]);
@@ -339,16 +351,11 @@ fn versions_and_plugins(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
 
 fn tiers(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let server = crate::s3_server::Server::start();
-    let key = write(&at("s3.key"), crate::s3_server::KEY);
-    let daemon = common::Daemon::start(
-        &at("tiered"),
-        &common::Start {
-            namespace: "tiers",
-            ..Default::default()
-        },
-    );
+    let key = write_file(&at("s3.key"), crate::s3_server::KEY);
+    let daemon = Daemon::start(&at("tiered"), &Start::in_namespace("tiers"));
     let mut run =
         |command: &str, args: &[&str]| printed.run(&["--api-url", &daemon.api], command, args);
+
     for name in ["cold", "spare"] {
         run(
             "tier add",
@@ -363,10 +370,12 @@ fn tiers(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         );
     }
     run("tier rm", &["spare"]);
-    let cid = text(&daemon.json(&["add", &key]), "cid");
+
+    let cid = text_at(&daemon.json(&["add", &key]), "cid");
     for command in ["tier archive", "tier restore", "tier archive"] {
         run(command, &[&cid]);
     }
+
     server.objects().retain(|name, _| !name.ends_with(".car"));
     daemon.fails(&["--offline", "cat", &cid]);
     run("tier check", &[]);
@@ -380,11 +389,11 @@ fn tiers(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
 fn keeping(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let repo = at("kept").to_str().unwrap().to_owned();
     let base = ["--repo", repo.as_str()];
-    let file = write(&at("garbage"), "garbage");
+    let file = write_file(&at("garbage"), "garbage");
     for args in [
         &["init"][..],
         &["add", "--no-pin", &file],
-        &["add", "--cid-version=1", &write(&at("held"), "held")],
+        &["add", "--cid-version=1", &write_file(&at("held"), "held")],
     ] {
         assert!(
             binary()
@@ -396,8 +405,10 @@ fn keeping(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
                 .success()
         );
     }
+
     printed.run(&base, "repo gc", &[]);
     printed.run(&base, "repo migrate", &[]);
+
     let segment = at("kept/blocks")
         .read_dir()
         .unwrap()
@@ -418,10 +429,12 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
     run("init", &[]);
     run("id", &[]);
     run("version", &[]);
+
     let peer = "/ip4/127.0.0.1/tcp/9/p2p/12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8";
     run("bootstrap add", &[peer]);
     assert_eq!(run("bootstrap list", &[])["peers"][0], peer);
     run("bootstrap rm", &[peer]);
+
     run(
         "auth create",
         &["ci", "--scope", "read", "--ttl", "1h", "--rate-limit", "9"],
@@ -429,12 +442,13 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
     run("auth list", &[]);
     run("auth secret", &[]);
     run("auth revoke", &["ci"]);
+
     std::fs::create_dir(at("tree")).unwrap();
-    write(&at("tree/a"), "one");
-    write(&at("tree/b"), "two");
+    write_file(&at("tree/a"), "one");
+    write_file(&at("tree/b"), "two");
     let tree = at("tree").to_str().unwrap().to_owned();
-    let cid = text(&run("add", &["-r", &tree]), "cid");
-    let file = text(&run("add", &["--no-pin", &format!("{tree}/a")]), "cid");
+    let cid = text_at(&run("add", &["-r", &tree]), "cid");
+    let file = text_at(&run("add", &["--no-pin", &format!("{tree}/a")]), "cid");
     let both = run(
         "add",
         &["--no-pin", &format!("{tree}/a"), &format!("{tree}/b")],
@@ -444,7 +458,8 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
         (&"a".into(), &"b".into()),
         "{both}"
     );
-    let said = [
+
+    let fields = [
         "--title",
         "One",
         "--tag",
@@ -456,7 +471,7 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
         "--location",
         "far",
     ];
-    let put = run("meta put", &[&[file.as_str()][..], &said].concat());
+    let put = run("meta put", &[&[file.as_str()][..], &fields].concat());
     assert_eq!(
         (&put["type"], &put["size"], &put["properties"]["lines"]),
         (&"text/plain".into(), &3.into(), &1.into())
@@ -466,6 +481,7 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
         run("meta query", &["tag=short", "lines<2"])["records"][0],
         put
     );
+
     let records = binary()
         .args(base)
         .args(["meta", "export"])
@@ -473,7 +489,7 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
         .unwrap()
         .stdout;
     assert_eq!(
-        run("meta import", &[&write(&at("records"), records)])["imported"],
+        run("meta import", &[&write_file(&at("records"), records)])["imported"],
         1
     );
     run("meta rm", &[&file]);
@@ -482,6 +498,7 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
         (&stats["records"], &stats["removed"]),
         (&0.into(), &1.into())
     );
+
     run("repo stat", &[]);
     run("repo version", &[]);
     run("repo export", &[at("export").to_str().unwrap()]);
@@ -502,6 +519,7 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
             "--without-files",
         ],
     );
+
     run("get", &[&cid, "-o", at("got").to_str().unwrap()]);
     run("get", &["-a", &cid, "-o", at("got.tar").to_str().unwrap()]);
     run("ls", &[&cid]);
@@ -519,7 +537,7 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
     run("pin update", &[&file, &format!("{cid}/b")]);
     run("pin rm", &[&format!("{cid}/b")]);
 
-    let value = write(
+    let value = write_file(
         &at("value"),
         format!("{{\"a\": [1, {{\"/\": \"{cid}\"}}]}}"),
     );
@@ -536,14 +554,16 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
         .output()
         .unwrap()
         .stdout;
-    run("dag import", &[&write(&at("archive"), archive)]);
-    let block = run("block put", &[&write(&at("block"), "a block")])["blocks"][0]["cid"]
+    run("dag import", &[&write_file(&at("archive"), archive)]);
+
+    let block = run("block put", &[&write_file(&at("block"), "a block")])["blocks"][0]["cid"]
         .as_str()
         .unwrap()
         .to_owned();
     run("block stat", &[&block]);
     run("block rm", &[&block]);
     run("block rm", &[&cid]);
+
     for (command, args) in [
         ("cid format", &["-b", "base36", &cid][..]),
         ("cid format", &["nonsense"]),
@@ -581,7 +601,7 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
 
     // A block below a pin is lost.
     run("pin verify", &["--verbose"]);
-    let lost = text(&run("add", &["--no-pin", &format!("{tree}/b")]), "cid");
+    let lost = text_at(&run("add", &["--no-pin", &format!("{tree}/b")]), "cid");
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let repo = ipfs_kit::store::Repo::open(
             Path::new(base[1]),
@@ -598,7 +618,7 @@ fn without_a_daemon(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> P
 }
 
 fn settings(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> PathBuf) {
-    let file = write(&at("settings.yaml"), "");
+    let file = write_file(&at("settings.yaml"), "");
     let base = [base, &["--config", &file]].concat();
     let mut run = |command: &str, args: &[&str]| printed.run(&base, command, args);
     run("config set", &["swarm.connections", "500"]);
@@ -606,7 +626,7 @@ fn settings(printed: &mut Printed, base: &[&str], at: &dyn Fn(&str) -> PathBuf) 
     run("config show", &[]);
     run("config save", &[at("saved.yaml").to_str().unwrap()]);
     run("config check", &[]);
-    write(&at("settings.yaml"), "swarm:\n  connections: many\n");
+    write_file(&at("settings.yaml"), "swarm:\n  connections: many\n");
     run("config check", &[]);
 }
 
@@ -626,6 +646,7 @@ fn daemon(printed: &mut Printed, base: &[&str], command: &str) {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
+
     let mut stdout = std::io::BufReader::new(daemon.stdout.take().unwrap());
     let mut line = Vec::new();
     stdout.read_until(b'\n', &mut line).unwrap();
@@ -634,6 +655,7 @@ fn daemon(printed: &mut Printed, base: &[&str], command: &str) {
     stdout.read_to_end(&mut line).unwrap();
     let status = daemon.wait().unwrap();
     assert!(status.success(), "{status}");
+
     printed.take(
         command,
         &Output {
@@ -649,11 +671,12 @@ fn members(printed: &mut Printed) {
     let cluster = Cluster::start(3, 1);
     let masters = &cluster.masters;
     let worker = &cluster.workers[0];
-    let mut run = |at: &common::Daemon, command: &str, args: &[&str]| {
+    let mut run = |at: &Daemon, command: &str, args: &[&str]| {
         let value = printed.run(&["--api-url", &at.api], command, args);
         at.status_when("a leader", |status| status["leader"].is_string());
         value
     };
+
     assert_eq!(
         run(
             &masters[0],
@@ -674,6 +697,7 @@ fn members(printed: &mut Printed) {
         run(worker, "cluster config history", &[])["changes"][0]["settings"][0]["after"],
         2
     );
+
     assert_eq!(
         run(&masters[1], "cluster drain", &[&worker.peer])["state"],
         "draining"
@@ -690,6 +714,7 @@ fn members(printed: &mut Printed) {
         run(&masters[0], "cluster set-role", &[&worker.peer, "master"])["role"],
         "master"
     );
+
     assert_eq!(
         run(&masters[0], "cluster remove", &[&masters[1].peer])["state"],
         "removed"
@@ -699,11 +724,13 @@ fn members(printed: &mut Printed) {
         removed["role"] == "leecher" && removed["state"] == "removed" && removed["node"].is_null(),
         "{removed}"
     );
+
     let left = printed.run(&["--api-url", &masters[2].api], "cluster leave", &[]);
     let status = masters[0].status_when("two masters continue", |status| {
-        common::with_role(status, "master").len() == 2 && status["leader"].is_string()
+        with_role(status, "master").len() == 2 && status["leader"].is_string()
     });
     assert_eq!(left["cluster"], status["cluster"]);
+
     masters[0].json(&["task", "submit", "noop", "--wait"]);
     eventually("an alert", || {
         masters[0].json(&["cluster", "alerts"])["alerts"]
@@ -713,33 +740,36 @@ fn members(printed: &mut Printed) {
     printed.run(&["--api-url", &masters[0].api], "cluster alerts", &[]);
 }
 
-fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
-    let settings = write(
+/// Jobs, backup and recovery in a cluster of one.
+fn lone_master(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
+    let settings = write_file(
         &at("settings.yaml"),
         "tasks: {handlers: [fail=/bin/false], program_authors: [self]}\n",
     );
     let extra = vec!["--config", settings.as_str()];
-    let start = common::Start {
+    let start = Start {
         namespace: "json",
         extra,
         ..Default::default()
     };
-    let lonely = common::Daemon::start(&at("lonely"), &start);
+    let lonely = Daemon::start(&at("lonely"), &start);
     printed.run(&["--api-url", &lonely.api], "cluster init", &[]);
     printed.run(
         &["--api-url", &lonely.api],
         "cluster token create",
         &["--role", "worker"],
     );
+
     std::fs::create_dir(at("over")).unwrap();
-    write(&at("over/one"), "1");
-    let over = text(
+    write_file(&at("over/one"), "1");
+    let over = text_at(
         &lonely.json(&["add", "-r", at("over").to_str().unwrap()]),
         "cid",
     );
     lonely.status_when("failed attempts are recorded", |status| {
         status["feature_level"].as_u64() >= Some(2)
     });
+
     let job = printed.run(
         &["--api-url", &lonely.api],
         "job run",
@@ -752,19 +782,20 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let failed = printed.run(
         &["--api-url", &lonely.api],
         "task explain",
-        &[&text(&job["failed"][0], "id")],
+        &[&text_at(&job["failed"][0], "id")],
     );
     assert!(
-        text(&failed["failures"][0], "error").contains("exit status 1"),
+        text_at(&failed["failures"][0], "error").contains("exit status 1"),
         "{failed}"
     );
+
     let mut job =
         |command: &str, args: &[&str]| printed.run(&["--api-url", &lonely.api], command, args);
     job(
         "job pack",
         &[at("over/one").to_str().unwrap(), "--this-node"],
     );
-    let id = text(
+    let id = text_at(
         &job("job run", &["fail", "--over", &over, "--detach"]),
         "id",
     );
@@ -773,6 +804,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         job("job list", &[])["jobs"][0]["id"],
         job("job retry", &[&id])["id"]
     );
+
     lonely.status_when("jobs can push", |status| {
         status["feature_level"].as_u64() >= Some(6)
     });
@@ -783,7 +815,8 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         )["pushed"],
         "dataset:sums@1"
     );
-    let id = text(
+
+    let id = text_at(
         &job(
             "job run",
             &["noop", "--over", &over, "--needs", "gpu", "--detach"],
@@ -792,13 +825,15 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     );
     assert_eq!(job("job cancel", &[&id])["state"], "cancelled");
     assert_eq!(job("job rm", &[&id])["removed"][0], id);
+
     // It waits for the first worker that runs it.
-    let waiting = text(&lonely.json(&["task", "submit", "render"]), "id");
+    let waiting = text_at(&lonely.json(&["task", "submit", "render"]), "id");
     let explained = printed.run(&["--api-url", &lonely.api], "task explain", &[&waiting]);
     assert_eq!(
         explained["members"][0]["note"], "does not run this kind",
         "{explained}"
     );
+
     let backup = at("backup").to_str().unwrap().to_owned();
     printed.run(&["--api-url", &lonely.api], "cluster backup", &[&backup]);
     assert!(
@@ -806,6 +841,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
             .fails(&["cluster", "backup", &backup])
             .contains("exists")
     );
+
     printed.run(&["--api-url", &lonely.api], "shutdown", &[]);
     let repo = lonely.kill();
     printed.run(
@@ -826,27 +862,30 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         (&2.into(), 1),
         "{restored}"
     );
+}
+
+/// The commands that need peers.
+fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     let cluster = Cluster::start(1, 1);
     let master = &cluster.masters[0];
     let worker = &cluster.workers[0];
     let leecher = &cluster.leecher;
-    let api = |daemon: &common::Daemon| ["--api-url".to_owned(), daemon.api.clone()];
-    let mut run = |daemon: &common::Daemon, command: &str, args: &[&str]| {
-        let base = api(daemon);
-        printed.run(&[&base[0], &base[1]], command, args)
+    let mut run = |daemon: &Daemon, command: &str, args: &[&str]| {
+        printed.run(&["--api-url", &daemon.api], command, args)
     };
+
     run(leecher, "connect", &[&worker.address()]);
-    eventually("a ping has come back", || {
+    until("a ping has come back", || {
         let peers = run(leecher, "peers", &[]);
         peers["peers"]
             .as_array()
             .unwrap()
             .iter()
             .any(|p| p["latency"].is_string())
-            .then_some(())
     });
     run(leecher, "id", &[]);
     run(leecher, "ping", &[&worker.peer, "-n", "2"]);
+
     run(leecher, "swarm peers", &[]);
     run(leecher, "swarm addrs", &[]);
     assert_ne!(
@@ -860,18 +899,21 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run(leecher, "swarm addrs", &["autonat"]);
     run(leecher, "swarm disconnect", &[&worker.peer]);
     run(leecher, "swarm connect", &[&worker.address()]);
+
     run(leecher, "swarm peering add", &[&worker.address()]);
     assert_eq!(
         run(leecher, "swarm peering ls", &[])["peers"][0]["id"],
         worker.peer.as_str()
     );
     run(leecher, "swarm peering rm", &[&worker.peer]);
+
     run(leecher, "swarm filters add", &["/ip4/10.0.0.0/ipcidr/8"]);
     assert_eq!(
         run(leecher, "swarm filters ls", &[])["filters"][0],
         "/ip4/10.0.0.0/ipcidr/8"
     );
     run(leecher, "swarm filters rm", &["all"]);
+
     let unrelated = "12D3KooWKnDdG3iXw9eTFijk3EWSunZcFi54Zka4wmtqtt6rPxc8";
     assert_eq!(run(leecher, "swarm ban", &[unrelated])["banned"], true);
     for command in ["peers", "swarm peers"] {
@@ -884,6 +926,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         assert_eq!(banned.unwrap()["score"], 0.0, "{scores}");
     }
     run(leecher, "swarm unban", &[unrelated]);
+
     run(leecher, "doctor", &[]);
     run(leecher, "ui", &[]);
     run(leecher, "status", &[]);
@@ -899,6 +942,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run(leecher, "bitswap ledger", &[&worker.peer]);
     run(leecher, "provide stat", &[]);
     run(leecher, "routing findpeer", &[&worker.peer]);
+
     run(leecher, "cluster status", &[]);
     run(master, "cluster status", &[]);
     run(master, "cluster peers", &[]);
@@ -906,28 +950,30 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         run(leecher, "cluster resources", &[])["members"][0]["disk_total"],
         0
     );
-    let cid = text(
+
+    let cid = text_at(
         &run(
             worker,
             "add",
-            &[&write(&at("words"), "four words are here\n")],
+            &[&write_file(&at("words"), "four words are here\n")],
         ),
         "cid",
     );
-    eventually("the DHT knows the provider", || {
+    until("the DHT knows the provider", || {
         leecher
             .run(&["routing", "findprovs", &cid, "--timeout", "5s"])
             .status
             .success()
-            .then_some(())
     });
     run(leecher, "routing findprovs", &[&cid]);
     run(worker, "routing provide", &["-r", &cid]);
+
     worker.json(&["add", at("words").to_str().unwrap(), "--tag", "counted"]);
-    eventually("the leecher has the worker's record", || {
+    until("the leecher has the worker's record", || {
         let found = leecher.json(&["meta", "query", "tag=counted name=words"]);
-        (found["records"][0]["cid"] == cid.as_str()).then_some(())
+        found["records"][0]["cid"] == cid.as_str()
     });
+
     run(worker, "cluster pin add", &[&cid, "--wait"]);
     assert_eq!(
         run(leecher, "cluster pin status", &[&cid])["replicated"],
@@ -937,6 +983,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         run(leecher, "cluster pin ls", &[])["pins"][0]["cid"],
         cid.as_str()
     );
+
     // The flat names of these commands.
     for (flat, grouped) in [
         (&["cluster-peers"][..], &["cluster", "peers"][..]),
@@ -953,14 +1000,16 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
             .fails(&["cluster-pin", &cid])
             .contains("leechers cannot change")
     );
-    let added = text(
-        &worker.json(&["cluster-add", &write(&at("flat"), "flat")]),
+
+    let added = text_at(
+        &worker.json(&["cluster-add", &write_file(&at("flat"), "flat")]),
         "cid",
     );
     assert_eq!(
         worker.json(&["cluster-status", &added])["cid"],
         added.as_str()
     );
+
     run(worker, "cluster pin recover", &[]);
     run(master, "cluster gc", &[]);
     run(worker, "why", &[&cid]);
@@ -969,32 +1018,32 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     run(
         worker,
         "cluster pin import",
-        &[&write(
+        &[&write_file(
             &at("pinset"),
             format!(r#"{{"cid": "{added}", "name": "flat"}}"#),
         )],
     );
     run(worker, "cluster pin update", &[&added, &added, "--wait"]);
-    let key = text(
+
+    let key = text_at(
         &master.json(&["auth", "create", "pinner", "--scope", "pinning"]),
         "token",
     );
-    let endpoint = format!(
-        "http://127.0.0.1:{}/pinning",
-        master.api.rsplit(['/', ':']).next().unwrap()
-    );
+    let endpoint = format!("http://127.0.0.1:{}/pinning", master.api_port());
     run(leecher, "pin remote service add", &["own", &endpoint, &key]);
     run(leecher, "pin remote add", &["--service", "own", &cid]);
     run(leecher, "pin remote service ls", &["--stat"]);
     run(leecher, "pin remote ls", &["--service", "own"]);
     run(leecher, "pin remote rm", &["--service", "own"]);
     run(leecher, "pin remote service rm", &["own"]);
+
     run(leecher, "route optimize", &[&cid]);
     assert_ne!(
         run(leecher, "meta locations", &[&cid])["locations"][0]["peer"],
         leecher.peer.as_str()
     );
     assert_ne!(run(leecher, "meta sync", &[])["members"], 0);
+
     run(master, "cluster config set", &["pins.repair_delay", "60"]);
     assert_eq!(
         run(leecher, "cluster config show", &[])["settings"][3]["value"],
@@ -1004,25 +1053,30 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         run(master, "cluster config rollback", &["0"])["settings"][3]["value"],
         300
     );
+
     let tokens = run(master, "cluster token list", &[]);
     assert_eq!(
         run(
             master,
             "cluster token revoke",
-            &[&text(&tokens["tokens"][0], "id")]
+            &[&text_at(&tokens["tokens"][0], "id")]
         )["revoked"],
         true
     );
     run(worker, "cluster pin rm", &[&cid]);
+
     run(leecher, "task submit", &["noop"]);
     run(
         leecher,
         "task batch",
-        &[&write(&at("tasks.jsonl"), r#"{"kind": "noop"}"#), "--wait"],
+        &[
+            &write_file(&at("tasks.jsonl"), r#"{"kind": "noop"}"#),
+            "--wait",
+        ],
     );
     let task = run(leecher, "task submit", &["word-count", &cid, "--wait"]);
     assert_eq!(task["state"], "completed", "{task}");
-    let id = text(&task, "id");
+    let id = text_at(&task, "id");
     run(leecher, "task status", &[&id]);
     run(
         leecher,
@@ -1033,6 +1087,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
         run(leecher, "task watch", &[&id])["changes"][0]["state"],
         "completed"
     );
+
     let again = run(leecher, "task retry", &[&id]);
     assert!(again["id"] != task["id"], "{again}");
     let listed = run(leecher, "task list", &["--state", "all"]);
@@ -1044,8 +1099,9 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
             .any(|listed| listed["id"] == task["id"]),
         "{listed}"
     );
+
     // No peer has the input.
-    let waiting = text(&run(leecher, "task submit", &["word-count", ABSENT]), "id");
+    let waiting = text_at(&run(leecher, "task submit", &["word-count", ABSENT]), "id");
     run(worker, "task list", &[]);
     assert_eq!(
         run(leecher, "task cancel", &[&waiting])["state"],
@@ -1054,11 +1110,13 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
     assert!(
         leecher
             .fails(&["task", "cancel", &id])
-            .contains("has ended already")
+            .contains("has already ended")
     );
+
     // It fails: the exit code is 1, and what is known is printed all the same.
     let failed = run(leecher, "task submit", &["word-count", "--wait"]);
     assert!(failed["error"].is_string(), "{failed}");
+
     run(leecher, "events", &["--after", "0", "-n", "1"]);
     let subscriber = crate::events::Follower::start(leecher, &["pubsub", "sub", "news", "-n", "1"]);
     run(leecher, "pubsub ls", &[]);
@@ -1080,7 +1138,7 @@ fn cluster(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
 }
 
 fn demo(printed: &mut Printed, at: &dyn Fn(&str) -> PathBuf) {
-    let input = write(&at("input"), "three words here\n");
+    let input = write_file(&at("input"), "three words here\n");
     let value = printed.run(&[], "demo", &["--exit", &input]);
     assert_eq!(
         (&value["ok"], &value["steps"].as_array().unwrap().len()),

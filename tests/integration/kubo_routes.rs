@@ -3,23 +3,12 @@
 
 use serde_json::Value;
 
-use crate::common::{Daemon, Start, binary, eventually, http};
+use crate::common::{ABSENT, Daemon, Start, binary, http, until};
 
-/// A well-formed CID of a block that no peer stores.
-const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
-
-fn start() -> (Daemon, tempfile::TempDir) {
+fn start() -> (tempfile::TempDir, Daemon) {
     let repo = tempfile::tempdir().unwrap();
-    (
-        Daemon::start(
-            repo.path(),
-            &Start {
-                namespace: "kubo-routes",
-                ..Start::default()
-            },
-        ),
-        repo,
-    )
+    let daemon = Daemon::start(repo.path(), &Start::in_namespace("kubo-routes"));
+    (repo, daemon)
 }
 
 fn call(daemon: &Daemon, route: &str) -> Value {
@@ -45,6 +34,7 @@ fn a_setup_script_for_kubo_changes_our_settings() {
                 .to_owned(),
         )
     };
+
     for (line, setting, value) in [
         ("init --profile server", "network.profile", "server"),
         (
@@ -69,24 +59,26 @@ fn a_setup_script_for_kubo_changes_our_settings() {
         ),
         ("config Datastore.StorageMax 20GB", "storage.max", "20GB"),
     ] {
-        let (code, said) = run(line);
+        let (code, printed) = run(line);
         assert_eq!(
             (code, run(&format!("config get {setting}")).1.as_str()),
             (0, value),
-            "{line}: {said}"
+            "{line}: {printed}"
         );
     }
+
     for line in [
         "config --json Experimental.AcceleratedDHTClient true",
         "config Datastore.Spec.mounts[0].child.compression none",
         "config --json API.HTTPHeaders.Access-Control-Max-Age 86400",
     ] {
-        let (code, said) = run(line);
+        let (code, printed) = run(line);
         assert!(
-            code == 0 && said.contains("has no effect here"),
-            "{line}: {said}"
+            code == 0 && printed.contains("has no effect here"),
+            "{line}: {printed}"
         );
     }
+
     assert_eq!(
         run(r#"config --json Datastore {"StorageMax":"1GB","Typo":1}"#).0,
         1
@@ -100,7 +92,7 @@ fn a_setup_script_for_kubo_changes_our_settings() {
 
 #[test]
 fn a_timeout_has_the_words_of_go() {
-    let (daemon, _repo) = start();
+    let (_repo, daemon) = start();
     for route in ["cat", "ls", "block/stat", "dag/get", "pin/add"] {
         let error = call(&daemon, &format!("{route}?arg={ABSENT}&timeout=100ms"));
         assert!(
@@ -111,6 +103,7 @@ fn a_timeout_has_the_words_of_go() {
             "{route}: {error}"
         );
     }
+
     let (_, _, lines) = http(
         &daemon,
         &format!("POST /api/v0/refs?arg={ABSENT}&timeout=100ms"),
@@ -122,7 +115,7 @@ fn a_timeout_has_the_words_of_go() {
 
 #[test]
 fn a_missing_pin_has_kubos_message_and_our_command_names_it() {
-    let (daemon, _repo) = start();
+    let (_repo, daemon) = start();
     assert_eq!(
         call(&daemon, &format!("pin/rm?arg={ABSENT}"))["Message"],
         "not pinned or pinned indirectly"
@@ -132,11 +125,12 @@ fn a_missing_pin_has_kubos_message_and_our_command_names_it() {
 
 #[test]
 fn a_node_lists_the_protocols_that_its_peers_see() {
-    let one = start();
-    let two = start();
-    one.0.ok(&["connect", &two.0.address()]);
-    let remote = format!("id?arg={}", two.0.peer);
-    eventually("the lists agree", || {
-        (call(&one.0, &remote)["Protocols"] == call(&two.0, "id")["Protocols"]).then_some(())
+    let (_first_repo, one) = start();
+    let (_second_repo, two) = start();
+    one.ok(&["connect", &two.address()]);
+
+    let remote = format!("id?arg={}", two.peer);
+    until("the lists agree", || {
+        call(&one, &remote)["Protocols"] == call(&two, "id")["Protocols"]
     });
 }

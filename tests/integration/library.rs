@@ -1,5 +1,9 @@
 //! The handles of `ipfs_kit::api`. Each subject gets the same checks through a `Node` and through a
 //! `Client`.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "the tests spawn tasks as a user of the library does"
+)]
 
 use std::{fmt::Debug, fs, path::Path, sync::Arc, time::Duration};
 

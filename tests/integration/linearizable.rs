@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::common::{Cluster, Daemon, Start, eventually};
+use crate::common::{Cluster, Daemon, Start, eventually, until};
 use ipfs_kit::{base::time, http::Client};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -19,7 +19,7 @@ const KEY: &str = "pins.repair_delay";
 const CONFIG: &str = "/api/v1/cluster/config";
 const CLIENTS: usize = 6;
 /// An operation without an answer by then may or may not have happened.
-const ANSWER: Duration = Duration::from_secs(3);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// An acknowledged write or read.
 #[derive(Debug)]
@@ -44,32 +44,31 @@ async fn client(
         if stop.load(Ordering::Relaxed) {
             break;
         }
+
         let api = apis.lock().unwrap()[at % 3].clone();
         let write = turn % 5 < 2;
         let new = next.fetch_add(1, Ordering::Relaxed);
         let begun = time::now();
-        let asked = async {
+        let request = async {
             let client = Client::connect(&api).ok()?;
-            let setting = match write {
-                true => client
-                    .post_json::<Value>(CONFIG, &json!({"key": KEY, "value": new.to_string()}))
-                    .await
-                    .ok()?,
-                false => {
-                    let all: Value = client.get_json(CONFIG, &[]).await.ok()?;
-                    all["settings"]
-                        .as_array()?
-                        .iter()
-                        .find(|setting| setting["key"] == KEY)?
-                        .clone()
-                }
+            let setting = if write {
+                let change = json!({"key": KEY, "value": new.to_string()});
+                client.post_json::<Value>(CONFIG, &change).await.ok()?
+            } else {
+                let all: Value = client.get_json(CONFIG, &[]).await.ok()?;
+                all["settings"]
+                    .as_array()?
+                    .iter()
+                    .find(|setting| setting["key"] == KEY)?
+                    .clone()
             };
             Some((
                 setting["value"].as_u64()?,
                 setting["revision"].as_u64().unwrap_or(0),
             ))
         };
-        if let Ok(Some((value, revision))) = tokio::time::timeout(ANSWER, asked).await {
+
+        if let Ok(Some((value, revision))) = tokio::time::timeout(RESPONSE_TIMEOUT, request).await {
             history.lock().unwrap().push(Operation {
                 begun,
                 ended: time::now(),
@@ -103,12 +102,14 @@ fn check(mut history: Vec<Operation>) {
             );
         }
     }
+
     let mut ended: Vec<(Instant, u64)> = history
         .iter()
         .map(|operation| (operation.ended, operation.revision))
         .collect();
     ended.sort_unstable();
     history.sort_by_key(|operation| operation.begun);
+
     let mut ended = ended.into_iter().peekable();
     let mut newest = None;
     for operation in &history {
@@ -142,6 +143,7 @@ fn killed_and_paused_masters_keep_one_history() {
             .map(|master| master.api.clone())
             .collect::<Vec<_>>(),
     ));
+
     let next = Arc::new(AtomicU64::new(1_000));
     let stop = Arc::new(AtomicBool::new(false));
     let history = Arc::new(Mutex::new(Vec::<Operation>::new()));
@@ -156,6 +158,7 @@ fn killed_and_paused_masters_keep_one_history() {
             ))
         })
         .collect();
+
     let acknowledged = |write| {
         history
             .lock()
@@ -172,6 +175,7 @@ fn killed_and_paused_masters_keep_one_history() {
                 .position(|master| found == master.peer.as_str())
         })
     };
+
     for round in 0..4 {
         let at = leader(&cluster.masters);
         let other = &cluster.masters[(at + 1) % 3];
@@ -182,10 +186,11 @@ fn killed_and_paused_masters_keep_one_history() {
                 status["leader"].is_string()
                     && status["leader"] != cluster.masters[at].peer.as_str()
             });
-            eventually("the others continue", || {
-                (acknowledged(true) > writes + 25 && acknowledged(false) > reads + 50).then_some(())
+            until("the others continue", || {
+                acknowledged(true) > writes + 25 && acknowledged(false) > reads + 50
             });
         };
+
         if round % 2 == 0 {
             // It believes that it leads when it wakes up.
             cluster.masters[at].signal(Signal::STOP);
@@ -205,10 +210,12 @@ fn killed_and_paused_masters_keep_one_history() {
             apis.lock().unwrap()[at] = cluster.masters[at].api.clone();
         }
     }
+
     stop.store(true, Ordering::Relaxed);
-    clients
-        .into_iter()
-        .for_each(|client| runtime.block_on(client).unwrap());
+    for client in clients {
+        runtime.block_on(client).unwrap();
+    }
+
     println!(
         "{} writes and {} reads were acknowledged",
         acknowledged(true),

@@ -35,6 +35,7 @@ fn has_heading(page: &Path, anchor: &str) -> bool {
 fn every_link_has_a_target() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let link = Regex::new(r"\]\(([^):#]*)#?([^):]*)\)").unwrap();
+
     let mut seen = 0;
     let mut broken = Vec::new();
     for folder in [
@@ -60,6 +61,7 @@ fn every_link_has_a_target() {
             }
         }
     }
+
     assert!(
         seen > 100 && broken.is_empty(),
         "of {seen}:\n{}",

@@ -4,26 +4,20 @@ use std::fs;
 
 use ipfs_kit::base::{Block, Codec, Hash};
 
-use crate::common::{Daemon, Start, binary, eventually};
+use crate::common::{Cluster, Daemon, Start, run_on, text_at, until};
 
 #[test]
 fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
     let folder = tempfile::tempdir().unwrap();
     let repo = |name: &str| folder.path().join(name);
     let id = |name: &str| {
-        let run = |args: &[&str]| {
-            binary()
-                .arg("--repo")
-                .arg(repo(name))
-                .args(args)
-                .output()
-                .unwrap()
-        };
+        let run = |args: &[&str]| run_on(&repo(name), args);
         assert!(run(&["init"]).status.success());
         let id: serde_json::Value =
             serde_json::from_slice(&run(&["id", "--format", "json"]).stdout).unwrap();
         id["id"].as_str().unwrap().to_owned()
     };
+
     let author = id("author");
     let _ = id("reader");
     let settings = folder.path().join("settings.yaml");
@@ -32,6 +26,7 @@ fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
         format!("metadata: {{space: library, authors: [{author}]}}\n"),
     )
     .unwrap();
+
     let start = Start {
         namespace: "space",
         extra: vec!["--config", settings.to_str().unwrap()],
@@ -40,6 +35,7 @@ fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
     let author = Daemon::start(&repo("author"), &start);
     let reader = Daemon::start(&repo("reader"), &start);
     reader.json(&["connect", &author.address()]);
+
     let file = folder.path().join("report.txt");
     fs::write(&file, "a report").unwrap();
     let cid = author.json(&[
@@ -53,6 +49,7 @@ fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
         .clone();
     let cid = cid.as_str().unwrap();
     reader.json(&["meta", "put", cid, "--title", "not asked for"]);
+
     let titles = |at: &Daemon| {
         let found = at.json(&["meta", "get", cid]);
         let titles = found["records"]
@@ -62,13 +59,12 @@ fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
             .map(|record| record["title"].as_str().unwrap().to_owned());
         titles.collect::<std::collections::BTreeSet<_>>()
     };
-    eventually("the author's record", || {
-        (titles(&reader).len() == 2).then_some(())
-    });
+    until("the author's record", || titles(&reader).len() == 2);
     assert_eq!(
         reader.json(&["meta", "query", "tag=report"])["records"][0]["locations"][0],
         *author.peer
     );
+
     // What the reader said stays with it, also after the next record that both have.
     let other = author.json(&[
         "meta",
@@ -79,9 +75,7 @@ fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
         "--property",
         "pages=12",
     ]);
-    eventually("the next record", || {
-        titles(&reader).contains("second").then_some(())
-    });
+    until("the next record", || titles(&reader).contains("second"));
     assert_eq!(titles(&author), ["second".to_owned()].into());
 
     let table = folder.path().join("records.csv");
@@ -91,13 +85,8 @@ fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
         text.lines().next().unwrap().ends_with("time,pages") && text.contains("second"),
         "{text}"
     );
-    let third = Daemon::start(
-        &repo("third"),
-        &Start {
-            namespace: "third",
-            ..Start::default()
-        },
-    );
+
+    let third = Daemon::start(&repo("third"), &Start::in_namespace("third"));
     assert_eq!(
         third.json(&["meta", "import", table.to_str().unwrap()])["imported"],
         1
@@ -107,6 +96,7 @@ fn nodes_that_name_the_same_space_share_the_records_of_its_authors() {
         (&record["title"], &record["cid"]),
         (&other["title"], &other["cid"])
     );
+
     fs::write(&table, "name;size\na;1\n").unwrap();
     assert!(
         third
@@ -125,10 +115,7 @@ fn cid(text: &str) -> String {
 #[test]
 fn an_import_keeps_the_last_value_about_a_cid_and_an_export_is_content() {
     let folder = tempfile::tempdir().unwrap();
-    let start = Start {
-        namespace: "import",
-        ..Start::default()
-    };
+    let start = Start::in_namespace("import");
     let node = Daemon::start(&folder.path().join("repo"), &start);
     let file = folder.path().join("records.jsonl");
     let path = file.to_str().unwrap();
@@ -137,9 +124,15 @@ fn an_import_keeps_the_last_value_about_a_cid_and_an_export_is_content() {
         let description = "x".repeat(10_000);
         format!(
             "{}\n",
-            serde_json::json!({"cid": cid, "size": n, "description": description, "locations": ["shelf"]})
+            serde_json::json!({
+                "cid": cid,
+                "size": n,
+                "description": description,
+                "locations": ["shelf"],
+            })
         )
     };
+
     fs::write(&file, (0..97).map(line).collect::<String>()).unwrap();
     assert_eq!(node.json(&["meta", "import", path])["imported"], 20);
     assert_eq!(
@@ -162,16 +155,17 @@ fn an_import_keeps_the_last_value_about_a_cid_and_an_export_is_content() {
     fs::write(&file, line(0) + &"x".repeat(200_000)).unwrap();
     assert!(
         node.fails(&["meta", "import", path])
-            .contains("line 2: a record begins with '{'")
+            .contains("line 2: expected '{' at the start of a record")
     );
 }
 
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn five_members_agree_after_three_were_killed_while_they_wrote() {
-    let mut cluster = crate::common::Cluster::start(1, 3);
+    let mut cluster = Cluster::start(1, 3);
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("records.jsonl");
+
     let mut acknowledged = Vec::new();
     for round in 0..3 {
         let writer = cluster.workers.remove(0);
@@ -188,51 +182,40 @@ fn five_members_agree_after_three_were_killed_while_they_wrote() {
                         .map(|cid| format!("{{\"cid\": \"{cid}\"}}\n"))
                         .collect();
                     fs::write(&file, lines).unwrap();
-                    if !binary()
-                        .args(["--api-url", &writer.api, "meta", "import"])
-                        .arg(&file)
-                        .output()
-                        .unwrap()
-                        .status
-                        .success()
-                    {
+                    let import = writer.run(&["meta", "import", file.to_str().unwrap()]);
+                    if !import.status.success() {
                         break;
                     }
                     acknowledged.extend(cids);
                 }
             });
-            eventually("it writes", || {
-                (records().as_array().unwrap().len() == 100).then_some(())
-            });
+
+            until("it writes", || records().as_array().unwrap().len() == 100);
             writer.signal(rustix::process::Signal::KILL);
         });
+
         let restarted = cluster.restart(&writer.kill());
         cluster.workers.push(restarted);
     }
+
     let digest = |daemon: &Daemon| daemon.json(&["meta", "stats"])["digest"].clone();
-    eventually("the same records", || {
+    until("the same records", || {
         let wanted = digest(&cluster.leecher);
         cluster
             .workers
             .iter()
             .chain(&cluster.masters)
             .all(|member| digest(member) == wanted)
-            .then_some(())
     });
-    let exported = String::from_utf8(cluster.leecher.ok(&["meta", "export"])).unwrap();
+
+    let exported = cluster.leecher.text(&["meta", "export"]);
     assert!(acknowledged.len() >= 240 && acknowledged.iter().all(|cid| exported.contains(cid)));
 }
 
 /// A daemon in a new folder.
 fn alone(namespace: &str) -> (tempfile::TempDir, Daemon) {
     let folder = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(
-        &folder.path().join("repo"),
-        &Start {
-            namespace,
-            ..Start::default()
-        },
-    );
+    let daemon = Daemon::start(&folder.path().join("repo"), &Start::in_namespace(namespace));
     (folder, daemon)
 }
 
@@ -255,8 +238,10 @@ fn properties_keep_their_spelling_and_decimals_compare_as_numbers() {
         let flags = properties
             .iter()
             .flat_map(|property| ["--property", property]);
-        node.json(&[vec!["meta", "put", &cid, "--name", name], flags.collect()].concat())["properties"].clone()
+        let args = [vec!["meta", "put", &cid, "--name", name], flags.collect()].concat();
+        node.json(&args)["properties"].clone()
     };
+
     let stored = put(
         "a",
         &[
@@ -269,9 +254,15 @@ fn properties_keep_their_spelling_and_decimals_compare_as_numbers() {
         ],
     );
     let expected = serde_json::json!({
-        "version": "1.0", "phone": "+4930123", "code": "1234e10", "price": "9.99", "n": 1024, "t": "-0.5"
+        "version": "1.0",
+        "phone": "+4930123",
+        "code": "1234e10",
+        "price": "9.99",
+        "n": 1024,
+        "t": "-0.5",
     });
     assert_eq!(stored, expected);
+
     put("b", &["price=10.00", "version=1.10", "zip=0041"]);
     put("c", &["price=20", "version=1.1", "zip=41"]);
     put("d", &["price=20.5"]);
@@ -308,6 +299,7 @@ fn a_malformed_query_is_an_error_and_names_and_words_may_be_in_any_script() {
         &about[..],
     ]
     .concat());
+
     for query in [
         "\"page count\"=12",
         "pages=3",
@@ -321,6 +313,7 @@ fn a_malformed_query_is_an_error_and_names_and_words_may_be_in_any_script() {
         node.ok(&["-q", "meta", "query"]),
         format!("{}\n", cid("a")).as_bytes()
     );
+
     for (query, why) in [
         ("tag=zzz or", "both sides"),
         ("or tag=zzz", "both sides"),
@@ -328,7 +321,7 @@ fn a_malformed_query_is_an_error_and_names_and_words_may_be_in_any_script() {
         ("???", "no word"),
         ("size > 1", "without spaces"),
         ("size >1", "without spaces"),
-        ("cid=zzz", "no CID"),
+        ("cid=zzz", "not a CID"),
     ] {
         let error = node.fails(&["meta", "query", query]);
         assert!(error.contains(why), "{query}: {error}");
@@ -348,7 +341,8 @@ fn a_record_is_about_both_versions_of_a_cid_and_add_extends_it() {
         "--tag",
         "extra",
     ];
-    let v0 = node.json(&add[2..4])["cid"].as_str().unwrap().to_owned();
+
+    let v0 = text_at(&node.json(&add[2..4]), "cid");
     node.ok(&[
         "meta",
         "put",
@@ -360,7 +354,8 @@ fn a_record_is_about_both_versions_of_a_cid_and_add_extends_it() {
         "--property",
         "pages=12",
     ]);
-    let v1 = node.json(&add)["cid"].as_str().unwrap().to_owned();
+
+    let v1 = text_at(&node.json(&add), "cid");
     assert_ne!(v0, v1);
     let record = &node.json(&["meta", "get", &v0])["records"][0];
     assert_eq!(
@@ -374,10 +369,12 @@ fn a_record_is_about_both_versions_of_a_cid_and_add_extends_it() {
         node.json(&["--cid-base", "base32", "meta", "get", &v1])["records"][0]["cid"],
         *v1
     );
+
     node.ok(&["meta", "put", &v1, "--name", "second"]);
     assert_eq!(names(&node, ""), "second");
     node.ok(&["meta", "rm", &v1]);
     assert_eq!(names(&node, ""), "");
+
     fs::write(&file, format!("cid,name\n{v0},a\n{v1},b\n")).unwrap();
     node.ok(&["meta", "import", "--csv", file.to_str().unwrap()]);
     assert_eq!(names(&node, ""), "b");
@@ -432,6 +429,7 @@ fn more_records_are_removed_than_fit_into_one_request() {
     let cids = Vec::from_iter((0..4_500).map(|n| cid(&n.to_string())));
     fs::write(&file, format!("cid\n{}", cids.join("\n"))).unwrap();
     node.ok(&["meta", "import", file.to_str().unwrap()]);
+
     node.ok(&["meta", "rm"]
         .into_iter()
         .chain(cids.iter().map(String::as_str))
@@ -443,15 +441,11 @@ fn more_records_are_removed_than_fit_into_one_request() {
 fn a_sync_fails_if_there_are_other_members_and_none_is_reached() {
     let (_folder, founder) = alone("only-member");
     founder.ok(&["cluster", "init"]);
-    eventually("a sync of the only member", || {
-        founder
-            .run(&["meta", "sync"])
-            .status
-            .success()
-            .then_some(())
+    until("a sync of the only member", || {
+        founder.run(&["meta", "sync"]).status.success()
     });
 
-    let mut cluster = crate::common::Cluster::start(1, 0);
+    let mut cluster = Cluster::start(1, 0);
     cluster.masters.remove(0).kill();
     assert!(
         cluster

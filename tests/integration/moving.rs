@@ -6,47 +6,22 @@ use std::{
     fs,
     io::Write,
     path::{Path, PathBuf},
-    process::{Command, Output, Stdio},
+    process::{Command, Stdio},
     time::Duration,
 };
 
-use crate::common::{Daemon, Random, Start, binary, timed};
+use crate::common::{
+    Daemon, Random, Start, binary, files_below, noise, ok_on, run_on, stderr_of, text_at, timed,
+};
 use rustix::fs::{FlockOperation, fcntl_lock};
 use serde_json::{Value, json};
 
-/// Runs a command on a repo, without a daemon.
-fn run(repo: &Path, args: &[&str]) -> Output {
-    binary()
-        .arg("--repo")
-        .arg(repo)
-        .args(args)
-        .output()
-        .unwrap()
-}
-
-fn ok(repo: &Path, args: &[&str]) -> String {
-    let out = run(repo, args);
-    assert!(
-        out.status.success(),
-        "{args:?}: {}",
-        String::from_utf8_lossy(&out.stderr)
-    );
-    String::from_utf8(out.stdout).unwrap()
-}
-
 fn json(repo: &Path, args: &[&str]) -> Value {
-    serde_json::from_str(&ok(repo, &[args, &["--format", "json"]].concat())).unwrap()
+    serde_json::from_str(&ok_on(repo, &[args, &["--format", "json"]].concat())).unwrap()
 }
 
 fn fails(repo: &Path, args: &[&str]) -> String {
-    let out = run(repo, args);
-    assert_eq!(
-        out.status.code(),
-        Some(1),
-        "{args:?}: {}",
-        String::from_utf8_lossy(&out.stdout)
-    );
-    String::from_utf8(out.stderr).unwrap()
+    stderr_of(run_on(repo, args))
 }
 
 /// The content that a transfer must preserve: pins with kinds and names, the root of the files
@@ -64,6 +39,7 @@ fn content(mut ask: impl FnMut(&[&str]) -> String) -> RepoContent {
         lines.sort();
         lines
     };
+
     let mut pins = lines(&["pin", "ls", "--names", "--type", "recursive"]);
     pins.extend(lines(&["pin", "ls", "--names", "--type", "direct"]));
     let files = lines(&["files", "stat", "--hash", "/"]).remove(0);
@@ -76,21 +52,7 @@ fn content(mut ask: impl FnMut(&[&str]) -> String) -> RepoContent {
 }
 
 fn content_of(repo: &Path) -> RepoContent {
-    content(|args| ok(repo, args))
-}
-
-/// Incompressible bytes, distinct for each seed.
-fn noise(seed: u64, len: usize) -> Vec<u8> {
-    let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut out = Vec::with_capacity(len + 8);
-    while out.len() < len {
-        state ^= state << 13;
-        state ^= state >> 7;
-        state ^= state << 17;
-        out.extend_from_slice(&state.to_le_bytes());
-    }
-    out.truncate(len);
-    out
+    content(|args| ok_on(repo, args))
 }
 
 fn write_all(path: &Path, bytes: &[u8]) {
@@ -111,13 +73,11 @@ fn filled(dir: &Path, megabytes: usize) -> PathBuf {
     write_all(&tree.join("hello"), b"hello world");
     write_all(&dir.join("loose"), b"nothing keeps this");
     write_all(&dir.join("direct"), b"kept alone");
-    ok(&repo, &["init"]);
-    let root = json(&repo, &["add", "-r", tree.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    ok(&repo, &["pin", "add", &root, "--name", "the tree"]);
-    ok(
+
+    ok_on(&repo, &["init"]);
+    let root = text_at(&json(&repo, &["add", "-r", tree.to_str().unwrap()]), "cid");
+    ok_on(&repo, &["pin", "add", &root, "--name", "the tree"]);
+    ok_on(
         &repo,
         &["add", "--pin=false", dir.join("loose").to_str().unwrap()],
     );
@@ -125,7 +85,7 @@ fn filled(dir: &Path, megabytes: usize) -> PathBuf {
         &repo,
         &["add", "--pin=false", dir.join("direct").to_str().unwrap()],
     );
-    ok(
+    ok_on(
         &repo,
         &[
             "pin",
@@ -136,7 +96,7 @@ fn filled(dir: &Path, megabytes: usize) -> PathBuf {
             "näme",
         ],
     );
-    ok(
+    ok_on(
         &repo,
         &["files", "cp", &format!("/ipfs/{root}/hello"), "/greeting"],
     );
@@ -150,6 +110,7 @@ fn a_repo_export_round_trips() {
     let one = dir.path().join("one");
     let two = dir.path().join("two");
     let all = content_of(&from);
+
     let done = json(&from, &["repo", "export", one.to_str().unwrap()]);
     assert_eq!(
         (done["blocks"].as_u64().unwrap(), &done["pins"]),
@@ -164,6 +125,7 @@ fn a_repo_export_round_trips() {
         names,
         ["blocks.car", "pins.jsonl", "repo.json", "state.bin"]
     );
+
     let manifest: Value =
         serde_json::from_slice(&fs::read(one.join("repo.json")).unwrap()).unwrap();
     assert_eq!(
@@ -171,23 +133,25 @@ fn a_repo_export_round_trips() {
         (&json!("ipfs-kit-repo"), &json!(1))
     );
     assert_eq!(manifest["files_root"].as_str().unwrap(), all.files);
-    assert!(fails(&from, &["repo", "export", one.to_str().unwrap()]).contains("exists already"));
+    assert!(fails(&from, &["repo", "export", one.to_str().unwrap()]).contains("already exists"));
+
     // The exported CAR is a regular archive.
     let to = dir.path().join("to");
-    ok(&to, &["init"]);
-    ok(
+    ok_on(&to, &["init"]);
+    ok_on(
         &to,
         &["dag", "import", one.join("blocks.car").to_str().unwrap()],
     );
-    let came = json(&to, &["repo", "import", one.to_str().unwrap()]);
+    let imported = json(&to, &["repo", "import", one.to_str().unwrap()]);
     assert_eq!(
-        (&came["blocks"], &came["pins_brought"]),
+        (&imported["blocks"], &imported["pins_brought"]),
         (&json!(0), &json!(2))
     );
     assert_eq!(content_of(&to), all);
+
     // The same with daemons on both repos, with keys and identity, and a second time.
     let daemon = Daemon::start(&from, &Start::default());
-    let local = |args: &[&str]| ok(&from, args);
+    let local = |args: &[&str]| ok_on(&from, args);
     local(&["repo", "export", "--with-keys", two.to_str().unwrap()]);
     assert!(two.join("identity.key").exists());
     let remote = daemon.fails(&[
@@ -196,11 +160,12 @@ fn a_repo_export_round_trips() {
         "--with-keys",
         dir.path().join("three").to_str().unwrap(),
     ]);
-    assert!(remote.contains("keys do not pass"), "{remote}");
+    assert!(remote.contains("keys cannot be transferred"), "{remote}");
     let id = daemon.peer.clone();
     daemon.stop();
+
     let same = dir.path().join("same");
-    ok(
+    ok_on(
         &same,
         &[
             "repo",
@@ -211,24 +176,24 @@ fn a_repo_export_round_trips() {
         ],
     );
     assert_eq!(json(&same, &["id"])["id"], id.as_str());
+
     let refused = fails(
         &to,
         &["repo", "import", "--with-identity", two.to_str().unwrap()],
     );
     assert!(
-        refused.contains("an identity already") && refused.contains("--repo"),
+        refused.contains("already has an identity") && refused.contains("--repo"),
         "{refused}"
     );
+
     let daemon = Daemon::start(&same, &Start::default());
-    let came = daemon.json(&["repo", "import", two.to_str().unwrap()]);
+    let imported = daemon.json(&["repo", "import", two.to_str().unwrap()]);
     assert_eq!(
-        (&came["blocks"], &came["pins_here"]),
+        (&imported["blocks"], &imported["pins_here"]),
         (&json!(0), &json!(2))
     );
-    assert_eq!(
-        content(|args| String::from_utf8(daemon.ok(args)).unwrap()),
-        all
-    );
+    assert_eq!(content(|args| daemon.text(args)), all);
+
     // A different files tree is not replaced.
     daemon.ok(&["files", "mkdir", "/mine"]);
     assert!(
@@ -244,14 +209,14 @@ fn a_repo_export_round_trips() {
         two.to_str().unwrap(),
     ]);
     assert_eq!(
-        String::from_utf8(daemon.ok(&["files", "read", "/theirs/greeting"])).unwrap(),
+        daemon.text(&["files", "read", "/theirs/greeting"]),
         "hello world"
     );
     daemon.ok(&["files", "stat", "/mine"]);
 }
 
-/// Runs a command and kills it after `after`; true when it ended before.
-fn killed(repo: &Path, args: &[&str], after: Duration) -> bool {
+/// Runs a command and kills it after `after`; returns whether it had succeeded by then.
+fn ends_before_kill(repo: &Path, args: &[&str], after: Duration) -> bool {
     let mut child = binary()
         .arg("--repo")
         .arg(repo)
@@ -260,6 +225,7 @@ fn killed(repo: &Path, args: &[&str], after: Duration) -> bool {
         .stderr(Stdio::null())
         .spawn()
         .unwrap();
+
     #[allow(clippy::disallowed_methods)]
     std::thread::sleep(after);
     child.kill().unwrap();
@@ -273,8 +239,9 @@ fn an_interrupted_transfer_leaves_no_partial_repo_and_resumes() {
     let all = content_of(&from);
     let out = dir.path().join("out");
     let export = ["repo", "export", out.to_str().unwrap()];
+
     let mut kills = 0;
-    while !killed(&from, &export, Duration::from_millis(60 * (kills + 1))) {
+    while !ends_before_kill(&from, &export, Duration::from_millis(60 * (kills + 1))) {
         kills += 1;
         // The kill may have come after its last line.
         if out.exists() {
@@ -282,27 +249,29 @@ fn an_interrupted_transfer_leaves_no_partial_repo_and_resumes() {
         }
     }
     assert!(kills > 0, "the first kill came too late");
+
     let to = dir.path().join("to");
-    ok(&to, &["init"]);
+    ok_on(&to, &["init"]);
     let import = ["repo", "import", out.to_str().unwrap()];
     let mut kills = 0;
     let mut had = 0;
-    while !killed(&to, &import, Duration::from_millis(60 * (kills + 1))) {
+    while !ends_before_kill(&to, &import, Duration::from_millis(60 * (kills + 1))) {
         kills += 1;
-        ok(&to, &["pin", "verify"]);
+        ok_on(&to, &["pin", "verify"]);
         // Imported content stays.
-        let blocks = ok(&to, &["refs", "local"]).lines().count();
+        let blocks = ok_on(&to, &["refs", "local"]).lines().count();
         assert!(blocks >= had, "{blocks} after {had}");
         had = blocks;
     }
     assert!(kills > 0, "the first kill came too late");
+
     let again = json(&to, &import);
     assert_eq!(
         (&again["blocks"], &again["pins_here"]),
         (&json!(0), &json!(2))
     );
     assert_eq!(content_of(&to), all);
-    ok(&to, &["pin", "verify"]);
+    ok_on(&to, &["pin", "verify"]);
 }
 
 #[test]
@@ -311,26 +280,28 @@ fn a_running_node_can_be_imported() {
     let from = filled(dir.path(), 2);
     let daemon = Daemon::start(&from, &Start::default());
     let to = dir.path().join("to");
-    ok(&to, &["init"]);
-    let came = json(&to, &["repo", "import", "--from-kubo", &daemon.api]);
+    ok_on(&to, &["init"]);
+
+    let imported = json(&to, &["repo", "import", "--from-kubo", &daemon.api]);
     let mut all = content_of_daemon(&daemon);
     let moved = content_of(&to);
     // Unpinned blocks are not imported.
     assert_eq!(
-        came["blocks"].as_u64().unwrap() + 1,
+        imported["blocks"].as_u64().unwrap() + 1,
         all.blocks.len() as u64
     );
     all.blocks.retain(|cid| moved.blocks.contains(cid));
     assert_eq!(moved, all);
-    ok(&to, &["pin", "verify"]);
+    ok_on(&to, &["pin", "verify"]);
+
     let api = daemon.api.clone();
     daemon.stop();
-    let gone = fails(&to, &["repo", "import", "--from-kubo", &api]);
-    assert!(gone.contains("run the same again"), "{gone}");
+    let error = fails(&to, &["repo", "import", "--from-kubo", &api]);
+    assert!(error.contains("run the import again"), "{error}");
 }
 
 fn content_of_daemon(daemon: &Daemon) -> RepoContent {
-    content(|args| String::from_utf8(daemon.ok(args)).unwrap())
+    content(|args| daemon.text(args))
 }
 
 fn unpack(name: &str, to: &Path) {
@@ -350,15 +321,11 @@ fn unpack(name: &str, to: &Path) {
 
 /// All files below a directory with their bytes.
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
-    let mut out = BTreeMap::new();
-    for entry in fs::read_dir(dir).unwrap() {
-        let path = entry.unwrap().path();
-        match path.is_dir() {
-            true => out.extend(files(&path)),
-            false => drop(out.insert(path.clone(), fs::read(&path).unwrap())),
-        }
-    }
-    out
+    let with_bytes = |path: PathBuf| {
+        let bytes = fs::read(&path).unwrap();
+        (path, bytes)
+    };
+    files_below(dir).into_iter().map(with_bytes).collect()
 }
 
 /// The output of `ipfs pin ls` and `ipfs files stat` for the Kubo repo in the fixture, created by
@@ -388,6 +355,7 @@ fn a_kubo_repo_is_imported_and_left_unchanged() {
     let to = dir.path().join("to");
     let from = kubo.to_str().unwrap();
     let before = files(&kubo);
+
     let args = [
         "repo",
         "import",
@@ -396,22 +364,23 @@ fn a_kubo_repo_is_imported_and_left_unchanged() {
         "--with-keys",
         "--with-identity",
     ];
-    let came = json(&to, &args);
+    let imported = json(&to, &args);
     assert_eq!(
-        (&came["pins_brought"], &came["files_missing"]),
+        (&imported["pins_brought"], &imported["files_missing"]),
         (&json!(5), &json!(0))
     );
     assert_eq!(
-        (came["keys"].clone(), &came["left_behind"]),
+        (imported["keys"].clone(), &imported["left_behind"]),
         (json!(["old-key", "site"]), &json!([]))
     );
     assert_eq!(files(&kubo), before);
     assert_eq!(sorted_pins(&to), KUBO_PINS);
     assert_eq!(content_of(&to).files, KUBO_FILES);
     assert_eq!(json(&to, &["id"])["id"], KUBO_ID);
-    ok(&to, &["pin", "verify"]);
+    ok_on(&to, &["pin", "verify"]);
+
     // A sharded directory and a large file are equal.
-    ok(
+    ok_on(
         &to,
         &[
             "get",
@@ -430,26 +399,29 @@ fn a_kubo_repo_is_imported_and_left_unchanged() {
     }
     assert_eq!(tree[&dir.path().join("tree/large")], vec![b'x'; 300_000]);
     assert_eq!(
-        ok(&to, &["files", "read", "/kept/note"]),
+        ok_on(&to, &["files", "read", "/kept/note"]),
         "in the files tree\n"
     );
+
     let again = json(&to, &args);
     assert_eq!(
         (&again["blocks"], &again["pins_here"]),
         (&json!(0), &json!(5))
     );
+
     // No temporary files remain.
-    ok(&to, &["id"]);
+    ok_on(&to, &["id"]);
     assert!(
         !to.join("scratch")
             .read_dir()
             .is_ok_and(|mut left| left.next().is_some())
     );
+
     // Without the flag keys are listed as skipped, which is no failure.
     let plain = dir.path().join("plain");
-    ok(&plain, &["init"]);
-    let came = json(&plain, &["repo", "import", "--from-kubo", from]);
-    let left: Vec<_> = came["left_behind"]
+    ok_on(&plain, &["init"]);
+    let imported = json(&plain, &["repo", "import", "--from-kubo", from]);
+    let left: Vec<_> = imported["left_behind"]
         .as_array()
         .unwrap()
         .iter()
@@ -466,32 +438,36 @@ fn a_locked_or_damaged_kubo_repo_is_reported() {
     let kubo = dir.path().join("kubo");
     let to = dir.path().join("to");
     let args = ["repo", "import", "--from-kubo", kubo.to_str().unwrap()];
-    ok(&to, &["init"]);
+    ok_on(&to, &["init"]);
+
     // Kubo removes the file when it stops.
     let lock = fs::File::create(kubo.join("repo.lock")).unwrap();
     fcntl_lock(&lock, FlockOperation::LockExclusive).unwrap();
-    let told = fails(&to, &args);
+    let error = fails(&to, &args);
     assert!(
-        told.contains("a Kubo runs on") && told.contains("ipfs shutdown"),
-        "{told}"
+        error.contains("Kubo is running on") && error.contains("ipfs shutdown"),
+        "{error}"
     );
     drop(lock);
+
     // With one damaged block, the DAGs that contain it are skipped, and the rest is imported.
     let large = files(&kubo.join("blocks"))
         .into_iter()
         .find(|(_, bytes)| bytes.len() > 200_000)
         .unwrap()
         .0;
-    let mut bent = fs::read(&large).unwrap();
-    bent[1000] ^= 1;
-    fs::write(&large, bent).unwrap();
-    let told = fails(&to, &args);
+    let mut damaged = fs::read(&large).unwrap();
+    damaged[1000] ^= 1;
+    fs::write(&large, damaged).unwrap();
+
+    let error = fails(&to, &args);
     assert!(
-        told.contains(&format!("left behind: pin {KUBO_TREE}")),
-        "{told}"
+        error.contains(&format!("skipped pin {KUBO_TREE}")),
+        "{error}"
     );
     assert_eq!(sorted_pins(&to).len(), 3);
-    ok(&to, &["pin", "verify"]);
+    ok_on(&to, &["pin", "verify"]);
+
     fs::write(
         kubo.join("datastore_spec"),
         r#"{"type":"pebbleds","path":"pebbleds"}"#,
@@ -501,7 +477,8 @@ fn a_locked_or_damaged_kubo_repo_is_reported() {
     fs::remove_file(kubo.join("datastore_spec")).unwrap();
     assert!(fails(&to, &args).contains("~/.ipfs"));
     assert!(
-        fails(&to, &["repo", "import", "--from-kubo", "nowhere at all"]).contains("no such folder")
+        fails(&to, &["repo", "import", "--from-kubo", "nowhere at all"])
+            .contains("expected an existing folder")
     );
 }
 
@@ -544,6 +521,7 @@ fn filestore_references_of_kubo_are_read_or_reported() {
     let [(in_tree, tree_bytes), (pinned, pinned_bytes)] = &taken[..] else {
         panic!("two")
     };
+
     let beside = dir.path().join("my files/both");
     write_all(&beside, &[b"head ", &tree_bytes[..], pinned_bytes].concat());
     let len = |bytes: &Vec<u8>| bytes.len() as u8;
@@ -555,6 +533,7 @@ fn filestore_references_of_kubo_are_read_or_reported() {
         5 + len(tree_bytes),
         len(pinned_bytes),
     );
+
     // Named by a link, as ~/.ipfs often is one: the files lie beside that.
     let moved = dir.path().join("elsewhere/kubo");
     fs::create_dir_all(moved.parent().unwrap()).unwrap();
@@ -566,18 +545,19 @@ fn filestore_references_of_kubo_are_read_or_reported() {
             ["repo", "import", "--from-kubo", kubo.to_str().unwrap()],
         )
     };
+
     let (whole, args) = import("whole");
-    ok(&whole, &["init"]);
-    let came = json(&whole, &args);
+    ok_on(&whole, &["init"]);
+    let imported = json(&whole, &args);
     assert_eq!(
-        (&came["pins_brought"], &came["files_missing"]),
+        (&imported["pins_brought"], &imported["files_missing"]),
         (&json!(5), &json!(0))
     );
     assert_eq!(
-        ok(&whole, &["files", "read", "/kept/note"]),
+        ok_on(&whole, &["files", "read", "/kept/note"]),
         "in the files tree\n"
     );
-    ok(&whole, &["pin", "verify"]);
+    ok_on(&whole, &["pin", "verify"]);
 
     // Modified and missing files are reported, and no URL is requested.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -587,26 +567,28 @@ fn filestore_references_of_kubo_are_read_or_reported() {
     let mut bytes = fs::read(&beside).unwrap();
     *bytes.last_mut().unwrap() ^= 1;
     fs::write(&beside, bytes).unwrap();
+
     let (changed, args) = import("changed");
-    ok(&changed, &["init"]);
-    let told = fails(&changed, &args);
+    ok_on(&changed, &["init"]);
+    let error = fails(&changed, &args);
     assert!(
-        told.contains(&format!("left behind: pin {KUBO_TREE}")) && told.contains("my files/both"),
-        "{told}"
+        error.contains(&format!("skipped pin {KUBO_TREE}")) && error.contains("my files/both"),
+        "{error}"
     );
     assert!(
-        told.contains("has changed") && told.contains("left behind: block ") && told.contains(&url),
-        "{told}"
+        error.contains("has changed") && error.contains("skipped block ") && error.contains(&url),
+        "{error}"
     );
     assert_eq!(
         listener.accept().unwrap_err().kind(),
         std::io::ErrorKind::WouldBlock
     );
+
     fs::remove_file(&beside).unwrap();
-    let told = fails(&changed, &args);
+    let error = fails(&changed, &args);
     assert!(
-        told.contains("is gone") && told.contains("my files/both"),
-        "{told}"
+        error.contains("which is missing") && error.contains("my files/both"),
+        "{error}"
     );
 }
 
@@ -631,10 +613,12 @@ fn an_interrupted_migration_loses_nothing() {
         unpack("first-repo.tar.gz", &dir.path().join(name));
         dir.path().join(name).join("first")
     };
+
     let whole = unpacked("whole");
-    let (_, took) = timed(|| ok(&whole, &["id"]));
+    let (_, took) = timed(|| ok_on(&whole, &["id"]));
     let all = content_of(&whole);
     assert_eq!(sorted_pins(&whole), FIRST_PINS);
+
     let mut kills = 0;
     for round in 0..12 {
         let repo = unpacked(&round.to_string());
@@ -664,14 +648,15 @@ fn an_interrupted_migration_loses_nothing() {
             repo.join("repo.journal").exists()
         );
         // Opens the interrupted repo, and kills that process too.
-        killed(
+        ends_before_kill(
             &repo,
             &["id"],
             took.mul_f64(random.below(1000) as f64 / 1000.0),
         );
         assert_eq!(content_of(&repo), all, "round {round}");
-        ok(&repo, &["pin", "verify"]);
+        ok_on(&repo, &["pin", "verify"]);
     }
+
     assert!(kills > 0, "every kill came too late");
 }
 
@@ -687,22 +672,23 @@ fn a_layout_2_repo_opens_after_a_crash() {
             .unwrap()
             .starts_with(b"JNL1")
     );
+
     let pins = [
         "QmVre46roypkom8vSPA7uMYo4jn3ic3LQWSZpeseMk4VUp recursive",
         "bafkreiaxdxchf32dxiglxmhs2wnwijkfme3x76wvtu4cvw4kymikvouzvq direct näme",
     ];
     assert_eq!(sorted_pins(&repo), pins);
-    ok(&repo, &["pin", "verify"]);
-    assert_eq!(ok(&repo, &["files", "read", "/note"]), "a note");
+    ok_on(&repo, &["pin", "verify"]);
+    assert_eq!(ok_on(&repo, &["files", "read", "/note"]), "a note");
     assert_eq!(
-        ok(&repo, &["files", "read", "/kept/deep/5.txt"]),
+        ok_on(&repo, &["files", "read", "/kept/deep/5.txt"]),
         "file 5\n"
     );
     assert_eq!(
-        ok(&repo, &["files", "read", "/kept/large"]),
+        ok_on(&repo, &["files", "read", "/kept/large"]),
         "x".repeat(300_000)
     );
-    ok(&repo, &["repo", "verify"]);
+    ok_on(&repo, &["repo", "verify"]);
 }
 
 #[test]
@@ -711,33 +697,37 @@ fn a_layout_1_repo_opens() {
     unpack("first-repo.tar.gz", dir.path());
     let repo = dir.path().join("first");
     let tree = dir.path().join("tree");
+
     unpack("first-repo.tar.gz", &dir.path().join("again"));
     let again = json(&dir.path().join("again/first"), &["repo", "migrate"]);
     assert_eq!((&again["from"], &again["to"]), (&1.into(), &2.into()));
     assert_eq!(fs::read(repo.join("version")).unwrap(), b"1");
+
     assert_eq!(json(&repo, &["id"])["id"], FIRST_ID);
     assert_eq!(sorted_pins(&repo), FIRST_PINS);
-    ok(&repo, &["pin", "verify"]);
+    ok_on(&repo, &["pin", "verify"]);
     assert_eq!(
-        ok(&repo, &["cat", FIRST_PINS[0].split(' ').next().unwrap()]),
+        ok_on(&repo, &["cat", FIRST_PINS[0].split(' ').next().unwrap()]),
         "kept alone"
     );
-    assert_eq!(ok(&repo, &["cat", FIRST_LOOSE]), "nobody keeps this");
+    assert_eq!(ok_on(&repo, &["cat", FIRST_LOOSE]), "nobody keeps this");
+
     // A file of several blocks, an empty one, a directory and a sharded one.
-    let mut made: BTreeMap<PathBuf, Vec<u8>> = BTreeMap::new();
-    made.insert(tree.join("hello"), b"hello world".to_vec());
-    made.insert(tree.join("empty"), Vec::new());
-    made.insert(tree.join("large"), vec![b'x'; 700_000]);
-    made.extend((1..=12).map(|n| {
+    let mut expected: BTreeMap<PathBuf, Vec<u8>> = BTreeMap::new();
+    expected.insert(tree.join("hello"), b"hello world".to_vec());
+    expected.insert(tree.join("empty"), Vec::new());
+    expected.insert(tree.join("large"), vec![b'x'; 700_000]);
+    expected.extend((1..=12).map(|n| {
         (
             tree.join(format!("deep/{n}.txt")),
             format!("file {n}\n").into_bytes(),
         )
     }));
     let pad = "n".repeat(180);
-    made.extend((1..=1250).map(|n| (tree.join(format!("many/{pad}{n:04}")), b"x".to_vec())));
-    ok(&repo, &["get", FIRST_TREE, "-o", tree.to_str().unwrap()]);
-    assert!(files(&tree) == made);
+    expected.extend((1..=1250).map(|n| (tree.join(format!("many/{pad}{n:04}")), b"x".to_vec())));
+    ok_on(&repo, &["get", FIRST_TREE, "-o", tree.to_str().unwrap()]);
+    assert!(files(&tree) == expected);
+
     // Adding the same files returns the same CIDs, and new content can be added.
     assert_eq!(json(&repo, &["repo", "version"])["version"], "2");
     let before = content_of(&repo);
@@ -747,27 +737,29 @@ fn a_layout_1_repo_opens() {
         FIRST_TREE
     );
     assert_eq!(content_of(&repo), before);
+
     fs::write(&new, "added today").unwrap();
-    let added = json(&repo, &["add", new.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    ok(
+    let added = text_at(&json(&repo, &["add", new.to_str().unwrap()]), "cid");
+    ok_on(
         &repo,
         &["files", "cp", &format!("/ipfs/{FIRST_TREE}"), "/first"],
     );
-    assert_eq!(ok(&repo, &["files", "read", "/first/hello"]), "hello world");
-    ok(
+    assert_eq!(
+        ok_on(&repo, &["files", "read", "/first/hello"]),
+        "hello world"
+    );
+    ok_on(
         &repo,
         &["pin", "rm", FIRST_PINS[2].split(' ').next().unwrap()],
     );
-    ok(&repo, &["pin", "verify"]);
-    assert_eq!(ok(&repo, &["cat", &added]), "added today");
+    ok_on(&repo, &["pin", "verify"]);
+    assert_eq!(ok_on(&repo, &["cat", &added]), "added today");
+
     // The repo can be exported.
     let out = dir.path().join("out");
     let to = dir.path().join("to");
-    ok(&repo, &["repo", "export", out.to_str().unwrap()]);
-    ok(&to, &["init"]);
-    ok(&to, &["repo", "import", out.to_str().unwrap()]);
+    ok_on(&repo, &["repo", "export", out.to_str().unwrap()]);
+    ok_on(&to, &["init"]);
+    ok_on(&to, &["repo", "import", out.to_str().unwrap()]);
     assert_eq!(content_of(&to), content_of(&repo));
 }

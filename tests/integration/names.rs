@@ -5,33 +5,23 @@ use std::{fs, net::UdpSocket, path::Path, process::Command};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::common::{Cluster, Daemon, Start, WAIT_TIMEOUT, binary, eventually};
+use crate::common::{Cluster, Daemon, Start, WAIT_TIMEOUT, binary, eventually, until};
 
-/// The files `one` and `two`, within their CIDs.
+/// The files `one` and `two`, inlined in their CIDs.
 const ONE: &str = "/ipfs/bafkqaa3pnzsq";
 const TWO: &str = "/ipfs/bafkqaa3uo5xq";
 
 fn start(folder: &TempDir, name: &str) -> Daemon {
-    Daemon::start(
-        &folder.path().join(name),
-        &Start {
-            namespace: "names",
-            ..Start::default()
-        },
-    )
+    Daemon::start(&folder.path().join(name), &Start::in_namespace("names"))
 }
 
 fn line(daemon: &Daemon, args: &[&str]) -> String {
-    String::from_utf8(daemon.ok(args))
-        .unwrap()
-        .trim()
-        .to_owned()
+    daemon.text(args).trim().to_owned()
 }
 
 fn wait_until_resolved(daemon: &Daemon, name: &str, path: &str) {
-    eventually("the name resolves", || {
-        (daemon.run(&["name", "resolve", name]).stdout.trim_ascii() == path.as_bytes())
-            .then_some(())
+    until("the name resolves", || {
+        daemon.run(&["name", "resolve", name]).stdout.trim_ascii() == path.as_bytes()
     });
 }
 
@@ -51,6 +41,7 @@ fn a_name_works_wherever_a_path_does() {
     fs::write(at("site/a.txt"), "hello").unwrap();
     let cid = line(&node, &["add", "-q", "-r", &at("site")]);
     let name = line(&node, &["name", "publish", "-Q", &format!("ipfs://{cid}")]);
+
     for root in [
         format!("/ipns/{name}"),
         format!("ipns://{}", node.peer),
@@ -86,12 +77,14 @@ fn a_name_works_wherever_a_path_does() {
             );
         }
     }
+
     let root = format!("/ipns/{name}");
     node.ok(&["get", &root, "--output-dir", &at("copies")]);
     assert_eq!(
         fs::read(folder.path().join("copies").join(&name).join("a.txt")).unwrap(),
         b"hello"
     );
+
     node.ok(&["files", "cp", &root, "/"]);
     assert_eq!(
         line(&node, &["files", "read", &format!("/{name}/a.txt")]),
@@ -103,6 +96,7 @@ fn a_name_works_wherever_a_path_does() {
         3,
         "the tree's own folder /ipns comes first"
     );
+
     node.ok(&["pin", "rm", &root]);
     node.fails(&["pin", "ls", &cid]);
 
@@ -118,8 +112,9 @@ fn a_name_works_wherever_a_path_does() {
         format!("/ipfs/{cid}/a.txt")
     );
     assert_eq!(line(&node, &["name", "resolve", "-r=false", &alias]), root);
+
     node.ok(&["name", "publish", &format!("/ipns/{alias}")]);
-    assert!(node.fails(&["cat", &root]).contains("form a circle"));
+    assert!(node.fails(&["cat", &root]).contains("form a cycle"));
 }
 
 #[test]
@@ -128,17 +123,18 @@ fn a_name_published_alone_survives_a_kill_and_reaches_later_peers() {
     let author = start(&folder, "author");
     let name = line(&author, &["name", "publish", "-Q", ONE]);
     author.kill();
+
     let author = start(&folder, "author");
     let reader = start(&folder, "reader");
     reader.ok(&["connect", &author.address()]);
-    eventually("the peer is given the record", || {
+    until("the peer is given the record", || {
         reader
             .run(&["--offline", "name", "resolve", &name])
             .status
             .success()
-            .then_some(())
     });
     assert_eq!(line(&reader, &["name", "resolve", &name]), ONE);
+
     assert_eq!(author.json(&["name", "publish", TWO])["copies"], 1);
     author.stop();
     assert_eq!(
@@ -156,6 +152,7 @@ fn a_restored_repo_never_turns_a_name_back() {
             .as_u64()
             .unwrap()
     };
+
     let author = start(&folder, "author");
     let name = line(&author, &["name", "publish", "-Q", ONE]);
     let repo = author.stop();
@@ -178,6 +175,7 @@ fn a_restored_repo_never_turns_a_name_back() {
             .fails(&["name", "publish", ONE, "--sequence", "5"])
             .contains("has a newer record")
     );
+
     let file = folder.path().join("record");
     record(&author, &name, &file);
     reader.ok(&["name", "put", &name, file.to_str().unwrap()]);
@@ -188,10 +186,12 @@ fn a_restored_repo_never_turns_a_name_back() {
         publish(&restored, &[ONE]) > forgotten,
         "without a peer to ask"
     );
+
     restored.ok(&["connect", &reader.address()]);
     wait_until_resolved(&restored, &name, TWO);
     assert_eq!(publish(&restored, &[ONE]), beyond_the_clock + 1);
     wait_until_resolved(&reader, &name, ONE);
+
     assert!(
         reader
             .fails(&["name", "put", &name, file.to_str().unwrap()])
@@ -212,6 +212,7 @@ fn a_record_is_renewed_as_long_as_its_key_exists() {
     let name = line(&node, &["key", "gen", "brief"]);
     node.ok(&["name", "publish", "-k", "brief", "--lifetime", "4s", ONE]);
     node.ok(&["key", "rename", "brief", "renamed"]);
+
     let first = record(&node, &name, &file);
     let renewed = eventually("it is renewed", || {
         Some(record(&node, &name, &file)).filter(|record| record["expires"] != first["expires"])
@@ -220,9 +221,10 @@ fn a_record_is_renewed_as_long_as_its_key_exists() {
         (&renewed["sequence"], &renewed["value"]),
         (&first["sequence"], &first["value"])
     );
+
     node.ok(&["key", "rm", "renamed"]);
-    eventually("it expires", || {
-        (!node.run(&["name", "resolve", &name]).status.success()).then_some(())
+    until("it expires", || {
+        !node.run(&["name", "resolve", &name]).status.success()
     });
     assert!(
         node.fails(&["name", "inspect", file.to_str().unwrap(), "--verify", &name])
@@ -243,6 +245,7 @@ fn members_of_a_cluster_use_the_name_of_a_leecher() {
         "/ipns/{}",
         line(&cluster.leecher, &["name", "publish", "-Q", &cid])
     );
+
     for member in [&cluster.masters[0], &cluster.workers[0]] {
         wait_until_resolved(member, &path, &format!("/ipfs/{cid}"));
     }
@@ -257,6 +260,7 @@ fn dns_server(texts: [&'static str; 3]) -> String {
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let address = socket.local_addr().unwrap().to_string();
+
     std::thread::spawn(move || {
         let mut query = [0; 512];
         while let Ok((_, from)) = socket.recv_from(&mut query) {
@@ -267,6 +271,7 @@ fn dns_server(texts: [&'static str; 3]) -> String {
             } else {
                 (3, &[][..])
             };
+
             let mut reply = [
                 &query[..2],
                 &[0x85, 0x80 | code, 0, 1, 0, texts.len() as u8, 0, 0, 0, 0],
@@ -315,6 +320,7 @@ fn domains_resolve_by_dnslink_and_by_the_map() {
         })
         .unwrap()
     };
+
     let map = format!("other.example.org:{TWO},fixed.example.org:{ONE}");
     assert_eq!(cat(&map, "ipns://Site.example.org"), "one");
     assert_eq!(

@@ -3,7 +3,7 @@
 
 use std::{io::Write, path::Path};
 
-use crate::common::{Daemon, Start, binary};
+use crate::common::{Daemon, Start, host_and_port, run_with_input, text_at};
 use ipfs_kit::Client;
 use serde_json::{Value, json};
 
@@ -14,26 +14,27 @@ fn folder(daemon: &Daemon, at: &Path, salt: &str) -> (String, String) {
     for name in ["a", "b", "c"] {
         std::fs::write(at.join(name), format!("{name} {salt}")).unwrap();
     }
-    let root = daemon.json(&["add", "-r", "--no-pin", at.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    let file = daemon.json(&["add", "--no-pin", at.join("a").to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+
+    let root = text_at(
+        &daemon.json(&["add", "-r", "--no-pin", at.to_str().unwrap()]),
+        "cid",
+    );
+    let file = text_at(
+        &daemon.json(&["add", "--no-pin", at.join("a").to_str().unwrap()]),
+        "cid",
+    );
     (root, file)
 }
 
 /// Sends a request to `/api/v0` as curl does; returns status and body.
 fn rpc(daemon: &Daemon, path: &str, file: Option<&str>) -> (u16, String) {
     use std::io::Read;
-    let parts: Vec<&str> = daemon.api.split('/').collect();
-    let host = format!("{}:{}", parts[2], parts[4]);
+    let host = host_and_port(&daemon.api);
     let mut stream = std::net::TcpStream::connect(&host).unwrap();
     let body = file.map_or(String::new(), |text| {
         format!(
-            "--xyz\r\nContent-Disposition: form-data; name=\"file\"; filename=\"stdin\"\r\n\r\n{text}\r\n--xyz--\r\n"
+            "--xyz\r\nContent-Disposition: form-data; name=\"file\"; filename=\"stdin\"\r\n\r\n\
+             {text}\r\n--xyz--\r\n"
         )
     });
     let kind = file.map_or(
@@ -41,9 +42,11 @@ fn rpc(daemon: &Daemon, path: &str, file: Option<&str>) -> (u16, String) {
         |_| "Content-Type: multipart/form-data; boundary=xyz\r\n",
     );
     let head = format!(
-        "POST /api/v0/{path} HTTP/1.0\r\nHost: {host}\r\n{kind}Content-Length: {}\r\nConnection: close\r\n\r\n",
+        "POST /api/v0/{path} HTTP/1.0\r\nHost: {host}\r\n{kind}Content-Length: {}\r\n\
+         Connection: close\r\n\r\n",
         body.len()
     );
+
     stream.write_all((head + &body).as_bytes()).unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
@@ -54,7 +57,7 @@ fn rpc(daemon: &Daemon, path: &str, file: Option<&str>) -> (u16, String) {
     )
 }
 
-fn good(daemon: &Daemon, path: &str) -> Value {
+fn rpc_ok(daemon: &Daemon, path: &str) -> Value {
     let (status, body) = rpc(daemon, path, None);
     assert_eq!(status, 200, "{path}: {body}");
     serde_json::from_str(&body).unwrap_or_else(|e| panic!("{path}: {e}: {body}"))
@@ -83,16 +86,11 @@ fn refused(daemon: &Daemon, path: &str, status: u16) -> String {
 
 #[test]
 fn pin_commands_work() {
-    let place = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(
-        &place.path().join("repo"),
-        &Start {
-            namespace: "pins",
-            ..Start::default()
-        },
-    );
-    let (root, file) = folder(&daemon, &place.path().join("one"), "first");
-    let (next, _) = folder(&daemon, &place.path().join("two"), "second");
+    let temp = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(&temp.path().join("repo"), &Start::in_namespace("pins"));
+    let (root, file) = folder(&daemon, &temp.path().join("one"), "first");
+    let (next, _) = folder(&daemon, &temp.path().join("two"), "second");
+
     let added = daemon.json(&["pin", "add", &root, "--name", "holidays"]);
     assert_eq!(
         added,
@@ -112,8 +110,7 @@ fn pin_commands_work() {
             .contains("already pinned recursively")
     );
 
-    let ls =
-        |args: &[&str]| String::from_utf8(daemon.ok(&[&["pin", "ls"], args].concat())).unwrap();
+    let ls = |args: &[&str]| daemon.text(&[&["pin", "ls"], args].concat());
     assert_eq!(ls(&["--type", "direct"]), format!("{file} direct\n"));
     assert_eq!(
         ls(&["--name", "holi"]),
@@ -121,6 +118,7 @@ fn pin_commands_work() {
     );
     assert_eq!(ls(&["--name", "holi", "--quiet"]), format!("{root}\n"));
     assert_eq!(ls(&["--name", "Holi"]), "");
+
     // Two directories of three files each, one of which is pinned itself.
     assert_eq!(ls(&[]).lines().count(), 8);
     assert_eq!(ls(&["-t", "indirect"]).lines().count(), 5);
@@ -169,6 +167,7 @@ fn pin_commands_work() {
         2
     );
     assert_eq!(daemon.ok(&["pin", "verify"]), b"");
+
     // Removes all pins or none.
     assert!(
         daemon
@@ -191,33 +190,25 @@ fn pin_commands_work() {
     // Many arguments on standard input, in one request.
     let many: Vec<String> = (0..70)
         .map(|n| {
-            let at = place.path().join("many");
+            let at = temp.path().join("many");
             std::fs::write(&at, format!("one of many: {n}")).unwrap();
             at
         })
         .map(|at| {
-            daemon.json(&["add", "--no-pin", at.to_str().unwrap()])["cid"]
-                .as_str()
-                .unwrap()
-                .to_owned()
+            text_at(
+                &daemon.json(&["add", "--no-pin", at.to_str().unwrap()]),
+                "cid",
+            )
         })
         .collect();
-    let mut child = binary();
-    child.args(["--api-url", &daemon.api, "pin", "add"]);
-    let mut child = child
-        .stdin(std::process::Stdio::piped())
-        .stdout(std::process::Stdio::piped())
-        .spawn()
-        .unwrap();
-    child
-        .stdin
-        .take()
-        .unwrap()
-        .write_all(many.join("\n").as_bytes())
-        .unwrap();
-    let out = child.wait_with_output().unwrap();
+
+    let out = run_with_input(
+        daemon.command().args(["pin", "add"]),
+        many.join("\n").as_bytes(),
+    );
     assert!(out.status.success());
-    let said: Vec<String> = many
+
+    let expected: Vec<String> = many
         .iter()
         .map(|cid| format!("pinned {cid} recursively"))
         .collect();
@@ -226,7 +217,7 @@ fn pin_commands_work() {
             .unwrap()
             .lines()
             .collect::<Vec<_>>(),
-        said
+        expected
     );
     assert_eq!(ls(&["--type", "recursive"]).lines().count(), 70);
 }
@@ -245,18 +236,13 @@ fn damage(repo: &Path, text: &str) {
 
 #[test]
 fn pin_verify_reads_and_hashes_blocks_from_disk() {
-    let place = tempfile::tempdir().unwrap();
-    let repo = place.path().join("repo");
-    let daemon = Daemon::start(
-        &repo,
-        &Start {
-            namespace: "pins-named",
-            ..Start::default()
-        },
-    );
-    let (root, _) = folder(&daemon, &place.path().join("one"), "first");
-    let (other, _) = folder(&daemon, &place.path().join("two"), "second");
+    let temp = tempfile::tempdir().unwrap();
+    let repo = temp.path().join("repo");
+    let daemon = Daemon::start(&repo, &Start::in_namespace("pins-named"));
+    let (root, _) = folder(&daemon, &temp.path().join("one"), "first");
+    let (other, _) = folder(&daemon, &temp.path().join("two"), "second");
     daemon.ok(&["pin", "add", &other]);
+
     assert_eq!(daemon.ok(&["pin", "verify", &root]), b"");
     let checked = daemon.json(&["pin", "verify", "--verbose", &root, &format!("{other}/b")]);
     let inner = daemon.json(&["resolve", &format!("{other}/b")])["path"]
@@ -274,13 +260,11 @@ fn pin_verify_reads_and_hashes_blocks_from_disk() {
         .as_str()
         .unwrap()
         .replace("/ipfs/", "");
-    damage(
-        &repo,
-        &String::from_utf8(daemon.ok(&["cat", &format!("{root}/b")])).unwrap(),
-    );
-    let said = daemon.run(&["pin", "verify", "--format", "json", &other, &root]);
-    assert_eq!(said.status.code(), Some(1));
-    let broken: Value = serde_json::from_slice(&said.stdout).unwrap();
+    damage(&repo, &daemon.text(&["cat", &format!("{root}/b")]));
+
+    let printed = daemon.run(&["pin", "verify", "--format", "json", &other, &root]);
+    assert_eq!(printed.status.code(), Some(1));
+    let broken: Value = serde_json::from_slice(&printed.stdout).unwrap();
     assert_eq!(
         (&broken["pins"][0]["cid"], &broken["pins"][0]["ok"]),
         (&json!(root), &json!(false))
@@ -293,6 +277,7 @@ fn pin_verify_reads_and_hashes_blocks_from_disk() {
             .contains("1 of the DAGs named")
     );
     assert_eq!(daemon.ok(&["pin", "verify"]), b"", "no pin is broken");
+
     let line = &lines(&daemon, &format!("pin/verify?arg={root}&quiet=true"))[0];
     assert_eq!(
         (&line["Cid"], &line["Ok"]),
@@ -304,31 +289,27 @@ fn pin_verify_reads_and_hashes_blocks_from_disk() {
 
 #[test]
 fn pin_rpc_responses_match_kubo() {
-    let place = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(
-        &place.path().join("repo"),
-        &Start {
-            namespace: "pins-rpc",
-            ..Start::default()
-        },
-    );
-    assert_eq!(good(&daemon, "pin/ls"), json!({}));
+    let temp = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(&temp.path().join("repo"), &Start::in_namespace("pins-rpc"));
+    assert_eq!(rpc_ok(&daemon, "pin/ls"), json!({}));
     assert_eq!(lines(&daemon, "pin/ls?stream=true"), [] as [Value; 0]);
-    let (root, file) = folder(&daemon, &place.path().join("one"), "first");
-    let (next, other) = folder(&daemon, &place.path().join("two"), "second");
+
+    let (root, file) = folder(&daemon, &temp.path().join("one"), "first");
+    let (next, other) = folder(&daemon, &temp.path().join("two"), "second");
     assert_eq!(
-        good(&daemon, &format!("pin/add?arg={root}&name=holi%20days")),
+        rpc_ok(&daemon, &format!("pin/add?arg={root}&name=holi%20days")),
         json!({"Pins": [root]})
     );
-    let told = lines(
+
+    let progress = lines(
         &daemon,
         &format!("pin/add?arg={next}&arg={file}&progress=true"),
     );
-    assert_eq!(told.last().unwrap(), &json!({"Pins": [next, file]}));
-    assert_eq!(told[0]["Progress"], 5);
-    assert!(told[0]["Bytes"].as_u64().unwrap() > 100);
+    assert_eq!(progress.last().unwrap(), &json!({"Pins": [next, file]}));
+    assert_eq!(progress[0]["Progress"], 5);
+    assert!(progress[0]["Bytes"].as_u64().unwrap() > 100);
     assert_eq!(
-        good(
+        rpc_ok(
             &daemon,
             &format!("pin/add?arg=/ipfs/{next}/a&recursive=false")
         ),
@@ -336,12 +317,16 @@ fn pin_rpc_responses_match_kubo() {
     );
 
     let plain = |kind: &str| json!({"Type": kind, "Name": ""});
-    let keys = &good(&daemon, "pin/ls?type=recursive")["Keys"];
+    let keys = &rpc_ok(&daemon, "pin/ls?type=recursive")["Keys"];
     assert_eq!(
         keys,
-        &json!({root.clone(): plain("recursive"), next.clone(): plain("recursive"), file.clone(): plain("recursive")})
+        &json!({
+            root.clone(): plain("recursive"),
+            next.clone(): plain("recursive"),
+            file.clone(): plain("recursive"),
+        })
     );
-    let keys = &good(&daemon, "pin/ls?names=true&type=recursive")["Keys"];
+    let keys = &rpc_ok(&daemon, "pin/ls?names=true&type=recursive")["Keys"];
     assert_eq!(
         keys[&root],
         json!({"Type": "recursive", "Name": "holi days"})
@@ -355,7 +340,7 @@ fn pin_rpc_responses_match_kubo() {
         named,
         [json!({"Cid": root, "Name": "holi days", "Type": "recursive"})]
     );
-    let below = good(&daemon, &format!("pin/ls?arg={root}/b"));
+    let below = rpc_ok(&daemon, &format!("pin/ls?arg={root}/b"));
     let kinds: Vec<&Value> = below["Keys"].as_object().unwrap().values().collect();
     assert_eq!(kinds, [&plain(&format!("indirect through {root}"))]);
 
@@ -407,36 +392,35 @@ fn pin_rpc_responses_match_kubo() {
         .contains("perhaps")
     );
 
-    let moved = good(
+    let moved = rpc_ok(
         &daemon,
         &format!("pin/update?arg={file}&arg={other}&unpin=false"),
     );
     assert_eq!(moved, json!({"Pins": [file, other]}));
     assert_eq!(
-        good(&daemon, &format!("pin/rm?arg={file}&arg={other}")),
+        rpc_ok(&daemon, &format!("pin/rm?arg={file}&arg={other}")),
         json!({"Pins": [file, other]})
     );
+
     let ok = lines(&daemon, "pin/verify?verbose=true");
     assert_eq!(ok.iter().filter(|line| line["Ok"] == true).count(), 2);
     assert_eq!(lines(&daemon, "pin/verify"), [] as [Value; 0]);
+
     // Arguments as the lines of an uploaded file.
     let (status, body) = rpc(&daemon, "pin/rm", Some(&format!("{root}\n/ipfs/{next}\n")));
     assert_eq!(
         (status, body),
         (200, json!({"Pins": [root, next]}).to_string())
     );
-    assert_eq!(good(&daemon, "pin/ls"), json!({}));
+    assert_eq!(rpc_ok(&daemon, "pin/ls"), json!({}));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_interrupted_pin_resumes() {
-    let place = tempfile::tempdir().unwrap();
-    let start = Start {
-        namespace: "pins-parts",
-        ..Start::default()
-    };
-    let source = Daemon::start(&place.path().join("source"), &start);
-    let file = place.path().join("file");
+    let temp = tempfile::tempdir().unwrap();
+    let start = Start::in_namespace("pins-parts");
+    let source = Daemon::start(&temp.path().join("source"), &start);
+    let file = temp.path().join("file");
     std::fs::write(
         &file,
         (0..2_000_000u32)
@@ -444,10 +428,11 @@ async fn an_interrupted_pin_resumes() {
             .collect::<Vec<_>>(),
     )
     .unwrap();
-    let cid = source.json(&["add", "--cid-version", "1", file.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let cid = text_at(
+        &source.json(&["add", "--cid-version", "1", file.to_str().unwrap()]),
+        "cid",
+    );
+
     let whole = Client::connect(&source.api).unwrap();
     let root = whole.block_get(&cid).await.unwrap();
     let leaves: Vec<String> = ipfs_kit::dag::links(&cid.parse().unwrap(), &root)
@@ -458,9 +443,9 @@ async fn an_interrupted_pin_resumes() {
     assert_eq!(leaves.len(), 8);
 
     // One peer has the first half of the leaves, another one the rest.
-    let first = place.path().join("first");
-    let second = place.path().join("second");
-    let reader = place.path().join("reader");
+    let first = temp.path().join("first");
+    let second = temp.path().join("second");
+    let reader = temp.path().join("reader");
     let first = Daemon::start(&first, &start);
     let second = Daemon::start(&second, &start);
     let reader = Daemon::start(&reader, &start);
@@ -477,6 +462,7 @@ async fn an_interrupted_pin_resumes() {
         .block_put(&root)
         .await
         .unwrap();
+
     reader.json(&["connect", &first.address()]);
     let text = reader.fails(&["pin", "add", &cid, "--timeout", "1s"]);
     assert!(text.contains("within 1 s"), "{text}");
@@ -489,6 +475,7 @@ async fn an_interrupted_pin_resumes() {
         reader.json(&["pin", "add", &cid, "--timeout", "20s"])["cid"],
         cid.as_str()
     );
+
     drop(second);
     assert_eq!(reader.ok(&["cat", &cid]), std::fs::read(&file).unwrap());
     assert_eq!(
@@ -508,6 +495,7 @@ fn verifying_a_path_through_a_missing_block_ends_by_the_nodes_time_limit() {
         ..Start::default()
     };
     let daemon = Daemon::start(&folder.path().join("repo"), &start);
+
     let error = daemon.fails(&[
         "pin",
         "verify",

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use serde_json::{Value, json};
 
-use crate::common::{Daemon, Start, binary, eventually, http};
+use crate::common::{Daemon, JSON, Start, binary, eventually, http, until};
 
 /// A daemon in `folder` with the plugin `Greeter`, whose entry has `more` keys.
 pub fn start(folder: &Path, more: &str) -> Daemon {
@@ -28,35 +28,27 @@ fn about(daemon: &Daemon) -> Value {
     daemon.json(&["plugin", "call", "Greeter.about"])["result"].take()
 }
 
+/// Waits until the plugin runs, with this count of failures.
 fn runs_after(daemon: &Daemon, failures: usize) {
-    eventually("the plugin runs again", || {
+    until("the plugin runs again", || {
         let status = daemon.json(&["plugin", "list"])["plugins"][0].take();
-        (status["state"] == "running" && status["failures"] == failures).then_some(())
+        status["state"] == "running" && status["failures"] == failures
     });
 }
 
+/// Waits until a process has ended.
 fn ends(pid: &str) {
     let stat = format!("/proc/{}/stat", pid.trim());
-    eventually("the process ends", || {
+    until("the process ends", || {
         fs::read_to_string(&stat)
             .ok()
             .is_none_or(|stat| stat.contains(") Z"))
-            .then_some(())
     });
 }
 
 fn status_with(daemon: &Daemon, token: &Value, request: &str, body: &str) -> u16 {
     let bearer = format!("Bearer {}", token.as_str().unwrap());
-    http(
-        daemon,
-        request,
-        &[
-            ("Authorization", &bearer),
-            ("Content-Type", "application/json"),
-        ],
-        body,
-    )
-    .0
+    http(daemon, request, &[("Authorization", &bearer), JSON], body).0
 }
 
 #[test]
@@ -66,11 +58,13 @@ fn a_plugin_gets_its_settings_calls_and_a_token_that_ends_with_it() {
         folder.path(),
         "scopes: [read], config: {every: 60, code: '60', deep: [on, 0.5, 007]}",
     );
+
     let about = about(&daemon);
     assert_eq!(
         about["sent"]["start"]["config"],
         json!({"every": 60, "code": "60", "deep": [true, 0.5, "007"]})
     );
+
     let echoed = daemon.json(&[
         "plugin",
         "call",
@@ -84,6 +78,7 @@ fn a_plugin_gets_its_settings_calls_and_a_token_that_ends_with_it() {
         echoed["result"]["call"],
         json!({"method": "greet", "args": ["a\nb", -2], "kwargs": {"to": [1]}})
     );
+
     for (method, why) in [
         ("Greeter.fail", "not with (token)"),
         ("Greeter.x", "no method"),
@@ -106,6 +101,7 @@ fn a_plugin_gets_its_settings_calls_and_a_token_that_ends_with_it() {
         ),
         403
     );
+
     for (name, scopes, status) in [("less", "write", 403), ("all", "read,write", 200)] {
         let token = &daemon.json(&["auth", "create", name, "--scope", scopes])["token"];
         let call = r#"{"name": "Greeter", "method": "greet"}"#;
@@ -129,6 +125,7 @@ fn a_plugin_gets_its_settings_calls_and_a_token_that_ends_with_it() {
             .fails(&["plugin", "call", "Greeter.greet"])
             .contains("is disabled")
     );
+
     assert_eq!(
         daemon.json(&["plugin", "enable", "Greeter"])["state"],
         "running"
@@ -157,6 +154,7 @@ fn events_continue_after_one_that_ended_the_plugin() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), "");
     runs_after(&daemon, 0);
+
     for name in ["poison", "harmless"] {
         let file = folder.path().join(name);
         fs::write(&file, name).unwrap();
@@ -187,6 +185,7 @@ fn a_late_plugin_is_killed_with_its_children() {
 fn a_hanging_plugin_holds_up_neither_requests_nor_the_end_of_the_daemon() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), "timeout: 1h");
+
     let mut caller = binary()
         .args(["--api-url", &daemon.api, "plugin", "call", "Greeter.hang"])
         .spawn()
@@ -195,6 +194,7 @@ fn a_hanging_plugin_holds_up_neither_requests_nor_the_end_of_the_daemon() {
     let child = eventually("it hangs", || {
         fs::read_to_string(&file).ok().filter(|pid| !pid.is_empty())
     });
+
     daemon.ok(&["add", file.to_str().unwrap()]);
     caller.kill().unwrap();
     caller.wait().unwrap();
@@ -227,15 +227,17 @@ fn wrong_entries_are_named_and_right_ones_are_saved() {
             .arg("config");
         command
     };
+
     let notes = String::from_utf8(config().arg("check").output().unwrap().stderr).unwrap();
     for words in [
         "given.yaml:3:3",
         "earlier one",
-        "needs a name",
+        "`name` must be",
         "unknown field `pth`",
     ] {
         assert!(notes.contains(words), "{notes}");
     }
+
     for name in ["saved.yaml", "saved.json"] {
         let saved = folder.path().join(name);
         assert!(
@@ -253,6 +255,6 @@ fn wrong_entries_are_named_and_right_ones_are_saved() {
         };
         let error =
             Daemon::start(&folder.path().join("repo"), &start).fails(&["plugin", "enable", "A"]);
-        assert!(error.contains("cannot start: ./absent"), "{error}");
+        assert!(error.contains("failed to start: ./absent"), "{error}");
     }
 }

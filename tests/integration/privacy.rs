@@ -2,13 +2,13 @@
 
 use std::{fs, path::Path};
 
-use crate::common::{Cluster, Daemon, Start, binary, eventually};
+use crate::common::{Cluster, Daemon, Start, binary, until};
 
 fn add(daemon: &Daemon, text: &str) -> String {
     let file = daemon.repo.with_extension("txt");
     fs::write(&file, text).unwrap();
-    String::from_utf8(daemon.ok(&["add", "-Q", file.to_str().unwrap()]))
-        .unwrap()
+    daemon
+        .text(&["add", "-Q", file.to_str().unwrap()])
         .trim()
         .to_owned()
 }
@@ -38,6 +38,7 @@ fn assert_withheld(holder: &Daemon, outsider: &Daemon, cid: &str) {
     );
 }
 
+/// Makes the cluster private.
 fn close(master: &Daemon) {
     master.status_when("the feature level has risen", |status| {
         status["feature_level"].as_u64() >= Some(6)
@@ -141,8 +142,8 @@ fn a_cluster_that_was_founded_privately_is_restored_privately() {
     );
     let restored = start(&repo, None);
     assert_eq!(restored.json(&["cluster", "status"])["privacy"], "private");
-    eventually("the mark is saved", || {
-        repo.join("cluster/private").exists().then_some(())
+    until("the mark is saved", || {
+        repo.join("cluster/private").exists()
     });
 }
 
@@ -151,19 +152,11 @@ fn a_private_node_in_a_public_cluster_withholds_its_content_and_opens_an_alert()
     let folder = tempfile::tempdir().unwrap();
     let master = start(&folder.path().join("master"), None);
     master.ok(&["cluster", "init"]);
-    let token = master.json(&["cluster", "token", "create", "--role", "worker"]);
-    let address = master.address();
-    let join = Some((&*address, token["token"].as_str().unwrap(), "worker"));
-    let env = vec![("IPFS_KIT_CLUSTER_PRIVATE", "true")];
-    let worker = Daemon::start(
-        &folder.path().join("worker"),
-        &Start {
-            join,
-            env,
-            namespace: "privacy",
-            ..Start::default()
-        },
-    );
+    let private = Start {
+        env: vec![("IPFS_KIT_CLUSTER_PRIVATE", "true")],
+        ..Start::in_namespace("privacy")
+    };
+    let worker = master.admit(&folder.path().join("worker"), "worker", private);
 
     master.status_when("the leader warns", |status| {
         status["warnings"]

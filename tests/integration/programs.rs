@@ -12,7 +12,9 @@ use std::{
 
 use rustix::process::Signal;
 
-use crate::common::{Daemon, Start, binary, eventually, http, with_role};
+use crate::common::{
+    Daemon, JSON, Start, binary, eventually, http, loudly, text_at, until, voter_count,
+};
 
 /// What the test's program does, by its first argument.
 const PROGRAM: &str = r#"
@@ -76,7 +78,7 @@ fn master(folder: &Path) -> Daemon {
 
 /// As [`master`], with another binary.
 fn master_of(binary: &str, folder: &Path) -> Daemon {
-    with_program(
+    start_with_program(
         folder,
         Start {
             program: binary,
@@ -86,9 +88,10 @@ fn master_of(binary: &str, folder: &Path) -> Daemon {
 }
 
 /// A daemon that runs the program, on a repo in `folder`.
-fn with_program(folder: &Path, start: Start) -> Daemon {
+fn start_with_program(folder: &Path, start: Start) -> Daemon {
     let program = folder.join("program.sh");
     fs::write(&program, PROGRAM).unwrap();
+
     let lines: String = PROGRAM
         .lines()
         .filter_map(|line| {
@@ -104,10 +107,12 @@ fn with_program(folder: &Path, start: Start) -> Daemon {
             )
         })
         .collect();
+
     let crlf = folder.join("crlf.sh");
     fs::write(&crlf, "#!/bin/sh\r\ntrue\r\n").unwrap();
     fs::set_permissions(&crlf, PermissionsExt::from_mode(0o755)).unwrap();
     let lines = format!("{lines}    - crlf={}\n", crlf.display());
+
     let settings = folder.join("settings.yaml");
     let limits = "  time_limit: 50s\n  memory: 300MiB\n  disk: 20MiB\n  processes: 40\n";
     fs::write(
@@ -115,6 +120,7 @@ fn with_program(folder: &Path, start: Start) -> Daemon {
         format!("tasks:\n{limits}  handlers:\n{lines}    - absent=/no/such/program\n"),
     )
     .unwrap();
+
     let extra = vec!["--config", settings.to_str().unwrap()];
     Daemon::start(&folder.join("repo"), &Start { extra, ..start })
 }
@@ -141,6 +147,7 @@ fn a_program_turns_files_into_files_within_its_limits() {
     let alone = daemon.json(&[&job[..], &["--parallel", "0"]].concat());
     daemon.json(&["cluster", "init"]);
     assert_eq!(daemon.json(&job), alone);
+
     let task = daemon.json(&[
         "task",
         "submit",
@@ -156,28 +163,22 @@ fn a_program_turns_files_into_files_within_its_limits() {
         ("b.txt", "TWO\n"),
         ("params.json", r#"{"x":"1"}"#),
     ] {
-        assert_eq!(
-            String::from_utf8(daemon.ok(&["cat", &format!("{result}/{file}")])).unwrap(),
-            text
-        );
+        assert_eq!(daemon.text(&["cat", &format!("{result}/{file}")]), text);
     }
 
     assert!(
         daemon
             .fails(&["task", "result", task["id"].as_str().unwrap()])
-            .contains("save it with -o")
+            .contains("save it with `-o")
     );
 
     // A job: each task has two entries, and the results are in one folder.
     fs::write(input.join("c.txt"), "three\n").unwrap();
-    let over = daemon.json(&["add", "-r", input.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    let all = daemon.json(&["add", input.join("a.txt").to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let over = text_at(&daemon.json(&["add", "-r", input.to_str().unwrap()]), "cid");
+    let all = text_at(
+        &daemon.json(&["add", input.join("a.txt").to_str().unwrap()]),
+        "cid",
+    );
     let with = format!("a.txt={all}");
     assert!(
         daemon
@@ -191,6 +192,7 @@ fn a_program_turns_files_into_files_within_its_limits() {
             ])
             .contains("twice")
     );
+
     let job = daemon.json(&[
         "job",
         "run",
@@ -213,7 +215,7 @@ fn a_program_turns_files_into_files_within_its_limits() {
         ("deep/c.txt.d", "three one\n"),
     ] {
         assert_eq!(
-            String::from_utf8(daemon.ok(&["cat", &format!("{folder_of_results}/{file}")])).unwrap(),
+            daemon.text(&["cat", &format!("{folder_of_results}/{file}")]),
             text
         );
     }
@@ -222,24 +224,20 @@ fn a_program_turns_files_into_files_within_its_limits() {
         serde_json::json!([]),
         "nothing is left in the files tree"
     );
+
     // The lines of a list, in a second stage over the results of the first.
     let list = folder.path().join("list");
     fs::write(&list, "x\n\ny\nz\n").unwrap();
-    let list = daemon.json(&["add", list.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let list = text_at(&daemon.json(&["add", list.to_str().unwrap()]), "cid");
     let job = daemon.json(&[
         "job", "run", "lines", "--over", &list, "--chunk", "2", "--then", "words",
     ]);
     assert!(job["tasks"] == 4 && job["entries"] == 6, "{job}");
     let cid = job["cid"].as_str().unwrap();
     for (line, text) in [("x", "line x \n"), ("z", "line z \n")] {
-        assert_eq!(
-            String::from_utf8(daemon.ok(&["cat", &format!("{cid}/{line}.txt")])).unwrap(),
-            text
-        );
+        assert_eq!(daemon.text(&["cat", &format!("{cid}/{line}.txt")]), text);
     }
+
     let error = daemon.fails(&[
         "job",
         "run",
@@ -252,12 +250,13 @@ fn a_program_turns_files_into_files_within_its_limits() {
         &format!("y.txt={list}"),
     ]);
     let before = error
-        .split_once("'--over ")
-        .and_then(|(_, rest)| rest.split('\'').next())
+        .split_once("`--over ")
+        .and_then(|(_, rest)| rest.split('`').next())
         .expect(&error);
     daemon.ok(&["repo", "gc"]);
     daemon.ok(&["pin", "ls", before]);
     assert_eq!(daemon.ok(&["cat", &format!("{before}/y.txt")]), b"line y\n");
+
     let error = daemon.fails(&["job", "run", "same", "--over", &over, "--chunk", "1"]);
     assert!(error.contains("2 of 3 tasks did not complete"), "{error}");
 
@@ -270,6 +269,7 @@ fn a_program_turns_files_into_files_within_its_limits() {
         let error = daemon.fails(&["task", "submit", kind, "--wait"]);
         assert!(error.contains(why), "{kind}: {error}");
     }
+
     let failed = daemon.json(&["task", "list", "--state", "failed"]);
     let failed = failed["tasks"]
         .as_array()
@@ -281,8 +281,10 @@ fn a_program_turns_files_into_files_within_its_limits() {
         daemon.ok(&["task", "logs", failed["id"].as_str().unwrap()]),
         b"not on my watch\n"
     );
+
     let large = folder.path().join("large");
     fs::create_dir(&large).unwrap();
+
     // Few blocks, but many files.
     for n in 0..200 {
         fs::write(large.join(format!("{n}")), vec![0; 1 << 20]).unwrap();
@@ -299,6 +301,7 @@ fn a_program_turns_files_into_files_within_its_limits() {
         error.contains("the input takes more than 20 MiB"),
         "{error}"
     );
+
     // A process that lost its parent and ignores signals ends with the attempt too.
     let task = daemon.json(&["task", "submit", "escape", "--wait"]);
     assert!(
@@ -306,6 +309,7 @@ fn a_program_turns_files_into_files_within_its_limits() {
         "{task}"
     );
     assert!(!runs(&folder.path().join("escape")));
+
     // Nor does a chain of processes continue, of which each lives for a moment.
     let chain = || fs::read_to_string(folder.path().join("chain")).unwrap();
     let ended: Vec<String> = (0..5)
@@ -318,18 +322,18 @@ fn a_program_turns_files_into_files_within_its_limits() {
         })
         .collect();
     assert!(ended.iter().all(|last| last != "3000\n"), "{ended:?}");
+
     // Where another attempt may succeed, the reason is in the task's status meanwhile.
     for (kind, why) in [
         ("memory", "used more than 300 MiB of memory"),
-        ("absent", "cannot be started"),
+        ("absent", "failed to start"),
     ] {
         let task = daemon.json(&["task", "submit", kind]);
-        eventually(why, || {
+        until(why, || {
             let status = daemon.json(&["task", "status", task["id"].as_str().unwrap()]);
             status["error"]
                 .as_str()
                 .is_some_and(|error| error.contains(why))
-                .then_some(())
         });
     }
 }
@@ -339,15 +343,19 @@ fn odd_files_and_odd_output_fail_a_task_with_a_readable_reason() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = master(folder.path());
     daemon.json(&["cluster", "init"]);
+
     let input = folder.path().join("input");
     fs::create_dir_all(input.join("many")).unwrap();
-    (0..6_000).for_each(|n| fs::write(input.join(format!("many/{n}")), "").unwrap());
+    for n in 0..6_000 {
+        fs::write(input.join(format!("many/{n}")), "").unwrap();
+    }
     let many = format!(
         "{}/many",
         daemon.json(&["add", "-r", input.to_str().unwrap()])["cid"]
             .as_str()
             .unwrap()
     );
+
     let large = ["same", &many];
     let mut cases = vec![
         (&["sparse"][..], "wrote more than 20 MiB of files"),
@@ -358,15 +366,18 @@ fn odd_files_and_odd_output_fail_a_task_with_a_readable_reason() {
             &["nested"],
             "left output that cannot be read: File name too long",
         ),
-        (&["replace"], "removed or replaced the folder 'output'"),
+        (&["replace"], "removed or replaced the folder `output`"),
         (&["bar"], "exit status 3: \u{fffd}[2Jstopped"),
     ];
-    if !rustix::process::geteuid().is_root() {
+    if rustix::process::geteuid().is_root() {
+        loudly("SKIPPED: the case of unreadable output, because root reads every file");
+    } else {
         cases.push((
             &["closed"],
             "left output that cannot be read: Permission denied",
         ));
     }
+
     let outcome = |task: &[&str]| {
         daemon
             .run(&[&["task", "submit", "--wait"], task].concat())
@@ -401,15 +412,17 @@ fn a_daemon_names_the_handlers_whose_programs_are_missing() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
+
     let mut lines = BufReader::new(daemon.stdout.take().unwrap())
         .lines()
         .map_while(Result::ok);
     let ready = lines.any(|line| line == "Daemon is ready");
     daemon.kill().unwrap();
-    let said = String::from_utf8(daemon.wait_with_output().unwrap().stderr).unwrap();
+    let printed = String::from_utf8(daemon.wait_with_output().unwrap().stderr).unwrap();
+
     let named = ["named", "whole", "absent", "folder"]
-        .map(|kind| said.contains(&format!("tasks of kind '{kind}' fail")));
-    assert!(ready && named == [false, false, true, true], "{said}");
+        .map(|kind| printed.contains(&format!("tasks of kind `{kind}` fail")));
+    assert!(ready && named == [false, false, true, true], "{printed}");
 }
 
 #[test]
@@ -433,6 +446,7 @@ fn a_killed_supervisor_leaves_no_process_of_its_attempt() {
     let list = folder.path().join("list");
     fs::write(&list, "one").unwrap();
     let list = daemon.json(&["add", list.to_str().unwrap()]);
+
     let job = daemon.run(&[
         "job",
         "run",
@@ -445,7 +459,7 @@ fn a_killed_supervisor_leaves_no_process_of_its_attempt() {
     assert!(!runs(&folder.path().join("orphan")));
     let printed = String::from_utf8(job.stdout).unwrap();
     assert!(
-        printed.contains("supervisor of the task's program was ended from outside"),
+        printed.contains("supervisor of the task's program was killed or failed"),
         "{printed}"
     );
 }
@@ -457,6 +471,7 @@ fn programs_run_after_an_upgrade_has_removed_the_daemons_binary() {
     fs::hard_link(binary().get_program(), &old).unwrap();
     let daemon = master_of(old.to_str().unwrap(), folder.path());
     daemon.json(&["cluster", "init"]);
+
     fs::remove_file(old).unwrap();
     let error = daemon.fails(&["task", "submit", "fail", "--wait"]);
     assert!(error.contains("not on my watch"), "{error}");
@@ -467,12 +482,9 @@ fn a_running_task_is_followed_explained_and_cancelled() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = master(folder.path());
     daemon.json(&["cluster", "init"]);
-    let submit = |kind: &str| {
-        daemon.json(&["task", "submit", kind])["id"]
-            .as_str()
-            .unwrap()
-            .to_owned()
-    };
+
+    let submit = |kind: &str| text_at(&daemon.json(&["task", "submit", kind]), "id");
+
     let talk = submit("talk");
     let mut logs = binary();
     logs.args(["--api-url", &daemon.api, "task", "logs", "--follow", &talk])
@@ -488,6 +500,7 @@ fn a_running_task_is_followed_explained_and_cancelled() {
             .unwrap()
             .contains("runs attempt 1")
     );
+
     fs::write(folder.path().join("talk"), "").unwrap();
     assert_eq!(printed.next().as_deref(), Some("done, ünd so weiter"));
     assert!(printed.next().is_none() && logs.wait().unwrap().success());
@@ -501,21 +514,20 @@ fn a_running_task_is_followed_explained_and_cancelled() {
         daemon.json(&["task", "list"])["tasks"][0]["id"],
         hang.as_str()
     );
+
     assert_eq!(
         daemon.json(&["task", "cancel", &hang])["state"],
         "cancelled"
     );
-    eventually("the program has ended", || (!runs(&pid)).then_some(()));
+    until("the program has ended", || !runs(&pid));
     assert!(
         daemon
             .fails(&["task", "watch", &hang])
             .contains("the task ended as cancelled")
     );
+
     fs::remove_file(&pid).unwrap();
-    let again = daemon.json(&["task", "retry", &hang])["id"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let again = text_at(&daemon.json(&["task", "retry", &hang]), "id");
     assert_ne!(again, hang);
     eventually("it runs again", || {
         fs::metadata(&pid).ok().filter(|found| found.len() > 1)
@@ -523,10 +535,7 @@ fn a_running_task_is_followed_explained_and_cancelled() {
     daemon.json(&["task", "cancel", &again]);
 
     // The tasks of a job end with its command.
-    let list = daemon.json(&["add", pid.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let list = text_at(&daemon.json(&["add", pid.to_str().unwrap()]), "cid");
     let mut job = binary()
         .args([
             "--api-url",
@@ -543,11 +552,10 @@ fn a_running_task_is_followed_explained_and_cancelled() {
         daemon.json(&["task", "list"])["tasks"].get(0).cloned()
     });
     let id = running["id"].as_str().unwrap();
-    eventually("it runs", || {
-        daemon.json(&["task", "status", id])["worker"]
-            .is_string()
-            .then_some(())
+    until("it runs", || {
+        daemon.json(&["task", "status", id])["worker"].is_string()
     });
+
     job.kill().unwrap();
     job.wait().unwrap();
     assert!(
@@ -555,6 +563,7 @@ fn a_running_task_is_followed_explained_and_cancelled() {
             .fails(&["task", "watch", id])
             .contains("the task ended as cancelled")
     );
+
     let error = daemon.fails(&[
         "job",
         "run",
@@ -567,11 +576,8 @@ fn a_running_task_is_followed_explained_and_cancelled() {
         "1s",
     ]);
     assert!(error.contains("no task has ended for 1s"), "{error}");
-    eventually("its task is cancelled", || {
-        daemon.json(&["task", "list"])["tasks"]
-            .get(0)
-            .is_none()
-            .then_some(())
+    until("its task is cancelled", || {
+        daemon.json(&["task", "list"])["tasks"].get(0).is_none()
     });
 }
 
@@ -585,23 +591,24 @@ fn a_program_ends_at_its_time_limit() {
     )
     .unwrap();
     let extra = vec!["--config", settings.to_str().unwrap()];
-    let daemon = Daemon::start(
+    let daemon = Daemon::found(
         &folder.path().join("repo"),
         &Start {
             extra,
             ..Start::default()
         },
     );
-    daemon.json(&["cluster", "init"]);
-    let id = daemon.json(&["task", "submit", "slow", "--timeout", "8h"])["id"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+
+    let id = text_at(
+        &daemon.json(&["task", "submit", "slow", "--timeout", "8h"]),
+        "id",
+    );
     assert!(
         daemon
             .fails(&["task", "watch", &id])
-            .contains("sleep ran for more than 1 s")
+            .contains("sleep timed out after 1 s")
     );
+
     let task = daemon.json(&["task", "status", &id]);
     let lifetime_ms = task["expires_ms"].as_u64().unwrap() - task["accepted_ms"].as_u64().unwrap();
     assert_eq!((lifetime_ms + 60_000) / 3_600_000, 8);
@@ -618,14 +625,11 @@ fn a_killed_daemon_leaves_no_process_and_no_files_of_an_attempt() {
         fs::metadata(&pid).ok().filter(|found| found.len() > 1)
     });
     assert!(runs(&pid));
+
     let attempts = daemon.kill().join("scratch");
-    eventually("the program has ended", || (!runs(&pid)).then_some(()));
-    eventually("its folder is gone", || {
-        fs::read_dir(&attempts)
-            .unwrap()
-            .next()
-            .is_none()
-            .then_some(())
+    until("the program has ended", || !runs(&pid));
+    until("its folder is gone", || {
+        fs::read_dir(&attempts).unwrap().next().is_none()
     });
 }
 
@@ -641,6 +645,7 @@ fn a_job_whose_stages_end_is_not_stalled_and_names_their_results() {
     ])["cid"]
         .clone();
     let over = over.as_str().unwrap();
+
     let stages = ["--then", "slow"].repeat(5);
     let run = [
         "--timeout",
@@ -653,16 +658,11 @@ fn a_job_whose_stages_end_is_not_stalled_and_names_their_results() {
         "--parallel",
         "0",
     ];
-    let output = binary()
-        .args(["--api-url", &daemon.api])
-        .args(run)
-        .args(stages)
-        .output()
-        .unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
+    let output = daemon.command().args(run).args(stages).output().unwrap();
+    let printed = String::from_utf8_lossy(&output.stderr);
     assert!(
-        output.status.success() && said.contains(&format!("stage 2 runs over {over}")),
-        "{said}"
+        output.status.success() && printed.contains(&format!("stage 2 runs over {over}")),
+        "{printed}"
     );
 }
 
@@ -680,18 +680,16 @@ fn a_program_sees_the_end_of_a_process_that_it_has_detached() {
 #[test]
 fn a_task_has_a_new_attempt_after_its_daemon_was_killed() {
     let folders = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let leader = Daemon::start(folders[0].path(), &Start::default());
-    leader.json(&["cluster", "init"]);
+    let leader = Daemon::found(folders[0].path(), &Start::default());
     let worker = worker_of(&leader, folders[1].path());
-    let id = leader.json(&["task", "submit", "again"])["id"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    eventually("the program has run for some heartbeats", || {
-        folders[1].path().join("again").exists().then_some(())
+
+    let id = text_at(&leader.json(&["task", "submit", "again"]), "id");
+    until("the program has run for some heartbeats", || {
+        folders[1].path().join("again").exists()
     });
+
     worker.kill();
-    let _worker = with_program(folders[1].path(), Start::default());
+    let _worker = start_with_program(folders[1].path(), Start::default());
     let status =
         || Some(leader.json(&["task", "status", &id])).filter(|task| task["state"] == "completed");
     assert_eq!(eventually("the task has completed", status)["attempts"], 2);
@@ -701,21 +699,14 @@ fn a_task_has_a_new_attempt_after_its_daemon_was_killed() {
 /// A worker of `leader` that runs the program.
 fn worker_of(leader: &Daemon, folder: &Path) -> Daemon {
     let address = leader.address();
-    let token = token(leader, "worker");
-    with_program(
+    let token = leader.join_token("worker");
+    start_with_program(
         folder,
         Start {
             join: Some((&address, &token, "worker")),
             ..Start::default()
         },
     )
-}
-
-fn token(leader: &Daemon, role: &str) -> String {
-    leader.json(&["cluster", "token", "create", "--role", role])["token"]
-        .as_str()
-        .unwrap()
-        .to_owned()
 }
 
 /// With this timing the election takes about as long as a worker on a local network continues
@@ -726,29 +717,11 @@ fn a_long_attempt_outlives_a_vanished_leader() {
     let folders = [(); 4].map(|()| tempfile::tempdir().unwrap());
     let leader = Daemon::start(folders[0].path(), &Start::default());
     leader.json(&["cluster", "init", "--timing", "wan"]);
-    let followers = [1, 2].map(|n| {
-        let address = leader.address();
-        let token = token(&leader, "master");
-        Daemon::start(
-            folders[n].path(),
-            &Start {
-                join: Some((&address, &token, "master")),
-                ..Start::default()
-            },
-        )
-    });
+    let followers = [1, 2].map(|n| leader.admit(folders[n].path(), "master", Start::default()));
     let _worker = worker_of(&leader, folders[3].path());
-    leader.status_when("three voters", |status| {
-        with_role(status, "master")
-            .iter()
-            .filter(|m| m["voter"] == true)
-            .count()
-            == 3
-    });
-    let id = leader.json(&["task", "submit", "tick"])["id"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    leader.status_when("three voters", |status| voter_count(status) == 3);
+
+    let id = text_at(&leader.json(&["task", "submit", "tick"]), "id");
     let fences_after = |seconds: usize| {
         eventually("the program continues", || {
             let ticks = fs::read_to_string(folders[3].path().join("tick")).ok()?;
@@ -756,6 +729,7 @@ fn a_long_attempt_outlives_a_vanished_leader() {
                 .then(|| ticks.lines().map(str::to_owned).collect::<BTreeSet<_>>())
         })
     };
+
     fences_after(10);
     leader.signal(Signal::STOP);
     assert_eq!(fences_after(32).len(), 1);
@@ -768,9 +742,8 @@ fn garbage_is_collected_beside_a_running_program() {
     let daemon = master(folder.path());
     daemon.json(&["cluster", "init"]);
     let task = daemon.json(&["task", "submit", "hang", "--direct"]);
-    eventually("the program runs", || {
-        folder.path().join("hang").exists().then_some(())
-    });
+    until("the program runs", || folder.path().join("hang").exists());
+
     let added = daemon.json(&[
         "add",
         "--pin=false",
@@ -790,8 +763,9 @@ fn a_running_task_is_followed_through_pipes_and_retried_with_its_deadline() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = master(folder.path());
     daemon.json(&["cluster", "init"]);
-    let id = |args: &[&str]| daemon.json(args)["id"].as_str().unwrap().to_owned();
+    let id = |args: &[&str]| text_at(&daemon.json(args), "id");
     let task = id(&["task", "submit", "split", "--direct", "--timeout", "8h"]);
+
     let follow = |args: &[&str]| {
         let mut command = binary();
         command
@@ -802,12 +776,14 @@ fn a_running_task_is_followed_through_pipes_and_retried_with_its_deadline() {
             .spawn()
             .unwrap()
     };
+
     let mut watch = follow(&["watch"]);
     let mut logs = follow(&["logs", "--follow"]);
     let mut changes = BufReader::new(watch.stdout.take().unwrap())
         .lines()
         .map_while(Result::ok);
     assert!(changes.any(|line| line.starts_with("assigned")));
+
     let mut first = [0];
     logs.stdout
         .as_mut()
@@ -828,6 +804,7 @@ fn a_running_task_is_followed_through_pipes_and_retried_with_its_deadline() {
     };
     assert!((478..=480).contains(&minutes(&id(&["task", "retry", &task]))));
     assert!((718..=720).contains(&minutes(&id(&["task", "retry", &task, "--timeout", "12h"]))));
+
     let error = daemon.fails(&[
         "task",
         "submit",
@@ -898,8 +875,8 @@ fn a_script_that_cannot_start_is_reported_with_its_interpreter() {
     let (_, _, error) = http(
         &daemon,
         "POST /api/v1/tasks/run",
-        &[("Content-Type", "application/json")],
+        &[JSON],
         r#"{"kind": "crlf"}"#,
     );
-    assert!(error.contains("Windows line ends"), "{error}");
+    assert!(error.contains("Windows line endings"), "{error}");
 }

@@ -2,18 +2,14 @@
 
 use std::{
     fs,
-    io::{BufRead, BufReader, Read},
+    io::{BufRead, BufReader},
     net::TcpListener,
-    os::fd::OwnedFd,
     path::{Path, PathBuf},
     process::{Output, Stdio},
 };
 
-use crate::common::{Daemon, Start, binary, eventually, http};
-use rustix::{
-    fs::{Mode, OFlags},
-    pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt},
-    termios::{Winsize, tcsetwinsize},
+use crate::common::{
+    ABSENT, Daemon, Start, binary, eventually, http_json, run_on_terminal, text_at,
 };
 use serde_json::{Value, json};
 
@@ -60,45 +56,7 @@ impl Sandbox {
 
     /// Runs a command with a terminal as standard error; returns the result and its output there.
     fn watched(&self, args: &[&str]) -> (Output, String) {
-        let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
-        grantpt(&master).unwrap();
-        unlockpt(&master).unwrap();
-        tcsetwinsize(
-            &master,
-            Winsize {
-                ws_row: 24,
-                ws_col: 110,
-                ws_xpixel: 0,
-                ws_ypixel: 0,
-            },
-        )
-        .unwrap();
-        let name = ptsname(&master, Vec::new()).unwrap();
-        let slave: OwnedFd = rustix::fs::open(
-            name.as_c_str(),
-            OFlags::RDWR | OFlags::NOCTTY,
-            Mode::empty(),
-        )
-        .unwrap();
-        let reader = std::thread::spawn(move || {
-            let mut master = fs::File::from(master);
-            let mut seen = Vec::new();
-            let mut piece = [0; 4096];
-            // Reading a pseudo-terminal ends with EIO once no process has it open.
-            while let Ok(count @ 1..) = master.read(&mut piece) {
-                seen.extend_from_slice(&piece[..count]);
-            }
-            String::from_utf8_lossy(&seen).into_owned()
-        });
-        let out = self
-            .command(args)
-            .stdout(Stdio::piped())
-            .stderr(slave)
-            .spawn()
-            .unwrap()
-            .wait_with_output()
-            .unwrap();
-        (out, reader.join().unwrap())
+        run_on_terminal(self.command(args))
     }
 
     /// The JSON events of a command, its only output on standard error.
@@ -126,6 +84,7 @@ fn progress_is_shown_on_a_terminal_and_not_in_a_pipe() {
     for word in ["added", "of 48.00 MiB", "B/s", " left"] {
         assert!(seen.contains(word), "{word}: {seen:?}");
     }
+
     let cid = cid(&sandbox);
     let archive = sandbox.piped(&["dag", "export", &cid]).stdout;
     fs::write(sandbox.path("large.car"), archive).unwrap();
@@ -135,6 +94,7 @@ fn progress_is_shown_on_a_terminal_and_not_in_a_pipe() {
         (vec!["dag", "export", &cid], "exported"),
         (vec!["dag", "import", "large.car"], "read"),
     ];
+
     for (args, word) in &commands {
         let seen = sandbox.seen(args);
         // A quick command ends before its line is drawn a second time; the last line in a pipe has
@@ -143,6 +103,7 @@ fn progress_is_shown_on_a_terminal_and_not_in_a_pipe() {
             seen.contains(word) && seen.contains("B/s"),
             "{args:?}: {seen:?}"
         );
+
         let lines = String::from_utf8(
             sandbox
                 .piped(&[args.as_slice(), &["--progress"]].concat())
@@ -159,6 +120,7 @@ fn progress_is_shown_on_a_terminal_and_not_in_a_pipe() {
             done.starts_with(&format!("{word} {size}")),
             "{args:?}: {lines}"
         );
+
         let silent = sandbox.piped(args);
         assert!(
             silent.status.success() && silent.stderr.is_empty(),
@@ -169,10 +131,12 @@ fn progress_is_shown_on_a_terminal_and_not_in_a_pipe() {
         let none = sandbox.seen(&[args.as_slice(), &["--progress=false"]].concat());
         assert!(none.is_empty(), "{args:?}: {none:?}");
     }
+
     assert_eq!(
         fs::metadata(sandbox.path("got")).unwrap().len(),
         SIZE as u64
     );
+
     // With --progress a pipe gets it too, as separate lines.
     let lines = String::from_utf8(sandbox.piped(&["cat", &cid, "--progress"]).stderr).unwrap();
     assert!(
@@ -192,8 +156,16 @@ fn progress_events_count_results_and_failures() {
     let events = sandbox.events(&["add", "large", "--progress=json"]);
     let last = events.last().unwrap();
     let expected = json!({
-        "what": "added", "total": 1, "completed": 1, "failed": 0, "success_rate": 1.0, "bytes": SIZE, "total_bytes": SIZE,
-        "blocks": null, "eta": 0.0, "elapsed": last["elapsed"],
+        "what": "added",
+        "total": 1,
+        "completed": 1,
+        "failed": 0,
+        "success_rate": 1.0,
+        "bytes": SIZE,
+        "total_bytes": SIZE,
+        "blocks": null,
+        "eta": 0.0,
+        "elapsed": last["elapsed"],
     });
     assert_eq!(last, &expected);
     assert!(last["elapsed"].as_f64().unwrap() > 0.0);
@@ -233,6 +205,7 @@ fn progress_events_count_results_and_failures() {
         (&last["what"], &last["completed"], &last["failed"]),
         (&json!("fetched"), &json!(1), &json!(0))
     );
+
     let last = sandbox
         .events(&["cat", &cid, "--progress=json"])
         .pop()
@@ -244,22 +217,13 @@ fn progress_events_count_results_and_failures() {
     assert!(Path::new(&sandbox.path("got")).join(&cid).exists());
 }
 
-/// A valid CID without providers.
-const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
-
-fn daemon(sandbox: &Sandbox, repo: &str) -> Daemon {
-    Daemon::start(
-        &sandbox.path(repo),
-        &Start {
-            namespace: "waiting",
-            ..Start::default()
-        },
-    )
+fn start(sandbox: &Sandbox, repo: &str) -> Daemon {
+    Daemon::start(&sandbox.path(repo), &Start::in_namespace("waiting"))
 }
 
 /// The final text on the terminal: the output after the last control sequence, which cleared the
 /// progress lines.
-fn left(seen: &str) -> &str {
+fn final_text(seen: &str) -> &str {
     let Some((_, last)) = seen.rsplit_once("\x1b[") else {
         return seen;
     };
@@ -272,7 +236,7 @@ fn left(seen: &str) -> &str {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn waiting_commands_report_missing_peers_at_once() {
     let sandbox = Sandbox::new();
-    let daemon = daemon(&sandbox, "repo");
+    let daemon = start(&sandbox, "repo");
     let below = format!("{ABSENT}/x");
     let ipfs = format!("/ipfs/{ABSENT}");
     let commands: [&[&str]; 13] = [
@@ -290,6 +254,7 @@ fn waiting_commands_report_missing_peers_at_once() {
         &["files", "cp", &ipfs, "/copy"],
         &["files", "stat", &ipfs],
     ];
+
     std::thread::scope(|scope| {
         for args in commands {
             let sandbox = &sandbox;
@@ -301,24 +266,29 @@ fn waiting_commands_report_missing_peers_at_once() {
                     out.status.code() == Some(1) && out.stdout.is_empty(),
                     "{args:?}: {out:?} {seen:?}"
                 );
-                for said in [
+                for expected in [
                     &format!("waiting for {ABSENT}"),
                     "no peer is connected",
                     "ipfs-kit connect ADDR",
                     "--timeout",
                 ] {
-                    assert!(seen.contains(said), "{args:?}: {said}: {seen:?}");
+                    assert!(seen.contains(expected), "{args:?}: {expected}: {seen:?}");
                 }
-                assert!(left(&seen).starts_with("error: "), "{args:?}: {seen:?}");
+                assert!(
+                    final_text(&seen).starts_with("error: "),
+                    "{args:?}: {seen:?}"
+                );
             });
         }
     });
+
     let piped = sandbox.piped(&["cat", ABSENT, "--timeout", "1s"]);
     let text = String::from_utf8(piped.stderr).unwrap();
     assert!(
         text.starts_with("error: ") && text.lines().count() == 1,
         "{text}"
     );
+
     let quiet = sandbox
         .watched(&["cat", ABSENT, "--timeout", "1s", "--quiet"])
         .1;
@@ -329,20 +299,17 @@ fn waiting_commands_report_missing_peers_at_once() {
 #[test]
 fn waiting_commands_report_the_queried_peers() {
     let sandbox = Sandbox::new();
-    let (daemon, other) = (daemon(&sandbox, "repo"), daemon(&sandbox, "other"));
+    let daemon = start(&sandbox, "repo");
+    let other = start(&sandbox, "other");
     daemon.ok(&["connect", &other.address()]);
     fs::write(sandbox.path("late"), "it comes late").unwrap();
     let late = sandbox.path("late");
-    let cid =
-        String::from_utf8(daemon.ok(&["add", "--only-hash", "--quiet", late.to_str().unwrap()]))
-            .unwrap();
+    let cid = daemon.text(&["add", "--only-hash", "--quiet", late.to_str().unwrap()]);
     let cid = cid.trim();
-    let waits = || -> Value {
-        let (status, _, body) = http(&daemon, "GET /api/v1/waits", &[], "");
-        assert_eq!(status, 200, "{body}");
-        serde_json::from_str(&body).unwrap()
-    };
+
+    let waits = || http_json(&daemon, "GET /api/v1/waits", "");
     assert_eq!(waits(), json!({"peers": 1, "waits": []}));
+
     std::thread::scope(|scope| {
         let sandbox = &sandbox;
         let reading = scope.spawn(move || sandbox.watched(&["cat", cid]));
@@ -356,6 +323,7 @@ fn waiting_commands_report_the_queried_peers() {
             (&wait["cid"], &wait["root"], counts),
             (&json!(cid), &json!(cid), [1, 1, 1, 0, 0])
         );
+
         other.ok(&["add", late.to_str().unwrap()]);
         let (out, seen) = reading.join().unwrap();
         assert!(
@@ -367,8 +335,9 @@ fn waiting_commands_report_the_queried_peers() {
             seen.contains("1 peer connected, 1 asked (1 without it), 0 providers found"),
             "{seen:?}"
         );
-        assert!(left(&seen).trim().is_empty(), "{seen:?}");
+        assert!(final_text(&seen).trim().is_empty(), "{seen:?}");
     });
+
     assert_eq!(waits()["waits"], json!([]));
     daemon.stop();
     other.stop();
@@ -389,20 +358,16 @@ fn dag_stat_outlasts_its_timeout_while_blocks_arrive() {
             .collect::<Vec<u8>>(),
     )
     .unwrap();
-    let start = Start {
-        namespace: "outlasts",
-        ..Start::default()
-    };
+
+    let start = Start::in_namespace("outlasts");
     let limited = Start {
         extra: vec!["--config", settings.to_str().unwrap()],
         ..start.clone()
     };
     let holder = Daemon::start(&folder.path().join("holder"), &limited);
     let reader = Daemon::start(&folder.path().join("reader"), &start);
-    let cid = holder.json(&["add", file.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let cid = text_at(&holder.json(&["add", file.to_str().unwrap()]), "cid");
+
     reader.json(&["connect", &holder.address()]);
     assert_eq!(
         reader.json(&["dag", "stat", &cid, "--timeout", "3s"])["unique_blocks"],
@@ -421,6 +386,7 @@ fn commands_that_work_in_silence_have_no_time_limit_by_default() {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
+
         let mut request = String::new();
         BufReader::new(api.accept().unwrap().0)
             .read_line(&mut request)

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::{
-    common::{Cluster, Daemon, eventually, http},
+    common::{Cluster, Daemon, http, until},
     events::Follower,
 };
 
@@ -20,16 +20,18 @@ fn a_message_reaches_all_subscribers_and_a_topic_ends_with_the_last() {
     let here = &cluster.masters[0];
     let there = &cluster.leecher;
     let peers_are = |peers| {
-        eventually("the topic's peers", || {
-            (here.json(&["pubsub", "peers", TOPIC])["peers"] == peers).then_some(())
+        until("the topic's peers", || {
+            here.json(&["pubsub", "peers", TOPIC])["peers"] == peers
         })
     };
+
     here.ok(&["pubsub", "pub", TOPIC, &file(here, b"unheard")]);
     for data in [&b""[..], &[0xff; 64 << 10]] {
         let followers =
             [here, there, there].map(|node| Follower::start(node, &["pubsub", "sub", TOPIC]));
         peers_are(json!([there.peer]));
         assert_eq!(there.json(&["pubsub", "ls"])["topics"], json!([TOPIC]));
+
         here.ok(&["pubsub", "pub", TOPIC, &file(here, data)]);
         for mut follower in followers {
             // Gossip may deliver a message of the last seconds to a new subscriber.
@@ -42,9 +44,11 @@ fn a_message_reaches_all_subscribers_and_a_topic_ends_with_the_last() {
                 (&json!(here.peer), &json!(str::from_utf8(data).ok()))
             );
         }
+
         peers_are(json!([]));
         assert_eq!(there.ok(&["pubsub", "ls"]), b"");
     }
+
     assert_eq!(
         here.json(&["pubsub", "peers"])["peers"],
         json!([there.peer])
@@ -61,6 +65,7 @@ fn the_topics_of_the_cluster_and_wrong_messages_are_refused() {
             .as_str()
             .unwrap()
     );
+
     for command in ["pub", "sub", "peers"] {
         assert!(
             node.fails(&["pubsub", command, &tasks])
@@ -73,6 +78,7 @@ fn the_topics_of_the_cluster_and_wrong_messages_are_refused() {
             "{command}"
         );
     }
+
     assert!(
         node.fails(&["pubsub", "pub", "news", &file(node, &[0; (64 << 10) + 1])])
             .contains("65536")
@@ -86,6 +92,7 @@ fn the_topics_of_the_cluster_and_wrong_messages_are_refused() {
             .2
             .contains("multibase")
     );
+
     assert_eq!(
         node.json(&["task", "submit", "noop", "--wait"])["state"],
         "completed"

@@ -16,7 +16,9 @@ use std::{
 };
 
 use crate::batches;
-use crate::common::{Daemon, Start, binary, eventually, http, loudly, with_role};
+use crate::common::{
+    Daemon, JSON, Start, binary, eventually, http, loudly, text_at, until, with_role,
+};
 use ipfs_kit::{
     cluster::state::{FEATURE_LEVEL, KvTables, StateReader},
     store::{Repo, StoreOptions},
@@ -42,9 +44,10 @@ fn unpacked(release: &str, folders: &[&str]) -> Option<(tempfile::TempDir, Value
         .output()
         .is_ok_and(|out| out.status.success())
     {
-        loudly("what released builds stored was NOT opened: there is no xz to unpack it with");
+        loudly("SKIPPED: there is no xz to unpack the repos of released builds");
         return None;
     }
+
     let dir = tempfile::tempdir().unwrap();
     let archive = fixture(&format!("{release}.tar.xz"));
     let status = Command::new("tar")
@@ -56,6 +59,7 @@ fn unpacked(release: &str, folders: &[&str]) -> Option<(tempfile::TempDir, Value
         .status()
         .unwrap();
     assert!(status.success());
+
     let expected = std::fs::read(fixture(&format!("{release}.json"))).unwrap();
     Some((dir, serde_json::from_slice(&expected).unwrap()))
 }
@@ -87,12 +91,14 @@ fn open_peer(release: &str) {
     let Some((dir, expected)) = unpacked(release, &["peer"]) else {
         return;
     };
+
     let repo = dir.path().join("peer");
     let expected = &expected["peer"];
     let json = |args: &[&str]| -> Value {
         serde_json::from_slice(&run(&repo, &[args, &["--format", "json"]].concat())).unwrap()
     };
-    let said = |key: &str| expected[key].as_str().unwrap();
+    let recorded = |key: &str| expected[key].as_str().unwrap();
+
     assert_eq!(json(&["id"])["id"], expected["id"]);
     let pins = String::from_utf8(run(&repo, &["pin", "ls"])).unwrap();
     let pins: BTreeSet<&str> = pins.lines().collect();
@@ -103,22 +109,25 @@ fn open_peer(release: &str) {
         .map(|pin| pin.as_str().unwrap())
         .collect();
     assert_eq!(pins, listed);
+
     run(&repo, &["pin", "verify"]);
     run(&repo, &["repo", "verify"]);
     assert_eq!(json(&["files", "stat", "/"])["cid"], expected["tree"]);
     assert_eq!(
         run(&repo, &["files", "read", "/work/2026/note"]),
-        said("note").as_bytes()
+        recorded("note").as_bytes()
     );
-    let large = run(&repo, &["cat", &format!("{}/large.bin", said("root"))]);
+
+    let large = run(&repo, &["cat", &format!("{}/large.bin", recorded("root"))]);
     assert_eq!(
         data_encoding::HEXLOWER.encode(&Sha256::digest(large)),
-        said("large_sha256")
+        recorded("large_sha256")
     );
     assert_eq!(
-        json(&["dag", "get", said("value")])["to"],
-        json!({ "/": said("direct") })
+        json(&["dag", "get", recorded("value")])["to"],
+        json!({ "/": recorded("direct") })
     );
+
     let stat = json(&["repo", "stat"]);
     assert_eq!(
         (&stat["num_objects"], &stat["storage_max"]),
@@ -127,17 +136,17 @@ fn open_peer(release: &str) {
 }
 
 /// Whether a response contains everything expected; later builds may add fields.
-fn says(answer: &Value, expected: &Value) -> bool {
+fn includes(answer: &Value, expected: &Value) -> bool {
     match (answer, expected) {
         (Value::Object(answer), Value::Object(expected)) => expected
             .iter()
-            .all(|(key, value)| answer.get(key).is_some_and(|found| says(found, value))),
+            .all(|(key, value)| answer.get(key).is_some_and(|found| includes(found, value))),
         (Value::Array(answer), Value::Array(expected)) => {
             answer.len() == expected.len()
                 && answer
                     .iter()
                     .zip(expected)
-                    .all(|(found, value)| says(found, value))
+                    .all(|(found, value)| includes(found, value))
         }
         _ => answer == expected,
     }
@@ -145,12 +154,12 @@ fn says(answer: &Value, expected: &Value) -> bool {
 
 /// Repeats a command until its JSON contains everything expected: members report copies and
 /// exchange records later.
-fn eventually_says(what: &str, expected: &Value, run: impl Fn() -> Output) -> Value {
+fn eventually_includes(what: &str, expected: &Value, run: impl Fn() -> Output) -> Value {
     let mut previous = None;
     eventually(&format!("{what} says {expected}"), || {
         let out = run();
         let answer: Value = serde_json::from_slice(&out.stdout).unwrap_or_default();
-        if out.status.success() && says(&answer, expected) {
+        if out.status.success() && includes(&answer, expected) {
             return Some(answer);
         }
 
@@ -178,12 +187,7 @@ fn work(daemon: &Daemon) {
 /// Runs a task, then batches, each in one request, which only current builds take.
 fn work_in_one_request(daemon: &Daemon) {
     let order = json!({"kind": "noop", "wait_ms": 20_000}).to_string();
-    let (.., body) = http(
-        daemon,
-        "POST /api/v1/tasks",
-        &[("Content-Type", "application/json")],
-        order,
-    );
+    let (.., body) = http(daemon, "POST /api/v1/tasks", &[JSON], order);
     assert_eq!(
         serde_json::from_str::<Value>(&body).unwrap()["state"],
         "completed",
@@ -203,7 +207,7 @@ fn work_in_one_request(daemon: &Daemon) {
     }
 }
 
-fn raised(status: &Value) -> bool {
+fn has_current_level(status: &Value) -> bool {
     status["feature_level"] == FEATURE_LEVEL
 }
 
@@ -229,6 +233,7 @@ fn clock_of(repo: &Path) -> (&'static str, String) {
         .unwrap()
         .elapsed()
         .unwrap_or_default();
+
     let library = repo.with_extension("so");
     let back = format!("-DBACK_SECONDS={}", age.as_secs().saturating_sub(60));
     let built = Command::new("cc")
@@ -249,7 +254,9 @@ fn open_cluster(release: &str) {
     let Some((dir, expected)) = unpacked(release, &["m1", "m2", "m3", "w1"]) else {
         return;
     };
-    let (expected, answers) = (&expected["cluster"], &expected["answers"]);
+
+    let answers = &expected["answers"];
+    let expected = &expected["cluster"];
     let (variable, clock) = clock_of(&dir.path().join("m1"));
     let daemons = PORTS.map(|(name, port)| {
         // Another checkout may run this test at the same time.
@@ -268,33 +275,39 @@ fn open_cluster(release: &str) {
             },
         )
     });
+
     let [first, .., worker] = &daemons;
     let members = &expected["status"]["members"];
     let status = first.status_when("all are alive", |s| {
-        s["leader"].is_string() && says(&s["members"], members)
+        s["leader"].is_string() && includes(&s["members"], members)
     });
     assert_eq!(status["cluster"], expected["status"]["cluster"]);
     assert!(index(&status, "applied") >= index(&expected["status"], "applied"));
+
     for daemon in &daemons {
         for task in ["counted", "last"] {
             let id = expected[task]["id"].as_str().unwrap();
             let answer = daemon.json(&["task", "status", id]);
             assert!(
-                says(&answer, &expected[task]),
+                includes(&answer, &expected[task]),
                 "{answer} is not {}",
                 expected[task]
             );
         }
     }
+
     let counted = expected["counted"]["id"].as_str().unwrap();
     assert_eq!(
         first.ok(&["task", "result", counted]),
         expected["result"].as_str().unwrap().as_bytes()
     );
+
     work(worker);
     work_in_one_request(worker);
+
     // All masters run the current build.
-    worker.status_when("the feature level rises", raised);
+    worker.status_when("the feature level rises", has_current_level);
+
     // Each key is a member's name and a command.
     for (asked, expected) in answers.as_object().into_iter().flatten() {
         let words: Vec<&str> = asked.split(' ').collect();
@@ -303,10 +316,11 @@ fn open_cluster(release: &str) {
             .position(|(name, _)| *name == words[0])
             .unwrap()];
         let args = [&words[1..], &["--format", "json"]].concat();
-        eventually_says(&format!("{release}: {asked}"), expected, || {
+        eventually_includes(&format!("{release}: {asked}"), expected, || {
             daemon.run(&args)
         });
     }
+
     for pin in answers["m1 cluster pin ls"]["pins"]
         .as_array()
         .into_iter()
@@ -316,6 +330,7 @@ fn open_cluster(release: &str) {
         // The export fails if a block is lost.
         first.ok(&["dag", "export", pin["cid"].as_str().unwrap()]);
     }
+
     if let Some(log) = answers.get("m1 dataset log weather") {
         dataset_continues(worker, log);
     }
@@ -326,6 +341,7 @@ fn open_cluster(release: &str) {
             expected["counted"]["result"].as_str().unwrap(),
         );
     }
+
     for daemon in daemons {
         daemon.stop();
     }
@@ -346,15 +362,19 @@ fn outlasts_an_owner(master: &Daemon, released: &Value) {
     };
 
     // Each is null for a release that did not have it.
-    let details = json!({"name": released["name"], "expires_ms": released["expires_ms"], "owner": released["owner"]});
+    let details = json!({
+        "name": released["name"],
+        "expires_ms": released["expires_ms"],
+        "owner": released["owner"],
+    });
     let before = pinned();
-    assert!(says(&before, &details), "{before}");
+    assert!(includes(&before, &details), "{before}");
 
     for command in ["add", "rm"] {
         master.json(&["cluster", "pin", command, cid, "--owner", "job"]);
     }
     let after = pinned();
-    assert!(says(&after, &details), "{after}");
+    assert!(includes(&after, &details), "{after}");
     assert!(
         ["created_ms", "target", "labels"]
             .iter()
@@ -371,7 +391,7 @@ fn dataset_continues(member: &Daemon, log: &Value) {
 
     let pushed = member.json(&["dataset", "push", "weather", path]);
     assert!(
-        says(
+        includes(
             &pushed,
             &json!({"version": 3, "cid": log["versions"][1]["cid"]})
         ),
@@ -403,7 +423,7 @@ struct Mixed {
 }
 
 impl Mixed {
-    /// `None` without the old binary.
+    /// An empty cluster; `None`, with a notice, without the old binary.
     fn new() -> Option<Mixed> {
         let Ok(released) = std::env::var("IPFS_KIT_RELEASED") else {
             loudly("SKIPPED: members of two builds together; tests/rigs/released.sh runs them");
@@ -419,7 +439,7 @@ impl Mixed {
     /// Starts a node of the old or the current build; it joins with `join` unless it is a member.
     fn start(&self, name: &str, old: bool, join: Option<(&Daemon, &str)>) -> Daemon {
         self.try_start(name, old, join)
-            .unwrap_or_else(|said| panic!("{name} did not start: {said}"))
+            .unwrap_or_else(|printed| panic!("{name} did not start: {printed}"))
     }
 
     fn try_start(
@@ -452,9 +472,10 @@ impl Mixed {
         let Some((by, role)) = join else {
             return Daemon::try_start(&repo, &plain);
         };
-        let token = by.json(&["cluster", "token", "create", "--role", role]);
+
+        let token = by.join_token(role);
         let address = by.address();
-        let join = Some((address.as_str(), token["token"].as_str().unwrap(), role));
+        let join = Some((address.as_str(), token.as_str(), role));
         Daemon::try_start(&repo, &Start { join, ..plain })
     }
 }
@@ -469,29 +490,39 @@ fn voters(count: usize) -> impl Fn(&Value) -> bool {
     }
 }
 
+/// A master of either build.
+struct Master {
+    name: &'static str,
+    is_old: bool,
+    daemon: Daemon,
+}
+
 /// Restarts leaders until a master of the `wanted` build leads.
-fn lead_by(mixed: &Mixed, masters: &mut [(&str, bool, Daemon)], wanted: bool) {
+fn lead_by(mixed: &Mixed, masters: &mut [Master], wanted: bool) {
     for _ in 0..20 {
-        let status = masters[0].2.status_when("all vote and one leads", |s| {
-            s["leader"].is_string() && voters(3)(s)
-        });
+        let status = masters[0]
+            .daemon
+            .status_when("all vote and one leads", |s| {
+                s["leader"].is_string() && voters(3)(s)
+            });
         let at = masters
             .iter()
-            .position(|(.., daemon)| status["leader"] == daemon.peer.as_str())
+            .position(|master| status["leader"] == master.daemon.peer.as_str())
             .unwrap();
-        let name = masters[at].0;
-        let old = masters[at].1;
+        let name = masters[at].name;
+        let old = masters[at].is_old;
         if old == wanted {
             return;
         }
-        stop(&mut masters[at].2);
+
+        stop(&mut masters[at].daemon);
         // A leader that restarts at once may stay the leader.
-        let gone = status["leader"].clone();
-        let other = &masters[(at + 1) % masters.len()].2;
+        let former_leader = status["leader"].clone();
+        let other = &masters[(at + 1) % masters.len()].daemon;
         other.status_when("another leads", |s| {
-            s["leader"].is_string() && s["leader"] != gone
+            s["leader"].is_string() && s["leader"] != former_leader
         });
-        masters[at].2 = mixed.start(name, old, None);
+        masters[at].daemon = mixed.start(name, old, None);
     }
     panic!("no master of the wanted build was ever elected");
 }
@@ -512,86 +543,101 @@ fn a_cluster_of_two_builds_works_during_a_rolling_upgrade() {
     let third = mixed.start("c", true, Some((&second, "master")));
     let old_worker = mixed.start("old-worker", true, Some((&second, "worker")));
     let new_worker = mixed.start("new-worker", false, Some((&first, "worker")));
-    let mut masters = [("a", true, first), ("b", false, second), ("c", true, third)];
+    let mut masters = [("a", true, first), ("b", false, second), ("c", true, third)].map(
+        |(name, is_old, daemon)| Master {
+            name,
+            is_old,
+            daemon,
+        },
+    );
+
     for leader_is_old in [true, false, true] {
         lead_by(&mixed, &mut masters, leader_is_old);
         for asked in masters
             .iter()
-            .map(|(.., daemon)| daemon)
+            .map(|master| &master.daemon)
             .chain([&old_worker, &new_worker])
         {
             work(asked);
         }
-        [&masters[1].2, &new_worker]
-            .into_iter()
-            .for_each(work_in_one_request);
+        work_in_one_request(&masters[1].daemon);
+        work_in_one_request(&new_worker);
     }
+
     // The first release has level 0, and does not say so.
-    let old_level = masters[0].2.json(&["cluster", "status"])["feature_level"]
+    let old_level = masters[0].daemon.json(&["cluster", "status"])["feature_level"]
         .as_u64()
         .unwrap_or(0);
     assert!(old_level <= FEATURE_LEVEL.into());
     assert_eq!(
-        masters[1].2.json(&["cluster", "status"])["feature_level"],
+        masters[1].daemon.json(&["cluster", "status"])["feature_level"],
         old_level
     );
+
     // Masters of both builds store an identical state.
-    for (.., daemon) in &mut masters {
-        stop(daemon);
+    for master in &mut masters {
+        stop(&mut master.daemon);
     }
     let states: Vec<_> = masters
         .iter()
-        .map(|(name, ..)| state_of(&mixed.dir.path().join(name)))
+        .map(|master| state_of(&mixed.dir.path().join(master.name)))
         .collect();
     assert_eq!(u64::from(states[0].0), old_level);
     assert!(states.windows(2).all(|two| two[0] == two[1]), "{states:?}");
+
     // A rolling upgrade; the feature level rises after the last master.
-    for (name, old, daemon) in &mut masters {
-        *daemon = mixed.start(name, *old, None);
+    for master in &mut masters {
+        master.daemon = mixed.start(master.name, master.is_old, None);
     }
     for at in [0, 2] {
-        masters[at].2.status_when("all vote", |s| {
+        masters[at].daemon.status_when("all vote", |s| {
             s["leader"].is_string()
                 && voters(3)(s)
                 && s["feature_level"].as_u64().unwrap_or(0) == old_level
         });
-        work(&masters[1].2);
-        stop(&mut masters[at].2);
-        masters[at] = (
-            masters[at].0,
-            false,
-            mixed.start(masters[at].0, false, None),
-        );
+        work(&masters[1].daemon);
+        stop(&mut masters[at].daemon);
+        masters[at].is_old = false;
+        masters[at].daemon = mixed.start(masters[at].name, false, None);
     }
-    for (.., daemon) in &masters {
-        daemon.status_when("the feature level rises by itself", raised);
+
+    for master in &masters {
+        master
+            .daemon
+            .status_when("the feature level rises by itself", has_current_level);
     }
     work(&old_worker);
     work(&new_worker);
     work_in_one_request(&new_worker);
-    work(&mixed.start("old-leecher", true, Some((&masters[0].2, "leecher"))));
+    work(&mixed.start("old-leecher", true, Some((&masters[0].daemon, "leecher"))));
+
     // A release of today's feature level may still be a master.
     if old_level == u64::from(FEATURE_LEVEL) {
-        return;
+        return loudly(
+            "SKIPPED: the refusal of an old master, because the release has today's feature level",
+        );
     }
+
     // Now the old build is rejected, as a new master and on an upgraded repo.
-    let said = mixed
-        .try_start("late", true, Some((&masters[0].2, "master")))
+    let error = mixed
+        .try_start("late", true, Some((&masters[0].daemon, "master")))
         .err()
         .expect("it was let in");
     assert!(
-        said.contains(&format!("feature level {FEATURE_LEVEL}")) && said.contains("upgrade it"),
-        "{said}"
+        error.contains(&format!("feature level {FEATURE_LEVEL}")) && error.contains("upgrade it"),
+        "{error}"
     );
-    stop(&mut masters[2].2);
-    let said = mixed.try_start("c", true, None).err().expect("it started");
+
+    stop(&mut masters[2].daemon);
+    let error = mixed.try_start("c", true, None).err().expect("it started");
     assert!(
-        said.contains("use a newer ipfs-kit") || said.contains("upgrade it"),
-        "{said}"
+        error.contains("use a newer ipfs-kit") || error.contains("upgrade it"),
+        "{error}"
     );
-    masters[2].2 = mixed.start("c", false, None);
-    masters[0].2.status_when("all vote again", voters(3));
-    work(&masters[2].2);
+
+    masters[2].daemon = mixed.start("c", false, None);
+    masters[0].daemon.status_when("all vote again", voters(3));
+    work(&masters[2].daemon);
 }
 
 #[test]
@@ -599,6 +645,7 @@ fn a_cluster_with_the_first_release_names_the_master_that_is_too_old_for_a_comma
     let Some(mixed) = Mixed::new() else { return };
     let master = mixed.start("master", true, None);
     master.json(&["cluster", "init"]);
+
     // Today's command line, after the binary was replaced.
     for command in [&["doctor"][..], &["task", "list"]] {
         assert!(
@@ -607,6 +654,7 @@ fn a_cluster_with_the_first_release_names_the_master_that_is_too_old_for_a_comma
                 .contains("the daemon may be of an earlier build")
         );
     }
+
     // Both stay: a stopped worker would make the cluster unhealthy.
     for member in &["worker", "leecher"].map(|role| mixed.start(role, false, Some((&master, role))))
     {
@@ -621,12 +669,12 @@ fn a_cluster_with_the_first_release_names_the_master_that_is_too_old_for_a_comma
             &["cluster", "alerts"],
             &["cluster", "config", "show"],
         ] {
-            let said = member.fails(command);
+            let error = member.fails(command);
             assert!(
-                said.contains(&format!("the member {} runs an earlier", master.peer)),
-                "{said}"
+                error.contains(&format!("the member {} runs an earlier", master.peer)),
+                "{error}"
             );
-            assert!(!said.contains("no leader"), "{said}");
+            assert!(!error.contains("no leader"), "{error}");
         }
     }
 }
@@ -637,18 +685,21 @@ fn a_cluster_with_the_first_release_keeps_no_copies_on_old_workers() {
     let master = mixed.start("master", false, None);
     master.json(&["cluster", "init"]);
     let old = ["old-1", "old-2"].map(|name| mixed.start(name, true, Some((&master, "worker"))));
+
     let task = master.json(&["task", "submit", "noop", "--wait"]);
-    let said = master.fails(&["task", "logs", task["id"].as_str().unwrap()]);
-    assert!(said.trim_end().ends_with("upgrade it first"), "{said}");
+    let error = master.fails(&["task", "logs", task["id"].as_str().unwrap()]);
+    assert!(error.trim_end().ends_with("upgrade it first"), "{error}");
+
     let added = |n: u8| {
         let file = mixed.dir.path().join("file");
         std::fs::write(&file, [n]).unwrap();
-        master.json(&["add", "--cluster", file.to_str().unwrap()])["cid"]
-            .as_str()
-            .unwrap()
-            .to_owned()
+        text_at(
+            &master.json(&["add", "--cluster", file.to_str().unwrap()]),
+            "cid",
+        )
     };
     let cids: Vec<String> = (0..8).map(added).collect();
+
     let held_by = |holder: &Daemon| {
         for cid in &cids {
             eventually("the only member that can has a copy", || {
@@ -660,6 +711,7 @@ fn a_cluster_with_the_first_release_keeps_no_copies_on_old_workers() {
             });
         }
     };
+
     held_by(&master);
     held_by(&mixed.start("new", false, Some((&master, "worker"))));
     let to_upgrade = format!("the worker {} runs an earlier", old[0].peer);
@@ -685,8 +737,8 @@ fn a_cluster_of_two_builds_gives_the_old_one_no_private_work() {
 
     let close = ["cluster", "config", "set", "cluster.private", "true"];
     let doctor = || String::from_utf8(master.run(&["doctor"]).stdout).unwrap();
-    eventually("the worker's release is known", || {
-        doctor().contains("passes the topics on").then_some(())
+    until("the worker's release is known", || {
+        doctor().contains("forwards the topics")
     });
     assert!(master.fails(&close).contains(&worker.peer));
 
@@ -699,12 +751,11 @@ fn a_cluster_of_two_builds_gives_the_old_one_no_private_work() {
     );
 
     let _worker = mixed.start("worker", true, None);
-    eventually("an alert opens", || {
+    until("an alert opens", || {
         master
             .json(&["cluster", "alerts"])
             .to_string()
             .contains("privacy-gap")
-            .then_some(())
     });
     master.status_when("the worker has no session", |status| {
         worker_is(status, "lost")

@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::common::{Daemon, Start, eventually};
+use crate::common::{Daemon, Start, binary, text_at, until};
 
 #[test]
 fn later_arguments_are_fetched_while_the_first_is_awaited() {
@@ -10,6 +10,7 @@ fn later_arguments_are_fetched_while_the_first_is_awaited() {
     let [provider, reader] = ["provider", "reader"]
         .map(|name| Daemon::start(&folder.path().join(name), &Start::default()));
     reader.ok(&["connect", &provider.address()]);
+
     let commands: [&[&str]; 5] = [
         &["cat"],
         &["ls"],
@@ -23,11 +24,12 @@ fn later_arguments_are_fetched_while_the_first_is_awaited() {
             let path = folder.path().join(format!("{name}-{number}"));
             fs::create_dir_all(&path).unwrap();
             fs::write(path.join("file"), path.to_str().unwrap()).unwrap();
-            provider.json(&[&["add", "-r", path.to_str().unwrap()], flags].concat())["cid"]
-                .as_str()
-                .unwrap()
-                .to_owned()
+            text_at(
+                &provider.json(&[&["add", "-r", path.to_str().unwrap()], flags].concat()),
+                "cid",
+            )
         };
+
         let first = add("first", &["--only-hash"]);
         let second = add("second", &[]);
         let paths = [&first, &second].map(|cid| {
@@ -38,6 +40,7 @@ fn later_arguments_are_fetched_while_the_first_is_awaited() {
             }
         });
         let arguments = [command, &[&paths[0], &paths[1]]].concat();
+
         let api = &reader.api;
         let is_fetched = || {
             reader
@@ -46,18 +49,15 @@ fn later_arguments_are_fetched_while_the_first_is_awaited() {
                 .success()
         };
         let read = std::thread::scope(|threads| {
-            let reading = threads.spawn(|| {
-                crate::common::binary()
-                    .args(["--api-url", api])
-                    .args(&arguments)
-                    .output()
-            });
-            eventually(&format!("{command:?} fetches its second argument"), || {
-                is_fetched().then_some(())
+            let reading =
+                threads.spawn(|| binary().args(["--api-url", api]).args(&arguments).output());
+            until(&format!("{command:?} fetches its second argument"), || {
+                is_fetched()
             });
             add("first", &[]);
             reading.join().unwrap().unwrap()
         });
+
         assert!(
             read.status.success(),
             "{command:?}: {}",

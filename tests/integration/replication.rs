@@ -7,7 +7,7 @@ use std::{
     process::Stdio,
 };
 
-use crate::common::{Cluster, Daemon, Start, binary, eventually, http};
+use crate::common::{Cluster, Daemon, Start, binary, eventually, http, text_at, timed, until};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
@@ -38,6 +38,7 @@ fn a_lost_workers_copies_are_made_elsewhere_and_serve_content() {
     }
     let master = &cluster.masters[0];
     master.json(&["cluster", "config", "set", "pins.repair_delay", "1"]);
+
     // The adding worker is no holder of its own; it goes as soon as others have copies.
     let author = cluster.workers.remove(0);
     let added = author.json(&["add", "-r", "--cluster", folder.path().to_str().unwrap()]);
@@ -66,7 +67,7 @@ fn a_lost_workers_copies_are_made_elsewhere_and_serve_content() {
         cluster.leecher.ok(&["cat", &format!("{cid}/4")]),
         vec![4; 600_000]
     );
-    let text = String::from_utf8(master.ok(&["cluster", "pin", "status", cid])).unwrap();
+    let text = master.text(&["cluster", "pin", "status", cid]);
     assert!(
         text.starts_with(&format!("{cid}: 2 of 2 copies\n")),
         "{text}"
@@ -82,12 +83,13 @@ fn a_copy_that_loses_blocks_is_made_complete_again() {
         .flat_map(u32::to_be_bytes)
         .collect::<Vec<_>>();
     std::fs::write(&file, &bytes).unwrap();
+
     let added = cluster.workers[0].json(&["add", "--cluster", file.to_str().unwrap()]);
     let cid = added["cid"].as_str().unwrap();
     two_copies(&cluster.masters[0], cid, None);
     let complete = |worker: &Daemon| {
-        eventually("the copy is complete", || {
-            (worker.run(&["--offline", "cat", cid]).stdout == bytes).then_some(())
+        until("the copy is complete", || {
+            worker.run(&["--offline", "cat", cid]).stdout == bytes
         });
     };
 
@@ -127,6 +129,7 @@ fn two_daemons_on_copies_of_one_repo_open_an_alert() {
             .unwrap()
             .success()
     );
+
     let _worker = cluster.restart(&repo);
     let clone = cluster.restart(&copy);
     let open = || {
@@ -135,9 +138,10 @@ fn two_daemons_on_copies_of_one_repo_open_an_alert() {
             .to_string()
             .contains("member-duplicated")
     };
-    eventually("the alert opens", || open().then_some(()));
+
+    until("the alert opens", || open());
     clone.kill();
-    eventually("the alert closes", || (!open()).then_some(()));
+    until("the alert closes", || !open());
 }
 
 #[test]
@@ -146,10 +150,11 @@ fn pins_are_named_by_paths_and_removing_an_unknown_one_fails() {
     let master = &cluster.masters[0];
     let folder = tempfile::tempdir().unwrap();
     std::fs::write(folder.path().join("file"), "pinned by its path").unwrap();
-    let root = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let root = text_at(
+        &master.json(&["add", "-r", folder.path().to_str().unwrap()]),
+        "cid",
+    );
+
     let path = format!("{root}/file");
     let cid = master.json(&["cluster", "pin", "add", &path])["added"][0].clone();
     assert_ne!(cid, root.as_str());
@@ -182,6 +187,7 @@ fn next_request(api: &TcpListener) -> (TcpStream, String) {
         .map(Result::unwrap)
         .take_while(|line| !line.is_empty())
         .collect();
+
     let length = head
         .iter()
         .find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
@@ -204,6 +210,7 @@ fn the_status_of_several_pins_is_asked_at_once() {
         )
         .unwrap();
     };
+
     for command in [&["add", "--wait"][..], &["rm"]] {
         let api = TcpListener::bind("127.0.0.1:0").unwrap();
         api.set_nonblocking(true).unwrap();
@@ -218,6 +225,7 @@ fn the_status_of_several_pins_is_asked_at_once() {
             .args(command)
             .args(&cids);
         let child = child.stdout(Stdio::piped()).spawn().unwrap();
+
         let change = || respond(next_request(&api).0, json!({"cids": cids}));
         if command[0] == "add" {
             change();
@@ -227,12 +235,20 @@ fn the_status_of_several_pins_is_asked_at_once() {
             let cid = cids.iter().find(|cid| line.contains(*cid)).unwrap();
             respond(
                 stream,
-                json!({"cid": cid, "replicated": true, "complete": 1, "min": 1, "target": 0, "copies": []}),
+                json!({
+                    "cid": cid,
+                    "replicated": true,
+                    "complete": 1,
+                    "min": 1,
+                    "target": 0,
+                    "copies": [],
+                }),
             );
         }
         if command[0] == "rm" {
             change();
         }
+
         let printed = String::from_utf8(child.wait_with_output().unwrap().stdout).unwrap();
         assert_eq!(printed.lines().count(), cids.len(), "{printed}");
         assert!(
@@ -250,6 +266,7 @@ fn a_wait_for_copies_of_missing_content_ends_at_its_time_limit() {
     let cluster = Cluster::start(1, 0);
     let master = &cluster.masters[0];
     let missing = "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nm";
+
     let error = master.fails(&[
         "cluster",
         "pin",
@@ -276,10 +293,8 @@ fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
     let worker = &cluster.workers[0];
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "one copy").unwrap();
-    let cid = master.json(&["add", file.path().to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let cid = text_at(&master.json(&["add", file.path().to_str().unwrap()]), "cid");
+
     master.json(&["cluster", "drain", &master.peer]);
     master.json(&["cluster", "pin", "add", &cid, "--wait"]);
     assert_eq!(
@@ -301,11 +316,8 @@ fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
     assert!(alerts.next().is_some());
     master.json(&["cluster", "drain", &worker.peer]);
     assert!(alerts.any(|line| line.contains("still holds")));
-    let mut stream = std::net::TcpStream::connect(format!(
-        "127.0.0.1:{}",
-        master.api.split('/').nth(4).unwrap()
-    ))
-    .unwrap();
+
+    let mut stream = master.connect();
     stream
         .write_all(b"GET /api/v1/cluster/alerts/events HTTP/1.1\r\nHost: localhost\r\n\r\n")
         .unwrap();
@@ -318,11 +330,14 @@ fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
             .take(20)
             .any(|event| event["opened"]["name"] == "draining")
     );
+
     watch.kill().unwrap();
     watch.wait().unwrap();
-    let status = String::from_utf8(master.ok(&["cluster", "status"])).unwrap();
+
+    let status = master.text(&["cluster", "status"]);
     assert!(
-        status.starts_with("health     needs attention") && status.contains("the drained"),
+        status.starts_with("health     needs attention")
+            && status.contains("is draining and still holds"),
         "{status}"
     );
     let metrics = http(master, "GET /metrics", &[], "").2;
@@ -359,23 +374,23 @@ fn a_pin_has_the_copies_that_its_flags_ask_for() {
         };
         *member = Daemon::start(&member.repo, &start);
     };
+
     let master = &mut cluster.masters[0];
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "three copies").unwrap();
     let path = file.path().to_str().unwrap();
+
     assert!(
         master
             .fails(&["add", "--copies", "2", "--min-copies", "3", path])
             .contains("ascending order")
     );
-    let cid = master.json(&["add", "--copies", "1", path])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let cid = text_at(&master.json(&["add", "--copies", "1", path]), "cid");
     assert_eq!(
         master.json(&["cluster", "pin", "status", &cid])["target"],
         1
     );
+
     let added = master.json(&[
         "cluster",
         "pin",
@@ -388,25 +403,24 @@ fn a_pin_has_the_copies_that_its_flags_ask_for() {
         "--wait",
     ]);
     assert_eq!(added["pins"][0]["complete"], 3);
+
     restart(master, &|| {});
-    eventually("the master knows the copies again", || {
+    until("the master knows the copies again", || {
         let status = master.run(&["cluster", "pin", "status", &cid]).stdout;
-        String::from_utf8(status)
-            .unwrap()
-            .contains("3 of 3 copies")
-            .then_some(())
+        String::from_utf8(status).unwrap().contains("3 of 3 copies")
     });
     for worker in &cluster.workers {
         worker.json(&["repo", "gc"]);
         assert_eq!(worker.ok(&["--offline", "cat", &cid]), b"three copies");
     }
+
     restart(&mut cluster.workers[0], &|| {
         drop(master.json(&["cluster", "pin", "rm", &cid]))
     });
     for worker in &cluster.workers {
-        eventually("the copy is dropped", || {
+        until("the copy is dropped", || {
             worker.json(&["repo", "gc"]);
-            (!worker.run(&["--offline", "cat", &cid]).status.success()).then_some(())
+            !worker.run(&["--offline", "cat", &cid]).status.success()
         });
     }
     assert!(
@@ -423,24 +437,25 @@ fn cid_base_changes_how_cluster_pins_are_printed_but_not_what_is_pinned() {
     let master = &cluster.masters[0];
     std::fs::write(folder.path().join("file"), "content").unwrap();
     let path = folder.path().to_str().unwrap();
+
     let printed =
         master.json(&["add", "-r", "--cluster", "--cid-base", "base32", path])["cid"].clone();
-    let root = master.json(&["add", "-r", path])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let root = text_at(&master.json(&["add", "-r", path]), "cid");
     assert_eq!(roots(master, &[]), [json!({"cid": root})]);
     assert_eq!(
         roots(master, &["--cid-base", "base32"]),
         [json!({"cid": printed})]
     );
     assert_ne!(printed, root);
+
     let printed = printed.as_str().unwrap();
     master.json(&["cluster", "pin", "status", printed]);
+
     // Without the flag it is another pin, which a repeated removal must not take for this one.
     master.fails(&["cluster", "pin", "rm", printed]);
     master.json(&["cluster", "pin", "rm", "--cid-base", "base32", printed]);
     assert_eq!(master.json(&["cluster", "pin", "ls"])["pins"], json!([]));
+
     let file = format!("{root}/file");
     master.json(&["cluster", "pin", "add", "--cid-base", "base32", &file]);
     master.json(&["cluster", "pin", "status", &file]);
@@ -450,10 +465,7 @@ fn cid_base_changes_how_cluster_pins_are_printed_but_not_what_is_pinned() {
 fn stored(at: &Daemon, bytes: impl AsRef<[u8]>) -> String {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, bytes).unwrap();
-    let cid = at.json(&["add", file.path().to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let cid = text_at(&at.json(&["add", file.path().to_str().unwrap()]), "cid");
     at.json(&["unpin", &cid]);
     cid
 }
@@ -481,12 +493,12 @@ fn masters_hold_the_copies_for_which_workers_are_too_few() {
     let cid = stored(master, "two copies");
     master.json(&["cluster", "pin", "add", &cid]);
     two_copies(master, &cid, None);
+
     master.json(&["cluster", "set-role", &joiner.peer, "worker"]);
-    eventually("the worker has one of two", || {
-        two_copies(master, &cid, None)
-            .contains(&joiner.peer)
-            .then_some(())
+    until("the worker has one of two", || {
+        two_copies(master, &cid, None).contains(&joiner.peer)
     });
+
     // A new pool has its holders only after further steps of the placement.
     master.json(&[
         "cluster",
@@ -498,10 +510,10 @@ fn masters_hold_the_copies_for_which_workers_are_too_few() {
         "--wait",
     ]);
     two_copies(master, &cid, None);
-    cluster
-        .masters
-        .iter()
-        .for_each(|master| drop(master.json(&["repo", "gc"])));
+
+    for master in cluster.masters.iter() {
+        master.json(&["repo", "gc"]);
+    }
     joiner.child.kill().unwrap();
     assert!(
         cluster
@@ -520,15 +532,17 @@ fn pins_below_their_target_show_in_warnings_health_gauges_and_lists() {
     master.json(&["cluster", "pin", "add", &cid, missing]);
     two_copies(master, &cid, None);
     assert_eq!(pins_in(&cluster.leecher, "pinned"), [json!({"cid": cid})]);
-    let said = master
+
+    let printed = master
         .run(&["cluster", "remove", "--force", &cluster.workers[0].peer])
         .stderr;
-    let said = String::from_utf8(said).unwrap();
-    let counts = "2 pins are below the target of copies (1 without any)";
-    assert!(said.contains(counts), "{said}");
+    let printed = String::from_utf8(printed).unwrap();
+    let counts = "2 pins are under-replicated (1 without any copy)";
+    assert!(printed.contains(counts), "{printed}");
     master.status_when("an alert", |status| {
         status["healthy"] == false && status.to_string().contains(counts)
     });
+
     let metrics = http(master, "GET /metrics", &[], "").2;
     assert!(
         metrics.contains("pins_under_replicated 2") && metrics.contains("pins_unavailable 1"),
@@ -536,6 +550,7 @@ fn pins_below_their_target_show_in_warnings_health_gauges_and_lists() {
     );
     assert_eq!(pins_in(master, "under-replicated").len(), 2);
     assert_eq!(pins_in(master, "unavailable"), [json!({"cid": missing})]);
+
     master.json(&["cluster", "pin", "rm", missing]);
     master.json(&["cluster", "config", "set", "pins.target_copies", "1"]);
     master.status_when("no alert", |status| status["healthy"] == true);
@@ -553,6 +568,7 @@ fn a_master_fills_in_for_a_full_worker_and_the_cluster_is_healthy() {
     };
     let full = Daemon::start(&repo, &start);
     let master = &cluster.masters[0];
+
     let cid = stored(
         master,
         (0..1_000_000u32)
@@ -567,6 +583,7 @@ fn a_master_fills_in_for_a_full_worker_and_the_cluster_is_healthy() {
             .to_string()
             .contains("\"disk_total\":2097152")
     );
+
     // Once this pin's alert has come and gone, the first pin has been counted too.
     let other = stored(master, "too few members");
     master.json(&["cluster", "pin", "add", &other, "--copies", "4"]);
@@ -589,13 +606,15 @@ fn available_pins_pass_ten_thousand_that_no_peer_has() {
         .chain(cids.iter().map(String::as_str))
         .collect();
     master.ok(&add);
-    let first = crate::common::timed(|| two_copies(master, &among, None)).1;
+    let first = timed(|| two_copies(master, &among, None)).1;
+
     let behind = stored(master, vec![7; 600_000]);
     master.json(&["cluster", "pin", "add", &behind]);
     println!(
         "copied after {first:?} and {:?}",
-        crate::common::timed(|| two_copies(master, &behind, None)).1
+        timed(|| two_copies(master, &behind, None)).1
     );
+
     assert!(pins_in(master, "queued").len() > 9_000);
     assert_eq!(pins_in(master, "pinned").len(), 2);
 }
@@ -648,7 +667,16 @@ fn no_request_waits_for_copies_beyond_the_timeout() {
         "4s",
     ]);
     let mut child = command.stderr(Stdio::null()).spawn().unwrap();
-    let body = json!({"cids": ["pin"], "cid": "pin", "replicated": false, "complete": 0, "min": 1, "target": 1, "copies": []});
+
+    let body = json!({
+        "cids": ["pin"],
+        "cid": "pin",
+        "replicated": false,
+        "complete": 0,
+        "min": 1,
+        "target": 1,
+        "copies": [],
+    });
     // Each answer comes at once, so the waits have to become shorter than half the timeout.
     loop {
         let (mut stream, line) = next_request(&api);

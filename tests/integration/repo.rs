@@ -1,47 +1,29 @@
 //! Tests of `repo` on the command line and `/api/v0`: statistics, garbage collection, storage
 //! limit, verification.
 
-use std::{path::Path, process::Output};
+use std::path::Path;
 
-use crate::common::{Daemon, Start, binary, eventually};
+use crate::common::{Daemon, Start, ok_on, run_on, text_at, until};
 use serde_json::{Value, json};
 
-fn offline(repo: &Path, args: &[&str]) -> Output {
-    binary()
-        .arg("--repo")
-        .arg(repo)
-        .args(args)
-        .output()
-        .unwrap()
-}
-
-fn text(repo: &Path, args: &[&str]) -> String {
-    let output = offline(repo, args);
-    assert!(
-        output.status.success(),
-        "{args:?}: {}",
-        String::from_utf8_lossy(&output.stderr)
-    );
-    String::from_utf8(output.stdout).unwrap()
-}
-
 fn json(repo: &Path, args: &[&str]) -> Value {
-    serde_json::from_str(&text(repo, &[&["--format", "json"], args].concat())).unwrap()
+    serde_json::from_str(&ok_on(repo, &[&["--format", "json"], args].concat())).unwrap()
 }
 
 #[test]
 fn repo_stat_works_with_and_without_a_daemon() {
-    let place = tempfile::tempdir().unwrap();
-    let repo = place.path().join("repo");
-    let file = place.path().join("file");
-    text(&repo, &["init"]);
+    let temp = tempfile::tempdir().unwrap();
+    let repo = temp.path().join("repo");
+    let file = temp.path().join("file");
+    ok_on(&repo, &["init"]);
     let empty = json(&repo, &["repo", "stat"]);
     assert_eq!(
         (&empty["num_objects"], &empty["version"]),
         (&json!(0), &json!("fs-repo@2"))
     );
+
     std::fs::write(&file, vec![7; 600_000]).unwrap();
-    text(&repo, &["add", file.to_str().unwrap()]);
+    ok_on(&repo, &["add", file.to_str().unwrap()]);
     let full = json(&repo, &["repo", "stat"]);
     // Two chunks, because the first two are equal, and the root.
     assert_eq!(full["num_objects"], json!(3));
@@ -49,37 +31,33 @@ fn repo_stat_works_with_and_without_a_daemon() {
         full["repo_size"].as_u64().unwrap() > 262_144 + 75_712,
         "{full}"
     );
+
     let sizes = json(&repo, &["repo", "stat", "--size-only"]);
     assert_eq!(
         sizes.as_object().unwrap().keys().collect::<Vec<_>>(),
         ["repo_size", "storage_max"]
     );
-    let lines = text(&repo, &["repo", "stat"]);
+    let lines = ok_on(&repo, &["repo", "stat"]);
     assert!(lines.starts_with("NumObjects: 3\nRepoSize:   "), "{lines}");
-    assert!(text(&repo, &["repo", "stat", "-s", "-H"]).contains("iB\n"));
+    assert!(ok_on(&repo, &["repo", "stat", "-s", "-H"]).contains("iB\n"));
+
     assert_eq!(
-        text(&repo, &["repo", "version"]),
+        ok_on(&repo, &["repo", "version"]),
         "ipfs repo version fs-repo@2\n"
     );
-    assert_eq!(text(&repo, &["repo", "version", "-q"]), "fs-repo@2\n");
+    assert_eq!(ok_on(&repo, &["repo", "version", "-q"]), "fs-repo@2\n");
     assert_eq!(json(&repo, &["repo", "version"]), json!({"version": "2"}));
     assert_eq!(
         json(&repo, &["repo", "migrate"]),
         json!({"from": 2, "to": 2, "steps": []})
     );
     assert!(
-        !offline(&repo, &["repo", "migrate", "--to", "3"])
+        !run_on(&repo, &["repo", "migrate", "--to", "3"])
             .status
             .success()
     );
 
-    let daemon = Daemon::start(
-        &repo,
-        &Start {
-            namespace: "repo",
-            ..Start::default()
-        },
-    );
+    let daemon = Daemon::start(&repo, &Start::in_namespace("repo"));
     let served = daemon.json(&["repo", "stat"]);
     assert_eq!(served["num_objects"], full["num_objects"]);
     assert_eq!(served["repo_path"], json!(repo.to_str().unwrap()));
@@ -87,27 +65,19 @@ fn repo_stat_works_with_and_without_a_daemon() {
 
 #[test]
 fn repo_gc_removes_unpinned_blocks() {
-    let place = tempfile::tempdir().unwrap();
+    let temp = tempfile::tempdir().unwrap();
     let file = |name: &str, bytes: usize| {
-        let at = place.path().join(name);
+        let at = temp.path().join(name);
         std::fs::write(&at, name.repeat(bytes / name.len())).unwrap();
         at.to_str().unwrap().to_owned()
     };
-    let daemon = Daemon::start(
-        &place.path().join("repo"),
-        &Start {
-            namespace: "repo",
-            ..Start::default()
-        },
+
+    let daemon = Daemon::start(&temp.path().join("repo"), &Start::in_namespace("repo"));
+    let pinned = text_at(&daemon.json(&["add", &file("pinned", 400_000)]), "cid");
+    let seen = text_at(
+        &daemon.json(&["add", "--no-pin", &file("seen", 4000)]),
+        "cid",
     );
-    let pinned = daemon.json(&["add", &file("pinned", 400_000)])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    let seen = daemon.json(&["add", "--no-pin", &file("seen", 4000)])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
     daemon.ok(&[
         "files",
         "cp",
@@ -125,9 +95,10 @@ fn repo_gc_removes_unpinned_blocks() {
     assert_eq!(daemon.json(&["repo", "gc"]), json!({"removed": []}));
     let read = daemon.ok(&["cat", &pinned]);
     assert_eq!(read, std::fs::read(file("pinned", 400_000)).unwrap());
+
     daemon.ok(&["files", "rm", "/seen"]);
     daemon.ok(&["unpin", &pinned]);
-    let text = String::from_utf8(daemon.ok(&["repo", "gc", "--quiet"])).unwrap();
+    let text = daemon.text(&["repo", "gc", "--quiet"]);
     // The file's two chunks and root, what was in the files tree, a root of that, and the empty
     // root: it is known without being stored.
     assert_eq!(
@@ -137,13 +108,14 @@ fn repo_gc_removes_unpinned_blocks() {
         6,
         "{text}"
     );
+
     daemon.json(&["add", "--no-pin", &file("garbage", 70)]);
     assert!(daemon.ok(&["repo", "gc", "--silent"]).is_empty());
     assert_eq!(daemon.json(&["repo", "stat"])["num_objects"], json!(0));
 
     // With a missing block below a pin, nothing is removed, and the error is reported.
     let root = daemon.json(&["add", "-r", &{
-        let folder = place.path().join("folder");
+        let folder = temp.path().join("folder");
         std::fs::create_dir_all(folder.join("inner")).unwrap();
         std::fs::write(folder.join("inner/a"), "a").unwrap();
         folder.to_str().unwrap().to_owned()
@@ -156,6 +128,7 @@ fn repo_gc_removes_unpinned_blocks() {
         .trim_start_matches("/ipfs/")
         .to_owned();
     daemon.json(&["add", "--no-pin", &file("garbage", 70)]);
+
     let repo = daemon.stop();
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
@@ -167,7 +140,8 @@ fn repo_gc_removes_unpinned_blocks() {
             .unwrap();
         repo.close().await;
     });
-    let output = offline(&repo, &["repo", "gc", "--stream-errors"]);
+
+    let output = run_on(&repo, &["repo", "gc", "--stream-errors"]);
     let error = String::from_utf8(output.stderr).unwrap();
     assert!(
         !output.status.success() && output.stdout.is_empty() && error.contains(&inner),
@@ -182,9 +156,9 @@ fn repo_gc_removes_unpinned_blocks() {
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn the_storage_limit_holds_and_gc_frees_space() {
-    let place = tempfile::tempdir().unwrap();
+    let temp = tempfile::tempdir().unwrap();
     let file = |name: &str, bytes: usize| {
-        let at = place.path().join(name);
+        let at = temp.path().join(name);
         let mut state = bytes as u64 | 1;
         let mut noise = Vec::with_capacity(bytes);
         while noise.len() < bytes {
@@ -196,30 +170,34 @@ fn the_storage_limit_holds_and_gc_frees_space() {
         std::fs::write(&at, noise).unwrap();
         at.to_str().unwrap().to_owned()
     };
-    let settings = place.path().join("config.yaml");
+
+    let settings = temp.path().join("config.yaml");
     std::fs::write(
         &settings,
         "storage: {max: 4MB, segment_size: 4MiB, gc_watermark: 50}\n",
     )
     .unwrap();
-    let repo = place.path().join("repo");
+    let repo = temp.path().join("repo");
     let config = settings.to_str().unwrap().to_owned();
-    let limited = |args: &[&str]| offline(&repo, &[&["--config", &config], args].concat());
+    let limited = |args: &[&str]| run_on(&repo, &[&["--config", &config], args].concat());
     assert!(limited(&["init"]).status.success());
+
     let first = limited(&["add", "--format", "json", &file("first", 3_000_000)]);
     let first: Value = serde_json::from_slice(&first.stdout).unwrap();
     let first = first["cid"].as_str().unwrap();
     let stat: Value =
         serde_json::from_slice(&limited(&["repo", "stat", "--format", "json"]).stdout).unwrap();
     assert_eq!(stat["storage_max"], json!(4_000_000));
+
     // Writes over the limit fail with advice; reading, removing, pins and the files tree still
     // work.
     let refused = limited(&["add", &file("second", 1_500_000)]);
     let text = String::from_utf8(refused.stderr).unwrap();
     assert!(!refused.status.success(), "{text}");
-    for word in ["4000000 bytes", "repo gc", "unpin", "storage.max"] {
+    for word in ["of 3.8 MiB used", "repo gc", "unpin", "storage.max"] {
         assert!(text.contains(word), "{text}");
     }
+
     assert_eq!(
         limited(&["cat", first]).stdout,
         std::fs::read(file("first", 3_000_000)).unwrap()
@@ -248,14 +226,11 @@ fn the_storage_limit_holds_and_gc_frees_space() {
             ..Start::default()
         },
     );
+
     for number in 0..6 {
         let at = file("more", 1_000_000 + number);
-        eventually("there is space", || {
-            daemon
-                .run(&["add", "--no-pin", &at])
-                .status
-                .success()
-                .then_some(())
+        until("there is space", || {
+            daemon.run(&["add", "--no-pin", &at]).status.success()
         });
     }
 }
@@ -265,11 +240,11 @@ fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
-        let at = from.to_owned();
-        let to = to.join(entry.path().strip_prefix(at).unwrap());
-        match entry.path().is_dir() {
-            true => copy(&entry.path(), &to),
-            false => drop(std::fs::copy(entry.path(), to).unwrap()),
+        let to = to.join(entry.file_name());
+        if entry.path().is_dir() {
+            copy(&entry.path(), &to);
+        } else {
+            std::fs::copy(entry.path(), to).unwrap();
         }
     }
 }
@@ -277,13 +252,15 @@ fn copy(from: &Path, to: &Path) {
 /// Flips a bit of a file, at an offset after the bytes `after`.
 fn flip(file: &Path, at: usize, bit: u8, after: &[u8]) {
     let mut bytes = std::fs::read(file).unwrap();
-    let from = match after.is_empty() {
-        true => 0,
-        false => bytes
+    let from = if after.is_empty() {
+        0
+    } else {
+        bytes
             .windows(after.len())
             .position(|w| w == after)
-            .unwrap_or_else(|| panic!("{}", file.display())),
+            .unwrap_or_else(|| panic!("{}", file.display()))
     };
+
     bytes[from + at] ^= 1 << bit;
     std::fs::write(file, bytes).unwrap();
 }
@@ -291,30 +268,23 @@ fn flip(file: &Path, at: usize, bit: u8, after: &[u8]) {
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
-    let place = tempfile::tempdir().unwrap();
-    let repo = place.path().join("repo");
-    let file = place.path().join("file");
-    let daemon = Daemon::start(
-        &repo,
-        &Start {
-            namespace: "repo",
-            ..Start::default()
-        },
-    );
+    let temp = tempfile::tempdir().unwrap();
+    let repo = temp.path().join("repo");
+    let file = temp.path().join("file");
+    let daemon = Daemon::start(&repo, &Start::in_namespace("repo"));
     std::fs::write(&file, "a".repeat(300_000)).unwrap();
-    let pinned = daemon.json(&["add", file.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let pinned = text_at(&daemon.json(&["add", file.to_str().unwrap()]), "cid");
     let pinned: ipfs_kit::Cid = pinned.parse().unwrap();
     daemon.ok(&["files", "mkdir", "/folder"]);
     daemon.ok(&["cluster", "init"]);
     daemon.stop();
+
     // A key named "laptop", as an import leaves it.
     std::fs::create_dir(repo.join("keys")).unwrap();
     std::fs::copy(repo.join("identity.key"), repo.join("keys/nrqxa5dpoa.key")).unwrap();
     let sound = json(&repo, &["repo", "verify"]);
     assert_eq!(sound, json!({"damaged": []}));
+
     let cid = pinned.to_bytes();
     let segment = "blocks/00000001.seg";
     // The file, the position of the flipped bit, the text that reports it, and whether it is
@@ -351,16 +321,17 @@ fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
         ("storage_id", 3, 7, b"", "storage_id", false),
         ("version", 0, 0, b"", "version", false),
     ];
+
     for (number, (name, at, bit, after, named, rebuilt)) in flips.iter().enumerate() {
-        let damaged = place.path().join(number.to_string());
+        let damaged = temp.path().join(number.to_string());
         copy(&repo, &damaged);
         flip(&damaged.join(name), *at, *bit, after);
-        let first = offline(&damaged, &["repo", "verify", "--format", "json"]);
-        let told = String::from_utf8_lossy(&first.stdout).into_owned()
+        let first = run_on(&damaged, &["repo", "verify", "--format", "json"]);
+        let report = String::from_utf8_lossy(&first.stdout).into_owned()
             + &String::from_utf8_lossy(&first.stderr);
-        assert!(told.contains(named), "{name}: {told}");
-        assert_eq!(first.status.success(), *rebuilt, "{name}: {told}");
-        let second = offline(&damaged, &["repo", "verify", "--format", "json"]);
+        assert!(report.contains(named), "{name}: {report}");
+        assert_eq!(first.status.success(), *rebuilt, "{name}: {report}");
+        let second = run_on(&damaged, &["repo", "verify", "--format", "json"]);
         assert_eq!(
             second.status.success(),
             *rebuilt,
@@ -368,6 +339,7 @@ fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
             String::from_utf8_lossy(&second.stderr)
         );
     }
+
     // An invalid snapshot.
     std::fs::create_dir_all(repo.join("raft/snapshots")).unwrap();
     std::fs::write(
@@ -375,7 +347,7 @@ fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
         "IPKSNAP1 and no more",
     )
     .unwrap();
-    let found = offline(&repo, &["repo", "verify", "--format", "json"]);
+    let found = run_on(&repo, &["repo", "verify", "--format", "json"]);
     let found: Value = serde_json::from_slice(&found.stdout).unwrap();
     assert_eq!(
         found["damaged"][0]["file"],
@@ -385,7 +357,7 @@ fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
 
     // After `--drop` the repo is valid, but the pinned DAG is incomplete.
     flip(&repo.join(segment), 100_000, 3, b"IKB1");
-    let found = offline(&repo, &["repo", "verify", "--drop", "--format", "json"]);
+    let found = run_on(&repo, &["repo", "verify", "--drop", "--format", "json"]);
     assert!(
         found.status.success(),
         "{}",
@@ -398,28 +370,24 @@ fn repo_verify_finds_a_flipped_bit_in_every_kind_of_file() {
         (&json!(segment), &json!(true))
     );
     assert_eq!(json(&repo, &["repo", "verify"]), json!({"damaged": []}));
-    assert!(!offline(&repo, &["pin", "verify"]).status.success());
+    assert!(!run_on(&repo, &["pin", "verify"]).status.success());
 }
 
 #[test]
 fn repo_verify_fetches_damaged_blocks_from_peers() {
-    let place = tempfile::tempdir().unwrap();
-    let one = place.path().join("one");
-    let two = place.path().join("two");
-    let start = Start {
-        namespace: "heal",
-        ..Start::default()
-    };
+    let temp = tempfile::tempdir().unwrap();
+    let one = temp.path().join("one");
+    let two = temp.path().join("two");
+    let start = Start::in_namespace("heal");
     let one = Daemon::start(&one, &start);
     let two = Daemon::start(&two, &start);
     one.ok(&["connect", &two.address()]);
-    let file = place.path().join("file");
+
+    let file = temp.path().join("file");
     std::fs::write(&file, "a".repeat(200_000)).unwrap();
-    let cid = one.json(&["add", file.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let cid = text_at(&one.json(&["add", file.to_str().unwrap()]), "cid");
     two.ok(&["pin", &cid]);
+
     flip(&two.repo.join("blocks/00000001.seg"), 100_000, 3, b"IKB1");
     let healed = two.json(&["repo", "verify", "--heal"]);
     let found = &healed["damaged"][0];
@@ -435,6 +403,7 @@ fn repo_verify_fetches_damaged_blocks_from_peers() {
             .ends_with("removed, healed"),
         "{healed}"
     );
+
     drop(one);
     assert_eq!(two.json(&["repo", "verify"]), json!({"damaged": []}));
     assert_eq!(
@@ -445,27 +414,20 @@ fn repo_verify_fetches_damaged_blocks_from_peers() {
 
 #[test]
 fn a_journal_modified_under_a_daemon_is_reported() {
-    let place = tempfile::tempdir().unwrap();
-    let repo = place.path().join("repo");
-    let file = place.path().join("file");
-    let daemon = Daemon::start(
-        &repo,
-        &Start {
-            namespace: "repo",
-            ..Start::default()
-        },
-    );
+    let temp = tempfile::tempdir().unwrap();
+    let repo = temp.path().join("repo");
+    let file = temp.path().join("file");
+    let daemon = Daemon::start(&repo, &Start::in_namespace("repo"));
+
     let pins: Vec<String> = ["one", "two", "three"]
         .iter()
         .map(|text| {
             std::fs::write(&file, text).unwrap();
-            daemon.json(&["add", file.to_str().unwrap()])["cid"]
-                .as_str()
-                .unwrap()
-                .to_owned()
+            text_at(&daemon.json(&["add", file.to_str().unwrap()]), "cid")
         })
         .collect();
     assert_eq!(daemon.json(&["repo", "verify"]), json!({"damaged": []}));
+
     daemon.ok(&["pin", "rm", &pins[0]]);
     daemon.ok(&["pin", "add", &pins[0]]);
     flip(&repo.join("repo.journal"), 30, 2, b"JNL1");
@@ -474,6 +436,7 @@ fn a_journal_modified_under_a_daemon_is_reported() {
     let found: Value = serde_json::from_slice(&found.stdout).unwrap();
     assert_eq!(found["damaged"][0]["file"], "repo.journal", "{found}");
     assert_eq!(daemon.json(&["repo", "verify"]), json!({"damaged": []}));
+
     daemon.stop();
     let left = json(&repo, &["pin", "ls", "--type", "recursive"]).to_string();
     assert!(pins.iter().all(|cid| left.contains(cid)), "{left}");
@@ -481,23 +444,22 @@ fn a_journal_modified_under_a_daemon_is_reported() {
 
 #[test]
 fn a_damaged_directory_of_the_files_tree_stops_the_collection_until_it_is_healed() {
-    let place = tempfile::tempdir().unwrap();
-    let start = Start {
-        namespace: "tree-damage",
-        ..Start::default()
-    };
-    let [own, other] = ["own", "other"].map(|name| Daemon::start(&place.path().join(name), &start));
-    let file = place.path().join("file");
+    let temp = tempfile::tempdir().unwrap();
+    let start = Start::in_namespace("tree-damage");
+    let [own, other] = ["own", "other"].map(|name| Daemon::start(&temp.path().join(name), &start));
+
+    let file = temp.path().join("file");
     std::fs::write(&file, "precious bytes").unwrap();
     let mut cid = String::new();
     for node in [&own, &other] {
-        cid = node.json(&["add", "--pin=false", file.to_str().unwrap()])["cid"]
-            .as_str()
-            .unwrap()
-            .to_owned();
+        cid = text_at(
+            &node.json(&["add", "--pin=false", file.to_str().unwrap()]),
+            "cid",
+        );
         node.ok(&["files", "mkdir", "/d"]);
         node.ok(&["files", "cp", &format!("/ipfs/{cid}"), "/d/precious-name"]);
     }
+
     let segment = own.repo.join("blocks/00000001.seg");
     let at = std::fs::read(&segment)
         .unwrap()
@@ -517,6 +479,7 @@ fn a_damaged_directory_of_the_files_tree_stops_the_collection_until_it_is_healed
         assert!(!own.run(verify).status.success());
         assert!(own.fails(&["repo", "gc"]).contains("repo verify --heal"));
     }
+
     own.ok(&["connect", &other.address()]);
     assert_eq!(
         own.json(&["repo", "verify", "--heal"])["damaged"][0]["mended"],
@@ -529,15 +492,10 @@ fn a_damaged_directory_of_the_files_tree_stops_the_collection_until_it_is_healed
 
 #[test]
 fn damage_is_reported_until_its_block_is_stored_again_or_dropped() {
-    let place = tempfile::tempdir().unwrap();
-    let daemon = Daemon::start(
-        &place.path().join("repo"),
-        &Start {
-            namespace: "reported",
-            ..Start::default()
-        },
-    );
-    let file = place.path().join("file");
+    let temp = tempfile::tempdir().unwrap();
+    let daemon = Daemon::start(&temp.path().join("repo"), &Start::in_namespace("reported"));
+
+    let file = temp.path().join("file");
     let add = || daemon.ok(&["add", "--pin=false", file.to_str().unwrap()]);
     let damage = |text: &str| {
         std::fs::write(&file, text).unwrap();
@@ -561,10 +519,12 @@ fn damage_is_reported_until_its_block_is_stored_again_or_dropped() {
         daemon.fails(&["repo", "verify"]);
         daemon.fails(&["repo", "verify"]);
     };
+
     damage("the first file");
     add();
     daemon.ok(&["repo", "gc"]);
     assert_eq!(daemon.json(&["repo", "verify"]), json!({"damaged": []}));
+
     damage("the second file");
     daemon.fails(&["repo", "verify", "--drop", "--heal", "--heal-timeout", "1s"]);
     assert_eq!(daemon.json(&["repo", "verify"]), json!({"damaged": []}));

@@ -9,7 +9,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::common::{Daemon, Start, eventually};
+use crate::common::{Daemon, Start, text_at, until};
 
 const RECORD: &str = "application/vnd.ipfs.ipns-record";
 
@@ -23,15 +23,12 @@ fn start(folder: &Path, name: &str, env: &[(&str, &str)]) -> Daemon {
     Daemon::start(&folder.join(name), &start)
 }
 
-/// A daemon with one file: also its gateway's URL and the file's CID.
+/// Starts a daemon with one file; also returns its gateway's URL and the file's CID.
 fn server(folder: &Path) -> (Daemon, String, String) {
     let daemon = start(folder, "server", &[]);
     let file = folder.join("file");
     fs::write(&file, content()).unwrap();
-    let cid = daemon.json(&["add", file.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let cid = text_at(&daemon.json(&["add", file.to_str().unwrap()]), "cid");
     let url = fs::read_to_string(daemon.repo.join("gateway")).unwrap();
     (daemon, url, cid)
 }
@@ -48,10 +45,12 @@ fn http(
     let head = format!(
         "{request} HTTP/1.0\r\nHost: {host}\r\n{name}: {value}\r\nContent-Length: {length}\r\n\r\n"
     );
+
     let mut stream = TcpStream::connect(host).unwrap();
     let mut answer = Vec::new();
     stream.write_all(&[head.as_bytes(), body].concat()).unwrap();
     stream.read_to_end(&mut answer).unwrap();
+
     let body = answer.split_off(
         answer
             .windows(4)
@@ -65,10 +64,6 @@ fn http(
 
 fn content() -> Vec<u8> {
     (0..200_000u32).flat_map(u32::to_le_bytes).collect()
-}
-
-fn text(daemon: &Daemon, args: &[&str]) -> String {
-    String::from_utf8(daemon.ok(args)).unwrap()
 }
 
 #[test]
@@ -87,9 +82,11 @@ fn a_gateway_delivers_and_doctor_names_the_dead_one() {
             &format!("{dead},{good}/ipfs/"),
         )],
     );
+
     client.ok(&["pin", "add", &cid]);
     assert!(client.ok(&["cat", "--offline", &cid]) == content());
-    let found = text(&client, &["doctor"]);
+
+    let found = client.text(&["doctor"]);
     assert!(
         found.contains(&format!("{dead} fails")) && found.contains(&format!("{good} answers")),
         "{found}"
@@ -99,7 +96,8 @@ fn a_gateway_delivers_and_doctor_names_the_dead_one() {
         "the profile local has none: {found}"
     );
     assert!(
-        text(&client, &["peers", "--scores"])
+        client
+            .text(&["peers", "--scores"])
             .lines()
             .next()
             .unwrap()
@@ -116,6 +114,7 @@ fn a_daemon_is_the_router_of_another() {
         "client",
         &[("IPFS_KIT_RETRIEVAL_ROUTERS", &url)],
     );
+
     let get = |path: &str, accept| {
         http(
             &url,
@@ -125,9 +124,10 @@ fn a_daemon_is_the_router_of_another() {
         )
     };
     let list = |path: &str| serde_json::from_slice::<Value>(&get(path, "*/*").2).unwrap();
+
     let providers = format!("providers/{cid}");
-    eventually("the record", || {
-        (list(&providers)["Providers"][0]["ID"] == router.peer.as_str()).then_some(())
+    until("the record", || {
+        list(&providers)["Providers"][0]["ID"] == router.peer.as_str()
     });
     assert_eq!(
         list(&format!("{providers}?filter-addrs=!tcp")),
@@ -137,11 +137,13 @@ fn a_daemon_is_the_router_of_another() {
         list(&format!("peers/{}", client.peer)),
         json!({"Peers": []})
     );
+
     let (_, head, lines) = get(&providers, "application/x-ndjson");
     assert!(
         head.contains("x-ndjson") && head.contains("allow-origin: *") && lines.ends_with(b"}\n"),
         "{head}"
     );
+
     let refused = [
         get("providers/x", "*/*"),
         get("other", "*/*"),
@@ -154,8 +156,13 @@ fn a_daemon_is_the_router_of_another() {
     assert!(client.ok(&["cat", &cid]) == content());
     for (publisher, reader) in [(&client, &router), (&router, &client)] {
         publisher.ok(&["name", "publish", &cid]);
-        assert!(text(reader, &["name", "resolve", &publisher.peer]).contains(&cid));
+        assert!(
+            reader
+                .text(&["name", "resolve", &publisher.peer])
+                .contains(&cid)
+        );
     }
+
     let (_, _, record) = get(&name, RECORD);
     let put = |peer, kind| {
         http(
@@ -180,13 +187,15 @@ fn a_daemon_is_the_router_of_another() {
 fn a_deny_list_applies_while_the_daemon_runs_and_a_damaged_one_prevents_its_start() {
     let folder = tempfile::tempdir().unwrap();
     let (daemon, url, cid) = server(folder.path());
+
     let file = daemon.repo.join("denylists/own.deny");
     fs::create_dir(file.parent().unwrap()).unwrap();
     fs::write(&file, format!("/ipfs/{cid}\nnonsense\n")).unwrap();
-    eventually("the rule", || {
-        (http(&url, &format!("HEAD /ipfs/{cid}"), ("Accept", "*/*"), b"").0 == 410).then_some(())
+    until("the rule", || {
+        http(&url, &format!("HEAD /ipfs/{cid}"), ("Accept", "*/*"), b"").0 == 410
     });
-    assert!(text(&daemon, &["doctor"]).contains("Correct line 2"));
+    assert!(daemon.text(&["doctor"]).contains("Correct line 2"));
+
     daemon.ok(&["pin", "rm", &cid]);
     daemon.ok(&["repo", "gc"]);
     assert!(daemon.fails(&["cat", &cid]).contains("is blocked"));

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use crate::common::{Cluster, Daemon, Start, eventually};
+use crate::common::{Cluster, Daemon, Start, until};
 use ipfs_kit::{base::time, http::Client};
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -37,6 +37,7 @@ async fn client(api: String, done: Arc<AtomicUsize>, stop: Arc<AtomicBool>) -> D
 fn a_rolling_restart_fails_no_request() {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     let mut cluster = Cluster::start(3, 2);
+
     let done = Arc::new(AtomicUsize::new(0));
     let stop = Arc::new(AtomicBool::new(false));
     let clients = [(); 4].map(|()| {
@@ -46,12 +47,13 @@ fn a_rolling_restart_fails_no_request() {
             stop.clone(),
         ))
     });
-    let work_goes_on = || {
+    let await_progress = || {
         let before = done.load(Ordering::Relaxed);
-        eventually("tasks end", || {
-            (done.load(Ordering::Relaxed) >= before + TASKS_BETWEEN).then_some(())
+        until("tasks end", || {
+            done.load(Ordering::Relaxed) >= before + TASKS_BETWEEN
         });
     };
+
     let leader = cluster.leecher.json(&["cluster", "status"])["leader"].clone();
     let mut members: Vec<_> = cluster
         .workers
@@ -60,10 +62,11 @@ fn a_rolling_restart_fails_no_request() {
         .collect();
     members.sort_by_key(|member| leader == member.peer.as_str());
     for member in members {
-        work_goes_on();
+        await_progress();
         member.signal(Signal::TERM);
         assert!(member.child.wait().unwrap().success());
-        work_goes_on();
+        await_progress();
+
         let start = Start {
             namespace: &cluster.namespace,
             swarm: &member.swarm[0],
@@ -78,7 +81,8 @@ fn a_rolling_restart_fails_no_request() {
                 .all(|member| member["state"] == "alive")
         });
     }
-    work_goes_on();
+
+    await_progress();
     stop.store(true, Ordering::Relaxed);
     let longest = clients.map(|client| runtime.block_on(client).unwrap());
     println!(

@@ -6,23 +6,17 @@ use std::{
     path::Path,
 };
 
-use crate::common::{Daemon, FORM, Start, eventually, form, http, http_bytes};
+use crate::common::{
+    ABSENT, Daemon, FORM, Start, eventually, form, host_and_port, http, http_bytes, text_at,
+};
 use serde_json::Value;
 
-/// A valid CID without providers.
-const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
 /// Failing requests with their expected responses; tests/interop/kubo.sh runs the same against
 /// Kubo.
 const ERRORS: &str = include_str!("../interop/errors.txt");
 
 fn start(folder: &Path) -> Daemon {
-    Daemon::start(
-        &folder.join("repo"),
-        &Start {
-            namespace: "rpc",
-            ..Start::default()
-        },
-    )
+    Daemon::start(&folder.join("repo"), &Start::in_namespace("rpc"))
 }
 
 fn escape(text: &str) -> String {
@@ -44,12 +38,7 @@ fn fill(daemon: &Daemon, folder: &Path) -> (String, String) {
     std::fs::write(&file, "hello world\n").unwrap();
     std::fs::create_dir_all(dir.join("inner")).unwrap();
     std::fs::write(dir.join("inner/below"), "below\n").unwrap();
-    let add = |path: &Path| {
-        daemon.json(&["add", "-r", path.to_str().unwrap()])["cid"]
-            .as_str()
-            .unwrap()
-            .to_owned()
-    };
+    let add = |path: &Path| text_at(&daemon.json(&["add", "-r", path.to_str().unwrap()]), "cid");
     (add(&file), add(&dir))
 }
 
@@ -58,6 +47,7 @@ fn error_responses_match_kubo() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path());
     let (file, dir) = fill(&daemon, folder.path());
+
     let mut asked = 0;
     for line in ERRORS
         .lines()
@@ -72,6 +62,7 @@ fn error_responses_match_kubo() {
             .replace("{file}", &file)
             .replace("{dir}", &dir)
             .replace("{absent}", ABSENT);
+
         let (got, head, body) = http(
             &daemon,
             &format!("POST /api/v0/{}", escape(&request)),
@@ -83,6 +74,7 @@ fn error_responses_match_kubo() {
             head.contains("content-type: application/json"),
             "{request}: {head}"
         );
+
         let error: Value =
             serde_json::from_str(&body).unwrap_or_else(|e| panic!("{request}: {e}: {body}"));
         let code = if code == "-" {
@@ -101,6 +93,7 @@ fn error_responses_match_kubo() {
         );
         asked += 1;
     }
+
     assert!(asked > 80, "{asked} requests");
     assert_eq!(http(&daemon, "POST /api/v0/nonsense", &[], "").0, 404);
     assert_eq!(http(&daemon, "GET /api/v0/id", &[], "").0, 405);
@@ -132,6 +125,7 @@ fn to_files_does_not_change_a_name_that_is_not_utf8() {
             form(name, b"hello"),
         )
     };
+
     let (status, _, body) = add("/", "caf%E9");
     assert!(
         status != 200 && body.contains("is not UTF-8"),
@@ -146,12 +140,13 @@ fn ls_works_with_and_without_streaming() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path());
     let (file, dir) = fill(&daemon, folder.path());
-    let ask = |query: &str| {
+    let request = |query: &str| {
         let (status, head, body) = http(&daemon, &format!("POST /api/v0/ls?{query}"), &[], "");
         assert_eq!(status, 200, "{query}: {body}");
         (head, body)
     };
-    let (_, body) = ask(&format!("arg={dir}&arg={dir}/inner&arg={file}"));
+
+    let (_, body) = request(&format!("arg={dir}&arg={dir}/inner&arg={file}"));
     let reply: Value = serde_json::from_str(&body).unwrap();
     let below = &reply["Objects"][1]["Links"][0];
     assert_eq!(reply["Objects"][1]["Hash"], format!("{dir}/inner"));
@@ -170,10 +165,11 @@ fn ls_works_with_and_without_streaming() {
         Some(0),
         "a file of one block has no links"
     );
-    let (_, body) = ask(&format!("arg={dir}&resolve-type=false&size=false"));
+
+    let (_, body) = request(&format!("arg={dir}&resolve-type=false&size=false"));
     assert!(body.contains(r#""Size":0,"Type":0"#), "{body}");
 
-    let (head, body) = ask(&format!("arg={dir}&arg={dir}/inner&s=true"));
+    let (head, body) = request(&format!("arg={dir}&arg={dir}/inner&s=true"));
     assert!(head.contains("x-chunked-output: 1"), "{head}");
     let lines: Vec<Value> = body
         .lines()
@@ -215,6 +211,7 @@ fn cat_concatenates_files_and_get_packs_archives() {
         );
         assert_eq!(body, text, "{query}");
     }
+
     let get = |query: &str| {
         let (status, head, body) =
             http_bytes(&daemon, &format!("POST /api/v0/get?{query}"), &[], "");
@@ -228,6 +225,7 @@ fn cat_concatenates_files_and_get_packs_archives() {
         .read_to_string(&mut text)
         .unwrap();
     assert_eq!(text, "below\n");
+
     let (_, packed) = get(&format!("arg={dir}&archive=true&compress=true"));
     let mut tar = Vec::new();
     flate2::read::GzDecoder::new(&packed[..])
@@ -243,7 +241,7 @@ fn arguments_come_from_the_query_and_the_body() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path());
     let (file, dir) = fill(&daemon, folder.path());
-    let ask = |query: &str, lines: &str| {
+    let request = |query: &str, lines: &str| {
         let (status, _, body) = http(
             &daemon,
             &format!("POST /api/v0/{query}"),
@@ -253,14 +251,16 @@ fn arguments_come_from_the_query_and_the_body() {
         assert_eq!(status, 200, "{query}: {body}");
         body
     };
+
     let rest = format!("{dir}/inner/below\n{file}\n");
     assert_eq!(
-        ask(&format!("cat?arg={file}"), &rest),
+        request(&format!("cat?arg={file}"), &rest),
         "hello world\nbelow\nhello world\n"
     );
     let paths = format!("{dir}\r\n\n{dir}/inner");
-    let json =
-        |query: &str, lines: &str| -> Value { serde_json::from_str(&ask(query, lines)).unwrap() };
+    let json = |query: &str, lines: &str| -> Value {
+        serde_json::from_str(&request(query, lines)).unwrap()
+    };
     assert_eq!(
         json(&format!("ls?arg={file}"), &paths)["Objects"]
             .as_array()
@@ -268,7 +268,10 @@ fn arguments_come_from_the_query_and_the_body() {
             .len(),
         3
     );
-    assert_eq!(ask(&format!("refs?arg={dir}"), &paths).lines().count(), 3);
+    assert_eq!(
+        request(&format!("refs?arg={dir}"), &paths).lines().count(),
+        3
+    );
     assert_eq!(
         json(&format!("dag/stat?progress=false&arg={file}"), &paths)["DagStats"]
             .as_array()
@@ -277,9 +280,12 @@ fn arguments_come_from_the_query_and_the_body() {
         3
     );
     assert_eq!(
-        ask(&format!("cid/base32?arg={file}"), &dir).lines().count(),
+        request(&format!("cid/base32?arg={file}"), &dir)
+            .lines()
+            .count(),
         2
     );
+
     assert_eq!(
         json(&format!("pin/add?arg={file}"), &rest)["Pins"]
             .as_array()
@@ -298,12 +304,13 @@ fn arguments_come_from_the_query_and_the_body() {
         json(&format!("pin/rm?arg={file}"), &dir)["Pins"],
         serde_json::json!([file, dir])
     );
+
     // These commands take one argument.
-    assert!(ask("resolve", &rest).contains("/ipfs/"));
-    assert!(!ask("get?compress=true", &file).is_empty());
+    assert!(request("resolve", &rest).contains("/ipfs/"));
+    assert!(!request("get?compress=true", &file).is_empty());
     assert_eq!(
-        ask(&format!("block/get?arg={file}"), &dir),
-        ask("block/get", &file)
+        request(&format!("block/get?arg={file}"), &dir),
+        request("block/get", &file)
     );
 }
 
@@ -314,8 +321,8 @@ fn a_request_is_read_to_its_end_after_its_form() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path());
     let (file, _) = fill(&daemon, folder.path());
-    let parts: Vec<&str> = daemon.api.split('/').collect();
-    let host = format!("{}:{}", parts[2], parts[4]);
+    let host = host_and_port(&daemon.api);
+
     for (route, expected) in [
         ("cat", "hello world"),
         ("add", "Hash"),
@@ -337,6 +344,7 @@ fn a_request_is_read_to_its_end_after_its_form() {
             .unwrap();
         let mut lines = io::BufReader::new(&stream).lines().map_while(Result::ok);
         assert!(lines.any(|line| line.contains(expected)), "{route}");
+
         let next = format!(
             "0\r\n\r\nPOST /api/v0/id HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\n\r\n"
         );
@@ -374,7 +382,8 @@ fn id_connects_to_the_peer() {
         ["first", "between", "last"].map(|name| start(&folder.path().join(name)));
     first.json(&["connect", &between.address()]);
     last.json(&["connect", &between.address()]);
-    let told = eventually("the other one is found", || {
+
+    let remote = eventually("the other one is found", || {
         let out = first.run(&["id", &last.peer, "--format", "json"]);
         out.status
             .success()
@@ -382,13 +391,14 @@ fn id_connects_to_the_peer() {
     });
     let own = last.json(&["id"]);
     for key in ["id", "public_key", "agent_version"] {
-        assert_eq!(told[key], own[key], "{key}");
+        assert_eq!(remote[key], own[key], "{key}");
     }
     assert!(
-        !told["protocols"].as_array().unwrap().is_empty()
-            && !told["addresses"].as_array().unwrap().is_empty()
+        !remote["protocols"].as_array().unwrap().is_empty()
+            && !remote["addresses"].as_array().unwrap().is_empty()
     );
     assert!(first.json(&["peers"]).to_string().contains(&last.peer));
+
     let (_, _, body) = http(
         &first,
         &format!("POST /api/v0/id?arg={}&peerid-base=base36", last.peer),
@@ -402,6 +412,7 @@ fn id_connects_to_the_peer() {
 fn an_upload_with_an_invalid_option_is_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path());
+
     for (query, expected) in [
         ("block/put?cid-codec=nonsense", 500),
         ("block/put?mhtype=nonsense", 500),
@@ -419,8 +430,9 @@ fn an_upload_with_an_invalid_option_is_rejected() {
             form("x", b"bytes"),
         );
         // The response of an import starts before the error.
-        let told = status == expected || query == "dag/import" && body.contains("import failed");
-        assert!(told, "{query}: {status}: {body}");
+        let is_reported =
+            status == expected || query == "dag/import" && body.contains("import failed");
+        assert!(is_reported, "{query}: {status}: {body}");
     }
 }
 
@@ -434,13 +446,13 @@ fn incomplete_http_1_0_responses_end_with_a_reset() {
         .map(|n| (n >> 10) as u8 ^ n as u8)
         .collect();
     std::fs::write(&file, &bytes).unwrap();
-    let cid = daemon.json(&["add", "--pin=false", file.to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
-    let parts: Vec<&str> = daemon.api.split('/').collect();
-    let host = format!("{}:{}", parts[2], parts[4]);
-    let ask = |query: &str| -> (io::Result<usize>, Vec<u8>) {
+    let cid = text_at(
+        &daemon.json(&["add", "--pin=false", file.to_str().unwrap()]),
+        "cid",
+    );
+
+    let host = host_and_port(&daemon.api);
+    let request = |query: &str| -> (io::Result<usize>, Vec<u8>) {
         let mut stream = TcpStream::connect(&host).unwrap();
         write!(
             stream,
@@ -450,15 +462,17 @@ fn incomplete_http_1_0_responses_end_with_a_reset() {
         let mut answer = Vec::new();
         (stream.read_to_end(&mut answer), answer)
     };
-    let (ended, answer) = ask(&format!("cat?arg={cid}"));
+
+    let (ended, answer) = request(&format!("cat?arg={cid}"));
     assert!(
         ended.is_ok() && answer.ends_with(&bytes),
         "{ended:?}, {} bytes",
         answer.len()
     );
-    let leaves = String::from_utf8(daemon.ok(&["refs", &cid])).unwrap();
+
+    let leaves = daemon.text(&["refs", &cid]);
     daemon.ok(&["block", "rm", leaves.lines().last().unwrap()]);
-    let (ended, answer) = ask(&format!("cat?arg={cid}&offline=true"));
+    let (ended, answer) = request(&format!("cat?arg={cid}&offline=true"));
     assert!(
         String::from_utf8_lossy(&answer).contains(" 200 OK"),
         "it began"
@@ -477,7 +491,8 @@ fn part_headers_are_parsed_in_all_notations() {
     let daemon = start(folder.path());
     let part = |disposition: &str, kind: &str, bytes: &str| {
         format!(
-            "--xyz\r\nContent-Disposition: form-data; name=\"file\"; {disposition}\r\nContent-Type: {kind}\r\n\r\n{bytes}\r\n"
+            "--xyz\r\nContent-Disposition: form-data; name=\"file\"; {disposition}\r\n\
+             Content-Type: {kind}\r\n\r\n{bytes}\r\n"
         )
     };
     let body = [
@@ -494,8 +509,9 @@ fn part_headers_are_parsed_in_all_notations() {
         part("filename=\"d%2Flink\"", "Application/Symlink;x=y", "target"),
         "--xyz--\r\n".into(),
     ];
-    let (status, _, told) = http(&daemon, "POST /api/v0/add", &[FORM], body.concat());
-    let lines: Vec<Value> = told
+
+    let (status, _, body) = http(&daemon, "POST /api/v0/add", &[FORM], body.concat());
+    let lines: Vec<Value> = body
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
         .collect();
@@ -506,8 +522,9 @@ fn part_headers_are_parsed_in_all_notations() {
     assert_eq!(
         (status, names),
         (200, vec!["d/\u{4f60}", "d/link", "d"]),
-        "{told}"
+        "{body}"
     );
+
     let listed = daemon.json(&["ls", lines[2]["Hash"].as_str().unwrap()]);
     let kinds: Vec<_> = listed["entries"]
         .as_array()

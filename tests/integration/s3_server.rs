@@ -35,6 +35,7 @@ impl Server {
             .block_on(tokio::net::TcpListener::bind("127.0.0.1:0"))
             .unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
+
         let routes = Router::new()
             .route("/bucket", get(list))
             .route("/bucket/{*key}", any(object));
@@ -47,6 +48,7 @@ impl Server {
             )
             .into_future(),
         );
+
         Server {
             url,
             objects,
@@ -75,6 +77,7 @@ async fn list(
             ),
         })
     };
+
     let entries: BTreeSet<String> = objects.lock().unwrap().iter().filter_map(entry).collect();
     format!(
         "<ListBucketResult>{}</ListBucketResult>",
@@ -91,6 +94,7 @@ async fn object(
 ) -> Response {
     let mut objects = objects.lock().unwrap();
     let header = |name: &str, prefix: &str| headers.get(name)?.to_str().ok()?.strip_prefix(prefix);
+
     let data = match (&method, header("x-amz-copy-source", "bucket/")) {
         (&Method::PUT, None) => Some(body),
         (&Method::DELETE, _) => objects.remove(&key).map(|_| Bytes::new()),
@@ -99,10 +103,12 @@ async fn object(
     let Some(data) = data else {
         return StatusCode::NOT_FOUND.into_response();
     };
+
     if method == Method::PUT {
         objects.insert(key, data);
         return ([("etag", "\"1\"")], "<CopyObjectResult/>").into_response();
     }
+
     let Some((first, last)) = header("range", "bytes=").and_then(|range| range.split_once('-'))
     else {
         return data.into_response();

@@ -17,10 +17,10 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 
-use crate::common::{Cluster, Daemon, Start, eventually, http, within};
+use crate::common::{Cluster, Daemon, Start, eventually, http, http_json, until, within};
 
 /// The limit of a wait for a thousand workers, or for thousands of tasks.
-const LONG_WAIT: Duration = Duration::from_secs(600);
+const LONG_TIMEOUT: Duration = Duration::from_secs(600);
 /// Most workers that are asked for one input.
 const MAX_ASKED: usize = 8;
 
@@ -41,14 +41,12 @@ impl Workers {
     }
 
     fn grow(&self, master: &Daemon, count: usize) {
-        let token = master.json(&["cluster", "token", "create", "--role", "worker"]);
+        let token = master.join_token("worker");
         self.runtime
-            .block_on(
-                self.fleet
-                    .grow(&master.address(), token["token"].as_str().unwrap(), count),
-            )
+            .block_on(self.fleet.grow(&master.address(), &token, count))
             .unwrap();
-        within(LONG_WAIT, "all sessions", || {
+
+        within(LONG_TIMEOUT, "all sessions", || {
             (self.fleet.counts().open == count).then_some(())
         });
     }
@@ -70,7 +68,7 @@ fn lone_master() -> (TempDir, Daemon) {
     let namespace = format!("scheduling-{}", random::u64());
     let env = vec![("IPFS_KIT_SWARM_CONNECTIONS", "2048")];
 
-    let master = Daemon::start(
+    let master = Daemon::found(
         &folder.path().join("master"),
         &Start {
             namespace: &namespace,
@@ -78,7 +76,6 @@ fn lone_master() -> (TempDir, Daemon) {
             ..Start::default()
         },
     );
-    master.json(&["cluster", "init"]);
     (folder, master)
 }
 
@@ -92,28 +89,28 @@ fn new_cid() -> Cid {
     .cid()
 }
 
-fn call(node: &Daemon, request: &str, body: &str) -> Value {
-    let (status, _, reply) = http(node, request, &[("Content-Type", "application/json")], body);
-    assert_eq!(status, 200, "{request}: {reply}");
-    serde_json::from_str(&reply).unwrap()
-}
-
 fn submit(node: &Daemon, kind: &str, input: Option<Cid>, params: Value) -> String {
     let input = input.map(|cid| cid.to_string());
-    let order = json!({ "kind": kind, "input": input, "params": params, "direct": true, "timeout_ms": 3_600_000 });
-    call(node, "POST /api/v2/tasks", &order.to_string())["id"]
+    let order = json!({
+        "kind": kind,
+        "input": input,
+        "params": params,
+        "direct": true,
+        "timeout_ms": 3_600_000,
+    });
+    http_json(node, "POST /api/v2/tasks", &order.to_string())["id"]
         .as_str()
         .unwrap()
         .into()
 }
 
 fn status(node: &Daemon, task: &str) -> Value {
-    call(node, &format!("GET /api/v2/tasks/status?id={task}"), "")
+    http_json(node, &format!("GET /api/v2/tasks/status?id={task}"), "")
 }
 
 fn completed(node: &Daemon, task: &str) -> Value {
     assert_eq!(
-        call(node, &format!("GET /api/v2/tasks/wait?id={task}"), "")["state"],
+        http_json(node, &format!("GET /api/v2/tasks/wait?id={task}"), "")["state"],
         "completed"
     );
     status(node, task)
@@ -132,12 +129,6 @@ fn new_result(node: &Daemon) -> (Cid, Value) {
     )
 }
 
-fn metric(node: &Daemon, series: &str) -> Option<usize> {
-    let (_, _, text) = http(node, "GET /metrics", &[], "");
-    text.lines()
-        .find_map(|line| line.strip_prefix(series)?.strip_prefix(' ')?.parse().ok())
-}
-
 /// The leader's messages and row reads for a task. The lower quartile leaves out the tasks beside
 /// which timers ran.
 fn cost(master: &Daemon, workers: &Workers, new_input: impl Fn() -> Cid) -> [usize; 2] {
@@ -152,7 +143,9 @@ fn cost(master: &Daemon, workers: &Workers, new_input: impl Fn() -> Cid) -> [usi
             &[],
             "",
         );
-        metric(master, r#"cluster_scheduler_rows_total{cause="event"}"#).unwrap_or(0)
+        master
+            .metric(r#"cluster_scheduler_rows_total{cause="event"}"#)
+            .unwrap_or(0) as usize
     };
 
     let inputs = Vec::from_iter((0..21).map(|_| new_input()));
@@ -173,9 +166,9 @@ fn cost(master: &Daemon, workers: &Workers, new_input: impl Fn() -> Cid) -> [usi
 fn a_task_costs_the_same_messages_and_rows_at_10_and_1000_workers() {
     let (_folder, master) = lone_master();
     let workers = Workers::join(&master, 10, sessions_only());
-    eventually("the feature level", || {
+    until("the feature level", || {
         let level = &master.json(&["cluster", "status"])["feature_level"];
-        (*level == ipfs_kit::cluster::state::FEATURE_LEVEL).then_some(())
+        *level == ipfs_kit::cluster::state::FEATURE_LEVEL
     });
     let costs = || {
         [
@@ -245,9 +238,8 @@ fn a_task_whose_holder_has_answered_waits_for_no_silent_worker() {
     let (input, holder) = new_result(&master);
 
     let task = submit(&master, "simulated", Some(input), json!({}));
-    eventually("the holder's answer", || {
-        (workers.fleet.counts().held > 0).then_some(())
-    });
+    until("the holder's answer", || workers.fleet.counts().held > 0);
+
     // The outcome of the first follows the answer, and the second follows what the leader has made
     // of that.
     for _ in 0..2 {
@@ -269,7 +261,7 @@ fn prefetched_tasks_do_not_starve_an_earlier_one_of_another_kind() {
         let earlier =
             json!({ "kind": "simulated", "params": { "ms": "10" }, "direct": true, "priority": 1 });
         for _ in 0..8 {
-            call(&master, "POST /api/v2/tasks", &earlier.to_string());
+            http_json(&master, "POST /api/v2/tasks", &earlier.to_string());
         }
         let other = submit(&master, "noop", input, json!({}));
         let later = [(); 20].map(|()| submit(&master, "simulated", None, json!({ "ms": "10" })));
@@ -316,17 +308,17 @@ fn all_workers_reconnect_after_a_change_of_leader_with_a_full_queue() {
         None,
         json!({ "ipfs-kit.needs": "gpu" }),
     );
-    eventually("full workers", || {
-        (workers.fleet.counts().attempts >= 2 * SIMULATED).then_some(())
+    until("full workers", || {
+        workers.fleet.counts().attempts >= 2 * SIMULATED
     });
 
-    let leads = |master: &Daemon| metric(master, "cluster_raft_is_leader") == Some(1);
+    let leads = |master: &Daemon| master.metric("cluster_raft_is_leader") == Some(1);
     let leader = eventually("a leader", || cluster.masters.iter().position(leads));
     cluster.masters.remove(leader).kill();
     workers.fleet.restart(SIMULATED / 10);
 
     within(
-        LONG_WAIT,
+        LONG_TIMEOUT,
         "a session of every worker, the real ones too",
         || {
             let (_, _, reply) = http(
@@ -350,11 +342,11 @@ fn all_workers_reconnect_after_a_change_of_leader_with_a_full_queue() {
     );
 
     workers.fleet.is_paused.send_replace(false);
-    let leader = within(LONG_WAIT, "the end of the backlog", || {
+    let leader = within(LONG_TIMEOUT, "the end of the backlog", || {
         cluster
             .masters
             .iter()
-            .find(|master| metric(master, "cluster_tasks_open") == Some(1))
+            .find(|master| master.metric("cluster_tasks_open") == Some(1))
     });
     assert_eq!(all_completed(leader), tasks);
 }
@@ -363,7 +355,7 @@ fn all_completed(node: &Daemon) -> BTreeSet<String> {
     let mut tasks = BTreeSet::new();
     let mut after = String::new();
     loop {
-        let page = call(
+        let page = http_json(
             node,
             &format!("GET /api/v2/tasks?state=completed{after}"),
             "",

@@ -69,14 +69,15 @@ impl Machine {
 #[track_caller]
 fn expect(command: &mut Command, code: i32, text: &str) {
     let out = command.output().unwrap();
-    let said = String::from_utf8([out.stdout, out.stderr].concat()).unwrap();
+    let printed = String::from_utf8([out.stdout, out.stderr].concat()).unwrap();
     assert!(
-        out.status.code() == Some(code) && said.contains(text),
-        "{}: {said}",
+        out.status.code() == Some(code) && printed.contains(text),
+        "{}: {printed}",
         out.status
     );
 }
 
+/// Whether the tests run as root; prints a notice if not.
 fn is_root() -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {
@@ -85,6 +86,7 @@ fn is_root() -> bool {
     is_root
 }
 
+/// Makes [`OTHER_USER`] the owner of everything below a path.
 fn give_away(path: &Path) {
     assert!(
         Command::new("chown")
@@ -225,13 +227,15 @@ fn config_fails_when_the_file_of_the_daemon_cannot_be_used() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run faults runs it"]
 fn root_leaves_no_files_of_its_own_in_the_repo_of_another_user() {
     if !is_root() {
         return;
     }
+
     let machine = Machine::new();
     let repo = machine.path("repo");
-    machine.expect("init", 0, "repo made");
+    machine.expect("init", 0, "repo created");
 
     // As in a container with a folder of the host's user.
     chown(&repo, Some(OTHER_USER), None).unwrap();
@@ -247,6 +251,7 @@ fn root_leaves_no_files_of_its_own_in_the_repo_of_another_user() {
     ] {
         machine.expect(line, 1, "sudo -u '#54321' ipfs-kit --repo");
     }
+
     machine.expect("config set storage.max 1GiB", 0, "repo/config.yaml");
     machine.expect("config set storage.max 2GiB", 0, "repo/config.yaml");
     machine.expect("config save ../repo/config.json", 0, "storage.max");
@@ -259,10 +264,12 @@ fn root_leaves_no_files_of_its_own_in_the_repo_of_another_user() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run faults runs it"]
 fn root_follows_the_daemon_of_another_user_only_to_a_file_of_that_user() {
     if !is_root() {
         return;
     }
+
     let machine = Machine::new();
     give_away(&machine.start(&[]).stop());
     machine.expect(
@@ -282,7 +289,7 @@ fn root_follows_the_daemon_of_another_user_only_to_a_file_of_that_user() {
 fn working_and_home_folders_that_cannot_be_entered_are_skipped() {
     let machine = Machine::new();
     let admin = machine.path("admin");
-    machine.expect("init", 0, "repo made");
+    machine.expect("init", 0, "repo created");
 
     let mut command = program("sh");
     command.args(["-c", r#"chmod 0 . && exec "$0" id"#]);
@@ -317,7 +324,7 @@ fn unknown_variables_get_a_warning_with_a_suggestion() {
         ("LOGGING_LEVEL", "did you mean IPFS_KIT_LOG?"),
         ("STORAGEMAX", "did you mean IPFS_KIT_STORAGE_MAX?"),
         ("api_url", "did you mean IPFS_KIT_API_URL?"),
-        ("PORT", "'ipfs-kit config show --verbose'"),
+        ("PORT", "`ipfs-kit config show --verbose`"),
     ] {
         let warning = format!("warning: unknown variable IPFS_KIT_{name} is ignored; {advice}");
         expect(
@@ -381,10 +388,12 @@ fn a_failed_start_keeps_the_record_and_a_missing_record_is_named() {
 }
 
 #[test]
+#[ignore = "needs root; .ci/run faults runs it"]
 fn root_is_warned_when_it_makes_a_repo_in_the_folder_of_another_user() {
     if !is_root() {
         return;
     }
+
     let machine = Machine::new();
     fs::create_dir(machine.path("repo")).unwrap();
     give_away(&machine.path("repo"));

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::common::{Daemon, FORM, Start, WAIT_TIMEOUT, eventually, form, http};
+use crate::common::{Daemon, FORM, Start, eventually, form, host_and_port, http, http_json, until};
 
 const ABSENT: &str = "QmT78zSuBmuS4z925WZfrqQ1qHaJ56DQaTfyMUF7F8ff5o";
 
@@ -29,9 +29,7 @@ fn start(flags: &[&str]) -> (TempDir, Daemon) {
 }
 
 fn get(daemon: &Daemon, path: &str) -> Value {
-    let (status, _, body) = http(daemon, &format!("GET {path}"), &[], "");
-    assert_eq!(status, 200, "{path}: {body}");
-    serde_json::from_str(&body).unwrap()
+    http_json(daemon, &format!("GET {path}"), "")
 }
 
 fn add(daemon: &Daemon, text: &str) -> String {
@@ -48,17 +46,14 @@ fn add(daemon: &Daemon, text: &str) -> String {
     added["Hash"].as_str().unwrap().to_owned()
 }
 
+/// Unlike [`Daemon::connect`], returns the error of a closed port.
 fn connect(daemon: &Daemon) -> std::io::Result<TcpStream> {
-    TcpStream::connect(format!(
-        "127.0.0.1:{}",
-        daemon.api.rsplit('/').next().unwrap()
-    ))
+    TcpStream::connect(host_and_port(&daemon.api))
 }
 
 /// Sends the head of a request, and waits until it is the `nth` in flight.
 fn begin(daemon: &Daemon, request: &str, length: usize, nth: u64) -> TcpStream {
-    let mut stream = connect(daemon).unwrap();
-    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    let mut stream = daemon.connect();
     let head = format!(
         "Host: localhost\r\nConnection: close\r\nContent-Type: {}\r\nContent-Length: {length}",
         FORM.1
@@ -69,8 +64,9 @@ fn begin(daemon: &Daemon, request: &str, length: usize, nth: u64) -> TcpStream {
         &head
     };
     write!(stream, "{request} HTTP/1.1\r\n{head}\r\n\r\n").unwrap();
-    eventually("it is in flight", || {
-        (get(daemon, "/performance")["workers"]["active_requests"] == nth + 1).then_some(())
+
+    until("it is in flight", || {
+        get(daemon, "/performance")["workers"]["active_requests"] == nth + 1
     });
     stream
 }
@@ -85,6 +81,7 @@ fn finish(mut stream: TcpStream, body: &[u8]) -> String {
 #[test]
 fn workers_share_connections_and_count_their_requests() {
     let (_folder, daemon) = start(&["--workers", "4"]);
+
     let mut answered = [0; 4];
     for _ in 0..20 {
         let process = &get(&daemon, "/health")["process"];
@@ -95,6 +92,7 @@ fn workers_share_connections_and_count_their_requests() {
         answered[process["worker_id"].as_u64().unwrap() as usize] += 1;
     }
     assert!(!answered.contains(&0), "{answered:?}");
+
     let before = get(&daemon, "/api/stats")["requests"]["total_requests"]
         .as_u64()
         .unwrap();
@@ -126,6 +124,7 @@ fn flags_choose_address_workers_and_body_limit_and_wrong_ones_are_refused() {
         get(&daemon, "/status")["process"]["workers"],
         std::thread::available_parallelism().unwrap().get()
     );
+
     let upload = |bytes| {
         http(
             &daemon,
@@ -136,6 +135,7 @@ fn flags_choose_address_workers_and_body_limit_and_wrong_ones_are_refused() {
         .0
     };
     assert_eq!([500_000, 530_000].map(upload), [200, 413]);
+
     let other = tempfile::tempdir().unwrap();
     for (extra, why) in [
         (
@@ -146,9 +146,9 @@ fn flags_choose_address_workers_and_body_limit_and_wrong_ones_are_refused() {
         (vec!["--heartbeat-interval", "0"], "--heartbeat-interval"),
         (vec!["--max-body-mb=-1"], "--max-body-mb"),
         (vec!["--log-level", "loud"], "loud"),
-        (vec!["--status"], "no daemon runs"),
+        (vec!["--status"], "no daemon is running"),
     ] {
-        let said = Daemon::try_start(
+        let error = Daemon::try_start(
             other.path(),
             &Start {
                 extra,
@@ -157,7 +157,7 @@ fn flags_choose_address_workers_and_body_limit_and_wrong_ones_are_refused() {
         )
         .err()
         .unwrap();
-        assert!(said.contains(why), "{said}");
+        assert!(error.contains(why), "{error}");
     }
 }
 
@@ -166,6 +166,7 @@ fn requests_in_flight_outlive_a_restart_of_the_workers_and_a_stop() {
     let (_folder, mut daemon) = start(&["--workers", "2", "--worker-restart-timeout", "10m"]);
     let body = form("a", b"late");
     let old = begin(&daemon, "POST /api/v0/add", body.len(), 1);
+
     daemon.ok(&["backend", "restart", "api"]);
     let restarted = || {
         get(&daemon, "/workers")["workers"]
@@ -174,9 +175,11 @@ fn requests_in_flight_outlive_a_restart_of_the_workers_and_a_stop() {
             .iter()
             .all(|worker| worker["restarts"] == 1)
     };
-    eventually("new workers answer", || restarted().then_some(()));
+    until("new workers answer", || restarted());
+
     let new = begin(&daemon, "POST /api/v0/add", body.len(), 1);
     let endless = begin(&daemon, "POST /api/v0/log/tail", 0, 2);
+
     daemon.signal(Signal::TERM);
     eventually("the port is closed", || connect(&daemon).err());
     assert!(finish(endless, b"").ends_with("0\r\n\r\n"));
@@ -196,6 +199,7 @@ fn the_timeout_or_a_second_signal_ends_unfinished_requests() {
             0,
             1,
         );
+
         for _ in 0..signals {
             daemon.signal(Signal::TERM);
             eventually("the port is closed", || connect(&daemon).err());
@@ -233,7 +237,9 @@ fn the_log_changes_its_levels_is_followed_and_rotates() {
         daemon.json(&["log", "level", "api", "debug"])["levels"],
         json!([{"subsystem": "api", "level": "debug"}])
     );
-    (0..40).for_each(|_| drop(get(&daemon, "/workers")));
+    for _ in 0..40 {
+        get(&daemon, "/workers");
+    }
     let line = BufReader::new(tail)
         .lines()
         .map(Result::unwrap)
@@ -264,6 +270,7 @@ fn sources_are_ranked_by_reputation_with_reasons() {
     let fetched = add(&proven, "first");
     daemon.ok(&["cat", &fetched]);
     daemon.ok(&["connect", &unknown.address()]);
+
     let [both, _, one] = [
         add(&proven, "both"),
         add(&unknown, "both"),
@@ -273,6 +280,7 @@ fn sources_are_ranked_by_reputation_with_reasons() {
         let routes = daemon.json(&["route", "optimize", &format!("{both},{one}")])["routes"].take();
         (routes.to_string().matches("has announced it").count() == 3).then_some(routes)
     });
+
     let order = |n: usize| [0, 1].map(|rank| routes[n]["sources"][rank]["id"].as_str().unwrap());
     assert_eq!(
         [order(0), order(1)],
@@ -290,6 +298,7 @@ fn sources_are_ranked_by_reputation_with_reasons() {
         )["routes"][1]["local"],
         true
     );
+
     let stats = daemon.json(&["route", "stats"]);
     assert_eq!(
         (&stats["blocks_received"], &stats["sources"][0]["id"]),
@@ -311,6 +320,7 @@ fn backends_are_checked_and_restarted() {
             .join(" ")
     };
     assert_eq!(states(), "ok idle idle idle ok");
+
     let address = other.address();
     let swarm = other.swarm[0].clone();
     let repo = other.stop();
@@ -333,15 +343,17 @@ fn backends_are_checked_and_restarted() {
             .unwrap()
             .ends_with("connected: 1")
     );
-    eventually("all work", || (states() == "ok ok ok ok ok").then_some(()));
+    until("all work", || states() == "ok ok ok ok ok");
+
     for name in ["dht", "cluster", &other.peer] {
         daemon.ok(&["backend", "restart", name]);
     }
     assert!(
         daemon
             .fails(&["backend", "restart", "s3"])
-            .contains("no backend 's3'")
+            .contains("unknown backend `s3`")
     );
+
     daemon.ok(&["files", "mkdir", "/photos"]);
     assert_eq!(
         get(&daemon, "/api/vfs/list?parallel=true")["entries"][0]["name"],
@@ -372,10 +384,10 @@ fn a_benchmark_leaves_nothing_behind_even_when_its_caller_goes() {
     );
 
     let long = begin(&daemon, "POST /api/benchmark?duration=1h&workers=1", 0, 1);
-    eventually("it runs", || (left() == 1).then_some(()));
+    until("it runs", || left() == 1);
     assert!(daemon.fails(&["benchmark"]).contains("another benchmark"));
     drop(long);
-    eventually("its files are gone", || (left() == 0).then_some(()));
+    until("its files are gone", || left() == 0);
     assert!(
         daemon
             .fails(&["benchmark", "--duration", "2h"])

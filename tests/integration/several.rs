@@ -3,18 +3,14 @@
 
 use std::{
     fs,
-    io::Write,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::{Command, Output, Stdio},
     time::{Duration, SystemTime},
 };
 
-use crate::common::{Daemon, Start, binary, eventually};
+use crate::common::{ABSENT, Daemon, Start, binary, run_with_input, text_at, until};
 use serde_json::{Value, json};
-
-/// A valid CID without providers.
-const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
 
 struct Sandbox {
     folder: tempfile::TempDir,
@@ -102,18 +98,19 @@ fn add_takes_several_paths_and_reports_each_error() {
     for (n, name) in names.iter().enumerate() {
         fs::write(sandbox.path(name), format!("this is {n}")).unwrap();
     }
+
     let args: Vec<&str> = ["add", "--parallel"]
         .into_iter()
         .chain(names.iter().map(String::as_str))
         .collect();
     let all = sandbox.json(&args);
-    let said: Vec<&str> = all["roots"]
+    let reported: Vec<&str> = all["roots"]
         .as_array()
         .unwrap()
         .iter()
         .map(|r| r["name"].as_str().unwrap())
         .collect();
-    assert_eq!(said, names, "in the order they were named");
+    assert_eq!(reported, names, "in the order they were named");
     assert_eq!(all["cid"], all["roots"][9]["cid"]);
     for (n, root) in all["roots"].as_array().unwrap().iter().enumerate() {
         assert_eq!(
@@ -135,6 +132,7 @@ fn add_takes_several_paths_and_reports_each_error() {
             && errors[2].contains("2 of 4"),
         "{err}"
     );
+
     let (out, err) = sandbox.fails(&["add", "gone-1"]);
     assert!(out.is_empty() && err.lines().count() == 1, "{out}{err}");
 }
@@ -146,6 +144,7 @@ fn several_arguments_are_processed_concurrently() {
     let cid = sandbox.added("a", "first");
     sandbox.ok(&["unpin", &cid]);
     let daemon = Daemon::start(&sandbox.path("repo"), &Start::default());
+
     let pinned = || {
         daemon.json(&["list-pins"])["pins"]
             .to_string()
@@ -163,6 +162,7 @@ fn several_arguments_are_processed_concurrently() {
         }),
         (&["pin", ABSENT, &cid], &pinned),
     ];
+
     for (args, done) in commands {
         assert!(!done());
         let mut child = binary();
@@ -175,13 +175,12 @@ fn several_arguments_are_processed_concurrently() {
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        eventually(&format!("{args:?}: the second is done"), || {
-            done().then_some(())
-        });
+        until(&format!("{args:?}: the second is done"), || done());
         assert!(
             child.try_wait().unwrap().is_none(),
             "{args:?}: the first is still under way"
         );
+
         child.kill().unwrap();
         child.wait().unwrap();
         daemon.run(&["unpin", &cid]);
@@ -194,6 +193,7 @@ fn cat_concatenates_files() {
     let a = sandbox.added("a", "abcde");
     let b = sandbox.added("b", "");
     let c = sandbox.added("c", "0123456789".repeat(100_000));
+
     assert_eq!(sandbox.ok(&["cat", &a, &b, &a]), "abcdeabcde");
     let whole = format!("abcde{}abcde", "0123456789".repeat(100_000));
     assert_eq!(sandbox.ok(&["cat", &a, &c, &a]), whole);
@@ -206,12 +206,13 @@ fn cat_concatenates_files() {
         (1_000_004, 9),
         (1_000_010, 1),
     ] {
-        let o = offset.to_string();
-        let l = length.to_string();
+        let from = offset.to_string();
+        let count = length.to_string();
         let end = whole.len().min(offset + length);
-        let part = sandbox.ok(&["cat", &a, &b, &c, &a, "--offset", &o, "--length", &l]);
+        let part = sandbox.ok(&["cat", &a, &b, &c, &a, "--offset", &from, "--length", &count]);
         assert!(part == whole[offset.min(end)..end], "{offset} {length}");
     }
+
     assert_eq!(
         sandbox.ok(&[&["cat"], vec![a.as_str(); 256].as_slice()].concat()),
         "abcde".repeat(256)
@@ -221,11 +222,13 @@ fn cat_concatenates_files() {
         out.is_empty() && err.contains("257") && err.contains("256"),
         "{out}{err}"
     );
+
     let (out, err) = sandbox.fails(&["cat", &a, ABSENT]);
     assert!(
         out.is_empty() && err.contains(ABSENT),
         "nothing, rather than a part: {out}{err}"
     );
+
     let folder = sandbox.ok(&["add", "--quiet", "-w", "a"]);
     let (out, err) = sandbox.fails(&["cat", &a, folder.trim_end()]);
     assert!(out.is_empty() && err.contains("directory"), "{out}{err}");
@@ -238,10 +241,7 @@ fn get_writes_several_paths_under_their_names() {
     fs::write(sandbox.path("photos/one.jpg"), "one").unwrap();
     let a = sandbox.added("a", "first");
     let b = sandbox.added("b", "second");
-    let photos = sandbox.json(&["add", "-r", "photos"])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let photos = text_at(&sandbox.json(&["add", "-r", "photos"]), "cid");
     let one = format!("/ipfs/{photos}/one.jpg");
 
     let got = sandbox.json(&["get", "--parallel", &a, &photos, &one, &b, "-o", "all"]);
@@ -282,6 +282,7 @@ fn get_writes_several_paths_under_their_names() {
         1,
         "nothing is left of what failed"
     );
+
     let (out, err) = sandbox.fails(&["get", &one, &one, "-o", "twice"]);
     assert!(
         out.is_empty() && err.contains("twice/one.jpg") && !sandbox.path("twice").exists(),
@@ -301,6 +302,7 @@ fn get_restores_stored_modes_and_times() {
         .unwrap()
         .set_modified(then)
         .unwrap();
+
     let get = |add: &[&str], out: &str| {
         let cid = sandbox.ok(&[&["add", "--quieter", "-r", "tools"], add].concat());
         sandbox.ok(&["get", cid.trim_end(), "-o", out]);
@@ -322,10 +324,8 @@ fn get_archives_match_the_extracted_files() {
     let large = "0123456789".repeat(100_000);
     fs::write(sandbox.path("photos/large"), &large).unwrap();
     fs::write(sandbox.path("photos/2026/one.jpg"), "one").unwrap();
-    let photos = sandbox.json(&["add", "-r", "photos"])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let photos = text_at(&sandbox.json(&["add", "-r", "photos"]), "cid");
+
     let unpacked = |archive: &str, how: &str| {
         let to = sandbox.path("unpacked");
         fs::create_dir(&to).unwrap();
@@ -351,6 +351,7 @@ fn get_archives_match_the_extracted_files() {
     assert_eq!(got["size"], plain);
     sandbox.ok(&["get", "--archive", &photos, "-o", "photos.tar"]);
     assert_eq!(unpacked("photos.tar", "xf"), plain);
+
     sandbox.ok(&["get", "-a", "-C", &photos]);
     let packed = unpacked(&format!("{photos}.tar.gz"), "xzf");
     assert!(packed * 10 < plain, "{packed} of {plain}");
@@ -374,6 +375,7 @@ fn get_archives_match_the_extracted_files() {
         tool("gzip", &["-dc", "large.gz"], sandbox.folder.path()),
         large.as_bytes()
     );
+
     let (out, err) = sandbox.fails(&["get", "-C", &photos]);
     assert!(
         out.is_empty() && err.contains("directory"),
@@ -384,6 +386,7 @@ fn get_archives_match_the_extracted_files() {
         sandbox.run(&["get", "-C", "-l", "10", &file]).status.code(),
         Some(2)
     );
+
     sandbox.fails(&["get", "-a", ABSENT]);
     let left = fs::read_dir(sandbox.folder.path())
         .unwrap()
@@ -400,10 +403,8 @@ fn stat_describes_cids() {
     let sandbox = Sandbox::new();
     fs::create_dir(sandbox.path("photos")).unwrap();
     fs::write(sandbox.path("photos/one.jpg"), "one").unwrap();
-    let photos = sandbox.json(&["add", "-r", "photos"])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let photos = text_at(&sandbox.json(&["add", "-r", "photos"]), "cid");
+
     let stat = sandbox.json(&["stat", &photos]);
     let block = sandbox.json(&["block", "stat", &photos])["size"]
         .as_u64()
@@ -412,7 +413,12 @@ fn stat_describes_cids() {
         .as_u64()
         .unwrap();
     let expected = json!({
-        "cid": photos, "type": "directory", "codec": "dag-pb", "block_size": block, "links": 1, "size": null,
+        "cid": photos,
+        "type": "directory",
+        "codec": "dag-pb",
+        "block_size": block,
+        "links": 1,
+        "size": null,
         "cumulative_size": block + below,
     });
     assert_eq!(stat["stats"], json!([expected]));
@@ -433,6 +439,7 @@ fn stat_describes_cids() {
         value.trim_end(),
         &format!("{photos}/one.jpg"),
     ]);
+
     let shown: Vec<_> = stats["stats"]
         .as_array()
         .unwrap()
@@ -482,7 +489,8 @@ fn ls_streams_entries() {
         "1709210096",
         "photos",
     ];
-    let photos = sandbox.json(&add)["cid"].as_str().unwrap().to_owned();
+    let photos = text_at(&sandbox.json(&add), "cid");
+
     let listed = sandbox.json(&["ls", &photos]);
     let entries: Vec<_> = listed["entries"].as_array().unwrap().iter().collect();
     let shown: Vec<_> = entries
@@ -508,6 +516,7 @@ fn ls_streams_entries() {
         (&json!("0640"), &json!("2024-02-29T12:34:56Z"))
     );
     assert_eq!(entries[2]["path"], photos.as_str());
+
     let cid = |n: usize| entries[n]["cid"].as_str().unwrap();
     let lines = [
         format!("{}\t-\t2026/", cid(0)),
@@ -519,6 +528,7 @@ fn ls_streams_entries() {
         sandbox.ok(&["ls", &photos]).lines().collect::<Vec<_>>(),
         lines
     );
+
     let long = sandbox.ok(&["ls", "-l", "--headers", &photos]);
     assert!(
         long.starts_with("CID\tSize\tMode\tModified\tName\n"),
@@ -531,6 +541,7 @@ fn ls_streams_entries() {
         )),
         "{long}"
     );
+
     let bare = sandbox.ok(&["ls", "--size=false", "--resolve-type=false", &photos]);
     assert!(bare.contains(&format!("{}\tb.jpg\n", cid(2))), "{bare}");
     assert_eq!(
@@ -557,6 +568,7 @@ fn ls_streams_entries() {
         "large",
     ]);
     let large = large.trim_end();
+
     let listed = sandbox.json(&["ls", large]);
     let mut names: Vec<_> = listed["entries"]
         .as_array()
@@ -572,6 +584,7 @@ fn ls_streams_entries() {
             .map(|n| format!("entry-{n:04}"))
             .collect::<Vec<_>>()
     );
+
     let (out, err) = sandbox.fails(&["ls", &photos, ABSENT, large]);
     assert!(
         out.starts_with(&format!("{photos}:\n")) && out.contains(&format!("\n\n{large}:\n")),
@@ -590,6 +603,7 @@ fn all_output_formats_agree() {
         .ok(&["add", "-Q", "-w", "a", "b"])
         .trim_end()
         .to_owned();
+
     let commands: [&[&str]; 10] = [
         &["id"],
         &["version"],
@@ -618,6 +632,7 @@ fn all_output_formats_agree() {
             "{subcommand:?}: {table}"
         );
     }
+
     let table = sandbox.ok(&["ls", &folder, "--format", "table"]);
     let lines: Vec<&str> = table.lines().collect();
     assert_eq!(
@@ -632,6 +647,7 @@ fn all_output_formats_agree() {
         ("a", "b", 3),
         "{table}"
     );
+
     assert_eq!(
         sandbox.ok(&[
             "ls",
@@ -650,18 +666,7 @@ fn piped(sandbox: &Sandbox, args: &[&str], input: &str) -> Vec<u8> {
         .current_dir(&sandbox.folder)
         .args(["--repo", "repo"])
         .args(args);
-    let mut child = child
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .spawn()
-        .unwrap();
-    child
-        .stdin
-        .take()
-        .unwrap()
-        .write_all(input.as_bytes())
-        .unwrap();
-    let out = child.wait_with_output().unwrap();
+    let out = run_with_input(&mut child, input.as_bytes());
     assert!(out.status.success() && !out.stdout.is_empty(), "{args:?}");
     out.stdout
 }
@@ -673,11 +678,13 @@ fn missing_arguments_are_read_from_standard_input() {
         |args: &[&str], input: &str| String::from_utf8(piped(&sandbox, args, input)).unwrap();
     let cid = text(&["add", "-Q"], "hello\n");
     assert_eq!(sandbox.ok(&["cat", cid.trim_end()]), "hello\n");
+
     let named = [("a", "first"), ("b", "second")].map(|(name, text)| sandbox.added(name, text));
     let folder = sandbox.ok(&["add", "-Q", "-w", "a", "b"]);
     let both = format!("{cid}\n{folder}");
     assert_eq!(text(&["refs"], &both).lines().collect::<Vec<_>>(), named);
     assert!(text(&["dag", "stat"], &both).contains("Unique Blocks: 4"));
+
     for subcommand in [
         &["resolve"][..],
         &["block", "get"],
@@ -713,6 +720,7 @@ fn kubo_flags_are_accepted() {
     let sandbox = Sandbox::new();
     let cid = sandbox.added("a", "first");
     let plain = sandbox.ok(&["add", "-Q", "-w", "a"]);
+
     for flags in [
         &["-w=true"][..],
         &["--wrap-with-directory=true"],
@@ -729,6 +737,7 @@ fn kubo_flags_are_accepted() {
         sandbox.run(&["add", "-w=perhaps", "a"]).status.code(),
         Some(2)
     );
+
     let folder = plain.trim_end();
     assert_eq!(
         sandbox
@@ -742,6 +751,7 @@ fn kubo_flags_are_accepted() {
             .trim_end(),
         format!("/ipfs/{cid}")
     );
+
     assert_eq!(
         sandbox.ok(&["version", "-n"]).trim_end(),
         env!("CARGO_PKG_VERSION")
@@ -755,6 +765,7 @@ fn kubo_flags_are_accepted() {
             id["agent_version"].as_str().unwrap()
         )
     );
+
     fs::write(
         sandbox.path("a.car"),
         sandbox.run(&["dag", "export", &cid]).stdout,
@@ -787,9 +798,9 @@ fn a_repeated_path_is_added_once() {
 #[test]
 fn verbose_output_names_results() {
     let sandbox = Sandbox::new();
-    let said = |args: &[&str]| String::from_utf8(sandbox.run(args).stderr).unwrap();
-    assert_eq!(said(&["id"]), "");
-    let verbose = said(&["id", "--verbose"]);
+    let stderr = |args: &[&str]| String::from_utf8(sandbox.run(args).stderr).unwrap();
+    assert_eq!(stderr(&["id"]), "");
+    let verbose = stderr(&["id", "--verbose"]);
     assert!(
         verbose.contains("opening the repo in this process") && verbose.contains("/api/v0/id"),
         "{verbose}"
@@ -801,6 +812,7 @@ fn comma_separated_options_work() {
     let sandbox = Sandbox::new();
     let a = sandbox.added("a", "first");
     let b = sandbox.added("b", "second");
+
     assert_eq!(
         sandbox.ok(&["ipfs", "add", "-q", "a,b", "--parallel"]),
         format!("{a}\n{b}\n")
@@ -817,6 +829,7 @@ fn comma_separated_options_work() {
         fs::read_to_string(sandbox.path(&format!("downloads/{b}"))).unwrap(),
         "second"
     );
+
     sandbox.ok(&["unpin", &a, &b]);
     assert_eq!(sandbox.json(&["list-pins"])["pins"], json!([]));
     let pinned = sandbox.json(&[
@@ -830,8 +843,10 @@ fn comma_separated_options_work() {
     assert_eq!(pinned["pins"].as_array().unwrap().len(), 2);
     sandbox.ok(&["ipfs", "pin", "--pin-action=rm", &format!("{a},{b}")]);
     assert_eq!(sandbox.json(&["list-pins"])["pins"], json!([]));
+
     let out = sandbox.run(&["ipfs", "no-such-subcommand"]);
     assert_eq!(out.status.code(), Some(2));
+
     // Options before the command, and a surplus argument.
     assert_eq!(
         sandbox.ok(&["ipfs", "--quiet", "add", "a"]),
@@ -846,19 +861,12 @@ fn comma_separated_options_work() {
 #[test]
 fn big_blocks_are_stored_and_exchanged_on_request() {
     let sandbox = Sandbox::new();
-    let start = |repo: &str| {
-        Daemon::start(
-            &sandbox.path(repo),
-            &Start {
-                namespace: "blocks",
-                ..Start::default()
-            },
-        )
-    };
+    let start = |repo: &str| Daemon::start(&sandbox.path(repo), &Start::in_namespace("blocks"));
     let here = start("repo");
     let there = start("other");
     fs::write(sandbox.path("large"), vec![3; 3 << 20]).unwrap();
     fs::write(sandbox.path("too-large"), vec![3; (4 << 20) + 1]).unwrap();
+
     let (_, text) = sandbox.fails(&["block", "put", "large"]);
     assert!(
         text.contains("3145728 bytes") && text.contains("--allow-big-block"),
@@ -870,15 +878,18 @@ fn big_blocks_are_stored_and_exchanged_on_request() {
         .to_owned();
     let (_, text) = sandbox.fails(&["block", "put", "--allow-big-block", "too-large"]);
     assert!(text.contains("over the limit of 4194304 bytes"), "{text}");
+
     // CAR archives too.
     let archive = here.ok(&["dag", "export", &cid]);
     fs::write(sandbox.path("large.car"), archive).unwrap();
     let (_, text) = sandbox.fails(&["dag", "import", "large.car"]);
     assert!(text.contains("--allow-big-block"), "{text}");
     sandbox.ok(&["dag", "import", "--allow-big-block", "large.car"]);
+
     // Twice as much as a peer may send unasked.
     there.ok(&["connect", &here.address()]);
     assert_eq!(there.ok(&["cat", &cid]), vec![3; 3 << 20]);
+
     let more: Vec<String> = (4..8u8)
         .map(|n| {
             fs::write(sandbox.path("large"), vec![n; 3 << 20]).unwrap();
@@ -891,6 +902,7 @@ fn big_blocks_are_stored_and_exchanged_on_request() {
     for cid in &more {
         assert_eq!(there.ok(&["block", "get", cid]).len(), 3 << 20);
     }
+
     here.stop();
     there.stop();
 }
@@ -911,6 +923,7 @@ fn get_replaces_links_and_puts_archives_into_folders() {
             fs::read_link(sandbox.path("out/latest")).unwrap(),
             Path::new(target)
         );
+
         for folder in ["out/", "."] {
             sandbox.ok(&["get", "--archive", &cid, "-o", folder]);
             assert!(
@@ -928,8 +941,8 @@ fn a_link_to_a_pipe_of_the_shell_is_not_added_in_place_of_its_content() {
     add.current_dir(&sandbox.folder)
         .args(["--repo", "repo", "add", "/dev/stdin"])
         .stdin(Stdio::piped());
-    let said = String::from_utf8(add.output().unwrap().stderr).unwrap();
-    assert!(said.contains("name '-'"), "{said}");
+    let printed = String::from_utf8(add.output().unwrap().stderr).unwrap();
+    assert!(printed.contains("pass `-`"), "{printed}");
 }
 
 #[test]

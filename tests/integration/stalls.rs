@@ -6,7 +6,7 @@ use std::{
     net::TcpStream,
 };
 
-use crate::common::{Daemon, FORM, Start, WAIT_TIMEOUT, eventually};
+use crate::common::{Daemon, FORM, Start, WAIT_TIMEOUT, binary, host_and_port, http, until};
 
 #[test]
 fn a_files_command_that_waits_for_a_block_stalls_no_other() {
@@ -21,10 +21,11 @@ fn a_files_command_that_waits_for_a_block_stalls_no_other() {
         &["touch", "/far/4"],
         &["flush", "/far/5/5"],
     ];
+
     for n in 0..changes.len() {
         source.ok(&["files", "mkdir", "-p", &format!("/{n}/{n}")]);
     }
-    let root = String::from_utf8(source.ok(&["files", "stat", "--hash", "/"])).unwrap();
+    let root = source.text(&["files", "stat", "--hash", "/"]);
     let block = folder.path().join("block");
     fs::write(&block, source.ok(&["block", "get", root.trim()])).unwrap();
     daemon.ok(&[
@@ -37,24 +38,18 @@ fn a_files_command_that_waits_for_a_block_stalls_no_other() {
     daemon.ok(&["files", "cp", &format!("/ipfs/{}", root.trim()), "/far"]);
 
     let waiting = changes.map(|change| {
-        let mut command = crate::common::binary();
+        let mut command = binary();
         command
             .args(["--api-url", &daemon.api, "--timeout", "0", "files"])
             .args(change);
         std::thread::spawn(move || command.output().unwrap())
     });
-    let wanted = || {
-        String::from_utf8(daemon.ok(&["bitswap", "wantlist"]))
-            .unwrap()
-            .lines()
-            .count()
-    };
-    eventually("all wait side by side", || {
-        (wanted() == changes.len()).then_some(())
-    });
+    let wanted = || daemon.text(&["bitswap", "wantlist"]).lines().count();
+    until("all wait side by side", || wanted() == changes.len());
+
     daemon.ok(&["files", "mkdir", "/unrelated"]);
     daemon.ok(&["files", "mkdir", "/gone"]);
-    let failed = crate::common::http(
+    let failed = http(
         &daemon,
         "POST /api/v0/files/rm?arg=/far/0/0&arg=/gone&r=1&block-timeout=100ms",
         &[],
@@ -67,7 +62,7 @@ fn a_files_command_that_waits_for_a_block_stalls_no_other() {
     for output in waiting.map(|thread| thread.join().unwrap()) {
         assert!(output.status.success(), "{output:?}");
     }
-    let list = |path| String::from_utf8(daemon.ok(&["files", "ls", path])).unwrap();
+    let list = |path| daemon.text(&["files", "ls", path]);
     assert_eq!(
         ["/", "/far/0", "/far/1"].map(list),
         ["copied\nfar\nmoved\nunrelated\n", "0\nnew\n", ""]
@@ -83,17 +78,15 @@ fn an_add_ends_although_its_client_sends_everything_before_it_reads() {
     let path = vec!["d".repeat(250); 4].join("%2F");
     let part = |n, text: &str| {
         format!(
-            "--xyz\r\nContent-Disposition: form-data; name=\"file\"; filename=\"{path}%2F{n:05}\"\r\n\r\n{text}\r\n"
+            "--xyz\r\nContent-Disposition: form-data; name=\"file\"; \
+             filename=\"{path}%2F{n:05}\"\r\n\r\n{text}\r\n"
         )
     };
     let body = (1..FILES).map(|n| part(n, "x")).collect::<String>()
         + &part(FILES, &"x".repeat(40 << 20))
         + "--xyz--\r\n";
-    let mut stream = TcpStream::connect(format!(
-        "127.0.0.1:{}",
-        daemon.api.rsplit('/').next().unwrap()
-    ))
-    .unwrap();
+
+    let mut stream = TcpStream::connect(host_and_port(&daemon.api)).unwrap();
     stream.set_write_timeout(Some(WAIT_TIMEOUT / 2)).unwrap();
     let head =
         "POST /api/v0/add HTTP/1.1\r\nHost: localhost\r\nUser-Agent: test\r\nConnection: close";
@@ -104,6 +97,7 @@ fn an_add_ends_although_its_client_sends_everything_before_it_reads() {
         body.len()
     )
     .unwrap();
+
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
     let chunks = response.split_once("\r\n\r\n").unwrap().1;

@@ -4,7 +4,7 @@
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::common::{Cluster, Daemon, Start, binary, eventually, http};
+use crate::common::{Cluster, Daemon, Start, binary, eventually, http, until};
 
 /// Value and origin of a setting, by the member's repo.
 fn setting(member: &Daemon, name: &str) -> (String, String) {
@@ -26,17 +26,13 @@ fn setting(member: &Daemon, name: &str) -> (String, String) {
 fn members_adopt_settings_and_run_the_tasks_that_fit_their_machines() {
     let folder = tempfile::tempdir().unwrap();
     let namespace = "steering";
-    let master = Daemon::start(
+    let master = Daemon::found(
         &folder.path().join("master"),
-        &Start {
-            namespace,
-            ..Start::default()
-        },
+        &Start::in_namespace(namespace),
     );
-    master.json(&["cluster", "init"]);
-    let token = master.json(&["cluster", "token", "create", "--role", "worker"]);
+    let token = master.join_token("worker");
     let address = master.address();
-    let token = token["token"].as_str().unwrap().to_owned();
+
     let worker = |name: &str, settings: &str| {
         let file = folder.path().join(format!("{name}.yaml"));
         std::fs::write(&file, settings).unwrap();
@@ -51,14 +47,15 @@ fn members_adopt_settings_and_run_the_tasks_that_fit_their_machines() {
     };
     let plain = worker("plain", "");
     let own = worker("own", "storage: {max: 70MiB}\ntasks: {labels: [gpu]}\n");
-    let most = |member: &Daemon| {
+
+    let storage_max = |member: &Daemon| {
         member.json(&["repo", "stat"])["storage_max"]
             .as_u64()
             .unwrap()
     };
     let adopted = |member: &Daemon, is: &dyn Fn(u64) -> bool| {
-        eventually("the member adopts the cluster's limit", || {
-            is(most(member)).then_some(())
+        until("the member adopts the cluster's limit", || {
+            is(storage_max(member))
         });
     };
 
@@ -74,39 +71,26 @@ fn members_adopt_settings_and_run_the_tasks_that_fit_their_machines() {
         setting(&plain, "storage.max"),
         ("64MiB".into(), "\"cluster revision 1\"".into())
     );
-    assert_eq!(most(&own), 70 << 20, "its own file goes first");
-    let ticket = master.json(&["cluster", "token", "create", "--role", "leecher"]);
-    let join = Some((
-        address.as_str(),
-        ticket["token"].as_str().unwrap(),
-        "leecher",
-    ));
-    let leecher = Daemon::start(
+    assert_eq!(storage_max(&own), 70 << 20, "its own file goes first");
+
+    let leecher = master.admit(
         &folder.path().join("leecher"),
-        &Start {
-            namespace,
-            join,
-            ..Start::default()
-        },
+        "leecher",
+        Start::in_namespace(namespace),
     );
     adopted(&leecher, &|bytes| bytes == 64 << 20);
+
     let wrong = master.fails(&["cluster", "config", "set", "storage.gc_watermark", "7"]);
     assert!(wrong.contains("allowed: 10 to 100"), "{wrong}");
     let wrong = master.fails(&["cluster", "config", "set", "api.address", "127.0.0.1:1"]);
-    assert!(wrong.contains("no setting of the cluster"), "{wrong}");
+    assert!(wrong.contains("unknown cluster setting"), "{wrong}");
+
     // The next start knows it before it reaches a master.
     let repo = plain.stop();
-    let start = |repo| {
-        Daemon::start(
-            repo,
-            &Start {
-                namespace,
-                ..Start::default()
-            },
-        )
-    };
+    let start = |repo| Daemon::start(repo, &Start::in_namespace(namespace));
     let plain = start(&repo);
-    assert_eq!(most(&plain), 64 << 20);
+    assert_eq!(storage_max(&plain), 64 << 20);
+
     master.json(&["cluster", "config", "set", "storage.max", "default"]);
     adopted(&plain, &|bytes| bytes > 70 << 20);
     assert_eq!(setting(&plain, "storage.max").1, "\"default\"");
@@ -138,13 +122,14 @@ fn members_adopt_settings_and_run_the_tasks_that_fit_their_machines() {
         "--wait",
     ]);
     assert_eq!(done["worker"].as_str(), Some(own.peer.as_str()));
+
     let waiting = master.json(&["task", "submit", "noop", "--needs", "gpu=2"]);
     let why = master.json(&["task", "explain", waiting["id"].as_str().unwrap()]);
     assert!(
         why["reason"]
             .as_str()
             .unwrap()
-            .contains("has gpu=2; a worker that has names it"),
+            .contains("has gpu=2; if a worker has it, declare it"),
         "{why}"
     );
     let members = why["members"].as_array().unwrap();
@@ -154,6 +139,7 @@ fn members_adopt_settings_and_run_the_tasks_that_fit_their_machines() {
             .any(|member| member["note"] == "has no gpu=2"),
         "{why}"
     );
+
     assert!(
         master
             .fails(&["task", "submit", "noop", "--needs", "GPU"])
@@ -170,17 +156,20 @@ fn a_guarded_setting_is_proposed_as_its_error_says_and_an_impossible_value_is_re
         .split_once("ipfs-kit ")
         .unwrap()
         .1
+        .split('`')
+        .next()
+        .unwrap()
         .split_whitespace()
         .collect();
     assert_eq!(master.json(&advised)["value"], 30_000, "{error}");
+
     assert!(
         master
             .fails(&["cluster", "config", "propose", "pins.min_copies", "3"])
             .contains("ascending order")
     );
-    let reset =
-        String::from_utf8(master.ok(&["cluster", "config", "set", "tasks.parallel", "default"]))
-            .unwrap();
+
+    let reset = master.text(&["cluster", "config", "set", "tasks.parallel", "default"]);
     assert!(
         reset.starts_with("tasks.parallel each member's own"),
         "{reset}"
@@ -191,20 +180,17 @@ fn a_guarded_setting_is_proposed_as_its_error_says_and_an_impossible_value_is_re
 fn a_new_member_warns_of_the_settings_that_need_its_restart() {
     let folder = tempfile::tempdir().unwrap();
     let namespace = "restart-only";
-    let master = Daemon::start(
+    let master = Daemon::found(
         &folder.path().join("master"),
-        &Start {
-            namespace,
-            ..Start::default()
-        },
+        &Start::in_namespace(namespace),
     );
-    master.json(&["cluster", "init"]);
     master.json(&["cluster", "config", "set", "tasks.time_limit", "2s"]);
     master.json(&["cluster", "config", "set", "storage.gc_interval", "30m"]);
-    let token = master.json(&["cluster", "token", "create", "--role", "worker"]);
+
+    let token = master.join_token("worker");
     let [token_file, log, settings] =
         ["token", "log", "worker.yaml"].map(|name| folder.path().join(name));
-    std::fs::write(&token_file, token["token"].as_str().unwrap()).unwrap();
+    std::fs::write(&token_file, token).unwrap();
     let text = format!("cluster: {{token_file: {token_file:?}}}\nlogging: {{file: {log:?}}}\n");
     std::fs::write(&settings, text).unwrap();
     let address = master.address();
@@ -217,6 +203,7 @@ fn a_new_member_warns_of_the_settings_that_need_its_restart() {
             ..Start::default()
         },
     );
+
     let warning = eventually("the warning", || {
         std::fs::read_to_string(&log)
             .ok()?
@@ -260,6 +247,7 @@ fn the_last_master_is_heard_while_the_others_are_frozen_and_lists_its_tokens_lat
         !scored.contains("le=\"-"),
         "OpenMetrics forbids negative buckets beside a sum"
     );
+
     last.json(&["cluster", "transfer-leader", &others[0].peer]);
     cluster.leecher.status_when("the new leader", |status| {
         status["leader"] == others[0].peer.as_str()
@@ -272,19 +260,22 @@ fn the_last_master_is_heard_while_the_others_are_frozen_and_lists_its_tokens_lat
     };
     let before = tokens();
 
-    others.iter().for_each(|master| master.signal(Signal::STOP));
+    for master in others.iter() {
+        master.signal(Signal::STOP);
+    }
     let (code, _, status) = http(&cluster.leecher, "GET /api/v1/cluster/status", &[], "");
     assert!(
         code == 200 && status.contains("\"leader\":null"),
         "{status}"
     );
     assert!(metrics().contains("cluster_alerts{name=\"no-leader\"} 1"));
+
     last.json(&["cluster", "token", "create", "--role", "worker"]);
-    others.iter().for_each(|master| master.signal(Signal::CONT));
+    for master in others.iter() {
+        master.signal(Signal::CONT);
+    }
     last.status_when("a leader", |status| !status["leader"].is_null());
-    eventually("the token is listed", || {
-        (tokens() == before + 1).then_some(())
-    });
+    until("the token is listed", || tokens() == before + 1);
 }
 
 #[test]

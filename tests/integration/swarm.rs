@@ -9,7 +9,7 @@ use std::{
 use ipfs_kit::base::PeerId;
 use rustix::process::Signal;
 
-use crate::common::{Daemon, Start, WAIT_TIMEOUT, binary, eventually, http, within};
+use crate::common::{Daemon, Start, WAIT_TIMEOUT, binary, http, until, within};
 
 #[test]
 fn bootstrap_peers_that_are_added_at_the_same_time_are_all_kept_once() {
@@ -24,6 +24,7 @@ fn bootstrap_peers_that_are_added_at_the_same_time_are_all_kept_once() {
         )
     };
     let mut peers: Vec<String> = (0..24).map(peer).collect();
+
     let add = |peer: &String| {
         let mut command = binary();
         command
@@ -32,9 +33,10 @@ fn bootstrap_peers_that_are_added_at_the_same_time_are_all_kept_once() {
         command.spawn().unwrap()
     };
     let commands: Vec<_> = peers.iter().map(add).collect();
-    commands
-        .into_iter()
-        .for_each(|mut command| assert!(command.wait().unwrap().success()));
+    for mut command in commands {
+        assert!(command.wait().unwrap().success());
+    }
+
     peers.sort();
     assert_eq!(
         daemon.json(&["bootstrap", "list"])["peers"],
@@ -57,19 +59,17 @@ fn a_ban_survives_a_crash_and_still_ends_in_time() {
     let long = start("long");
     let short = start("short");
     let pardoned = start("pardoned");
+
     for (peer, time) in [(&long, "1h"), (&pardoned, "1h"), (&short, "4s")] {
         daemon.json(&["swarm", "ban", &peer.peer, "--for", time]);
     }
     daemon.json(&["swarm", "unban", &pardoned.peer]);
+
     daemon.kill();
     let daemon = start("own");
     daemon.json(&["connect", &pardoned.address()]);
-    eventually("the short ban ends", || {
-        daemon
-            .run(&["connect", &short.address()])
-            .status
-            .success()
-            .then_some(())
+    until("the short ban ends", || {
+        daemon.run(&["connect", &short.address()]).status.success()
     });
     assert!(
         daemon
@@ -93,6 +93,7 @@ fn an_idle_connection_to_a_frozen_peer_is_closed() {
             .contains(&peer.peer)
     };
     assert!(connected(&frozen));
+
     frozen.signal(Signal::STOP);
     within(3 * WAIT_TIMEOUT, "the connection is closed", || {
         (!connected(&frozen)).then_some(())
@@ -119,6 +120,7 @@ fn a_daemon_warns_once_that_its_connection_limit_keeps_peers_out() {
         ..Start::default()
     };
     let daemon = Daemon::start(&folder.path().join("repo"), &start);
+
     let port: u16 = daemon.swarm[0].split('/').nth(4).unwrap().parse().unwrap();
     let connect = || TcpStream::connect(("127.0.0.1", port)).unwrap();
     let _silent = connect();
@@ -126,6 +128,7 @@ fn a_daemon_warns_once_that_its_connection_limit_keeps_peers_out() {
         // The read ends when the daemon has refused the connection.
         let _ = connect().read_to_end(&mut Vec::new());
     }
+
     daemon.stop();
     let log = std::fs::read_to_string(log).unwrap();
     assert_eq!(
@@ -149,6 +152,7 @@ fn a_daemon_has_more_connections_than_its_soft_limit_of_open_files() {
             ..Start::default()
         },
     );
+
     let port: u16 = daemon.swarm[0].split('/').nth(4).unwrap().parse().unwrap();
     let header = b"\x13/multistream/1.0.0\n";
     let greet = |_| {
@@ -180,12 +184,14 @@ fn a_daemon_without_enough_open_files_names_the_remedy_once() {
         ..Start::default()
     };
     let daemon = Daemon::start(&folder.path().join("repo"), &start);
+
     let port: u16 = daemon.swarm[0].split('/').nth(4).unwrap().parse().unwrap();
     let mut silent: Vec<_> = (0..100)
         .map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap())
         .collect();
     let _ = silent[0].read_to_end(&mut Vec::new());
     drop(silent);
+
     daemon.stop();
     let log = std::fs::read_to_string(log).unwrap();
     let lines = |text: &str| log.lines().filter(|line| line.contains(text)).count();
@@ -209,6 +215,7 @@ fn peers_are_named_in_any_spelling() {
     let address = other.address();
     let id = &other.peer;
     let old = address.replace("/p2p/", "/ipfs/");
+
     for spelling in [&old, &format!("/ipfs/{id}"), &format!("/p2p/{id}"), id] {
         daemon.json(&["bootstrap", "add", &old]);
         assert_eq!(
@@ -222,6 +229,7 @@ fn peers_are_named_in_any_spelling() {
             .fails(&["bootstrap", "rm", address.split_once("/p2p/").unwrap().0])
             .contains("names no peer")
     );
+
     // One without a connection does not keep the next connected.
     daemon.json(&["connect", &address]);
     let absent = PeerId::random().to_string();
@@ -231,6 +239,7 @@ fn peers_are_named_in_any_spelling() {
         String::from_utf8_lossy(&out.stdout),
         format!("disconnect {id} success\n")
     );
+
     let (_, _, body) = http(
         &daemon,
         &format!("POST /api/v0/swarm/connect?arg=/p2p/{absent}"),
@@ -250,6 +259,7 @@ fn a_peering_list_may_name_the_node_itself_and_doctor_names_the_peers_that_are_a
     let away = PeerId::random().to_string();
     let bare = own.split_once("/p2p/").unwrap().0;
     let other = own.replace(&daemon.peer, &away);
+
     daemon.fails(&["swarm", "peering", "add", &other, bare]);
     assert!(
         !daemon
@@ -272,6 +282,7 @@ fn a_peering_list_may_name_the_node_itself_and_doctor_names_the_peers_that_are_a
         !checked.unwrap().status.success(),
         "an address without a peer"
     );
+
     std::fs::write(
         &settings,
         format!("discovery: {{peering: [{own}, {other}]}}\n"),

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf, process::Child, time::Duration};
 use ipfs_kit::base::{Block, Codec, Hash};
 use serde_json::json;
 
-use crate::common::{Cluster, Daemon, FORM, Start, eventually, form, http, loudly};
+use crate::common::{Cluster, Daemon, FORM, JSON, Start, form, http, loudly, until};
 
 const ITEMS: usize = 96;
 const CLOSING: &[u8] = b"--xyz--\r\n";
@@ -19,16 +19,15 @@ struct SlowDisk {
 impl SlowDisk {
     fn of(daemon: &Daemon) -> Option<SlowDisk> {
         let log = daemon.repo.with_extension("syncs");
-        let tracer = daemon.delay_syncs(Duration::from_millis(100), None, &log);
-        let left_out = |why: &String| {
-            loudly(&format!(
-                "LEFT OUT: no sync can be delayed on this machine: {why}"
-            ))
-        };
-        Some(SlowDisk {
-            tracer: tracer.inspect_err(left_out).ok()?,
-            log,
-        })
+        match daemon.delay_syncs(Duration::from_millis(100), None, &log) {
+            Ok(tracer) => Some(SlowDisk { tracer, log }),
+            Err(why) => {
+                loudly(&format!(
+                    "SKIPPED: no sync can be delayed on this machine: {why}"
+                ));
+                None
+            }
+        }
     }
 
     /// A line with the file's path for each sync so far.
@@ -58,8 +57,9 @@ impl Drop for SlowDisk {
 /// Adds a folder of [`ITEMS`] files; returns its CID and theirs.
 fn add_items(daemon: &Daemon) -> (String, Vec<String>) {
     let folder = tempfile::tempdir().unwrap();
-    (0..ITEMS)
-        .for_each(|n| fs::write(folder.path().join(n.to_string()), item("input", n)).unwrap());
+    for n in 0..ITEMS {
+        fs::write(folder.path().join(n.to_string()), item("input", n)).unwrap();
+    }
     let cid = |of: &serde_json::Value| of["cid"].as_str().unwrap().to_owned();
     let root = cid(&daemon.json(&["add", "-r", folder.path().to_str().unwrap()]));
     let files = daemon.json(&["ls", &root])["entries"]
@@ -143,10 +143,9 @@ fn the_items_of_one_command_share_syncs() {
     let files: Vec<String> = (0..ITEMS)
         .map(|n| folder.path().join(n.to_string()).display().to_string())
         .collect();
-    files
-        .iter()
-        .enumerate()
-        .for_each(|(n, file)| fs::write(file, item("file", n)).unwrap());
+    for (n, file) in files.iter().enumerate() {
+        fs::write(file, item("file", n)).unwrap();
+    }
     let args: Vec<&str> = std::iter::once("add")
         .chain(files.iter().map(String::as_str))
         .collect();
@@ -182,12 +181,7 @@ fn results_of_tasks_are_durable_and_share_syncs() {
     };
 
     let task = json!({"kind": "hash", "input": cids[0]}).to_string();
-    let (status, _, reply) = http(
-        &daemon,
-        "POST /api/v1/tasks/run",
-        &[("Content-Type", "application/json")],
-        task,
-    );
+    let (status, _, reply) = http(&daemon, "POST /api/v1/tasks/run", &[JSON], task);
     assert_eq!(status, 200, "{reply}");
     let syncs = disk.syncs();
     let first = |file: &str| {
@@ -230,21 +224,21 @@ fn dropped_copies_of_pins_share_syncs() {
         &cids[..],
     ]
     .concat());
+
     let stored = || {
         worker.ok(&["repo", "gc"]);
-        String::from_utf8(worker.ok(&["refs", "local"]))
-            .unwrap()
-            .lines()
-            .count()
+        worker.text(&["refs", "local"]).lines().count()
     };
     let before = stored();
     let Some(disk) = SlowDisk::of(worker) else {
         return;
     };
+
     master.ok(&[&["cluster", "pin", "rm"], &cids[..]].concat());
-    eventually("the worker has dropped its copies", || {
-        (stored() + ITEMS <= before).then_some(())
+    until("the worker has dropped its copies", || {
+        stored() + ITEMS <= before
     });
+
     let count = disk
         .syncs()
         .iter()

@@ -4,13 +4,13 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use sha2::{Digest, Sha256};
 
 use crate::{
-    common::{Daemon, Random, Start, http_bytes},
+    common::{Daemon, Random, Start, binary, files_below, http_bytes},
     s3_server::{KEY, Server},
 };
 
@@ -57,21 +57,6 @@ fn stat(daemon: &Daemon, tier: &str, key: &str) -> u64 {
         .unwrap()
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder)
-        .unwrap()
-        .map(|entry| entry.unwrap().path());
-    paths
-        .flat_map(|path| {
-            if path.is_dir() {
-                files(&path)
-            } else {
-                vec![path]
-            }
-        })
-        .collect()
-}
-
 fn add_tier(daemon: &Daemon, server: &Server) {
     let key = daemon.repo.with_extension("key");
     fs::write(&key, KEY).unwrap();
@@ -102,6 +87,7 @@ fn the_hot_set_outlasts_a_scan_a_collection_and_a_restart() {
         .each_ref()
         .map(|data| add(&source, data, &["--chunker", "size-65536"]));
     reader.ok(&["connect", &source.address()]);
+
     assert!(cat(&reader, &hot) == data[0] && cat(&reader, &hot) == data[0]);
     assert_eq!(
         (
@@ -110,14 +96,16 @@ fn the_hot_set_outlasts_a_scan_a_collection_and_a_restart() {
         ),
         (9, 9)
     );
+
     assert!(cat(&reader, &scan) == data[1]);
     assert!(reader.ok(&["dag", "export", &scan]) == source.ok(&["dag", "export", &scan]));
     assert_eq!(stat(&reader, "disk", "blocks"), 0);
-    let used: u64 = files(&at("cache"))
+    let used: u64 = files_below(&at("cache"))
         .iter()
         .map(|file| file.metadata().unwrap().len())
         .sum();
     assert!((1 << 20..=2 << 20).contains(&used), "{used}");
+
     assert!(cat(&reader, &hot) == data[0]);
     let other = add(&source, &content(3, 4096), &["--chunker", "size-65536"]);
     assert!(cat(&reader, &other) == content(3, 4096));
@@ -133,9 +121,9 @@ fn the_hot_set_outlasts_a_scan_a_collection_and_a_restart() {
         "peers are served from the cache"
     );
 
-    files(&at("cache"))
-        .iter()
-        .for_each(|file| fs::write(file, vec![0; 70_000]).unwrap());
+    for file in files_below(&at("cache")).iter() {
+        fs::write(file, vec![0; 70_000]).unwrap();
+    }
     assert!(cat(&reader, &hot) == data[0], "a damaged file is a miss");
 }
 
@@ -145,14 +133,17 @@ fn nothing_that_is_kept_depends_on_the_cache() {
     let source = start(&folder.path().join("a"), "");
     let reader = start(&folder.path().join("b"), "cache.disk_size: 8MiB");
     reader.ok(&["connect", &source.address()]);
+
     let data = [content(1, 600), content(2, 1), content(3, 1), content(4, 1)];
     let cids = data.each_ref().map(|data| add(&source, data, &[]));
     assert!(cids.each_ref().map(|cid| cat(&reader, cid)) == data);
     drop(source);
+
     reader.ok(&["pin", "add", &cids[0]]);
     reader.ok(&["files", "cp", &format!("/ipfs/{}", cids[1]), "/copy"]);
     reader.ok(&["block", "rm", &cids[2]]);
     reader.fails(&["--offline", "cat", &cids[2]]);
+
     reader.ok(&["cache", "clear"]);
     reader.fails(&["--offline", "cat", &cids[3]]);
     reader.ok(&["repo", "gc"]);
@@ -165,6 +156,7 @@ fn the_files_tree_takes_its_blocks_out_of_the_cache() {
     let source = start(&folder.path().join("source"), "");
     let reader = start(&folder.path().join("reader"), "cache.disk_size: 8MiB");
     reader.ok(&["connect", &source.address()]);
+
     // Each file has a root and three leaves.
     let data = [1, 2, 3, 4].map(|seed| content(seed, 600));
     let cids = data.each_ref().map(|data| add(&source, data, &[]));
@@ -174,7 +166,7 @@ fn the_files_tree_takes_its_blocks_out_of_the_cache() {
     let stored_files = || stat(&reader, "disk", "bytes") / (600 * 1024);
 
     copy(&source, &cids[0]);
-    let root = String::from_utf8(source.ok(&["files", "stat", "--hash", "/"])).unwrap();
+    let root = source.text(&["files", "stat", "--hash", "/"]);
     cat(&reader, &format!("{}/{}", root.trim(), cids[0]));
     assert_eq!(stored_files(), 0);
     reader.ok(&["files", "chroot", "--confirm", root.trim()]);
@@ -212,7 +204,8 @@ fn the_settings_of_the_python_package_take_effect() {
     let daemon = start(&folder.path().join("repo"), settings);
     let limits = ["memory", "disk", "cache"].map(|tier| stat(&daemon, tier, "capacity"));
     assert_eq!(limits, [250_000_000, 100_000_000_000, 5_000_000_000]);
-    let mut get = crate::common::binary();
+
+    let mut get = binary();
     let out = get
         .arg("--config")
         .arg(folder.path().join("repo.yaml"))
@@ -230,6 +223,7 @@ fn pins_survive_any_order_of_moves_collections_and_kills() {
     let mut random = Random::new();
     let mut daemon = start(&folder.path().join("repo"), "storage.max: 2MiB");
     add_tier(&daemon, &server);
+
     let mut pinned = BTreeSet::new();
     for _ in 0..40 {
         let chosen: Option<(String, u64, u64)> = pinned
@@ -239,11 +233,11 @@ fn pins_survive_any_order_of_moves_collections_and_kills() {
         match (random.below(8), chosen) {
             (0 | 1, Some(pin)) => drop(daemon.ok(&["tier", "archive", &pin.0])),
             (2, Some(pin)) => {
-                let said =
+                let printed =
                     String::from_utf8(daemon.run(&["tier", "restore", &pin.0]).stderr).unwrap();
                 assert!(
-                    said.is_empty() || said.contains("below the watermark"),
-                    "{said}"
+                    printed.is_empty() || printed.contains("below the watermark"),
+                    "{printed}"
                 );
             }
             (3, Some(pin)) => {
@@ -256,23 +250,22 @@ fn pins_survive_any_order_of_moves_collections_and_kills() {
                 let seed = random.below(8);
                 let kib = 1 + random.below(700);
                 let version = format!("--cid-version={}", seed % 2);
-                pinned.insert((
-                    add(
-                        &daemon,
-                        &content(seed, kib),
-                        &["--chunker=size-32768", &version],
-                    ),
-                    seed,
-                    kib,
-                ));
+                let cid = add(
+                    &daemon,
+                    &content(seed, kib),
+                    &["--chunker=size-32768", &version],
+                );
+                pinned.insert((cid, seed, kib));
             }
         }
     }
+
     daemon.ok(&["repo", "verify"]);
     for (cid, seed, kib) in pinned {
         assert!(daemon.ok(&["--offline", "cat", &cid]) == content(seed, kib));
         daemon.ok(&["pin", "rm", &cid]);
     }
+
     daemon.ok(&["repo", "gc"]);
     daemon.ok(&["tier", "rm", "cold"]);
     assert_eq!(Vec::from_iter(server.objects().keys()), [""; 0]);
@@ -284,14 +277,17 @@ fn a_pack_outlasts_the_loss_of_its_stubs() {
     let server = Server::start();
     let daemon = start(&folder.path().join("repo"), "");
     add_tier(&daemon, &server);
+
     // A raw block: its loss does not stop a collection.
     let cid = add(&daemon, &content(1, 100), &["--cid-version=1"]);
     daemon.ok(&["tier", "archive", &cid]);
+
     let repo = daemon.stop();
     fs::remove_dir_all(repo.join("blocks")).unwrap();
     let daemon = start(&repo, "");
     daemon.ok(&["repo", "gc"]);
     daemon.fails(&["--offline", "cat", &cid]);
+
     daemon.ok(&["tier", "recover", "cold", "--from", &daemon.peer]);
     daemon.ok(&["repo", "gc"]);
     assert!(cat(&daemon, &cid) == content(1, 100));
@@ -303,15 +299,16 @@ fn wrong_input_is_refused_with_its_remedy() {
     let server = Server::start();
     let daemon = start(&folder.path().join("repo"), "");
     let refuses = |line: &str, words: &str| {
-        let said = daemon.fails(&Vec::from_iter(line.split(' ')));
+        let error = daemon.fails(&Vec::from_iter(line.split(' ')));
         assert!(
-            said.contains(words) && !said.contains("hunter2"),
-            "{line}: {said}"
+            error.contains(words) && !error.contains("hunter2"),
+            "{line}: {error}"
         );
     };
     let url = &server.url;
     let key = daemon.repo.with_extension("key");
     let access = format!("--endpoint {url} --credentials-file {}", key.display());
+
     refuses("tier archive --all", "has no tier");
     refuses(
         &format!("tier add cold s3://bucket {access}"),
@@ -322,6 +319,7 @@ fn wrong_input_is_refused_with_its_remedy() {
         &format!("tier add cold s3://bucket {access}"),
         "needs the lines",
     );
+
     for wrong in [
         "bucket",
         "s3://",
@@ -337,6 +335,7 @@ fn wrong_input_is_refused_with_its_remedy() {
         ),
         "without a user",
     );
+
     add_tier(&daemon, &server);
     daemon.ok(&["tier", "archive", &add(&daemon, b"text", &[])]);
     refuses("tier archive --all --tier warm", "no tier \"warm\"");
@@ -362,6 +361,7 @@ fn a_copied_repo_never_changes_the_objects_of_its_original() {
     add_tier(&original, &server);
     let cid = add(&original, &data, &[]);
     original.ok(&["tier", "archive", &cid]);
+
     assert!(
         std::process::Command::new("cp")
             .arg("-a")
@@ -371,6 +371,7 @@ fn a_copied_repo_never_changes_the_objects_of_its_original() {
             .unwrap()
             .success()
     );
+
     let before = server.objects().clone();
     let copy = start(&copied, "");
     assert!(cat(&copy, &cid) == data);
@@ -382,8 +383,9 @@ fn a_copied_repo_never_changes_the_objects_of_its_original() {
     );
     assert!(
         copy.fails(&["tier", "archive", &add(&copy, b"new", &[])])
-            .contains("repeat 'ipfs-kit tier add'")
+            .contains("repeat `ipfs-kit tier add`")
     );
+
     add_tier(&copy, &server);
     copy.ok(&["repo", "gc"]);
     copy.ok(&["tier", "archive", "--all"]);

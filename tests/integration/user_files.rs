@@ -31,15 +31,15 @@ impl Node {
     }
 
     /// Standard output and standard error of a command that succeeds.
-    fn said(&self, args: &[&str]) -> String {
+    fn printed(&self, args: &[&str]) -> String {
         let out = self.daemon.run(args);
-        let said = String::from_utf8([out.stdout, out.stderr].concat()).unwrap();
-        assert!(out.status.success(), "{args:?}: {said}");
-        said
+        let printed = String::from_utf8([out.stdout, out.stderr].concat()).unwrap();
+        assert!(out.status.success(), "{args:?}: {printed}");
+        printed
     }
 
     fn import(&self, name: &str, text: &str) -> String {
-        self.said(&[
+        self.printed(&[
             "meta",
             "import",
             &self.file(name, text.replace("$A", A).replace("$B", B)),
@@ -63,12 +63,12 @@ impl Node {
 #[test]
 fn the_author_and_time_of_a_book_are_kept() {
     let node = Node::new();
-    let said = node.import(
+    let printed = node.import(
         "a.csv",
         "cid,title,author,time\n$A,Pride and Prejudice,Jane Austen,1813-01-28\n",
     );
     assert_eq!(node.record()["creator"], "Jane Austen");
-    assert!(said.contains("property:time"), "{said}");
+    assert!(printed.contains("property:time"), "{printed}");
     assert_eq!(
         node.count("author='Jane Austen' property:time<1900-01-01"),
         1
@@ -78,14 +78,14 @@ fn the_author_and_time_of_a_book_are_kept() {
 #[test]
 fn rows_about_one_cid_are_merged() {
     let node = Node::new();
-    let said = node.import(
+    let printed = node.import(
         "a.csv",
         "cid,title,tags\n$A,Annual report,finance\n$A,,reviewed\n",
     );
     assert_eq!(node.count("title~annual tag=finance tag=reviewed"), 1);
     assert!(
-        said.starts_with("1 records") && said.contains(&format!("line 3 repeats {A}")),
-        "{said}"
+        printed.starts_with("1 records") && printed.contains(&format!("line 3 repeats {A}")),
+        "{printed}"
     );
 }
 
@@ -105,8 +105,9 @@ fn the_tables_of_spreadsheets_can_be_searched() {
         node.import("a.csv", table);
         assert_eq!(node.count(query), count, "{table}");
     }
+
     let file = node.file("a.txt", format!("cid;due;weight\n{A};3/4/2026;1.234"));
-    node.said(&[
+    node.printed(&[
         "meta",
         "import",
         &file,
@@ -126,6 +127,7 @@ fn what_pandas_writes_is_read() {
     let node = Node::new();
     node.import("a.csv", ",cid,title\n0,$A,Annual report\n");
     assert_eq!(node.record()["properties"], json!({}));
+
     node.import(
         "a.jsonl",
         r#"{"cid":"$A","size":1024.0,"properties":{"score":0.93,"note":null}}"#,
@@ -137,6 +139,7 @@ fn what_pandas_writes_is_read() {
         ),
         (1, &json!({"score": "0.93"}))
     );
+
     node.import(
         "a.json",
         r#"[{"cid":"$A","due":"3\/4\/2026"},{"cid":"$B","due":"25\/4\/2026"}]"#,
@@ -152,11 +155,11 @@ fn texts_stay_texts_in_spreadsheets_and_terminals() {
         r#"{"cid":"$A","title":"=1+1","name":"@SUM(1,2)","tags":["x|y","\u001b[2J"]}"#,
     );
     let before = node.record();
-    let table = node.said(&["meta", "export", "--csv"]);
+    let table = node.printed(&["meta", "export", "--csv"]);
     assert!(table.contains(",\"'@SUM(1,2)\",'=1+1,"), "{table}");
     node.import("a.csv", &table);
     assert_eq!(node.record(), before);
-    assert!(!node.said(&["meta", "get", A]).contains('\x1b'));
+    assert!(!node.printed(&["meta", "get", A]).contains('\x1b'));
 }
 
 #[test]
@@ -168,8 +171,10 @@ fn the_records_and_filters_of_ipfs_kit_py_are_read() {
         "storage_locations": {"ipfs": {"pinned": True}, "s3": [{"bucket": "files", "key": "notes.txt"}]}
     }"#;
     node.import("a.json", record);
+
     for query in [
-        "size=1024 type=text/plain name=notes.txt title=Notes license=MIT storage_locations.ipfs.pinned=true",
+        "size=1024 type=text/plain name=notes.txt title=Notes license=MIT \
+         storage_locations.ipfs.pinned=true",
         "mime_type==text/plain size_bytes<10000",
         "[\n (\"mime_type\", \"==\", \"text/plain\"),\n ('size_bytes', '<', 10000)\n]",
     ] {
@@ -187,13 +192,16 @@ fn a_query_in_another_dialect_matches_or_gets_a_hint() {
     let node = Node::new();
     node.import(
         "a.csv",
-        "cid,name,type,tags,title,price,property:filename\n$A,Zu\u{308}rich.txt,text/plain,a,It's new,$5,x",
+        "cid,name,type,tags,title,price,property:filename\n\
+         $A,Zu\u{308}rich.txt,text/plain,a,It's new,$5,x",
     );
+
     let matching = "type==text/plain type='text/plain' type=“text/plain” tags=a tag<>b name=*.txt name=z*ch*t \
                     name=Zürich.txt filename=x filename=z*";
     for query in matching.split(' ').chain(["title='It's new'"]) {
         assert_eq!(node.count(query), 1, "{query}");
     }
+
     for query in [
         "name=*.pdf",
         "name=*txt*txt",
@@ -201,8 +209,9 @@ fn a_query_in_another_dialect_matches_or_gets_a_hint() {
         "tag=a tags=b",
         "size>1",
     ] {
-        assert_eq!(node.said(&["meta", "query", query]), "", "{query}");
+        assert_eq!(node.printed(&["meta", "query", query]), "", "{query}");
     }
+
     for (query, hint) in [
         ("titel=new", "a field 'title'"),
         ("title=new", "whole value"),
@@ -213,10 +222,10 @@ fn a_query_in_another_dialect_matches_or_gets_a_hint() {
         ("price>1", "'$5'"),
         ("price=>1", "operators"),
     ] {
-        let said = node.said(&["meta", "query", query]);
+        let printed = node.printed(&["meta", "query", query]);
         assert!(
-            said.starts_with("hint: ") && said.contains(hint),
-            "{query}: {said}"
+            printed.starts_with("hint: ") && printed.contains(hint),
+            "{query}: {printed}"
         );
     }
 }

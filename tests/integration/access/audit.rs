@@ -4,8 +4,8 @@ use std::{fs, io::Write};
 
 use serde_json::{Value, json};
 
-use super::{ABSENT, call, start, token};
-use crate::common::{Daemon, FORM, form, http};
+use super::{call, start, token};
+use crate::common::{ABSENT, Daemon, FORM, form, http};
 
 /// The last line so far. Lines of `admin` routes are written before their replies, with all earlier
 /// ones.
@@ -77,6 +77,7 @@ fn lines_name_their_subjects() {
     let daemon = start(folder.path(), &[]);
     let admin = token(&daemon, "admin");
     let last = || serde_json::from_str::<Value>(&last_line(&daemon)).unwrap();
+
     let subject = |path: &str, body: &str| {
         call(&daemon, &admin, &format!("POST {path}"), body);
         last()["subject"].take()

@@ -3,7 +3,7 @@
 use std::{fs, path::Path};
 
 use super::{REQUIRED, begin, call, expect, local, start, try_start};
-use crate::common::{Daemon, Start, eventually};
+use crate::common::{Daemon, Start, eventually, until};
 
 const FIRST_FILE: &str = "IPFS_KIT_API_FIRST_TOKEN_FILE";
 
@@ -12,29 +12,25 @@ fn status(daemon: &Daemon, token: &str) -> u16 {
 }
 
 fn await_status(daemon: &Daemon, token: &str, wanted: u16) {
-    eventually(&format!("the token gets {wanted}"), || {
-        (status(daemon, token) == wanted).then_some(())
+    until(&format!("the token gets {wanted}"), || {
+        status(daemon, token) == wanted
     });
 }
 
+/// Starts a member. The join token is created through the socket, which needs no API token.
 pub(super) fn join(master: &Daemon, role: &str, env: &[(&str, &str)]) -> Daemon {
-    let token = local(
-        &master.repo,
-        &format!("cluster token create --role {role} --format json"),
-    )
-    .unwrap();
-    let token: serde_json::Value = serde_json::from_str(&token).unwrap();
+    let create = format!("cluster token create --role {role} --format json");
+    let reply = local(&master.repo, &create).unwrap();
+    let reply: serde_json::Value = serde_json::from_str(&reply).unwrap();
+
     let address = master.address();
-    let join = Some((&*address, token["token"].as_str().unwrap(), role));
-    Daemon::start(
-        &master.repo.with_file_name(role),
-        &Start {
-            join,
-            namespace: "access",
-            env: env.into(),
-            ..Start::default()
-        },
-    )
+    let start = Start {
+        join: Some((&address, reply["token"].as_str().unwrap(), role)),
+        namespace: "access",
+        env: env.into(),
+        ..Start::default()
+    };
+    Daemon::start(&master.repo.with_file_name(role), &start)
 }
 
 fn write_secret(file: &Path) -> String {
@@ -54,8 +50,10 @@ fn every_member_accepts_a_token_of_the_cluster_until_it_is_revoked() {
         )
     };
     assert!(create(&master, "ci").unwrap_err().contains("cluster"));
+
     local(&master.repo, "cluster init").unwrap();
     let [worker, leecher] = ["worker", "leecher"].map(|role| join(&master, role, &[REQUIRED]));
+
     let kept = eventually("the cluster has tables", || create(&master, "kept").ok());
     assert_eq!(status(&worker, &kept), 200);
 
@@ -81,6 +79,7 @@ fn every_member_accepts_a_token_of_the_cluster_until_it_is_revoked() {
                 .contains("exists")
         );
     }
+
     assert!(
         create(&master, "ci")
             .unwrap_err()
@@ -122,11 +121,13 @@ fn the_first_token_spreads_and_stays_revoked_until_its_file_changes() {
     let first = write_secret(&file);
     let env = [REQUIRED, (FIRST_FILE, file.to_str().unwrap())];
     let master = start(folder.path(), &env);
+
     assert!(
         local(&master.repo, "auth revoke first")
             .unwrap_err()
             .contains("api.first_token_file")
     );
+
     assert_eq!(
         call(&master, &first, "POST /api/v2/cluster/init", "{}").0,
         200
@@ -144,6 +145,7 @@ fn the_first_token_spreads_and_stays_revoked_until_its_file_changes() {
         .0,
         200
     );
+
     master.kill();
     let master = start(folder.path(), &env);
     assert_ne!(status(&master, &first), 200);
@@ -160,6 +162,7 @@ fn the_file_of_the_first_token_may_be_utf16_but_no_password() {
     let file = folder.path().join("token");
     let secret = write_secret(&file);
     let env = [REQUIRED, (FIRST_FILE, file.to_str().unwrap())];
+
     fs::write(
         &file,
         Vec::from_iter(
@@ -177,6 +180,7 @@ fn the_file_of_the_first_token_may_be_utf16_but_no_password() {
         refusal.contains("auth secret") && !refusal.contains("hunter2"),
         "{refusal}"
     );
+
     let refusal = try_start(folder.path(), &[(FIRST_FILE, &secret)])
         .err()
         .unwrap();

@@ -4,8 +4,8 @@ use std::{fs, io::Write, os::unix::fs::PermissionsExt};
 
 use ipfs_kit::{Client, http::ClientError};
 
-use super::{REQUIRED, begin, call, expect, local, port, remote, start, token, try_start};
-use crate::common::{FORM, eventually, form, http};
+use super::{REQUIRED, begin, call, expect, local, remote, start, token, try_start};
+use crate::common::{FORM, form, http, until};
 
 const ID: &str = "POST /api/v0/id";
 const COMPANION: &str = "chrome-extension://nibjojkomfdiaoajekhjakgkdhaomnch";
@@ -15,8 +15,9 @@ async fn clients_verify_the_certificate_and_send_their_token() {
     let folder = tempfile::tempdir().unwrap();
     let [certificate, key, file] =
         ["cert.pem", "key.pem", "file"].map(|name| folder.path().join(name).display().to_string());
-    let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
-    fs::write(&certificate, made.cert.pem()).unwrap();
+    let generated = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();
+    fs::write(&certificate, generated.cert.pem()).unwrap();
+
     let env = [
         REQUIRED,
         ("IPFS_KIT_API_CERTIFICATE", &certificate),
@@ -28,10 +29,11 @@ async fn clients_verify_the_certificate_and_send_their_token() {
             .unwrap()
             .contains("key.pem")
     );
-    fs::write(&key, made.key_pair.serialize_pem()).unwrap();
+
+    fs::write(&key, generated.key_pair.serialize_pem()).unwrap();
     let daemon = start(folder.path(), &env);
     let admin = token(&daemon, "admin");
-    let url = format!("https://localhost:{}", port(&daemon));
+    let url = format!("https://localhost:{}", daemon.api_port());
 
     let client = Client::connect(&url).unwrap().with_token(&admin).unwrap();
     assert!(matches!(
@@ -48,6 +50,7 @@ async fn clients_verify_the_certificate_and_send_their_token() {
             .id,
         daemon.peer
     );
+
     let by_other_name = Client::connect(&daemon.api)
         .unwrap()
         .with_ca_file(&certificate)
@@ -62,6 +65,7 @@ async fn clients_verify_the_certificate_and_send_their_token() {
     let add = format!("--api-ca-file {certificate} add -q {file}");
     let refused = remote(&url, "", &add).unwrap_err();
     assert!(refused.contains("needs a token"), "{refused}");
+
     let cid = remote(&url, &admin, &add).unwrap();
     assert!(
         remote(
@@ -80,6 +84,7 @@ fn the_socket_is_private_and_replaces_no_other_file() {
     let socket = first.path().join("kit.sock");
     let env = [REQUIRED, ("IPFS_KIT_API_SOCKET", socket.to_str().unwrap())];
     start(first.path(), &env).kill();
+
     let daemon = start(first.path(), &env);
     assert!(
         try_start(second.path(), &env)
@@ -96,8 +101,10 @@ fn the_socket_is_private_and_replaces_no_other_file() {
             .unwrap()
             .contains(&daemon.peer)
     );
+
     daemon.stop();
     assert!(!socket.exists());
+
     fs::write(&socket, "mine").unwrap();
     assert!(try_start(first.path(), &env).is_err());
     assert_eq!(fs::read(&socket).unwrap(), b"mine");
@@ -126,6 +133,7 @@ fn only_listed_origins_pass_the_browser_guard() {
         .0,
         403
     );
+
     daemon.stop();
     assert!(
         try_start(folder.path(), &[("IPFS_KIT_API_CORS_ORIGINS", "*")])
@@ -142,6 +150,7 @@ fn only_listed_origins_pass_the_browser_guard() {
     let bearer = format!("Bearer {}", token(&daemon, "read"));
     let with_token = ("Authorization", &*bearer);
     let preflight = ("Access-Control-Request-Headers", "authorization");
+
     for (request, origin, header, expected) in [
         ("OPTIONS /api/v0/id", app, preflight, 200),
         (
@@ -184,6 +193,7 @@ fn each_token_has_its_own_rate_limit() {
         "auth create generous --scope read --rate-limit 1000",
     )
     .unwrap();
+
     let refused = (0..100)
         .map(|_| call(&daemon, &greedy, ID, ""))
         .find(|reply| reply.0 != 200)
@@ -192,10 +202,11 @@ fn each_token_has_its_own_rate_limit() {
         refused.0 == 429 && refused.1.contains("retry-after: 1"),
         "{refused:?}"
     );
+
     assert_eq!(call(&daemon, &other, ID, "").0, 200);
     assert!((0..20).all(|_| call(&daemon, &generous, ID, "").0 == 200));
-    eventually("the token is admitted again", || {
-        (call(&daemon, &greedy, ID, "").0 == 200).then_some(())
+    until("the token is admitted again", || {
+        call(&daemon, &greedy, ID, "").0 == 200
     });
 }
 
@@ -209,6 +220,7 @@ fn an_upload_over_the_body_limit_is_refused_and_not_pinned() {
         &[("IPFS_KIT_API_MAX_BODY", &fits.len().to_string())],
     );
     assert_eq!(http(&daemon, "POST /api/v0/add", &[FORM], &too_long).0, 413);
+
     let mut chunked = begin(
         &daemon,
         "POST /api/v0/add",
@@ -225,10 +237,12 @@ fn an_upload_over_the_body_limit_is_refused_and_not_pinned() {
         )
         .unwrap();
     expect(&mut chunked, "HTTP/1.1 413");
+
     let file = folder.path().join("large");
     fs::write(&file, vec![2; 20 << 20]).unwrap();
     let refused = daemon.fails(&["add", file.to_str().unwrap()]);
     assert!(refused.contains("api.max_body"), "{refused}");
+
     assert_eq!(local(&daemon.repo, "pin ls -q").unwrap(), "");
     assert_eq!(http(&daemon, "POST /api/v0/add", &[FORM], &fits).0, 200);
 }

@@ -16,12 +16,9 @@ use std::{
     process::{Command, Output},
 };
 
-use crate::common::{Daemon, Start, WAIT_TIMEOUT, binary, http};
+use crate::common::{Daemon, JSON, Start, binary, http};
 
 const REQUIRED: (&str, &str) = ("IPFS_KIT_API_AUTH", "required");
-const JSON: (&str, &str) = ("Content-Type", "application/json");
-/// A valid CID without providers.
-const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
 
 fn try_start(folder: &Path, env: &[(&str, &str)]) -> Result<Daemon, String> {
     Daemon::try_start(
@@ -45,6 +42,7 @@ fn outcome(command: &mut Command) -> Result<String, String> {
         stdout,
         stderr,
     } = command.output().unwrap();
+
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).trim().to_owned();
     if status.success() {
         Ok(text(stdout))
@@ -84,6 +82,7 @@ fn call(daemon: &Daemon, token: &str, request: &str, body: &str) -> (u16, String
         (!token.is_empty()).then_some(("Authorization", &*bearer)),
         (!body.is_empty()).then_some(JSON),
     ];
+
     http(
         daemon,
         request,
@@ -92,14 +91,9 @@ fn call(daemon: &Daemon, token: &str, request: &str, body: &str) -> (u16, String
     )
 }
 
-fn port(daemon: &Daemon) -> u16 {
-    daemon.api.split('/').nth(4).unwrap().parse().unwrap()
-}
-
 /// Sends the head of a request and leaves its connection open.
 fn begin(daemon: &Daemon, request: &str, headers: &str) -> TcpStream {
-    let mut stream = TcpStream::connect(("127.0.0.1", port(daemon))).unwrap();
-    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    let mut stream = daemon.connect();
     write!(
         stream,
         "{request} HTTP/1.1\r\nHost: localhost\r\nTE: trailers\r\n{headers}\r\n\r\n"

@@ -11,9 +11,9 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use super::{REQUIRED, cluster::join, local, start};
-use crate::common::{Daemon, WAIT_TIMEOUT, eventually};
+use crate::common::{Daemon, WAIT_TIMEOUT, eventually, until};
 
-/// The log has the port.
+/// Settings for a monitor on a free port, which [`probe`] finds in the daemon's log.
 const MONITORED: [(&str, &str); 5] = [
     REQUIRED,
     ("IPFS_KIT_MONITOR_ADDRESS", "127.0.0.1:0"),
@@ -27,12 +27,14 @@ fn probe(daemon: &Daemon, request: &str) -> (u16, String) {
         let log = fs::read_to_string(daemon.repo.join("daemon.log")).ok()?;
         serde_json::from_str(log.lines().find(|line| line.contains("serving /health"))?).ok()
     });
+
     let mut stream = TcpStream::connect(line["address"].as_str().unwrap()).unwrap();
     write!(
         stream,
         "{request} HTTP/1.1\r\nHost: pod.example\r\nConnection: close\r\n\r\n"
     )
     .unwrap();
+
     let mut response = String::new();
     stream.read_to_string(&mut response).unwrap();
     (response[9..12].parse().unwrap(), response)
@@ -50,6 +52,7 @@ fn the_monitor_serves_its_paths_without_a_token_and_counts_operations() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), &MONITORED);
     let file = folder.path().join("file");
+
     let requests = [
         "GET /health",
         "HEAD /ready",
@@ -68,6 +71,7 @@ fn the_monitor_serves_its_paths_without_a_token_and_counts_operations() {
     let cid = local(&daemon.repo, &format!("add -q {}", file.display())).unwrap();
     local(&daemon.repo, &format!("cat {cid}")).unwrap();
     local(&daemon.repo, &format!("cat {cid}/below")).unwrap_err();
+
     for (series, expected) in [
         (
             r#"ipfs_kit_operations_total{operation="/api/v0/add",status="200"}"#,
@@ -103,13 +107,11 @@ fn readiness_needs_a_leader_and_liveness_does_not() {
     let master = start(folder.path(), &MONITORED);
     local(&master.repo, "cluster init").unwrap();
     let worker = join(&master, "worker", &MONITORED);
-    let await_ready = |daemon, status| {
-        eventually("/ready", || {
-            (probe(daemon, "GET /ready").0 == status).then_some(())
-        })
-    };
+
+    let await_ready = |daemon, status| until("/ready", || probe(daemon, "GET /ready").0 == status);
     await_ready(&master, 200);
     await_ready(&worker, 200);
+
     local(&worker.repo, "task submit noop --direct").unwrap();
     for series in [
         "cluster_raft_is_leader",
@@ -130,6 +132,7 @@ fn readiness_needs_a_leader_and_liveness_does_not() {
             .unwrap_err()
             .contains("no leader")
     );
+
     master.signal(Signal::CONT);
     eventually("the worker is ready again", || {
         local(&worker.repo, "status --ready").ok()
@@ -142,6 +145,7 @@ fn systemd_is_told_of_the_start_and_the_stop() {
     let path = folder.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
     socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+
     start(folder.path(), &[("NOTIFY_SOCKET", path.to_str().unwrap())]).stop();
     for expected in ["READY=1", "STATUS=Running", "STOPPING=1"] {
         let mut message = [0; 256];

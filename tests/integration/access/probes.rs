@@ -1,14 +1,11 @@
 //! Probes at the API's own port, and what they see after `shutdown`.
 
-use std::{
-    io::{Read, Write},
-    net::TcpStream,
-};
+use std::io::{Read, Write};
 
 use serde_json::Value;
 
-use super::{REQUIRED, call, port, start, token};
-use crate::common::{WAIT_TIMEOUT, http};
+use super::{REQUIRED, call, start, token};
+use crate::common::http;
 
 pub(super) const PROBES: [&str; 3] = ["GET /health", "GET /health/ipfs", "GET /api/v0/version"];
 
@@ -16,6 +13,7 @@ pub(super) const PROBES: [&str; 3] = ["GET /health", "GET /health/ipfs", "GET /a
 fn a_kubelet_needs_no_token_and_learns_nothing() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), &[REQUIRED]);
+
     for probe in PROBES {
         let (status, _, reply) = http(
             &daemon,
@@ -46,8 +44,7 @@ fn no_request_succeeds_after_shutdown_has_answered() {
     // Sent together, so that the second begins as soon as the first is answered.
     let requests = ["shutdown", "version"]
         .map(|name| format!("POST /api/v0/{name} HTTP/1.1\r\nHost: localhost\r\n\r\n"));
-    let mut stream = TcpStream::connect(("127.0.0.1", port(&daemon))).unwrap();
-    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    let mut stream = daemon.connect();
     stream.write_all(requests.concat().as_bytes()).unwrap();
 
     let mut replies = String::new();

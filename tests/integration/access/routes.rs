@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::{ABSENT, REQUIRED, call, local, probes::PROBES, start, token};
-use crate::common::Daemon;
+use super::{REQUIRED, call, local, probes::PROBES, start, token};
+use crate::common::{ABSENT, Daemon};
 
 /// Words in the paths of routes that touch the daemon's files, keys or settings, or dial a given
 /// address.
@@ -32,6 +32,7 @@ const CHANGES: &[&str] = &[
 fn operations(daemon: &Daemon, token: &str) -> Vec<(String, Vec<String>)> {
     let document: Value =
         serde_json::from_str(&call(daemon, token, "GET /openapi.json", "").2).unwrap();
+
     let mut operations = Vec::new();
     for (path, methods) in document["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap() {
@@ -46,6 +47,7 @@ fn operations(daemon: &Daemon, token: &str) -> Vec<(String, Vec<String>)> {
             ));
         }
     }
+
     assert!(operations.len() > 200, "{}", operations.len());
     operations
 }
@@ -78,20 +80,15 @@ fn every_route_admits_its_scopes_and_no_other_caller() {
                 "{request}"
             );
         };
+
         check("no token", "", 401);
         check("a wrong token", &wrong, 401);
         for (scope, token) in &tokens {
-            check(
-                scope,
-                token,
-                if *scope == "admin" || scopes.iter().any(|own| own == scope) {
-                    413
-                } else {
-                    403
-                },
-            );
+            let is_admitted = *scope == "admin" || scopes.iter().any(|own| own == scope);
+            check(scope, token, if is_admitted { 413 } else { 403 });
         }
     }
+
     for (request, known) in [
         ("GET /nothing", 404),
         ("DELETE /api/v0/id", 405),
@@ -109,6 +106,7 @@ fn every_route_admits_its_scopes_and_no_other_caller() {
 fn dangerous_routes_need_admin_and_changes_more_than_read() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), &[]);
+
     let mut lax = operations(&daemon, "");
     lax.retain(|(request, scopes)| {
         FOR_ADMINS.iter().any(|word| request.contains(word)) && *scopes != ["admin"]
@@ -123,6 +121,7 @@ fn v2_has_a_status_for_each_kind_and_v1_keeps_500() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), &[]);
     local(&daemon.repo, "cluster init").unwrap();
+
     let submitted = call(
         &daemon,
         "",
@@ -134,6 +133,7 @@ fn v2_has_a_status_for_each_kind_and_v1_keeps_500() {
         .as_str()
         .expect(&submitted)
         .to_owned();
+
     for (request, body, kind, statuses) in [
         (
             format!("GET /api/VERSION/cluster/pins/status?cid={ABSENT}"),
@@ -179,6 +179,7 @@ fn content_cannot_run_as_a_page_of_the_api() {
     let page = folder.path().join("page.html");
     std::fs::write(&page, "<html><script>1</script>").unwrap();
     let cid = local(&daemon.repo, &format!("add -q {}", page.display())).unwrap();
+
     for route in ["cat", "get", "block/get", "dag/get"] {
         let (status, head, _) = call(&daemon, "", &format!("POST /api/v0/{route}?arg={cid}"), "");
         assert!(
@@ -188,6 +189,7 @@ fn content_cannot_run_as_a_page_of_the_api() {
             "{head}"
         );
     }
+
     let (_, head, page) = call(&daemon, "", "GET /docs", "");
     assert!(
         head.contains("default-src 'none'")

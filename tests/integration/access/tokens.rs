@@ -7,8 +7,8 @@ use futures::{SinkExt, channel::mpsc};
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use serde_json::{Value, json};
 
-use super::{ABSENT, REQUIRED, begin, call, expect, local, port, remote, start, token, try_start};
-use crate::common::{FORM, eventually, http};
+use super::{REQUIRED, begin, call, expect, local, remote, start, token, try_start};
+use crate::common::{ABSENT, FORM, eventually, http, until};
 
 const ID: &str = "POST /api/v0/id";
 
@@ -17,6 +17,7 @@ fn tokens_and_revocations_survive_a_kill() {
     let folder = tempfile::tempdir().unwrap();
     let repo = folder.path().join("repo");
     local(&repo, "init").unwrap();
+
     let created: Value = serde_json::from_str(
         &local(&repo, "auth create early --scope read --format json").unwrap(),
     )
@@ -27,6 +28,7 @@ fn tokens_and_revocations_survive_a_kill() {
             .unwrap_err()
             .contains("exists")
     );
+
     let daemon = start(folder.path(), &[REQUIRED]);
     let late = token(&daemon, "read");
     let admin = token(&daemon, "admin");
@@ -35,6 +37,7 @@ fn tokens_and_revocations_survive_a_kill() {
         data_encoding::BASE64.encode(format!("anyone:{early}").as_bytes())
     );
     assert_eq!(http(&daemon, ID, &[("Authorization", &basic)], "").0, 200);
+
     remote(&daemon.api, &admin, "auth revoke early").unwrap();
     assert_eq!(
         remote(&daemon.api, &admin, &format!("auth revoke {admin}")).unwrap(),
@@ -44,6 +47,7 @@ fn tokens_and_revocations_survive_a_kill() {
         [early, &late, &admin].map(|token| call(&daemon, token, ID, "").0),
         [401, 200, 401]
     );
+
     daemon.kill();
     assert_eq!(
         local(&repo, "auth list").unwrap(),
@@ -54,6 +58,7 @@ fn tokens_and_revocations_survive_a_kill() {
         [early, &late, &admin].map(|token| call(&daemon, token, ID, "").0),
         [401, 200, 401]
     );
+
     daemon.stop();
     fs::write(repo.join("api-tokens.json"), "{").unwrap();
     assert!(
@@ -69,29 +74,31 @@ fn revocation_and_expiry_end_open_requests() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), &[REQUIRED]);
     local(&daemon.repo, "cluster init").unwrap();
+
     let brief = local(&daemon.repo, "auth create brief --scope read --ttl 2s").unwrap();
     let cat = format!("POST /api/v0/cat?arg={ABSENT}&timeout=0");
     let mut expiring = begin(&daemon, &cat, &format!("Authorization: Bearer {brief}"));
+
     let read = token(&daemon, "read");
     let bearer = format!("Authorization: Bearer {read}");
     let mut waiting = begin(&daemon, &format!("{cat}&request-id=mine"), &bearer);
     let mut stream = begin(&daemon, "GET /api/v2/cluster/alerts/events", &bearer);
     expect(&mut stream, "checked");
-    eventually("cat waits", || {
+    until("cat waits", || {
         call(&daemon, &read, "GET /api/v2/waits?request-id=mine", "")
             .2
             .contains(ABSENT)
-            .then_some(())
     });
+
     local(&daemon.repo, "auth revoke read").unwrap();
     expect(&mut stream, "x-stream-error: 401");
     expect(&mut waiting, "HTTP/1.1 401");
     expect(&mut expiring, "HTTP/1.1 401");
-    eventually("it is listed as expired", || {
+
+    until("it is listed as expired", || {
         local(&daemon.repo, "auth list")
             .unwrap()
             .contains("expired")
-            .then_some(())
     });
     assert_eq!(call(&daemon, &brief, ID, "").0, 401);
 }
@@ -100,10 +107,11 @@ fn revocation_and_expiry_end_open_requests() {
 async fn revocation_ends_an_upload_whose_reply_is_not_read() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = start(folder.path(), &[REQUIRED]);
+
     let (mut upload, body) = mpsc::channel::<io::Result<String>>(1);
     let request = Request::post(format!(
         "http://127.0.0.1:{}/api/v0/add?progress=true",
-        port(&daemon)
+        daemon.api_port()
     ))
     .header(
         "Authorization",
@@ -119,6 +127,7 @@ async fn revocation_ends_an_upload_whose_reply_is_not_read() {
         .send(Ok(part("early") + &part("late")))
         .await
         .unwrap();
+
     // With this window the daemon stops polling the reply.
     let client = Client::builder(TokioExecutor::new())
         .http2_only(true)
@@ -128,9 +137,11 @@ async fn revocation_ends_an_upload_whose_reply_is_not_read() {
         .request(request.body(Body::from_stream(body)).unwrap())
         .await
         .unwrap();
+
     local(&daemon.repo, "auth revoke write").unwrap();
     let _ = upload.send(Ok("\r\n--xyz--\r\n".into())).await;
     drop(upload);
+
     // An add that begins later is not pinned sooner.
     let later = local(&daemon.repo, "add -q -").unwrap();
     assert_eq!(
@@ -146,12 +157,14 @@ fn a_revocation_that_cannot_be_saved_holds_and_says_so() {
     let read = token(&daemon, "read");
     let obstacle = daemon.repo.join("api-tokens.tmp");
     fs::create_dir(&obstacle).unwrap();
+
     assert!(
         local(&daemon.repo, "auth revoke read")
             .unwrap_err()
             .contains("only until the daemon stops")
     );
     assert_eq!(call(&daemon, &read, ID, "").0, 401);
+
     fs::remove_dir(&obstacle).unwrap();
     local(&daemon.repo, "auth revoke read").unwrap();
 }
@@ -175,6 +188,7 @@ fn one_scope_is_enough_for_its_commands() {
     local(&daemon.repo, "cluster init").unwrap();
     fs::write(&file, "three short words").unwrap();
     let [read, write, tasks] = ["read", "write", "tasks"].map(|scope| token(&daemon, scope));
+
     let cid = remote(&daemon.api, &write, &format!("add -q {}", file.display())).unwrap();
     remote(&daemon.api, &write, &format!("pin add {cid}")).unwrap();
     remote(
@@ -193,6 +207,7 @@ fn one_scope_is_enough_for_its_commands() {
         remote(&daemon.api, &read, &format!("cat {cid}")).unwrap(),
         "three short words"
     );
+
     assert!(
         remote(&daemon.api, &read, &format!("unpin {cid}"))
             .unwrap_err()
@@ -203,6 +218,7 @@ fn one_scope_is_enough_for_its_commands() {
             .unwrap_err()
             .contains("IPFS_KIT_API_TOKEN")
     );
+
     let utf16 = format!("\u{feff}{read}\r\n")
         .encode_utf16()
         .flat_map(u16::to_le_bytes)
@@ -229,6 +245,7 @@ fn changes_are_audited_and_secrets_appear_nowhere() {
     let daemon = start(folder.path(), &logging);
     let write = token(&daemon, "write");
     let admin = token(&daemon, "admin");
+
     let mut seen = String::new();
     for (token, request, body) in [
         (
@@ -254,18 +271,19 @@ fn changes_are_audited_and_secrets_appear_nowhere() {
     ] {
         seen += &call(&daemon, token, &request, &body).2;
     }
+
     let abandoned = begin(
         &daemon,
         &format!("POST /api/v0/pin/add?arg={ABSENT}"),
         &format!("Authorization: Bearer {admin}"),
     );
-    eventually("the pin waits", || {
+    until("the pin waits", || {
         call(&daemon, &admin, "GET /api/v2/waits", "")
             .2
             .contains(ABSENT)
-            .then_some(())
     });
     drop(abandoned);
+
     let audit = || {
         fs::read_to_string(daemon.repo.join("audit.log"))
             .ok()
@@ -278,6 +296,7 @@ fn changes_are_audited_and_secrets_appear_nowhere() {
     let lines: Value = lines
         .map(|line| json!(["token", "from", "path", "subject", "status"].map(|key| &line[key])))
         .collect();
+
     let expected = json!([
         [null, "socket", "/api/v1/auth/tokens", {"name": "write", "scopes": ["write"]}, 200],
         [null, "socket", "/api/v1/auth/tokens", {"name": "admin", "scopes": ["admin"]}, 200],
@@ -288,8 +307,10 @@ fn changes_are_audited_and_secrets_appear_nowhere() {
         ["admin", "127.0.0.1", "/api/v0/pin/add", {"arg": [ABSENT]}, null],
     ]);
     assert_eq!(lines, expected);
+
     seen += &remote(&daemon.api, &write, "id --verbose").unwrap_err();
     seen += &remote(&daemon.api, "", &format!("id --api-token-file {admin}")).unwrap_err();
+
     let repo = daemon.stop();
     for name in ["audit.log", "api-tokens.json"] {
         assert_eq!(
@@ -297,6 +318,7 @@ fn changes_are_audited_and_secrets_appear_nowhere() {
             0o600
         );
     }
+
     seen.extend(
         ["audit.log", "api-tokens.json", "daemon.log"]
             .map(|name| fs::read_to_string(repo.join(name)).unwrap()),

@@ -77,6 +77,7 @@ fn a_task_needs_the_scope_of_the_direct_call() {
             &json!({"kind": "pin", "input": cid}).to_string(),
         );
     }
+
     for (kind, scope) in [("fetch", "read"), ("pin", "write")] {
         let batch = json!({"tasks": [{"kind": "noop"}, {"kind": kind, "input": cid}]});
         assert_needs(
@@ -87,6 +88,7 @@ fn a_task_needs_the_scope_of_the_direct_call() {
             &batch.to_string(),
         );
     }
+
     assert_eq!(
         output(&master, &tasks, "task list --state all")["tasks"],
         json!([])
@@ -113,6 +115,7 @@ fn a_task_needs_the_scope_of_the_direct_call() {
         );
         id
     });
+
     for route in ["result", "output"] {
         assert_needs(
             "read",
@@ -199,6 +202,7 @@ fn a_job_needs_the_scopes_of_all_its_stages() {
         &format!("job run hash --detach --over {cid}"),
     );
     output(&master, &tasks, &format!("job wait {job}"));
+
     let shows_line = |token| {
         call(
             &master,
@@ -262,6 +266,7 @@ fn a_leecher_cannot_pin_by_a_task() {
             "{body}: {reply}"
         );
     }
+
     assert!(
         leecher
             .fails(&["job", "run", "pin", "--over", &cid])

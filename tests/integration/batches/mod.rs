@@ -11,7 +11,7 @@ use ipfs_kit::{
 };
 use serde_json::{Value, json};
 
-use crate::common::{Cluster, Daemon, eventually, http};
+use crate::common::{Cluster, Daemon, JSON, eventually, http, retry_loudly, until};
 
 const PROOF_TAG: &[u8] = b"ipfs-kit proof v1\0";
 
@@ -19,7 +19,7 @@ fn post(daemon: &Daemon, order: &Value) -> (u16, Value) {
     let (status, _, body) = http(
         daemon,
         "POST /api/v2/tasks/batch",
-        &[("Content-Type", "application/json")],
+        &[JSON],
         order.to_string(),
     );
     (status, serde_json::from_str(&body).unwrap())
@@ -71,6 +71,7 @@ fn cluster(masters: usize) -> Cluster {
         .status_when("the feature level rises", |status| {
             status["feature_level"] == FEATURE_LEVEL
         });
+
     for direct in [true, false] {
         let order = json!({"tasks": noops(1), "direct": direct, "receipts": true});
         let has_proof = || {
@@ -78,11 +79,12 @@ fn cluster(masters: usize) -> Cluster {
                 .signature
                 .starts_with(PROOF_TAG)
         };
-        eventually("a receipt with a proof", || has_proof().then_some(()));
+        until("a receipt with a proof", || has_proof());
     }
     cluster
 }
 
+/// The number of RPC calls of a kind that a master has served.
 fn calls(master: &Daemon, kind: &str) -> u64 {
     let (.., metrics) = http(master, "GET /metrics", &[], "");
     let name = format!("cluster_calls_total{{kind=\"{kind}\"}} ");
@@ -108,6 +110,7 @@ fn every_task_of_a_batch_has_a_receipt_that_verifies_alone() {
                 json!({"tasks": noops(67), "direct": direct, "receipts": true, "wait_ms": 20_000});
             let tasks = submit(member, &order);
             assert_eq!(column(&tasks, "state"), ["completed"; 67]);
+
             assert_eq!(
                 BTreeSet::from_iter(column(&tasks, "id")).len(),
                 67,
@@ -152,6 +155,7 @@ fn every_task_of_a_batch_has_a_receipt_that_verifies_alone() {
 fn tasks_are_refused_one_by_one_and_a_quota_ends_inside_a_batch() {
     let cluster = cluster(1);
     let master = &cluster.masters[0];
+
     for direct in [true, false] {
         let mixed =
             json!([{"kind": "pin"}, {"kind": "noop"}, {"kind": "No Kind"}, {"kind": "word-count"}]);
@@ -209,7 +213,7 @@ fn concurrent_submissions_share_calls_and_do_not_wait_for_each_other() {
         })
     };
 
-    eventually("fewer calls than tasks", || {
+    retry_loudly("fewer calls than tasks", || {
         let count = || calls(master, "batch") + calls(master, "submit");
         let before = count();
         for request in [(); 50].map(|()| start(json!({"kind": "noop", "direct": true}))) {
@@ -218,14 +222,14 @@ fn concurrent_submissions_share_calls_and_do_not_wait_for_each_other() {
                 master.peer
             );
         }
-        (1..50).contains(&(count() - before)).then_some(())
+        (1..50).contains(&(count() - before))
     });
 
     let mut orders = noops(20);
     orders.insert(10, stuck());
-    orders
-        .iter_mut()
-        .for_each(|order| order["wait_ms"] = 20_000.into());
+    for order in &mut orders {
+        order["wait_ms"] = 20_000.into();
+    }
     let mut requests: Vec<_> = orders.into_iter().map(start).collect();
     let slow = requests.remove(10);
     for request in requests {
@@ -233,12 +237,9 @@ fn concurrent_submissions_share_calls_and_do_not_wait_for_each_other() {
     }
 
     let pending = eventually("only the slow task is left", || {
-        Some(
-            master.json(&["task", "list", "--state", "pending"])["tasks"]
-                .as_array()?
-                .clone(),
-        )
-        .filter(|tasks| tasks.len() == 1)
+        let listed = master.json(&["task", "list", "--state", "pending"]);
+        let tasks = listed["tasks"].as_array()?;
+        (tasks.len() == 1).then(|| tasks.clone())
     });
     master.ok(&["task", "cancel", column(&pending, "id")[0]]);
     assert_eq!(runtime.block_on(slow).unwrap()["state"], "cancelled");
@@ -263,7 +264,7 @@ fn the_command_fails_unless_every_task_succeeds() {
 
     for (second, why) in [
         (r#"{"kind": "pin"}"#, "only 1 of 2 tasks"),
-        (r#"{"knd": "noop"}"#, "line 2 is not a task"),
+        (r#"{"knd": "noop"}"#, "invalid task on line 2"),
     ] {
         fs::write(&file, format!("{}\n{second}", noops(1)[0])).unwrap();
         let output = cluster.leecher.run(&args);
@@ -291,7 +292,7 @@ fn the_command_checks_all_lines_first_and_shows_current_states_after_a_timeout()
 
     let huge = json!({"kind": "noop", "params": {"text": "x".repeat(300_000)}});
     fs::write(&file, format!("{}\n{huge}", noops(1)[0])).unwrap();
-    assert!(master.fails(&args).contains("line 2 is not a task"));
+    assert!(master.fails(&args).contains("invalid task on line 2"));
     assert_eq!(master.json(&["task", "list"])["tasks"], json!([]));
 
     fs::write(
@@ -303,7 +304,7 @@ fn the_command_checks_all_lines_first_and_shows_current_states_after_a_timeout()
         ),
     )
     .unwrap();
-    eventually(
+    retry_loudly(
         "the task behind the waiting one is shown as completed",
         || {
             let output = master.run(&args);
@@ -313,7 +314,6 @@ fn the_command_checks_all_lines_first_and_shows_current_states_after_a_timeout()
                 .lines()
                 .map(|line| line.split_whitespace().nth(1).unwrap())
                 .eq(["pending", "completed"])
-                .then_some(())
         },
     );
 }
@@ -348,15 +348,16 @@ fn accepted_tasks_keep_their_specs_through_a_crash() {
             .iter()
             .map(|id| master.json(&["task", "status", id]))
             .collect();
-        records
-            .iter_mut()
-            .for_each(|record| record["waiting"] = Value::Null);
+        for record in &mut records {
+            record["waiting"] = Value::Null;
+        }
         records
     };
     let before = records(&cluster.masters[0]);
 
     // The first start replays the log, and the second reads the stored rows.
     let mut repo = cluster.masters.remove(0).kill();
+
     for _ in 0..2 {
         let master = cluster.restart(&repo);
         master.status_when("it leads", |status| status["leader"].is_string());
@@ -415,11 +416,10 @@ fn batches_pass_through_followers_and_outlast_the_leader() {
             "GET /api/v2/tasks/status?id={}",
             task["id"].as_str().unwrap()
         );
-        eventually("it completes", || {
+        until("it completes", || {
             http(&cluster.leecher, &request, &[], "")
                 .2
                 .contains("completed")
-                .then_some(())
         });
     }
 }

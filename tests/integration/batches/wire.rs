@@ -23,8 +23,9 @@ use super::{PROOF_TAG, cluster};
 use crate::common::Daemon;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const REPEAT: Duration = Duration::from_millis(300);
+const REPUBLISH_INTERVAL: Duration = Duration::from_millis(300);
 
+/// A leecher that submits tasks.
 struct Author {
     net: Net,
     key: Keypair,
@@ -34,8 +35,8 @@ struct Author {
 
 impl Author {
     async fn join(master: &Daemon, tasks: &Tasks) -> Author {
-        let token = master.json(&["cluster", "token", "create", "--role", "leecher"]);
-        let token: Token = token["token"].as_str().unwrap().parse().unwrap();
+        let token: Token = master.join_token("leecher").parse().unwrap();
+
         let key = Keypair::generate_ed25519();
         let options = NetOptions {
             listen: Vec::new(),
@@ -72,6 +73,7 @@ impl Author {
         )
         .await
         .unwrap();
+
         let RpcResponse::Challenge { nonce, .. } =
             rpc::read_answer(&mut stream, master).await.unwrap()
         else {
@@ -120,7 +122,11 @@ impl Author {
     fn message(&self, specs: &[TaskSpec], signature: Vec<u8>) -> Vec<u8> {
         let items = to_value(&specs);
         let certificate = to_value(&self.certificate);
-        let batch = cbor!({"items" => items, "certificate" => certificate, "signature" => Value::Bytes(signature)});
+        let batch = cbor!({
+            "items" => items,
+            "certificate" => certificate,
+            "signature" => Value::Bytes(signature),
+        });
         base::cbor::to_vec(
             &cbor!({"v" => 2, "salt" => random::u64(), "batch" => batch.unwrap()}).unwrap(),
         )
@@ -144,7 +150,7 @@ impl Author {
     ) -> Vec<u8> {
         let topic = format!("ipfs-kit/{}/{topic}", self.certificate.cluster());
         loop {
-            if let Ok(answer) = timeout(REPEAT, answers.recv()).await {
+            if let Ok(answer) = timeout(REPUBLISH_INTERVAL, answers.recv()).await {
                 return answer.unwrap().data.to_vec();
             }
             for message in messages {
@@ -162,6 +168,7 @@ impl Author {
             .open(self.master, &protocols, Class::Control)
             .await
             .unwrap();
+
         let call = cbor!({"certificate" => to_value(&self.certificate), "ask" => ask}).unwrap();
         frame::write(
             &mut stream,
@@ -173,6 +180,7 @@ impl Author {
     }
 }
 
+/// The bytes that a batch's signature covers: a tag and the Merkle root of the leaves.
 fn root_message(mut level: Vec<Vec<u8>>) -> Vec<u8> {
     while level.len() > 1 {
         let parent = |pair: &[Vec<u8>]| match pair {
@@ -192,6 +200,7 @@ fn to_value(value: &impl serde::Serialize) -> Value {
     decode(&base::cbor::to_vec(value))
 }
 
+/// Decodes the field at a dotted path.
 fn field<T: DeserializeOwned>(mut value: &Value, path: &str) -> T {
     for name in path.split('.') {
         let entry = value
@@ -244,6 +253,7 @@ async fn publishes(author: &Author, master: &Daemon) {
         },
     ];
     let too_many = vec![beside.clone(); 65];
+
     let messages = [
         author.message(
             &[&good[..], std::slice::from_ref(&added)].concat(),
@@ -269,6 +279,7 @@ async fn publishes(author: &Author, master: &Daemon) {
             );
         }
     }
+
     let mut refused = BTreeSet::new();
     while refused != BTreeSet::from([pin.id(), malformed.id()]) {
         let message = decode(&author.exchange("batches", &messages, &mut refusals).await);
@@ -337,6 +348,7 @@ async fn calls(author: &Author) {
         spec: author.spec("noop"),
         ..proven.clone()
     };
+
     let submit = async |signed: &SignedSpec| {
         author
             .call(cbor!({"submit" => to_value(signed)}).unwrap())
@@ -364,6 +376,7 @@ async fn calls(author: &Author) {
 fn masters_take_a_clients_batches_once_and_no_forged_or_forbidden_task() {
     let cluster = cluster(1);
     let master = &cluster.masters[0];
+
     tokio::runtime::Runtime::new().unwrap().block_on(async {
         let tasks = Tasks::new();
         let author = Author::join(master, &tasks).await;

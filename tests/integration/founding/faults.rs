@@ -12,7 +12,7 @@ fn a_wiped_founder_waits_for_its_cluster_and_replaces_its_old_entry() {
     let mut all = site.start_masters();
     all.push(worker);
     let cluster = one_cluster(&all);
-    stdout(all[0].run(&["cluster", "config", "set", "pins.repair_delay", "77"]));
+    stdout_of(all[0].run(&["cluster", "config", "set", "pins.repair_delay", "77"]));
     let founder = all
         .iter()
         .position(|one| one.log().contains("founds the cluster"))
@@ -22,7 +22,7 @@ fn a_wiped_founder_waits_for_its_cluster_and_replaces_its_old_entry() {
     all[founder].wipe();
     all[founder] = site.start(founder, "master");
     all[founder].waits("1 of 3 masters");
-    assert!(stderr(all[founder].run(&["cluster", "init"])).contains("a second one"));
+    assert!(stderr_of(all[founder].run(&["cluster", "init"])).contains("a second one"));
 
     // All come back at other addresses.
     all[founder].kill();
@@ -42,10 +42,11 @@ fn a_wiped_founder_waits_for_its_cluster_and_replaces_its_old_entry() {
 fn five_candidates_found_one_cluster_and_six_found_none() {
     let five = Site::new(5);
     one_cluster(&five.start_masters());
+
     let six = Site::new(6);
     for candidate in &[0, 1, 2].map(|n| six.start(n, "master")) {
         candidate
-            .logs("set cluster.expect to at least 4")
+            .logs("set `cluster.expect` to at least 4")
             .waits("could found two clusters");
     }
 }
@@ -62,10 +63,11 @@ fn masters_start_in_any_order() {
         [2, 1, 0],
     ] {
         let site = Site::new(3);
-        let mut all = Vec::new();
+        let mut all: Vec<Process> = Vec::new();
         for n in order {
-            all.iter()
-                .for_each(|one: &Process| one.waits(&format!("{} of 3 masters", all.len())));
+            for process in &all {
+                process.waits(&format!("{} of 3 masters", all.len()));
+            }
             all.push(site.start(n, "master"));
         }
         one_cluster(&all);
@@ -89,13 +91,15 @@ fn a_master_may_be_killed_at_each_step() {
         ("admitted to the cluster", 0),
         ("cluster/key", 1),
         ("cluster/member.cbor", 2),
-        ("as a learner", 0),
-        ("the voters change", 0),
+        ("as a Raft learner", 0),
+        ("changing the voters", 0),
     ];
+
     for (step, before) in steps {
         println!("{step} after {before}");
         let site = Site::new(3);
         let mut all = site.start_masters();
+
         let mut reached = Vec::new();
         let victim = (0..WAIT_TIMEOUT.as_millis()).find_map(|_| {
             std::thread::sleep(Duration::from_millis(1));
@@ -109,6 +113,7 @@ fn a_master_may_be_killed_at_each_step() {
             reached.get(before).copied()
         });
         let victim = victim.expect(step);
+
         all[victim].kill();
         all[victim] = site.start(victim, "master");
         one_cluster(&all);

@@ -15,10 +15,11 @@ fn workers_of_wiped_masters_are_reported_and_bring_their_copies_into_the_new_clu
     let mut workers = all.split_off(3);
     all.iter_mut().for_each(Process::wipe);
     all = site.start_masters();
+
     all[0].warns(&format!(
-        "earlier cluster {earlier} look for their masters here (3,"
+        "earlier cluster {earlier} are trying to reach their masters here (3,"
     ));
-    stderr(all[0].run(&["cluster", "status", "--check"]));
+    stderr_of(all[0].run(&["cluster", "status", "--check"]));
     workers[0]
         .logs("lead to another cluster")
         .waits("cluster leave --force");
@@ -29,7 +30,7 @@ fn workers_of_wiped_masters_are_reported_and_bring_their_copies_into_the_new_clu
     // One leaves through its daemon, one without, and one loses the files of its membership.
     workers[1..].iter_mut().for_each(Process::kill);
     for worker in &workers[..2] {
-        let left = stdout(worker.run(&["cluster", "leave", "--force", "--format", "json"]));
+        let left = stdout_of(worker.run(&["cluster", "leave", "--force", "--format", "json"]));
         assert!(
             left.contains(&earlier) && left.contains("no master has confirmed"),
             "{left}"
@@ -41,11 +42,15 @@ fn workers_of_wiped_masters_are_reported_and_bring_their_copies_into_the_new_clu
     drop(workers);
     all.extend([3, 4, 5].map(|n| site.start(n, "worker")));
     assert_ne!(one_cluster(&all), earlier);
+
     for worker in &all[3..] {
-        stdout(worker.run(&["repo", "gc"]));
-        assert_eq!(stdout(worker.run(&["cat", "--offline", &cid])), "content");
+        stdout_of(worker.run(&["repo", "gc"]));
+        assert_eq!(
+            stdout_of(worker.run(&["cat", "--offline", &cid])),
+            "content"
+        );
         fs::write(site.path("pins"), worker.own_pins()).unwrap();
-        stdout(worker.run(&[
+        stdout_of(worker.run(&[
             "cluster",
             "pin",
             "import",
@@ -55,10 +60,10 @@ fn workers_of_wiped_masters_are_reported_and_bring_their_copies_into_the_new_clu
     all[0].has_copies(&cid, 2);
 
     for worker in &all[3..] {
-        stdout(worker.run(&["pin", "rm", &cid]));
-        stdout(worker.run(&["repo", "gc"]));
+        stdout_of(worker.run(&["pin", "rm", &cid]));
+        stdout_of(worker.run(&["repo", "gc"]));
     }
-    assert_eq!(stdout(all[0].run(&["cat", &cid])), "content");
+    assert_eq!(stdout_of(all[0].run(&["cat", &cid])), "content");
 }
 
 #[test]
@@ -80,10 +85,10 @@ fn only_a_workers_secret_opens_the_alert_about_an_earlier_cluster() {
     master.wipe();
     master = site.start(0, "master");
     leecher.logs("lead to another cluster");
-    stranger.logs("the other cluster was not told");
+    stranger.logs("failed to report this member to the other cluster");
 
     let _worker = site.start(3, "worker");
-    let status = master.warns("look for their masters");
+    let status = master.warns("trying to reach their masters");
     assert!(
         status["warnings"]
             .to_string()
@@ -104,6 +109,7 @@ fn the_status_names_a_wiped_majority_and_its_advice_works() {
     for n in [1, 2] {
         all[n] = site.start(n, "master");
     }
+
     for asked in [&all[0], &all[3]] {
         let warnings = asked.warns("empty repos (node-1, node-2)")["warnings"].to_string();
         assert!(
@@ -113,8 +119,8 @@ fn the_status_names_a_wiped_majority_and_its_advice_works() {
     }
 
     all[0].kill();
-    assert!(stderr(all[0].run(&["cluster", "leave", "--force"])).contains("recover --confirm"));
-    stdout(all[0].run(&["cluster", "recover", "--confirm"]));
+    assert!(stderr_of(all[0].run(&["cluster", "leave", "--force"])).contains("recover --confirm"));
+    stdout_of(all[0].run(&["cluster", "recover", "--confirm"]));
     all[0] = site.start(0, "master");
     assert_eq!(one_cluster(&all), cluster);
 }

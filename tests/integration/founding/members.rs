@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 
-/// What the role `auto` needs here.
+/// Thresholds of the role `auto` that any test machine meets.
 const NEEDS: [(&str, &str); 3] = [
     ("IPFS_KIT_NODE_AUTO_WINDOW", "1s"),
     ("IPFS_KIT_NODE_AUTO_MEMORY", "1MiB"),
@@ -22,17 +22,19 @@ fn names_are_shown_and_accepted_and_the_status_fits_in_100_columns() {
                 .env("IPFS_KIT_TASKS_LABELS", "gpu,gpus=2"),
         )
     };
+
     let mut all = vec![site.start(0, "master"), named(1, &long), named(2, "twin")];
     one_cluster(&all);
-    eventually("the check passes", || {
+    until("the check passes", || {
         all[0]
             .run(&["cluster", "status", "--check"])
             .status
             .success()
-            .then_some(())
     });
+
     all.push(named(3, "twin"));
     all[0].warns("2 members are called twin");
+
     let master = &all[0];
     let peer = all[1].status(|_| true)["me"]["peer"]
         .as_str()
@@ -47,27 +49,29 @@ fn names_are_shown_and_accepted_and_the_status_fits_in_100_columns() {
         "swarm unban",
     ] {
         let args: Vec<_> = command.split(' ').chain([long.as_str()]).collect();
-        assert!(stdout(master.run(&args)).contains(&peer), "{command}");
+        assert!(stdout_of(master.run(&args)).contains(&peer), "{command}");
     }
+
     assert!(
-        stderr(master.run(&["cluster", "drain", "twin"])).contains("2 members are called twin")
+        stderr_of(master.run(&["cluster", "drain", "twin"])).contains("2 members are called twin")
     );
-    assert!(stderr(master.run(&["cluster", "drain", "nobody"])).contains("is called nobody"));
-    assert!(stdout(all[2].run(&["cluster", "peers"])).contains(&long));
+    assert!(stderr_of(master.run(&["cluster", "drain", "nobody"])).contains("is called nobody"));
+    assert!(stdout_of(all[2].run(&["cluster", "peers"])).contains(&long));
     all[2].until(&["cluster", "resources"], |found| {
         members(found)
             .iter()
             .any(|one| one["name"] == long && one["labels"] == json!(["gpu", "gpus=2"]))
     });
+
     for bad in ["two words", "1.7", "\u{1b}[2J", &peer, &"w".repeat(64)] {
         assert!(
-            stderr(
+            stderr_of(
                 site.command(4, "worker", &["worker"])
                     .env("IPFS_KIT_NODE_NAME", bad)
                     .output()
                     .unwrap()
             )
-            .contains("is no name")
+            .contains("is not a valid name")
         );
     }
 
@@ -81,7 +85,7 @@ fn names_are_shown_and_accepted_and_the_status_fits_in_100_columns() {
         "{text}"
     );
     assert!(text.lines().all(|line| line.len() <= 100), "{text}");
-    stdout(all[0].run(&["cluster", "status"]));
+    stdout_of(all[0].run(&["cluster", "status"]));
 }
 
 #[test]
@@ -95,6 +99,7 @@ fn a_host_name_replaces_no_member() {
     };
     let master = site.start(0, "master");
     let mut first = unnamed(1);
+
     let host = rustix::system::uname()
         .nodename()
         .to_string_lossy()
@@ -103,6 +108,7 @@ fn a_host_name_replaces_no_member() {
         first.status(|status| status["me"]["name"].is_string())["me"]["name"],
         host
     );
+
     let wiped = first.peer();
     first.wipe();
     let second = unnamed(2);
@@ -117,7 +123,7 @@ fn a_host_name_replaces_no_member() {
     assert_eq!(members(&master.status(|_| true)).len(), 4);
     master.warns(&format!("2 members are called {host}"));
 
-    stdout(master.run(&["cluster", "remove", &wiped, "--force"]));
+    stdout_of(master.run(&["cluster", "remove", &wiped, "--force"]));
     one_cluster(&[master, second, third]);
 }
 
@@ -133,6 +139,7 @@ fn gateways_and_observers_are_leechers_with_other_defaults() {
     };
     let gateway = start(1, "gateway", "127.0.0.1:0");
     let observer = start(2, "observer", "");
+
     for one in [&gateway, &observer] {
         assert_eq!(
             one.status(|status| status["me"]["name"].is_string())["me"]["role"],
@@ -147,14 +154,17 @@ fn gateways_and_observers_are_leechers_with_other_defaults() {
     );
     assert!(!observer.log().contains("Gateway server"));
     assert!(
-        stdout(observer.run(&["repo", "stat", "--format", "json"]))
+        stdout_of(observer.run(&["repo", "stat", "--format", "json"]))
             .contains(&(1 << 30).to_string())
     );
+
     assert!(
-        stdout(master.run(&["cluster", "remove", "node-2"])).contains("leecher removed (node-2)")
+        stdout_of(master.run(&["cluster", "remove", "node-2"]))
+            .contains("leecher removed (node-2)")
     );
     assert!(
-        stdout(master.run(&["cluster", "set-role", "node-1", "worker"])).contains("worker alive")
+        stdout_of(master.run(&["cluster", "set-role", "node-1", "worker"]))
+            .contains("worker alive")
     );
 }
 
@@ -170,6 +180,7 @@ fn auto_follows_its_resources_within_its_secret_and_keeps_copies_until_others_ha
     };
     let master = site.start(0, "master");
     let mut auto = start(1, "worker");
+
     assert_eq!(
         start(2, "leecher")
             .logs("should be a worker, but")
@@ -177,11 +188,12 @@ fn auto_follows_its_resources_within_its_secret_and_keeps_copies_until_others_ha
         "leecher"
     );
     assert_eq!(auto.status(|_| true)["me"]["role"], "worker");
+
     fs::write(site.path("file"), "content").unwrap();
-    let cid = stdout(auto.run(&["add", "-q", site.path("file").to_str().unwrap()]))
+    let cid = stdout_of(auto.run(&["add", "-q", site.path("file").to_str().unwrap()]))
         .trim()
         .to_owned();
-    stdout(master.run(&["cluster", "pin", "add", &cid, "--wait"]));
+    stdout_of(master.run(&["cluster", "pin", "add", &cid, "--wait"]));
     let copies = |pin: &Value| {
         pin["copies"]
             .as_array()
@@ -192,19 +204,24 @@ fn auto_follows_its_resources_within_its_secret_and_keeps_copies_until_others_ha
     };
     master.until(&["cluster", "pin", "status", &cid], |pin| copies(pin) == 2);
 
-    stdout(master.run(&["cluster", "config", "set", "storage.max", "50MiB"]));
+    stdout_of(master.run(&["cluster", "config", "set", "storage.max", "50MiB"]));
     assert_eq!(
-        auto.logs("only 1 other members").status(|_| true)["me"]["role"],
+        auto.logs("only 1 other member can").status(|_| true)["me"]["role"],
         "worker"
     );
+
     let other = site.start(3, "worker");
     auto.status(|status| status["me"]["role"] == "leecher");
     assert!(!master.log().contains("connection limit"));
     for holder in [&other, &master] {
-        assert_eq!(stdout(holder.run(&["cat", "--offline", &cid])), "content");
+        assert_eq!(
+            stdout_of(holder.run(&["cat", "--offline", &cid])),
+            "content"
+        );
     }
 
-    stdout(master.run(&["cluster", "config", "set", "storage.max", "default"]));
+    stdout_of(master.run(&["cluster", "config", "set", "storage.max", "default"]));
+
     // A running leecher learns of settings within a minute.
     auto.kill();
     auto = start(1, "worker");
@@ -220,12 +237,13 @@ fn auto_rises_only_as_far_as_a_valid_token_allows() {
     let site = Site::new(1);
     let master = site.start(0, "master");
     let token = |role| {
-        stdout(
+        stdout_of(
             master
                 .ready()
                 .run(&["cluster", "token", "create", "--role", role]),
         )
     };
+
     fs::write(site.path("token"), token("leecher")).unwrap();
     let mut command = site.command(1, "", &["daemon", "--role", "auto"]);
     command
@@ -233,13 +251,15 @@ fn auto_rises_only_as_far_as_a_valid_token_allows() {
         .env("IPFS_KIT_CLUSTER_TOKEN_FILE", site.path("token"));
     let auto = Process::spawn(command.envs(NEEDS));
     auto.logs("should be a worker, but");
+
     let revoked = token("worker");
-    stdout(master.run(&["cluster", "token", "revoke", revoked.trim()]));
+    stdout_of(master.run(&["cluster", "token", "revoke", revoked.trim()]));
     fs::write(site.path("token"), revoked).unwrap();
     assert_eq!(
         auto.logs("was revoked").status(|_| true)["me"]["role"],
         "leecher"
     );
+
     fs::write(site.path("token"), token("master")).unwrap();
     auto.status(|status| status["me"]["role"] == "worker");
 }

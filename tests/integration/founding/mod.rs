@@ -16,10 +16,10 @@ use std::{
 
 use serde_json::Value;
 
-use crate::common::{Random, binary, eventually};
+use crate::common::{Random, binary, eventually, run_on, stderr_of, stdout_of, until};
 
 /// The machines of one test. They must know each other's addresses before they start, so each has
-/// its own of loopback.
+/// its own loopback address.
 struct Site {
     folder: tempfile::TempDir,
     network: String,
@@ -32,27 +32,8 @@ struct Process {
     repo: PathBuf,
 }
 
-fn stdout(out: Output) -> String {
-    assert!(
-        out.status.success(),
-        "{}",
-        String::from_utf8_lossy(&out.stderr)
-    );
-    String::from_utf8(out.stdout).unwrap()
-}
-
-fn stderr(out: Output) -> String {
-    assert_eq!(
-        out.status.code(),
-        Some(1),
-        "{}",
-        String::from_utf8_lossy(&out.stdout)
-    );
-    String::from_utf8(out.stderr).unwrap()
-}
-
 impl Site {
-    /// With so many masters in the join list, and a file for the secret of each role.
+    /// A site whose join list has `masters` addresses, with a secret file for each role.
     fn new(masters: usize) -> Site {
         let mut random = Random::new();
         let network = format!("127.{}.{}", 1 + random.below(250), random.below(250));
@@ -61,6 +42,7 @@ impl Site {
             network,
             masters,
         };
+
         site.secret("master", &[]);
         for role in ["worker", "leecher"] {
             site.secret(role, &["--role", role, "--from", "master"]);
@@ -72,8 +54,9 @@ impl Site {
         self.folder.path().join(name)
     }
 
+    /// Writes the output of `cluster secret` to `file`, and returns it.
     fn secret(&self, file: &str, args: &[&str]) -> String {
-        let secret = stdout(
+        let secret = stdout_of(
             binary()
                 .current_dir(&self.folder)
                 .args(["cluster", "secret"])
@@ -89,26 +72,21 @@ impl Site {
         format!("{}.{}:14001", self.network, n + 1)
     }
 
-    /// Machine `n`, called `node-N`, with the secret in the file `secret`.
+    /// The command for machine `n`, called `node-N`, with the secret in the file `secret`.
     fn command(&self, n: usize, secret: &str, args: &[&str]) -> Command {
+        let masters: Vec<_> = (0..self.masters).map(|n| self.address(n)).collect();
+
         let mut command = binary();
         command
             .args(args)
-            .args(["--api", "127.0.0.1:0", "--swarm", &self.address(n)]);
-        command
+            .args(["--api", "127.0.0.1:0", "--swarm", &self.address(n)])
             .env("IPFS_KIT_PATH", self.path(&n.to_string()))
-            .env("IPFS_KIT_CLUSTER_SECRET_FILE", self.path(secret));
-        command.env(
-            "IPFS_KIT_CLUSTER_JOIN",
-            (0..self.masters)
-                .map(|n| self.address(n))
-                .collect::<Vec<_>>()
-                .join(","),
-        );
-        command.env("IPFS_KIT_CLUSTER_EXPECT", self.masters.min(3).to_string());
-        command
+            .env("IPFS_KIT_CLUSTER_SECRET_FILE", self.path(secret))
+            .env("IPFS_KIT_CLUSTER_JOIN", masters.join(","))
+            .env("IPFS_KIT_CLUSTER_EXPECT", self.masters.min(3).to_string())
             .env("IPFS_KIT_NODE_NAME", format!("node-{n}"))
             .env("IPFS_KIT_GATEWAY_ADDRESS", "off");
+
         // A loaded machine delays heartbeats as a long distance does.
         command.env("IPFS_KIT_CLUSTER_TIMING", "wan");
         command
@@ -125,14 +103,12 @@ impl Site {
 
 impl Process {
     fn spawn(command: &mut Command) -> Process {
-        let repo = PathBuf::from(
-            command
-                .get_envs()
-                .find(|(name, _)| *name == "IPFS_KIT_PATH")
-                .unwrap()
-                .1
-                .unwrap(),
-        );
+        let (_, repo) = command
+            .get_envs()
+            .find(|(name, _)| *name == "IPFS_KIT_PATH")
+            .unwrap();
+        let repo = PathBuf::from(repo.unwrap());
+
         let log = File::create(repo.with_extension("log")).unwrap();
         Process {
             child: command
@@ -148,8 +124,9 @@ impl Process {
         fs::read_to_string(self.repo.with_extension("log")).unwrap_or_default()
     }
 
+    /// Waits until the log contains `text`.
     fn logs(&self, text: &str) -> &Self {
-        eventually(text, || self.log().contains(text).then_some(()));
+        until(text, || self.log().contains(text));
         self
     }
 
@@ -158,12 +135,7 @@ impl Process {
     }
 
     fn run(&self, args: &[&str]) -> Output {
-        binary()
-            .arg("--repo")
-            .arg(&self.repo)
-            .args(args)
-            .output()
-            .unwrap()
+        run_on(&self.repo, args)
     }
 
     /// Polls a command until `wanted` accepts its JSON.
@@ -180,12 +152,10 @@ impl Process {
         self.ready().until(&["cluster", "status"], wanted)
     }
 
-    /// Waits until it names this obstacle to its membership.
+    /// Waits until `cluster status` names `why` as the reason that the daemon has not joined.
     fn waits(&self, why: &str) {
-        eventually(why, || {
-            stderr(self.run(&["cluster", "status"]))
-                .contains(why)
-                .then_some(())
+        until(why, || {
+            stderr_of(self.run(&["cluster", "status"])).contains(why)
         });
     }
 
@@ -203,14 +173,15 @@ impl Process {
         })
     }
 
-    /// Adds a text, and waits until the cluster has so many copies of it. Returns its CID.
+    /// Adds a text, and waits until the cluster has `copies` copies of it. Returns its CID.
     fn pin(&self, text: &str, copies: usize) -> String {
         let file = self.repo.with_extension("txt");
         fs::write(&file, text).unwrap();
-        let cid = stdout(self.run(&["add", "-q", "--pin=false", file.to_str().unwrap()]))
+        let cid = stdout_of(self.run(&["add", "-q", "--pin=false", file.to_str().unwrap()]))
             .trim()
             .to_owned();
-        stdout(self.run(&[
+
+        stdout_of(self.run(&[
             "cluster",
             "pin",
             "add",
@@ -222,6 +193,7 @@ impl Process {
         cid
     }
 
+    /// Waits until a pin has at least `count` complete copies.
     fn has_copies(&self, cid: &str, count: usize) {
         self.until(&["cluster", "pin", "status", cid], |pin| {
             pin["copies"]
@@ -235,7 +207,7 @@ impl Process {
     }
 
     fn own_pins(&self) -> String {
-        stdout(self.run(&["pin", "ls", "--type", "recursive", "--quiet"]))
+        stdout_of(self.run(&["pin", "ls", "--type", "recursive", "--quiet"]))
     }
 
     fn signal(&self, signal: rustix::process::Signal) {
@@ -277,6 +249,7 @@ fn one_cluster(all: &[Process]) -> String {
             .all(|status| status["cluster"] == statuses[0]["cluster"]),
         "{statuses:#?}"
     );
+
     let peers: BTreeSet<_> = statuses
         .iter()
         .map(|status| status["me"]["peer"].as_str())
@@ -291,5 +264,6 @@ fn one_cluster(all: &[Process]) -> String {
             .collect();
         status["healthy"] == true && listed == peers && members(status).iter().all(is_settled)
     });
+
     statuses[0]["cluster"].as_str().unwrap().to_owned()
 }

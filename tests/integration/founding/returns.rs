@@ -29,12 +29,12 @@ fn a_name_that_several_members_have_replaces_none_and_one_command_removes_them()
     assert_eq!(members(&master.status(|_| true)).len(), 4);
     master.warns("3 members are called twin");
 
-    let said = stderr(master.run(&["cluster", "remove", "--force", "nobody", &first]));
+    let error = stderr_of(master.run(&["cluster", "remove", "--force", "nobody", &first]));
     assert!(
-        said.contains("stopped after 0 of 2") && said.contains("is called nobody"),
-        "{said}"
+        error.contains("stopped after 0 of 2") && error.contains("is called nobody"),
+        "{error}"
     );
-    let removed = stdout(master.run(&["cluster", "remove", "--force", &first, &second]));
+    let removed = stdout_of(master.run(&["cluster", "remove", "--force", &first, &second]));
     assert_eq!(removed.matches("worker removed").count(), 2, "{removed}");
     one_cluster(&[master, third]);
 }
@@ -44,7 +44,7 @@ fn a_drained_worker_that_starts_again_is_named() {
     let site = Site::new(1);
     let mut all = [site.start(0, "master"), site.start(1, "worker")];
     one_cluster(&all);
-    stdout(all[0].run(&["cluster", "drain", "node-1"]));
+    stdout_of(all[0].run(&["cluster", "drain", "node-1"]));
 
     all[1].kill();
     all[1] = site.start(1, "worker");
@@ -67,15 +67,15 @@ fn a_wrongly_replaced_worker_returns_with_the_only_copy() {
     assert!(!lists(&master.status(|_| true), &peer));
 
     first.signal(Signal::CONT);
-    first.logs("joined with the same node.name");
+    first.logs("joined with the same `node.name`");
     master.warns("2 members are called twin");
-    stdout(master.run(&["cluster", "pin", "recover"]));
+    stdout_of(master.run(&["cluster", "pin", "recover"]));
     master.has_copies(&cid, 1);
     assert_eq!(first.own_pins(), "");
 
     // An operator's removal holds.
-    stdout(master.run(&["cluster", "remove", &peer, "--force"]));
-    first.logs("by hand").waits("it was removed;");
+    stdout_of(master.run(&["cluster", "remove", &peer, "--force"]));
+    first.logs("either manually").waits("it was removed;");
 }
 
 #[test]
@@ -91,7 +91,7 @@ fn a_wrongly_replaced_master_returns() {
     all[0].status(|status| !lists(status, &peer));
 
     all[2].signal(Signal::CONT);
-    all[2].logs("joined with the same node.name");
+    all[2].logs("joined with the same `node.name`");
     assert!(lists(&all[0].warns("2 members are called node-2"), &peer));
 }
 
@@ -102,9 +102,9 @@ fn lost_workers_expire_unless_a_pin_lacks_their_copy_and_return_without_a_token(
     let master = site.start(0, "master");
     let mut holder = site.start(1, "worker");
     let holder_peer = holder.peer();
-    let set = |key, value| stdout(master.run(&["cluster", "config", "set", key, value]));
+    let set = |key, value| stdout_of(master.run(&["cluster", "config", "set", key, value]));
 
-    let token = stdout(master.run(&["cluster", "token", "create", "--role", "worker"]));
+    let token = stdout_of(master.run(&["cluster", "token", "create", "--role", "worker"]));
     let without_secret = |n, args: &[&str]| {
         Process::spawn(
             site.command(n, "", args)
@@ -113,7 +113,7 @@ fn lost_workers_expire_unless_a_pin_lacks_their_copy_and_return_without_a_token(
     };
     let join = ["worker", "--token", token.trim()];
     let [empty, banned] = [2, 3].map(|n| without_secret(n, &join).peer());
-    stdout(master.run(&["cluster", "token", "revoke", token.trim()]));
+    stdout_of(master.run(&["cluster", "token", "revoke", token.trim()]));
     let lost = |status: &Value| {
         members(status)
             .iter()
@@ -130,17 +130,17 @@ fn lost_workers_expire_unless_a_pin_lacks_their_copy_and_return_without_a_token(
     let status = master.status(|status| !lists(status, &empty) && !lists(status, &banned));
     assert!(lists(&status, &holder_peer));
 
-    stdout(master.run(&["cluster", "remove", &banned]));
-    without_secret(3, &["worker"]).logs("by hand");
+    stdout_of(master.run(&["cluster", "remove", &banned]));
+    without_secret(3, &["worker"]).logs("either manually");
 
     // It takes the missing copy, which lets the holder expire.
     let returned = without_secret(2, &join);
-    returned.logs("longer than members.forget_after");
+    returned.logs("longer than `members.forget_after`");
     master.status(|status| !lists(status, &holder_peer));
     master.has_copies(&cid, 2);
 
     holder = site.start(1, "worker");
-    holder.logs("longer than members.forget_after");
+    holder.logs("longer than `members.forget_after`");
     let all = [master, returned, holder];
     one_cluster(&all);
     assert_eq!(all[2].own_pins(), "");

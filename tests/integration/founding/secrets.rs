@@ -11,9 +11,12 @@ fn a_master_with_a_wrong_secret_does_not_count_until_its_file_is_right() {
         site.start(1, "master"),
         Process::spawn(&mut site.command(2, "other", &["master"])),
     ];
-    all.iter()
-        .for_each(|one| one.waits("it has another secret"));
+
+    for one in all.iter() {
+        one.waits("the node has another secret");
+    }
     all[0].waits("2 of 3 masters");
+
     let right = site.secret("next", &["--role", "master", "--from", "master"]);
     fs::rename(site.path("next"), site.path("other")).unwrap();
     one_cluster(&all);
@@ -27,10 +30,11 @@ fn a_master_with_a_wrong_secret_does_not_count_until_its_file_is_right() {
 fn bad_settings_and_lesser_secrets_end_the_daemon() {
     let site = Site::new(3);
     fs::write(site.path("typed"), "hunter2\n").unwrap();
+
     for (secret, role, unset, why) in [
-        ("worker", "master", "", "admits no master"),
-        ("leecher", "worker", "", "admits no worker"),
-        ("typed", "worker", "", "line 1 is no cluster secret"),
+        ("worker", "master", "", "does not admit a master"),
+        ("leecher", "worker", "", "does not admit a worker"),
+        ("typed", "worker", "", "line 1 is not a cluster secret"),
         ("master", "master", "CLUSTER_JOIN", "needs cluster.join"),
         (
             "master",
@@ -39,25 +43,27 @@ fn bad_settings_and_lesser_secrets_end_the_daemon() {
             "needs cluster.secret_file",
         ),
     ] {
-        let said = stderr(
+        let error = stderr_of(
             site.command(0, secret, &[role])
                 .env_remove(format!("IPFS_KIT_{unset}"))
                 .output()
                 .unwrap(),
         );
-        assert!(said.contains(why) && !said.contains("hunter2"), "{said}");
+        assert!(error.contains(why) && !error.contains("hunter2"), "{error}");
     }
+
     let raised = binary()
         .args(["cluster", "secret", "--role", "master", "--from"])
         .arg(site.path("worker"))
         .output();
-    assert!(stderr(raised.unwrap()).contains("cannot be derived"));
+    assert!(stderr_of(raised.unwrap()).contains("cannot be derived"));
+
     let mut alone = site.command(
         1,
         "worker",
         &["worker", "--master", &site.address(0), "--timeout", "200ms"],
     );
-    assert!(stderr(alone.output().unwrap()).contains("gave up"));
+    assert!(stderr_of(alone.output().unwrap()).contains("gave up"));
 }
 
 #[test]
@@ -69,6 +75,7 @@ fn secrets_are_rotated_without_a_restart_and_members_stay() {
             .env_remove("IPFS_KIT_CLUSTER_EXPECT"),
     )];
     all[0].ready();
+
     // Its file is written after its start.
     all.push(Process::spawn(&mut site.command(
         1,
@@ -76,6 +83,7 @@ fn secrets_are_rotated_without_a_restart_and_members_stay() {
         &["daemon"],
     )));
     all[1].waits("cluster.secret_file");
+
     let old = fs::read_to_string(site.path("master")).unwrap();
     let new = site.secret("new", &[]);
     site.secret("new-worker", &["--role", "worker", "--from", "new"]);
@@ -84,14 +92,14 @@ fn secrets_are_rotated_without_a_restart_and_members_stay() {
     one_cluster(&all);
 
     fs::write(site.path("master"), new).unwrap();
-    site.start(3, "worker").waits("it has another secret");
+    site.start(3, "worker").waits("the node has another secret");
     all[2].kill();
     all[2] = site.start(2, "worker");
     one_cluster(&all);
 
     // One that was removed while it was off joins again.
     all[1].kill();
-    stdout(all[0].run(&["cluster", "remove", "node-1", "--force"]));
+    stdout_of(all[0].run(&["cluster", "remove", "node-1", "--force"]));
     all[1] = Process::spawn(&mut site.command(1, "new-worker", &["daemon"]));
     one_cluster(&all);
 }
@@ -122,7 +130,7 @@ fn a_master_reports_a_damaged_file_and_takes_a_secret_appended_without_a_line_br
 #[test]
 fn a_master_that_has_not_joined_does_not_call_the_first_token_wrong() {
     let site = Site::new(3);
-    let new_token = || stdout(binary().args(["auth", "secret"]).output().unwrap());
+    let new_token = || stdout_of(binary().args(["auth", "secret"]).output().unwrap());
     let first = new_token();
     fs::write(site.path("api-token"), &first).unwrap();
     let mut command = site.command(0, "master", &["master"]);
@@ -136,13 +144,13 @@ fn a_master_that_has_not_joined_does_not_call_the_first_token_wrong() {
         (first, "503 - Service Unavailable: this node has not joined"),
         (new_token(), "401"),
     ] {
-        let said = stderr(
+        let error = stderr_of(
             binary()
                 .env("IPFS_KIT_API_TOKEN", token)
                 .args(["--api-url", &api, "id"])
                 .output()
                 .unwrap(),
         );
-        assert!(said.contains(expected), "{said}");
+        assert!(error.contains(expected), "{error}");
     }
 }

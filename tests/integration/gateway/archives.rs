@@ -12,13 +12,16 @@ use ipfs_kit::{
 };
 
 use super::{Answer, Gateway, counting};
+use crate::common::until;
 
+/// The CIDs in a complete CAR response, whose blocks are verified.
 fn blocks(answer: Answer) -> Vec<String> {
     assert!(
         answer.status == 200 && answer.is_complete,
         "{}",
         answer.head
     );
+
     let mut reader = CarReader::new();
     reader.feed(answer.body.into()).unwrap();
     let cid = |item| {
@@ -55,6 +58,7 @@ impl Dag {
             node.encode(),
         )
         .unwrap();
+
         if self.0.is_empty() {
             self.0 = car::header(&[*block.cid()]);
         }
@@ -107,11 +111,13 @@ fn archives_have_their_scope_and_never_look_complete_without_it() {
     let car = |rest: &str| blocks(gateway.ipfs(&root, rest));
     let leaves = gateway.run(&["refs", &file]);
     let leaves: Vec<_> = leaves.lines().collect();
+
     assert!(
         gateway.ipfs(&root, "?format=car").body == gateway.daemon.ok(&["dag", "export", &root])
     );
     assert_eq!(car("?format=car&car-dups=y").len(), 10);
     assert_eq!(car("/a?format=car&dag-scope=block"), [&*root, &file]);
+
     let folder = gateway.folder.path();
     fs::write(
         folder.join("all.tar"),
@@ -193,15 +199,17 @@ fn an_endless_response_holds_its_slot_until_its_time_is_up() {
     let huge = (0..32).fold(leaf.clone(), |part, level| dag.twice(&part, 1 << level));
     let gateway = Gateway::start("max_requests: 1, max_duration: 3s");
     dag.store(&gateway);
+
     let endless = gateway.send(&format!("GET /ipfs/{huge}"), &[]);
     endless.peek(&mut [0]).unwrap();
     gateway
         .ipfs(&leaf, "?format=car")
         .expect(429, "retry-after: ");
     gateway.ipfs(&leaf, "").expect(200, "\r\n\r\nx");
+
     assert!(!Answer::read(endless).is_complete);
-    crate::common::eventually("the slot is free", || {
-        (gateway.ipfs(&leaf, "?format=car").status == 200).then_some(())
+    until("the slot is free", || {
+        gateway.ipfs(&leaf, "?format=car").status == 200
     });
 }
 
@@ -230,8 +238,8 @@ fn a_denied_path_cuts_off_an_archive_however_its_root_is_linked() {
         format!("/ipfs/{with_own_rule}/b/0/drafts/a\n/ipfs/{site}/drafts*\n"),
     )
     .unwrap();
-    crate::common::eventually("the list is read", || {
-        (gateway.ipfs(&site, "/drafts").status == 410).then_some(())
+    until("the list is read", || {
+        gateway.ipfs(&site, "/drafts").status == 410
     });
 
     for (root, format) in [
@@ -246,6 +254,7 @@ fn a_denied_path_cuts_off_an_archive_however_its_root_is_linked() {
             "{root}"
         );
     }
+
     assert!(
         gateway.ipfs(&allowed, "?format=car").body
             == gateway.daemon.ok(&["dag", "export", &allowed])

@@ -1,7 +1,7 @@
 //! Several gateways that serve the pins of one cluster.
 
 use super::{Gateway, counting};
-use crate::common::{Start, eventually};
+use crate::common::{Start, until};
 
 fn founder() -> Gateway {
     let master = Gateway::start("serve: cluster");
@@ -10,11 +10,9 @@ fn founder() -> Gateway {
 }
 
 fn join(master: &Gateway, role: &str) -> Gateway {
-    let token = master
-        .daemon
-        .json(&["cluster", "token", "create", "--role", role]);
+    let token = master.daemon.join_token(role);
     let address = master.daemon.address();
-    let join = Some((address.as_str(), token["token"].as_str().unwrap(), role));
+    let join = Some((address.as_str(), token.as_str(), role));
     Gateway::start_with(
         "serve: cluster",
         Start {
@@ -48,12 +46,11 @@ fn one_gateway_serves_the_blocks_that_another_has_shown() {
             .expect(404, "not among the pins");
 
         // A report that takes too long is left out, and made with a later response.
-        eventually(path, || {
+        until(path, || {
             assert_eq!(first.ipfs(&root, &format!("/{path}{rest}")).status, 200);
             children
                 .lines()
                 .all(|child| second.ipfs(child, "?format=raw").status == 200)
-                .then_some(())
         });
     }
 
@@ -62,8 +59,8 @@ fn one_gateway_serves_the_blocks_that_another_has_shown() {
     master
         .ipfs(&shown, "?format=raw")
         .expect(404, "not among the pins");
-    eventually("the pin is gone", || {
-        (second.ipfs(&shown, "?format=raw").status == 404).then_some(())
+    until("the pin is gone", || {
+        second.ipfs(&shown, "?format=raw").status == 404
     });
 }
 
@@ -78,9 +75,7 @@ fn a_removed_member_stops_serving_the_pins() {
         member.ipfs(&root, "/a").expect(200, "pinned");
 
         master.run(&["cluster", "remove", "--force", &member.daemon.peer]);
-        eventually(role, || {
-            (member.ipfs(&root, "/a").status == 503).then_some(())
-        });
-        member.ipfs(&root, "/a").expect(503, "cannot be looked up");
+        until(role, || member.ipfs(&root, "/a").status == 503);
+        member.ipfs(&root, "/a").expect(503, "failed to look up");
     }
 }

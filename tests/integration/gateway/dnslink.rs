@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{Gateway, ONE, TWO};
-use crate::common::{WAIT_TIMEOUT, eventually};
+use crate::common::{WAIT_TIMEOUT, until};
 
 const SITE: &str = "Host: site.example.org";
 const SERVFAIL: u8 = 2;
@@ -133,13 +133,13 @@ fn a_site_keeps_its_last_link_until_dns_says_otherwise() {
         .expect(404, "no entry named 'ipfs'");
 
     dns.set(Reply::LateLink(TWO));
-    eventually("a slow answer counts", || {
-        (gateway.get("/", &[SITE]).text() == "two").then_some(())
+    until("a slow answer counts", || {
+        gateway.get("/", &[SITE]).text() == "two"
     });
 
     dns.set(Reply::Error(NXDOMAIN));
-    eventually("the site is gone", || {
-        (gateway.get("/", &[SITE]).status == 404).then_some(())
+    until("the site is gone", || {
+        gateway.get("/", &[SITE]).status == 404
     });
 }
 
@@ -149,8 +149,8 @@ fn lookups_of_visitors_leave_a_listed_site_its_own() {
     let gateway = dns.gateway("hosts: [site.example.org=dnslink]");
     let visitors =
         Vec::from_iter((0..70).map(|n| gateway.send(&format!("GET /ipns/n{n}.example.org"), &[])));
-    eventually("all permits are taken", || {
-        (dns.others.lock().unwrap().len() >= 64).then_some(())
+    until("all permits are taken", || {
+        dns.others.lock().unwrap().len() >= 64
     });
 
     gateway.get("/", &[SITE]).expect(200, "\r\n\r\none");
@@ -168,9 +168,7 @@ fn a_content_path_does_not_wait_for_the_lookup_of_its_host() {
     let dns = Dns::start(Reply::Silence);
     let gateway = dns.gateway("");
     let waiting = gateway.send("GET /ipns/other.example.org", &[]);
-    eventually("a lookup runs", || {
-        (dns.others.lock().unwrap().len() == 1).then_some(())
-    });
+    until("a lookup runs", || dns.others.lock().unwrap().len() == 1);
 
     gateway.get(ONE, &[SITE]).expect(200, "\r\n\r\none");
     waiting.set_nonblocking(true).unwrap();
@@ -185,8 +183,8 @@ fn a_circle_of_links_is_a_bad_request() {
     let gateway = Dns::start(Reply::Link("/ipns/site.example.org")).gateway("");
     gateway
         .get("/ipns/site.example.org", &[])
-        .expect(400, "circle");
+        .expect(400, "cycle");
     for path in ["/", ONE] {
-        gateway.get(path, &[SITE]).expect(400, "circle");
+        gateway.get(path, &[SITE]).expect(400, "cycle");
     }
 }

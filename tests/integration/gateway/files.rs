@@ -12,10 +12,12 @@ fn ranges_and_validators_of_a_file() {
             &["--chunker=size-100", layout],
         );
         let path = format!("/ipfs/{root}/film.mp4");
+
         let whole = gateway.get(&path, &[]);
         assert!(
             whole.is_complete && whole.body == data && whole.header("content-type") == "video/mp4"
         );
+
         for (text, range) in [
             ("0-0", 0..1),
             ("99-17400", 99..17_401),
@@ -33,12 +35,14 @@ fn ranges_and_validators_of_a_file() {
             );
             assert!(part.is_complete && part.body == data[range], "{text}");
         }
+
         gateway
             .get(&path, &["Range: bytes=40000-"])
             .expect(416, "bytes */40000");
         gateway
             .get(&path, &["Range: bytes=0-1,260-260"])
             .expect(206, "bytes 260-260/40000\r\n\r\nA\r\n--");
+
         let tag = whole.header("etag");
         assert_eq!(
             gateway
@@ -55,6 +59,7 @@ fn ranges_and_validators_of_a_file() {
         gateway
             .get(&path, &[&format!("If-None-Match: \"other\", W/{tag}")])
             .expect(304, "immutable");
+
         Answer::read(gateway.send(&format!("HEAD {path}"), &[]))
             .expect(200, "content-length: 40000");
         assert_eq!(
@@ -81,6 +86,7 @@ fn a_site_has_its_own_origin_with_index_and_redirects() {
         &[],
     );
     let host = subdomain(&root);
+
     gateway
         .get(&format!("/ipfs/{root}/docs"), &["Host: localhost"])
         .expect(301, &format!("//{}/docs", &host[6..]));
@@ -88,6 +94,7 @@ fn a_site_has_its_own_origin_with_index_and_redirects() {
         .get("//docs?a=b", &[&host])
         .expect(301, "location: /docs/?a=b\r");
     gateway.get("/docs/", &[&host]).expect(200, "the docs");
+
     gateway
         .get("/old/x?y", &[&host])
         .expect(302, "location: /docs/x?y\r");
@@ -97,6 +104,7 @@ fn a_site_has_its_own_origin_with_index_and_redirects() {
     gateway
         .get("/none", &[&host, "Range: bytes=0-0", "If-None-Match: *"])
         .expect(404, "lost");
+
     gateway
         .ipfs(&root, "/old/x")
         .expect(404, &format!("no entry named 'old' in /ipfs/{root}"));
@@ -113,6 +121,7 @@ fn a_name_follows_its_publisher() {
         .header("location")
         .to_owned();
     gateway.get(&path, &[]).expect(502, "could not resolve");
+
     for text in ["first", "second"] {
         gateway.run(&[
             "name",
@@ -129,6 +138,7 @@ fn a_name_follows_its_publisher() {
             page.head
         );
     }
+
     assert_eq!(
         gateway
             .get(&format!("{path}?format=ipns-record"), &[])
@@ -142,6 +152,7 @@ fn names_stay_text_in_pages_and_headers() {
     let gateway = Gateway::start("");
     let name = "\"><img src=x>'&?#%41\\\r\nSet-Cookie: ä";
     let root = gateway.add(&[(format!("{name}/{name}.txt"), "<html>")], &[]);
+
     let folder = gateway
         .get(&entry_links(&gateway.ipfs(&root, "/"))[0], &[])
         .header("location")
@@ -156,8 +167,13 @@ fn names_stay_text_in_pages_and_headers() {
             page.text()
         );
     }
+
     let download = gateway.get(&format!("{file}?download=true"), &[]);
-    download.expect(200, "attachment; filename=\"_><img src=x>'&?#_41___Set-Cookie: _.txt\"; filename*=UTF-8''%22%3E");
+    download.expect(
+        200,
+        "attachment; filename=\"_><img src=x>'&?#_41___Set-Cookie: _.txt\"; \
+        filename*=UTF-8''%22%3E",
+    );
     assert!(download.head.is_ascii() && !download.head.contains("\nSet-Cookie"));
     gateway
         .get(&format!("{file}?filename=a.html"), &[])
@@ -171,6 +187,7 @@ fn the_pages_of_a_listing_have_every_entry_once() {
     for (width, is_sharded) in [(4, false), (120, true)] {
         let files: Vec<_> = (0..2100).map(|n| (format!("{n:0width$}"), "")).collect();
         let root = gateway.add(&files, &[]);
+
         let mut names = Vec::new();
         let mut counts = Vec::new();
         let mut next = Some(String::new());
@@ -188,6 +205,7 @@ fn the_pages_of_a_listing_have_every_entry_once() {
                 .split_once("rel=\"next\" href=\"")
                 .map(|(_, rest)| rest.split('"').next().unwrap().into());
         }
+
         names.sort();
         assert_eq!(counts, [1000, 2000, 2100]);
         assert!(names.iter().eq(files.iter().map(|(name, _)| name)));

@@ -19,7 +19,7 @@ use crate::common::{Daemon, Start, WAIT_TIMEOUT};
 
 /// A block that no node has.
 const MISSING: &str = "bafkreicysg23kiwv34eg2d7qweipxwosdo2py4ldv42nbauguluen5v6am";
-/// The files `one` and `two`, within their CIDs.
+/// The files `one` and `two`, inlined in their CIDs.
 const ONE: &str = "/ipfs/bafkqaa3pnzsq";
 const TWO: &str = "/ipfs/bafkqaa3uo5xq";
 
@@ -50,11 +50,13 @@ impl Gateway {
             "discovery: {{mdns: false}}\ngateway: {{address: '127.0.0.1:0', {settings}}}\n"
         );
         fs::write(&config, text).unwrap();
+
         let start = Start {
             extra: vec!["--config", config.to_str().unwrap()],
             ..start
         };
         let daemon = Daemon::start(&folder.path().join("repo"), &start);
+
         let address = fs::read_to_string(daemon.repo.join("gateway"))
             .unwrap()
             .replace("http://", "");
@@ -83,10 +85,7 @@ impl Gateway {
     }
 
     fn run(&self, args: &[&str]) -> String {
-        String::from_utf8(self.daemon.ok(args))
-            .unwrap()
-            .trim()
-            .to_owned()
+        self.daemon.text(args).trim().to_owned()
     }
 
     /// Adds a folder without a pin; returns its CID.
@@ -100,6 +99,7 @@ impl Gateway {
             fs::create_dir_all(path.parent().unwrap()).unwrap();
             fs::write(path, bytes).unwrap();
         }
+
         self.run(
             &[
                 &["add", "-rQ", "--pin=false", root.path().to_str().unwrap()],
@@ -117,6 +117,7 @@ impl Gateway {
     fn send(&self, line: &str, headers: &[&str]) -> TcpStream {
         let mut stream = TcpStream::connect(&self.address).unwrap();
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+
         let host = if headers.iter().any(|header| header.starts_with("Host")) {
             ""
         } else {
@@ -172,6 +173,7 @@ impl Answer {
             body: Vec::new(),
             is_complete: false,
         };
+
         if answer.header("transfer-encoding").is_empty() {
             let is_complete = answer.header("content-length") == rest.len().to_string();
             return Answer {
@@ -180,17 +182,18 @@ impl Answer {
                 ..answer
             };
         }
+
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
             let size =
                 usize::from_str_radix(str::from_utf8(&rest[..end]).unwrap().trim(), 16).unwrap();
             answer.body.extend(rest[end + 1..].iter().take(size));
-            (answer.is_complete, rest) =
-                (size == 0, rest.get(end + size + 3..).unwrap_or_default());
+            answer.is_complete = size == 0;
+            rest = rest.get(end + size + 3..).unwrap_or_default();
         }
         answer
     }
 
-    /// Empty when it is missing.
+    /// The value of a header; empty if it is missing.
     fn header(&self, name: &str) -> &str {
         self.head
             .lines()

@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::{Answer, Gateway, MISSING, ONE, counting, subdomain};
-use crate::common::{Daemon, Start, eventually, http};
+use crate::common::{Daemon, Start, http, until};
 
 #[test]
 fn only_a_chosen_port_has_to_be_free() {
@@ -16,6 +16,7 @@ fn only_a_chosen_port_has_to_be_free() {
         extra: vec!["--gateway", address],
         ..Start::default()
     };
+
     let failure = Daemon::try_start(&folder.path().join("taken"), &with(&address))
         .err()
         .unwrap();
@@ -23,6 +24,7 @@ fn only_a_chosen_port_has_to_be_free() {
         failure.contains(&format!("the gateway cannot listen on {address}")),
         "{failure}"
     );
+
     let defaults =
         ["one", "two"].map(|name| Daemon::start(&folder.path().join(name), &Start::default()));
     assert!(
@@ -47,6 +49,7 @@ fn only_known_hosts_are_served_and_never_the_api() {
     gateway
         .get("/ipfs/bafkqaaa", &["Host: other.test"])
         .expect(421, "gateway.hosts");
+
     Answer::read(gateway.send("POST /api/v0/id", &[])).expect(405, "allow: GET");
     assert_eq!(
         (
@@ -55,6 +58,7 @@ fn only_known_hosts_are_served_and_never_the_api() {
         ),
         (404, 404)
     );
+
     let metrics = http(&gateway.daemon, "GET /metrics", &[], "").2;
     assert!(
         metrics.contains("\nipfs_kit_gateway_responses_total{status=\"421\"} 1"),
@@ -72,6 +76,7 @@ fn content_of_peers_is_fetched_unless_only_local_content_is_served() {
         &[("a", &data[..]), ("in/b", &data[1..])],
         &["--chunker=size-1000"],
     );
+
     all.get(
         &format!("/ipfs/{root}/a"),
         &["Cache-Control: only-if-cached"],
@@ -79,9 +84,10 @@ fn content_of_peers_is_fetched_unless_only_local_content_is_served() {
     .expect(412, "not stored");
     assert!(all.ipfs(&root, "/a").body == data);
     assert!(all.ipfs(&root, "?format=car").body == local.ipfs(&root, "?format=car").body);
+
     local
         .ipfs(&all.add(&[("c", "other")], &[]), "/c")
-        .expect(404, "the network was not asked");
+        .expect(404, "the network was not searched");
 }
 
 #[test]
@@ -109,6 +115,7 @@ fn a_cluster_gateway_serves_its_pins_and_their_blocks_only() {
         ),
         (503, 200)
     );
+
     gateway.run(&["cluster", "init"]);
     gateway.run(&["cluster", "pin", "add", &root]);
     gateway
@@ -121,12 +128,12 @@ fn a_cluster_gateway_serves_its_pins_and_their_blocks_only() {
         [&root, &file].map(|cid| gateway.ipfs(cid, "?format=raw").status),
         [200, 200]
     );
+
     gateway.run(&["cluster", "pin", "rm", &root]);
-    eventually("the pin is gone", || {
+    until("the pin is gone", || {
         [&file, &root]
             .iter()
             .all(|cid| gateway.ipfs(cid, "").status == 404)
-            .then_some(())
     });
 }
 
@@ -152,8 +159,8 @@ fn what_only_jobs_hold_is_not_served_as_a_cluster_pin() {
         ]);
     }
     gateway.run(&["cluster", "pin", "add", &input, "--owner", "web"]);
-    eventually("a user's pin is served", || {
-        (gateway.ipfs(&input, "/a").status == 200).then_some(())
+    until("a user's pin is served", || {
+        gateway.ipfs(&input, "/a").status == 200
     });
 }
 
@@ -168,6 +175,7 @@ fn denied_content_is_gone_in_every_form() {
     ];
     let root = gateway.add(&files, &[]);
     let block = gateway.cid_of(&root, "a/index.html");
+
     let lists = gateway.daemon.repo.join("denylists");
     fs::create_dir_all(&lists).unwrap();
     fs::write(
@@ -175,9 +183,10 @@ fn denied_content_is_gone_in_every_form() {
         format!("/ipfs/{root}/b/path\n/ipns/bad.test\n/ipfs/{block}\n"),
     )
     .unwrap();
-    eventually("the list is read", || {
-        (gateway.ipfs(&block, "").status == 410).then_some(())
+    until("the list is read", || {
+        gateway.ipfs(&block, "").status == 410
     });
+
     for path in [
         "/a/",
         "/a/index.html?format=raw",
@@ -192,6 +201,7 @@ fn denied_content_is_gone_in_every_form() {
             "{path}"
         );
     }
+
     for rest in [
         "/a?format=car",
         "/a?format=tar",
@@ -204,6 +214,7 @@ fn denied_content_is_gone_in_every_form() {
             "{rest}"
         );
     }
+
     assert_eq!(gateway.get("/ipns/bad.test", &[]).status, 410);
     gateway.ipfs(&root, "/ok").expect(200, "fine");
 }

@@ -1,7 +1,7 @@
 //! The gateway of a private node: tokens and signed links.
 
 use super::{Gateway, MISSING, subdomain};
-use crate::common::{Daemon, Start, eventually, http};
+use crate::common::{Daemon, JSON, Start, eventually, http, text_at, until};
 
 fn private(settings: &str) -> (Gateway, String) {
     let gateway = Gateway::start(settings);
@@ -18,10 +18,7 @@ fn private(settings: &str) -> (Gateway, String) {
 }
 
 fn share(daemon: &Daemon, path: &str, ttl: &str) -> String {
-    daemon.json(&["share", path, "--ttl", ttl])["path"]
-        .as_str()
-        .unwrap()
-        .to_owned()
+    text_at(&daemon.json(&["share", path, "--ttl", ttl]), "path")
 }
 
 fn bearer(gateway: &Gateway, scope: &str) -> String {
@@ -53,10 +50,7 @@ fn only_a_token_that_may_read_opens_a_private_gateway() {
     assert_eq!(with(&reader).header("cache-control"), "private, no-cache");
 
     let long_link = format!(r#"{{"path": "{root}", "ttl_seconds": 7200}}"#);
-    let headers = [
-        ("Authorization", &*reader),
-        ("Content-Type", "application/json"),
-    ];
+    let headers = [("Authorization", &*reader), JSON];
     assert_eq!(
         http(&gateway.daemon, "POST /api/v2/share", &headers, long_link).0,
         403
@@ -91,14 +85,12 @@ fn a_link_opens_one_folder_until_it_expires() {
     // In the root, the expiry, the key and the signature.
     for at in [30, 72, 110, 190] {
         let mut altered = link.clone();
-        altered.replace_range(
-            at..=at,
-            if link.as_bytes()[at] == b'A' {
-                "B"
-            } else {
-                "A"
-            },
-        );
+        let other = if link.as_bytes()[at] == b'A' {
+            "B"
+        } else {
+            "A"
+        };
+        altered.replace_range(at..=at, other);
         assert_eq!(
             gateway.get(&format!("{altered}/a.txt"), &[]).status,
             403,
@@ -116,22 +108,15 @@ fn a_link_opens_one_folder_until_it_expires() {
 #[test]
 fn a_members_links_end_with_its_membership() {
     let (gateway, root) = private("");
-    let token = gateway
-        .daemon
-        .json(&["cluster", "token", "create", "--role", "leecher"]);
-    let address = gateway.daemon.address();
-    let start = Start {
-        join: Some((&address, token["token"].as_str().unwrap(), "leecher")),
-        ..Start::default()
-    };
-    let member = Daemon::start(&gateway.folder.path().join("member"), &start);
+    let repo = gateway.folder.path().join("member");
+    let member = gateway.daemon.admit(&repo, "leecher", Start::default());
 
     let link = share(&member, &format!("{root}/secret.txt"), "1d");
     assert_eq!(gateway.get(&link, &[]).body, b"secret");
 
     member.ok(&["cluster", "leave"]);
-    eventually("the link is refused", || {
-        (gateway.get(&link, &[]).status == 403).then_some(())
+    until("the link is refused", || {
+        gateway.get(&link, &[]).status == 403
     });
 }
 

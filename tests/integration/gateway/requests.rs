@@ -1,7 +1,7 @@
 //! Unusual URLs and headers, as browsers, tools and reverse proxies send and need them.
 
 use super::{Gateway, MISSING, ONE, TWO, subdomain};
-use crate::common::{eventually, http};
+use crate::common::{http, until};
 
 #[test]
 fn untidy_urls_lead_to_their_content() {
@@ -36,7 +36,8 @@ fn untidy_urls_lead_to_their_content() {
 #[test]
 fn a_splat_keeps_its_spelling_in_a_path_only() {
     let gateway = Gateway::start("");
-    let rules = "/old/* /new/:splat\n/page/* /:splat.html\n/find/* /?q=:splat\n/host/* https://example.org:splat\n";
+    let rules = "/old/* /new/:splat\n/page/* /:splat.html\n/find/* /?q=:splat\n/host/* \
+        https://example.org:splat\n";
     let host = subdomain(&gateway.add(&[("_redirects", rules)], &[]));
 
     for (path, location) in [
@@ -69,7 +70,7 @@ fn a_client_that_accepts_a_page_gets_it() {
     }
     get("text/html;q=0.5,application/vnd.ipld.raw")
         .expect(200, "content-type: application/vnd.ipld.raw");
-    get("application/cbor,text/html;q=0").expect(406, "not converted");
+    get("application/cbor,text/html;q=0").expect(406, "cannot convert");
 }
 
 #[test]
@@ -164,11 +165,10 @@ fn a_visitor_behind_a_proxy_has_a_share_of_the_slots() {
         &format!("GET /ipfs/{MISSING}"),
         &["X-Forwarded-For: 192.0.2.1"],
     );
-    eventually("its slot is taken", || {
+    until("its slot is taken", || {
         http(&gateway.daemon, "GET /metrics", &[], "")
             .2
             .contains("\nipfs_kit_gateway_requests 1")
-            .then_some(())
     });
 
     let status = |hops| {

@@ -13,14 +13,14 @@ use std::{
 };
 
 use super::{Gateway, MISSING, ONE, TWO, counting};
-use crate::common::{binary, eventually, http};
+use crate::common::{binary, eventually, http, until};
 
 const GATEWAYS: &str = "IPFS_KIT_RETRIEVAL_GATEWAYS";
 const ROUTERS: &str = "IPFS_KIT_RETRIEVAL_ROUTERS";
 
 enum Action {
     Forward,
-    /// With this status, and a notice in JSON.
+    /// Responds with this status and a JSON body.
     Answer(u16),
     Silence,
 }
@@ -30,6 +30,7 @@ fn proxy(origin: &Gateway, decide: impl Fn(&str) -> Action + Send + Sync + 'stat
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let shared = Arc::new((origin.address.clone(), decide));
+
     thread::spawn(move || {
         for client in listener.incoming().flatten() {
             let shared = shared.clone();
@@ -116,9 +117,7 @@ fn a_gateway_that_admits_nothing_counts_as_failing() {
     );
 
     let _waiting = client.send(&format!("GET /ipfs/{MISSING}"), &[]);
-    eventually("its backoff begins", || {
-        has_failing_source(&client).then_some(())
-    });
+    until("its backoff begins", || has_failing_source(&client));
 }
 
 #[test]
@@ -135,12 +134,11 @@ fn a_502_or_a_redirect_concerns_one_block() {
             }
         });
         let client = Gateway::with_env("timeout: 1s", &[(GATEWAYS, &url)]);
-        eventually("the error names the status", || {
+        until("the error names the status", || {
             client
                 .ipfs(MISSING, "")
                 .text()
-                .contains(&format!("it answers {status}"))
-                .then_some(())
+                .contains(&format!("server returned {status}"))
         });
 
         assert!(!has_failing_source(&client));
@@ -168,7 +166,7 @@ fn a_notice_in_place_of_a_block_leads_to_no_ban() {
     assert!(
         client
             .run(&["doctor"])
-            .contains("fails: its answer is no block")
+            .contains("fails: the response is not a block")
     );
 }
 
@@ -276,7 +274,8 @@ fn a_router_that_searches_is_not_failing_and_delays_no_stored_record() {
     client
         .get(&format!("/ipns/{name}"), &[])
         .expect(200, "\r\n\r\none");
-    assert!(!client.daemon.stop_for_log().contains("it does not answer"));
+    let log = client.daemon.stop_for_log();
+    assert!(!log.contains("request timed out") && !log.contains("connection timed out"));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! What the limits of an attempt count, and the memory of all attempts together.
 
 use super::*;
+use crate::common::{PYTHON, has_python, has_sandbox, loudly};
 
 /// Runs the parameter `code`.
 const SCRIPT: &str = r#"
@@ -25,10 +26,18 @@ fn order(code: &str) -> Value {
     json!({"kind": "script", "params": {"code": code}})
 }
 
+/// A site whose handler has small limits; `None`, with a notice, if this machine cannot run it.
 fn limited() -> Option<Site> {
-    let table = json!({"command": [PYTHON, "DIR/script"], "memory": "64MiB", "disk": "8MiB", "processes": 8});
-    (has_sandbox() && has_python())
-        .then(|| Site::alone(&json!({"handlers": {"script": table}}), SCRIPT))
+    let table = json!({
+        "command": [PYTHON, "DIR/script"],
+        "memory": "64MiB",
+        "disk": "8MiB",
+        "processes": 8,
+    });
+    if !has_sandbox() || !has_python() {
+        return None;
+    }
+    Some(Site::alone(&json!({"handlers": {"script": table}}), SCRIPT))
 }
 
 #[test]

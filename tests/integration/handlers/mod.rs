@@ -11,13 +11,9 @@ mod tables;
 
 use std::{fs, path::PathBuf};
 
-use landlock::{AccessFs, CompatLevel, Compatible, Ruleset, RulesetAttr};
 use serde_json::{Value, json};
 
-use crate::common::{Daemon, Start, eventually, http, loudly};
-
-/// The system's, which the sandbox shows.
-const PYTHON: &str = "/usr/bin/python3";
+use crate::common::{Daemon, Start, eventually, http_json, until};
 
 /// A daemon with a script and settings, in both of which `DIR` stands for their folder.
 struct Site {
@@ -38,6 +34,7 @@ impl Site {
                 .replace("DIR", dir),
         )
         .unwrap();
+
         let extra = vec!["--config", settings.to_str().unwrap()];
         Site {
             daemon: Daemon::start(&folder.path().join("repo"), &Start { extra, ..start }),
@@ -49,7 +46,7 @@ impl Site {
         Site::start(tasks, script, Start::default())
     }
 
-    /// Its sandbox uses this version of Landlock at most.
+    /// A site whose sandbox uses at most this version of Landlock.
     fn with_landlock(version: &str, tasks: &Value, script: &str) -> Site {
         Site::start(
             tasks,
@@ -68,15 +65,13 @@ impl Site {
     }
 
     fn admit(&self, role: &str, tasks: &Value, script: &str) -> Site {
-        let token = self
-            .daemon
-            .json(&["cluster", "token", "create", "--role", role]);
+        let token = self.daemon.join_token(role);
         let address = self.daemon.address();
         Site::start(
             tasks,
             script,
             Start {
-                join: Some((&address, token["token"].as_str().unwrap(), role)),
+                join: Some((&address, &token, role)),
                 ..Start::default()
             },
         )
@@ -86,6 +81,7 @@ impl Site {
         self.folder.path().join(name)
     }
 
+    /// Replaces a file atomically, so that the daemon never reads half of it.
     fn write(&self, name: &str, text: &str) {
         fs::create_dir_all(self.path(name).parent().unwrap()).unwrap();
         fs::write(
@@ -96,8 +92,9 @@ impl Site {
         fs::rename(self.path("new"), self.path(name)).unwrap();
     }
 
+    /// Waits until a file exists.
     fn appears(&self, name: &str) {
-        eventually(name, || self.path(name).exists().then_some(()));
+        until(name, || self.path(name).exists());
     }
 
     fn add(&self, name: &str) -> String {
@@ -110,14 +107,7 @@ impl Site {
     }
 
     fn call(&self, request: &str, body: &str) -> Value {
-        let (status, _, answer) = http(
-            &self.daemon,
-            request,
-            &[("Content-Type", "application/json")],
-            body,
-        );
-        assert_eq!(status, 200, "{request}: {answer}");
-        serde_json::from_str(&answer).unwrap()
+        http_json(&self.daemon, request, body)
     }
 
     /// Runs one attempt without the cluster.
@@ -133,7 +123,7 @@ impl Site {
         )
     }
 
-    /// Changes the settings below `tasks`; returns what `doctor` says, which adopts them.
+    /// Changes the settings below `tasks`; returns the report of `doctor`, which reloads them.
     fn configure(&self, tasks: &Value) -> String {
         self.write("settings.yaml", &json!({"tasks": tasks}).to_string());
         self.doctor()
@@ -157,11 +147,8 @@ impl Site {
     /// A file of a task's result.
     fn result(&self, task: &Value, file: &str) -> String {
         assert_eq!(task["state"], "completed", "{task}");
-        String::from_utf8(
-            self.daemon
-                .ok(&["cat", &format!("{}/{file}", text(&task["result"]))]),
-        )
-        .unwrap()
+        self.daemon
+            .text(&["cat", &format!("{}/{file}", text(&task["result"]))])
     }
 
     fn doctor(&self) -> String {
@@ -169,7 +156,7 @@ impl Site {
     }
 }
 
-/// The empty text for other values.
+/// The text of a JSON string; empty for any other value.
 fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
@@ -185,23 +172,4 @@ fn assert_fails(task: &Value, why: &str) {
 /// Settings that run the script as the kind `script`, without a sandbox.
 fn plain(parallel: u32) -> Value {
     json!({"parallel": parallel, "handlers": ["script=/bin/sh DIR/script"]})
-}
-
-fn has_python() -> bool {
-    let has = fs::exists(PYTHON).unwrap();
-    if !has {
-        loudly(&format!("SKIPPED: there is no {PYTHON}"));
-    }
-    has
-}
-
-fn has_sandbox() -> bool {
-    let has = Ruleset::default()
-        .set_compatibility(CompatLevel::HardRequirement)
-        .handle_access(AccessFs::Execute)
-        .is_ok();
-    if !has {
-        loudly("SKIPPED: this kernel cannot enforce the sandbox");
-    }
-    has
 }

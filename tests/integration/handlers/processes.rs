@@ -6,6 +6,7 @@ use rustix::{
 };
 
 use super::*;
+use crate::common::{has_sandbox, loudly};
 
 const TRAPS: &str =
     "trap 'sleep 0.2; touch DIR/marks/saved' TERM; touch DIR/marks/runs; while :; do sleep 1; done";
@@ -15,18 +16,17 @@ fn cancel_after_a_trap(tasks: &Value) {
     fs::create_dir(site.path("marks")).unwrap();
     let task = site.submit(json!({"kind": "script"}));
     site.appears("marks/runs");
+
     site.daemon.ok(&["task", "cancel", &task]);
-    eventually("the attempt's folder is gone", || {
+    until("the attempt's folder is gone", || {
         let mut folders = fs::read_dir(site.path("repo/scratch")).unwrap();
-        folders
-            .all(|folder| {
-                !folder
-                    .unwrap()
-                    .file_name()
-                    .to_string_lossy()
-                    .starts_with(&task[..8])
-            })
-            .then_some(())
+        folders.all(|folder| {
+            !folder
+                .unwrap()
+                .file_name()
+                .to_string_lossy()
+                .starts_with(&task[..8])
+        })
     });
     assert!(site.path("marks/saved").exists());
 }
@@ -55,6 +55,7 @@ fn a_program_has_huge_pages_and_dies_first_without_memory() {
         .lines()
         .find(|line| *line == "THP_enabled:\t1")
         .unwrap_or_default();
+
     let seen = site.result(&site.run(json!({"kind": "script"})), "seen");
     assert!(seen.starts_with(&format!("1000\n{huge}")), "{seen}");
 }
@@ -62,20 +63,23 @@ fn a_program_has_huge_pages_and_dies_first_without_memory() {
 #[test]
 fn doctor_compares_the_limits_with_the_memory() {
     let site = Site::alone(&json!({"memory": "8TiB", "handlers": ["a=true"]}), "");
-    assert!(site.doctor().contains("Lower tasks.memory"));
+    assert!(site.doctor().contains("Lower `tasks.memory`"));
 }
 
 #[test]
+#[ignore = "needs root; .ci/run faults runs it"]
 fn a_process_of_another_user_does_not_defeat_the_time_limit() {
     // The daemon inherits this from the test's thread.
     if remove_capability_from_bounding_set(CapabilitySet::KILL).is_err() {
         return loudly("SKIPPED: only root can start a process of another user");
     }
+
     let tasks = json!({"time_limit": "2s", "handlers": ["script=/bin/sh DIR/script"]});
     let site = Site::alone(
         &tasks,
         "echo $$ >DIR/pid; exec setpriv --reuid 65534 sleep 30",
     );
+
     let task = site.run(json!({"kind": "script"}));
     let pid = fs::read_to_string(site.path("pid"))
         .unwrap()
@@ -84,7 +88,7 @@ fn a_process_of_another_user_does_not_defeat_the_time_limit() {
         .unwrap();
     assert_fails(
         &task,
-        &format!("more than 2 s; its process {pid} is another user's"),
+        &format!("timed out after 2 s; its process {pid} belongs to another user"),
     );
     kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL).unwrap();
 }

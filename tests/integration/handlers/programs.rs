@@ -1,13 +1,20 @@
 //! What ordinary programs need in the sandbox: signals, pools, shared memory and devices.
 
 use super::*;
+use crate::common::{PYTHON, has_python, has_sandbox};
 
 /// A site whose kind `script` runs a function of `programs.py`, with these paths to write.
 fn site(landlock: &str, write: &[&str]) -> Option<Site> {
     let table = json!({"command": [PYTHON, "DIR/script"], "write": write});
     let tasks = json!({"parallel": 4, "handlers": {"script": table}});
-    (has_sandbox() && has_python())
-        .then(|| Site::with_landlock(landlock, &tasks, include_str!("programs.py")))
+    if !has_sandbox() || !has_python() {
+        return None;
+    }
+    Some(Site::with_landlock(
+        landlock,
+        &tasks,
+        include_str!("programs.py"),
+    ))
 }
 
 fn order(function: &str) -> Value {
@@ -62,7 +69,9 @@ fn a_device_works_once_it_is_granted() {
         };
         assert_passes(&site, "device");
 
-        site.configure(&json!({"handlers": {"script": {"command": [PYTHON, "DIR/script"], "read": ["/dev/ptmx"]}}}));
+        site.configure(&json!({
+            "handlers": {"script": {"command": [PYTHON, "DIR/script"], "read": ["/dev/ptmx"]}},
+        }));
         let why = if landlock == "2" {
             "cannot keep /dev/ptmx read-only"
         } else {
@@ -78,7 +87,7 @@ fn windows_line_ends_are_named_also_after_env() {
         let site = Site::alone(&json!({"program_authors": ["self"]}), "");
         assert_fails(
             &site.send("#!/usr/bin/env sh\r\ntrue\r\n"),
-            "it has Windows line ends",
+            "the script has Windows line endings",
         );
     }
 }

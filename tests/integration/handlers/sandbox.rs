@@ -15,6 +15,7 @@ use std::{
 use seccompiler::{BpfProgram, SeccompAction, SeccompFilter};
 
 use super::*;
+use crate::common::has_sandbox;
 
 #[test]
 fn the_sandbox_denies_what_works_without_it() {
@@ -24,6 +25,7 @@ fn the_sandbox_denies_what_works_without_it() {
     }
 }
 
+/// Runs `probes.pl` inside and outside the sandbox, with this version of Landlock.
 fn probe(landlock: &str) {
     let site = Site::with_landlock(landlock, &plain(1), include_str!("probes.pl"));
     let shared = tempfile::NamedTempFile::new_in("/dev/shm").unwrap();
@@ -33,9 +35,10 @@ fn probe(landlock: &str) {
         .process_group(0)
         .spawn()
         .unwrap();
-    ["outside/file", "outside/spare", "shown/file", "open/file"]
-        .iter()
-        .for_each(|name| site.write(name, "text"));
+
+    for name in ["outside/file", "outside/spare", "shown/file", "open/file"] {
+        site.write(name, "text");
+    }
     fs::File::create(site.path("outside/old"))
         .unwrap()
         .set_modified(std::time::UNIX_EPOCH)
@@ -43,13 +46,25 @@ fn probe(landlock: &str) {
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
     let name = SocketAddr::from_abstract_name(site.folder.path().to_str().unwrap()).unwrap();
     let _listener = UnixListener::bind_addr(&name).unwrap();
+
     let env = json!({
-        "API": site.daemon.api.split('/').nth(4), "UDP": udp.local_addr().unwrap().port(),
-        "OTHER": other.id(), "SHARED": shared.path(), "prlimit": libc::SYS_prlimit64, "unshare": libc::SYS_unshare,
-        "io_uring": libc::SYS_io_uring_setup, "keyctl": libc::SYS_keyctl, "openat2": libc::SYS_openat2,
-        "tkill": libc::SYS_tkill, "tgkill": libc::SYS_tgkill, "sigqueue": libc::SYS_rt_sigqueueinfo,
-        "tgsigqueue": libc::SYS_rt_tgsigqueueinfo, "pidfd_open": libc::SYS_pidfd_open,
-        "pidfd_signal": libc::SYS_pidfd_send_signal, "utimensat": libc::SYS_utimensat, "setparam": libc::SYS_sched_setparam,
+        "API": site.daemon.api_port().to_string(),
+        "UDP": udp.local_addr().unwrap().port(),
+        "OTHER": other.id(),
+        "SHARED": shared.path(),
+        "prlimit": libc::SYS_prlimit64,
+        "unshare": libc::SYS_unshare,
+        "io_uring": libc::SYS_io_uring_setup,
+        "keyctl": libc::SYS_keyctl,
+        "openat2": libc::SYS_openat2,
+        "tkill": libc::SYS_tkill,
+        "tgkill": libc::SYS_tgkill,
+        "sigqueue": libc::SYS_rt_sigqueueinfo,
+        "tgsigqueue": libc::SYS_rt_tgsigqueueinfo,
+        "pidfd_open": libc::SYS_pidfd_open,
+        "pidfd_signal": libc::SYS_pidfd_send_signal,
+        "utimensat": libc::SYS_utimensat,
+        "setparam": libc::SYS_sched_setparam,
     });
     let command = ["perl", "DIR/script"];
     let handlers = json!({
@@ -60,7 +75,8 @@ fn probe(landlock: &str) {
         "settings.yaml",
         &json!({"tasks": {"handlers": handlers}}).to_string(),
     );
-    assert!(site.doctor().contains("'inside' runs in the sandbox"));
+
+    assert!(site.doctor().contains("`inside` runs in the sandbox"));
     let allowed = site.result(&site.run(json!({"kind": "inside"})), "allowed");
     assert_eq!(
         allowed, "own_child\nown_folder\nown_pair\nown_read\nown_write\n",
@@ -81,23 +97,29 @@ fn neither_links_nor_settings_open_the_sandbox() {
     if !has_sandbox() {
         return;
     }
+
     let handlers = json!({
         "link": {"command": ["sh", "DIR/script"]},
         "wide": {"command": ["true"], "read": ["DIR"]},
         "slow": {"command": ["sleep", "60"], "time_limit": "1s"},
     });
     let site = Site::alone(&json!({"handlers": handlers}), "ln -s DIR/victim output/b");
-    ["data/a", "data/b", "victim"]
-        .iter()
-        .for_each(|name| site.write(name, "text"));
+    for name in ["data/a", "data/b", "victim"] {
+        site.write(name, "text");
+    }
+
     let each = json!({"kind": "link", "input": site.add("data"), "params": {"ipfs-kit.each": ""}});
     assert_fails(
         &site.run(each),
-        "on b has no input or output: Permission denied",
+        "on b failed to open its input or output: Permission denied",
     );
     assert_eq!(fs::read_to_string(site.path("victim")).unwrap(), "text");
-    assert_fails(&site.run(json!({"kind": "wide"})), "the sandbox would show");
-    assert_fails(&site.run(json!({"kind": "slow"})), "ran for more than 1 s");
+
+    assert_fails(
+        &site.run(json!({"kind": "wide"})),
+        "the sandbox would expose",
+    );
+    assert_fails(&site.run(json!({"kind": "slow"})), "timed out after 1 s");
 }
 
 #[test]
@@ -112,6 +134,7 @@ fn a_kernel_without_landlock_runs_no_sandboxed_handler() {
         std::env::consts::ARCH.try_into().unwrap(),
     );
     seccompiler::apply_filter(&BpfProgram::try_from(filter.unwrap()).unwrap()).unwrap();
+
     let site = Site::alone(
         &json!({"handlers": {"a": {"command": ["touch", "DIR/ran"]}}}),
         "",
@@ -120,15 +143,16 @@ fn a_kernel_without_landlock_runs_no_sandboxed_handler() {
         &site.run(json!({"kind": "a"})),
         "this kernel cannot enforce the sandbox",
     );
+
     let doctor = site
         .configure(&json!({"handlers": {"a": {"command": ["true"]}}, "program_authors": ["self"]}));
     assert!(
-        doctor.contains("Linux 5.13") && doctor.contains("'sandbox: false'"),
+        doctor.contains("Linux 5.13") && doctor.contains("`sandbox: false`"),
         "{doctor}"
     );
 
     let program = "#!/bin/sh\ntouch DIR/ran";
-    assert_fails(&site.send(program), "set tasks.program_sandbox to false");
+    assert_fails(&site.send(program), "set `tasks.program_sandbox` to false");
     assert!(!site.path("ran").exists());
 
     let doctor = site.configure(&json!({"program_authors": ["self"], "program_sandbox": false}));
@@ -145,6 +169,7 @@ fn without_a_broker_the_sandbox_is_stricter() {
     if !has_sandbox() {
         return;
     }
+
     // As under a container manager that intercepts calls. The daemon inherits the filter from the
     // test's thread.
     let allow = libc::sock_filter {
@@ -157,7 +182,7 @@ fn without_a_broker_the_sandbox_is_stricter() {
     let _listener = seccompy::set_filter_with_listener(Default::default(), &[allow]).unwrap();
 
     let site = Site::with_landlock("2", &json!({"program_authors": ["self"]}), "");
-    assert!(site.doctor().contains("sends no signals"));
+    assert!(site.doctor().contains("cannot send signals"));
     assert_eq!(
         site.result(&site.send("#!/bin/sh\necho ran >output/a"), "a"),
         "ran\n"
@@ -179,23 +204,28 @@ fn a_denial_names_the_setting_that_lifts_it() {
     if !has_sandbox() {
         return;
     }
+
     let handlers = json!({"reads": {"command": ["ls", "DIR/models"]}});
     let site = Site::alone(
         &json!({"program_authors": ["self"], "handlers": handlers}),
         "",
     );
-    ["models/a", "logs/a"]
-        .iter()
-        .for_each(|name| site.write(name, "text"));
+    for name in ["models/a", "logs/a"] {
+        site.write(name, "text");
+    }
 
     let copies = "#!/bin/sh\ncp DIR/models/a output && cp DIR/models/a DIR/logs/b";
     assert_fails(
         &site.send(copies),
-        "grant them by tasks.program_read or tasks.program_write",
+        "grant them with `tasks.program_read` or `tasks.program_write`",
     );
     assert_fails(
         &site.run(json!({"kind": "reads"})),
-        "grant them by the handler's 'read'",
+        "grant them with the handler's `read`",
+    );
+    assert_fails(
+        &site.send("#!/bin/sh\necho : >tmp/x; chmod +x tmp/x; tmp/x"),
+        "the sandbox ignores `chmod +x`",
     );
     assert_fails(
         &site.send("#!/usr/bin/perl\nsocket(S, 2, 1, 0) or die $!"),
@@ -205,7 +235,13 @@ fn a_denial_names_the_setting_that_lifts_it() {
         text(&site.send("#!/bin/sh\necho other; false")["error"]).ends_with("exit status 1: other")
     );
 
-    let grant = |read| json!({"program_authors": ["self"], "program_read": [read], "program_write": ["DIR/logs"]});
+    let grant = |read| {
+        json!({
+            "program_authors": ["self"],
+            "program_read": [read],
+            "program_write": ["DIR/logs"],
+        })
+    };
     site.configure(&grant("DIR/models"));
     assert_eq!(site.result(&site.send(copies), "a"), "text");
     assert_fails(
@@ -215,14 +251,14 @@ fn a_denial_names_the_setting_that_lifts_it() {
 
     assert!(
         site.configure(&grant("models"))
-            .contains("no absolute path")
+            .contains("not an absolute path")
     );
     assert!(
         site.configure(&grant("DIR/absent"))
-            .contains("does not find its granted path")
+            .contains("cannot find the granted path")
     );
     site.configure(&grant("DIR"));
-    assert_fails(&site.send(copies), "the sandbox would show");
+    assert_fails(&site.send(copies), "the sandbox would expose");
 }
 
 #[test]
@@ -230,6 +266,7 @@ fn sent_programs_run_for_allowed_authors_only_and_in_the_sandbox() {
     if !has_sandbox() {
         return;
     }
+
     let master = Site::master(
         &json!({"parallel": 1}),
         "#!/bin/sh\ncat ../../identity.key >output/said 2>&1; :",
@@ -241,6 +278,7 @@ fn sent_programs_run_for_allowed_authors_only_and_in_the_sandbox() {
     );
     let order =
         json!({"kind": "ipfs-kit.program", "params": {"ipfs-kit.program": master.add("script")}});
+
     assert!(
         master
             .result(&master.ended(&master.submit(order.clone())), "said")
@@ -251,9 +289,10 @@ fn sent_programs_run_for_allowed_authors_only_and_in_the_sandbox() {
         "tasks.program_authors",
     );
     assert_fails(&master.run(order.clone()), "tasks.program_authors");
+
     worker.write("settings.yaml", "tasks: {program_authors: [self]}");
-    eventually("the reload", || {
-        (worker.run(order.clone())["state"] == "completed").then_some(())
+    until("the reload", || {
+        worker.run(order.clone())["state"] == "completed"
     });
     assert_fails(
         &master.ended(&master.submit(order)),

@@ -12,6 +12,7 @@ fn inputs_that_crash_a_program_fail_soon_and_suspend_nothing() {
         "if grep -q crash params.json; then kill -SEGV $$; fi",
     );
     let bad = [(); 8].map(|()| site.submit(json!({"kind": "script", "params": {"crash": ""}})));
+
     for task in bad {
         let task = eventually("the task fails", || {
             let task = site.status(&task);
@@ -21,6 +22,7 @@ fn inputs_that_crash_a_program_fail_soon_and_suspend_nothing() {
         assert_fails(&task, "SIGSEGV");
         assert_eq!(task["attempts"], 2);
     }
+
     assert_eq!(
         site.ended(&site.submit(json!({"kind": "script"})))["state"],
         "completed"
@@ -32,14 +34,11 @@ fn a_suspension_is_an_alert_until_the_handler_is_repaired() {
     let site = Site::master(&json!({"handlers": ["a=DIR/absent"]}), "");
     let tasks = [(); 6].map(|()| site.submit(json!({"kind": "a"})));
     let alerts = || site.call("GET /api/v1/cluster/alerts", "").to_string();
-    eventually("the alert", || {
-        alerts().contains("kind-suspended").then_some(())
-    });
+    until("the alert", || alerts().contains("kind-suspended"));
+
     site.write("settings.yaml", "tasks: {handlers: [a=true]}");
     assert_eq!(site.ended(&tasks[5])["state"], "completed");
-    eventually("its end", || {
-        (!alerts().contains("kind-suspended")).then_some(())
-    });
+    until("its end", || !alerts().contains("kind-suspended"));
 }
 
 /// Checks that the second of two such tasks waits for the first.
@@ -47,6 +46,7 @@ fn one_at_a_time(tasks: &Value, needs: &str, reason: &str) {
     let site = Site::master(tasks, WAITS);
     let submit = || site.submit(json!({"kind": "script", "params": {"ipfs-kit.needs": needs}}));
     site.appears(&submit());
+
     let second = submit();
     let status = site.status(&second);
     assert!(
@@ -58,6 +58,7 @@ fn one_at_a_time(tasks: &Value, needs: &str, reason: &str) {
         row["needs"] == json!([needs]) && row["accepted_ms"].is_u64(),
         "{row}"
     );
+
     site.write("end", "");
     assert_eq!(site.ended(&second)["attempts"], 1);
 }
@@ -83,19 +84,23 @@ fn a_master_uses_all_its_slots_until_others_vote() {
     let site = Site::master(&plain(4), WAITS);
     let submit = || site.submit(json!({"kind": "script"}));
     let tasks = [(); 4].map(|()| submit());
-    tasks.iter().for_each(|task| site.appears(task));
+    for task in tasks.iter() {
+        site.appears(task);
+    }
 
     // The others lack the kind.
     let _others = [(); 2].map(|()| site.admit("master", &json!({}), ""));
     site.write("end", "");
-    tasks
-        .iter()
-        .for_each(|task| assert_eq!(site.ended(task)["state"], "completed"));
+    for task in tasks.iter() {
+        assert_eq!(site.ended(task)["state"], "completed");
+    }
 
-    eventually("a third task waits for two others", || {
+    until("a third task waits for two others", || {
         fs::remove_file(site.path("end")).unwrap();
         let running = [(); 2].map(|()| submit());
-        running.iter().for_each(|task| site.appears(task));
+        for task in running.iter() {
+            site.appears(task);
+        }
         let third = submit();
         let waits = eventually("it starts, or has a reason to wait", || {
             let waits = text(&site.status(&third)["waiting"]).contains("no worker has a free slot");
@@ -103,11 +108,10 @@ fn a_master_uses_all_its_slots_until_others_vote() {
         });
 
         site.write("end", "");
-        running
-            .iter()
-            .chain([&third])
-            .for_each(|task| drop(site.ended(task)));
-        waits.then_some(())
+        for task in running.iter().chain([&third]) {
+            site.ended(task);
+        }
+        waits
     });
 }
 
@@ -117,11 +121,13 @@ fn a_small_input_moves_to_an_idle_worker_before_a_large_one() {
     let [holder, idle] = [(); 2].map(|()| master.admit("worker", &plain(1), WAITS));
     holder.write("data", "small");
     let input = holder.add("data");
+
     holder.appears(&holder.submit(json!({"kind": "script", "input": input})));
     let large = holder.submit(
         json!({"kind": "script", "input": input, "params": {"ipfs-kit.bytes": "9000000000"}}),
     );
     let small = holder.submit(json!({"kind": "script", "input": input}));
+
     let moved = eventually("a task moves", || {
         [&large, &small]
             .into_iter()
@@ -137,7 +143,7 @@ fn a_task_that_has_fetched_its_input_waits_for_nothing() {
     master.write("data", "elsewhere");
     let task = master.submit(json!({"kind": "script", "input": master.add("data")}));
     worker.appears(&task);
-    eventually("no reason to wait", || {
-        master.status(&task)["waiting"].is_null().then_some(())
+    until("no reason to wait", || {
+        master.status(&task)["waiting"].is_null()
     });
 }

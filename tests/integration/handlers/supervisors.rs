@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::*;
+use crate::common::{PYTHON, has_python, has_sandbox};
 
 /// Prints the IDs of its launcher and its supervisor, and that one's number of threads.
 const ANCESTORS: &str = r#"read -r _ _ _ supervisor _ </proc/$PPID/stat
@@ -12,15 +13,18 @@ echo $PPID $supervisor $(ls /proc/$supervisor/task | wc -l)"#;
 
 /// Settings with one slot and a sandbox that shows processes.
 fn settings(interpreter: &str) -> Value {
-    json!({"parallel": 1, "handlers": {"script": {"command": [interpreter, "DIR/script"], "read": ["/proc"]}}})
+    json!({
+        "parallel": 1,
+        "handlers": {"script": {"command": [interpreter, "DIR/script"], "read": ["/proc"]}},
+    })
 }
 
 /// Runs the script for each of 24 files, in 8 chunks; returns what each run has printed.
 fn run_chunks(site: &Site) -> Vec<String> {
     let names: Vec<_> = (0..24).map(|number| format!("{number:02}")).collect();
-    names
-        .iter()
-        .for_each(|name| site.write(&format!("in/{name}"), name));
+    for name in names.iter() {
+        site.write(&format!("in/{name}"), name);
+    }
 
     let out = site.path("out");
     let over = site.add("in");
@@ -53,6 +57,7 @@ fn our_binary_starts_once_for_a_chunk_and_an_idle_supervisor_ends() {
     if !has_sandbox() {
         return;
     }
+
     let site = Site::alone(&settings("/bin/sh"), ANCESTORS);
     let lines = run_chunks(&site);
     let [launchers, supervisors, threads] = [0, 1, 2].map(|index| column(&lines, index));
@@ -63,9 +68,7 @@ fn our_binary_starts_once_for_a_chunk_and_an_idle_supervisor_ends() {
     );
 
     let exists = |id: &i32| fs::exists(format!("/proc/{id}")).unwrap();
-    eventually("the supervisor ends", || {
-        (!supervisors.iter().any(exists)).then_some(())
-    });
+    until("the supervisor ends", || !supervisors.iter().any(exists));
 }
 
 #[test]
@@ -79,7 +82,7 @@ fn a_supervisor_that_is_killed_while_idle_costs_no_attempt() {
     let is_dead = || {
         fs::read_to_string(format!("/proc/{first}/stat")).map_or(true, |stat| stat.contains(") Z "))
     };
-    eventually("its end", || is_dead().then_some(()));
+    until("its end", || is_dead());
     assert_ne!(supervisor(), first);
 }
 
@@ -88,6 +91,7 @@ fn shared_memory_and_variables_belong_to_one_attempt() {
     if !has_sandbox() || !has_python() {
         return;
     }
+
     let script = r#"import os
 assert os.path.samefile(os.environ["HOME"], "tmp")
 memory = os.open("/dev/shm/runs", os.O_CREAT | os.O_RDWR | os.O_APPEND | os.O_NOFOLLOW)

@@ -6,7 +6,8 @@ use crate::common::binary;
 #[test]
 fn handlers_change_without_a_restart_and_survive_a_wrong_file() {
     let site = Site::master(&plain(2), r#"echo "$1, $WORD" >output/said"#);
-    assert!(site.doctor().contains("'script' runs without a sandbox"));
+    assert!(site.doctor().contains("`script` runs without a sandbox"));
+
     let table =
         "command: [sh, DIR/script, two words]\n      env: {WORD: new}\n      sandbox: false";
     site.write(
@@ -14,19 +15,18 @@ fn handlers_change_without_a_restart_and_survive_a_wrong_file() {
         &format!("tasks:\n  handlers:\n    say:\n      {table}\n"),
     );
     let say = || site.run(json!({"kind": "say"}));
-    eventually("the reload", || {
-        (say()["state"] == "completed").then_some(())
-    });
+    until("the reload", || say()["state"] == "completed");
     assert_eq!(
         site.result(&site.ended(&site.submit(json!({"kind": "say"}))), "said"),
         "two words, new\n"
     );
     assert_fails(&site.run(json!({"kind": "script"})), "no handler");
+
     site.write(
         "settings.yaml",
         "tasks: {handlers: {say: {comand: [true]}}}",
     );
-    assert!(site.doctor().contains("not in force"));
+    assert!(site.doctor().contains("Failed to reload the handlers"));
     assert_eq!(say()["state"], "completed");
 }
 
@@ -43,19 +43,20 @@ fn tables_are_checked_and_saved_and_show_no_secrets() {
             .unwrap();
         String::from_utf8([out.stdout, out.stderr].concat()).unwrap()
     };
+
     for (table, why) in [
         (
             "{command: sh -c}",
-            "a.yaml:4:11: tasks.handlers has 'k', whose 'command' is no list",
+            "a.yaml:4:11: tasks.handlers has 'k', whose 'command' is not a list",
         ),
         ("{command: [sh], sandbx: no}", "'sandbx' is unknown"),
-        ("{command: [sh], read: [data]}", "no absolute path"),
+        ("{command: [sh], read: [data]}", "not an absolute path"),
         ("{command: [sh], memory: 1}", "allowed: 1MiB"),
         ("{command: [sh, {}]}", "need quotes"),
         ("{slots: 1}", "names no program"),
         (
             "{command: [sh, 'a, b'], env: {TOKEN: secret}}",
-            "nothing is wrong",
+            "no errors found",
         ),
     ] {
         fs::write(
@@ -63,9 +64,10 @@ fn tables_are_checked_and_saved_and_show_no_secrets() {
             format!("tasks:\n  handlers:\n    - old=sh\n    - k: {table}\n"),
         )
         .unwrap();
-        let said = config("a.yaml", &["check"]);
-        assert!(said.contains(why), "{table}: {said}");
+        let printed = config("a.yaml", &["check"]);
+        assert!(printed.contains(why), "{table}: {printed}");
     }
+
     config("a.yaml", &["save", "b.yaml"]);
     let [shown, saved] = ["a.yaml", "b.yaml"].map(|file| config(file, &["get", "tasks.handlers"]));
     assert!(
@@ -102,6 +104,7 @@ fn a_program_runs_once_for_each_file() {
     let run = |kind: &str, skip: &str| {
         site.run(json!({"kind": kind, "input": input, "params": {"ipfs-kit.each": skip}}))
     };
+
     let task = run("script", "shared");
     assert_eq!(
         ["-a b", "deep/c"].map(|file| site.result(&task, file)),
@@ -109,13 +112,18 @@ fn a_program_runs_once_for_each_file() {
     );
     assert_eq!(site.result(&run("first", "shared"), "deep/c"), "twobad");
     assert_fails(&run("script", ""), "on shared ended with exit status 3");
-    assert_fails(&run("hash", ""), "is no program");
+    assert_fails(&run("hash", ""), "is not a program");
 }
 
 #[test]
 fn an_edit_of_any_part_of_a_workers_program_is_a_new_version_at_once() {
     let master = Site::master(&json!({"parallel": 1}), "");
-    let table = json!({"command": ["sh", "DIR/script"], "files": ["DIR/lib"], "sandbox": false, "deterministic": true});
+    let table = json!({
+        "command": ["sh", "DIR/script"],
+        "files": ["DIR/lib"],
+        "sandbox": false,
+        "deterministic": true,
+    });
     let worker = master.admit(
         "worker",
         &json!({"handlers": {"a": table}}),
@@ -135,6 +143,7 @@ fn an_edit_of_any_part_of_a_workers_program_is_a_new_version_at_once() {
         );
         assert_eq!(job["reused"], reused, "{job}");
     };
+
     worker.write("lib/word", "one");
     run("one", 0);
     run("one", 1);

@@ -81,7 +81,9 @@ fn check(rounds: usize) {
     let mut random = Random::new();
     fs::remove_dir_all(&site.files).unwrap();
     fs::create_dir_all(site.files.join("empty/too")).unwrap();
-    (0..20).for_each(|_| edit(&mut random, &site.files));
+    for _ in 0..20 {
+        edit(&mut random, &site.files);
+    }
 
     for options in OPTIONS
         .iter()
@@ -89,7 +91,9 @@ fn check(rounds: usize) {
         .cycle()
         .take(rounds)
     {
-        (0..random.below(6)).for_each(|_| edit(&mut random, &site.files));
+        for _ in 0..random.below(6) {
+            edit(&mut random, &site.files);
+        }
         if random.below(3) > 0 {
             settle(&site.files);
         }

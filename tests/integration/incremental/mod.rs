@@ -10,7 +10,7 @@ use std::{fs, path::PathBuf, process::Command};
 use serde_json::{Value, json};
 
 use self::observe::{Proxy, Reads, settle};
-use crate::common::{Daemon, Start, binary, http};
+use crate::common::{Daemon, JSON, Start, binary, http};
 
 /// A daemon, a folder of files, and a cache of its own.
 struct Site {
@@ -195,10 +195,11 @@ fn a_file_that_changes_during_the_upload_is_an_error() {
     proxy.resume();
 
     let out = upload.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
+    let printed = String::from_utf8_lossy(&[out.stdout, out.stderr].concat()).into_owned();
     assert!(
-        !out.status.success() && said.contains("files/b: it has changed during the upload"),
-        "{said}"
+        !out.status.success()
+            && printed.contains("files/b: the file has changed during the upload"),
+        "{printed}"
     );
     assert_eq!(site.run(None, "dataset ls")["versions"], json!([]));
 }
@@ -218,8 +219,9 @@ fn a_bad_cache_only_costs_time_and_a_full_one_is_trimmed() {
         assert_eq!(site.run(None, line), first);
     }
 
-    (0..300)
-        .for_each(|number| fs::write(file.with_file_name(format!("{number:032}")), "old").unwrap());
+    for number in 0..300 {
+        fs::write(file.with_file_name(format!("{number:032}")), "old").unwrap();
+    }
     site.run(None, line);
     assert_eq!(site.cache_files().len(), 256);
     assert_eq!(site.opened_by(None, line), "");
@@ -242,12 +244,7 @@ fn an_upload_takes_no_other_block_for_a_wanted_one() {
         .ok(&["dag", "export", other["cid"].as_str().unwrap()]);
 
     let begin = format!("POST /api/v1/uploads?arg={root}");
-    let (.., reply) = http(
-        &site.daemon,
-        &begin,
-        &[("Content-Type", "application/json")],
-        "{}",
-    );
+    let (.., reply) = http(&site.daemon, &begin, &[JSON], "{}");
     let reply: Value = serde_json::from_str(&reply).unwrap();
     assert_eq!(reply["wanted"], json!([root]));
 

@@ -15,7 +15,7 @@ use std::{
 
 use rustix::fs::inotify;
 
-use crate::common::{Daemon, eventually};
+use crate::common::{Daemon, eventually, host_and_port, until};
 
 /// Waits until everything that was written so far beside `folder` is old enough for the cache.
 pub fn settle(folder: &Path) {
@@ -29,6 +29,7 @@ pub fn settle(folder: &Path) {
     });
 }
 
+/// Watches which files of a folder are opened.
 pub struct Reads(OwnedFd);
 
 impl Reads {
@@ -58,6 +59,7 @@ impl Reads {
     }
 }
 
+/// The bytes that have passed a proxy in one direction, and the count at which it pauses.
 #[derive(Default)]
 struct Flow {
     sent: u64,
@@ -78,7 +80,7 @@ pub struct Proxy {
 
 impl Proxy {
     pub fn start(daemon: &Daemon) -> Proxy {
-        let target = format!("127.0.0.1:{}", daemon.api.split('/').nth(4).unwrap());
+        let target = host_and_port(&daemon.api);
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let proxy = Proxy {
             api: listener.local_addr().unwrap().to_string(),
@@ -117,8 +119,8 @@ impl Proxy {
             .unwrap();
 
         let is_paused = || self.flow.0.lock().unwrap().is_paused();
-        eventually("the upload is under way", || {
-            (is_paused() || child.try_wait().unwrap().is_some()).then_some(())
+        until("the upload is under way", || {
+            is_paused() || child.try_wait().unwrap().is_some()
         });
         assert!(is_paused(), "{:?}", child.wait_with_output());
         child
@@ -138,8 +140,9 @@ fn forward(from: &TcpStream, to: &TcpStream, flow: Arc<(Mutex<Flow>, Condvar)>) 
     thread::spawn(move || {
         let mut buffer = vec![0; 32 << 10];
         while let Ok(count @ 1..) = from.read(&mut buffer) {
-            flow.1
-                .wait_while(flow.0.lock().unwrap(), |flow| flow.is_paused())
+            let (state, resumed) = &*flow;
+            resumed
+                .wait_while(state.lock().unwrap(), |flow| flow.is_paused())
                 .unwrap()
                 .sent += count as u64;
             if to.write_all(&buffer[..count]).is_err() {

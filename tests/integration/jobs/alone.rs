@@ -3,7 +3,7 @@
 use std::process::Output;
 
 use super::world::World;
-use crate::common::{Start, binary, http, loudly};
+use crate::common::{JSON, Start, binary, has_sandbox, http};
 
 const LINE: &str = "job run --program ./shout.sh --each --over ./in --reuse -o out";
 
@@ -24,24 +24,21 @@ fn run(world: &World, line: &str) -> Output {
 }
 
 fn assert_says(out: &Output, succeeds: bool, words: &str) {
-    let said = String::from_utf8_lossy(&out.stdout) + String::from_utf8_lossy(&out.stderr);
+    let printed = String::from_utf8_lossy(&out.stdout) + String::from_utf8_lossy(&out.stderr);
     assert!(
-        out.status.success() == succeeds && said.contains(words),
-        "{said}"
+        out.status.success() == succeeds && printed.contains(words),
+        "{printed}"
     );
-}
-
-fn lacks_sandbox(out: &Output) -> bool {
-    !out.status.success() && format!("{out:?}").contains("Landlock")
 }
 
 #[test]
 fn a_job_needs_neither_a_daemon_nor_a_repo() {
+    if !has_sandbox() {
+        return;
+    }
+
     let world = world();
     let first = run(&world, LINE);
-    if lacks_sandbox(&first) {
-        return loudly("skipped: this kernel has no sandbox");
-    }
     assert_says(&first, true, "creating the repo");
     assert_eq!(world.read("out/001"), "FILE 1\n");
     assert_says(&run(&world, LINE), true, "2 of them reused");
@@ -65,18 +62,19 @@ fn a_job_needs_neither_a_daemon_nor_a_repo() {
     assert_says(
         &run(&world, "job run hash --over ./in --detach"),
         false,
-        "no daemon runs",
+        "no daemon is running",
     );
 }
 
 #[test]
 fn a_lone_daemon_runs_programs_only_for_the_owner_of_its_repo() {
+    if !has_sandbox() {
+        return;
+    }
+
     let world = world();
     let daemon = world.start("repo", Start::default());
     let first = run(&world, LINE);
-    if lacks_sandbox(&first) {
-        return loudly("skipped: this kernel has no sandbox");
-    }
     assert_says(&first, true, "2 of 2 tasks completed");
 
     let remote = format!("{LINE} --api-url {}", daemon.api);
@@ -96,12 +94,7 @@ fn a_lone_daemon_runs_programs_only_for_the_owner_of_its_repo() {
     let cid = world.add(&daemon);
     let job = format!(r#"{{"program": "{cid}/000", "over": "{cid}"}}"#);
     let request = format!("POST /api/v1/jobs?owner={}", "0".repeat(32));
-    let reply = http(
-        &daemon,
-        &request,
-        &[("Content-Type", "application/json")],
-        job,
-    );
+    let reply = http(&daemon, &request, &[JSON], job);
     assert!(
         format!("{reply:?}").contains("tasks.program_authors"),
         "{reply:?}"
@@ -111,8 +104,9 @@ fn a_lone_daemon_runs_programs_only_for_the_owner_of_its_repo() {
     daemon.ok(&["cluster", "init"]);
     daemon.ok(&["task", "submit", "noop", "--wait"]);
     assert_says(&run(&world, LINE), false, "tasks.program_authors");
+
     daemon.stop();
-    assert_says(&run(&world, LINE), false, "no daemon runs");
+    assert_says(&run(&world, LINE), false, "no daemon is running");
     assert_says(
         &run(&world, &format!("{LINE} --parallel 0")),
         true,

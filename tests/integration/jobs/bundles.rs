@@ -1,12 +1,10 @@
 //! Programs with folders, arguments and libraries. `tests/rigs/libraries.py` has what needs uv.
 
-use std::path::Path;
-
 use ipfs_kit::cluster::state::FEATURE_LEVEL;
 use serde_json::{Value, json};
 
-use super::world::{World, detach, failed, text};
-use crate::common::{Daemon, Start, eventually, http, loudly};
+use super::world::{World, detach, failed};
+use crate::common::{Daemon, JSON, has_python, has_sandbox, http, text_at, until};
 
 /// Runs a program over the folder `in` on this node, into `out`.
 pub fn run(world: &World, daemon: &Daemon, program: &str, more: &[&str]) -> Value {
@@ -31,9 +29,13 @@ pub fn run(world: &World, daemon: &Daemon, program: &str, more: &[&str]) -> Valu
     )
 }
 
-/// A node that runs sent programs, with these further settings of tasks; `None` if the machine
-/// cannot.
+/// A node that runs sent programs, with these further settings of tasks; `None`, with a notice, if
+/// this machine cannot run them.
 pub fn start(settings: &str) -> Option<(World, Daemon)> {
+    if !has_sandbox() || !has_python() {
+        return None;
+    }
+
     let world = World::new();
     let settings = settings.replace("DIR/", &world.path(""));
     world.write(
@@ -42,22 +44,8 @@ pub fn start(settings: &str) -> Option<(World, Daemon)> {
     );
     world.write("in/a", "a\n");
     world.write("true", "#!/bin/sh\n");
-    let daemon = world.start("node", Start::default());
 
-    let probe = daemon.run(&[
-        "job",
-        "run",
-        "--parallel=0",
-        "--program",
-        &world.path("true"),
-        "--over",
-        &world.path("in"),
-    ]);
-    let lacks_sandbox = !probe.status.success() && format!("{probe:?}").contains("Landlock");
-    if lacks_sandbox || !Path::new("/usr/bin/python3").exists() {
-        loudly("SKIPPED: bundles need the sandbox and /usr/bin/python3");
-        return None;
-    }
+    let daemon = world.start("node", Default::default());
     Some((world, daemon))
 }
 
@@ -66,6 +54,7 @@ fn a_folder_runs_with_its_modules_arguments_and_variables() {
     let Some((world, daemon)) = start("") else {
         return;
     };
+
     world.write(
         "p/cli/go.py",
         "import os, sys, helper\nprint(helper.WORD, os.environ['MODE'], sys.argv[1:])\n",
@@ -94,14 +83,14 @@ fn a_folder_runs_with_its_modules_arguments_and_variables() {
     );
 
     // These are no part of the program.
-    ["p/__pycache__/helper.pyc", "p/.env", "p/venv/pyvenv.cfg"]
-        .iter()
-        .for_each(|name| world.write(name, "local"));
+    for name in ["p/__pycache__/helper.pyc", "p/.env", "p/venv/pyvenv.cfg"] {
+        world.write(name, "local");
+    }
     assert!(reused("MODE=x=y"));
-    let said = daemon.run(&["job", "pack", &world.path("p"), "--entry", "cli/go.py"]);
+    let printed = daemon.run(&["job", "pack", &world.path("p"), "--entry", "cli/go.py"]);
     assert!(
-        String::from_utf8_lossy(&said.stderr).contains("not sent: .env, venv"),
-        "{said:?}"
+        String::from_utf8_lossy(&printed.stderr).contains("not sent: .env, venv"),
+        "{printed:?}"
     );
 
     assert!(!reused("MODE=z"));
@@ -131,7 +120,7 @@ fn an_argument_opens_no_file_outside_the_sandbox() {
         &daemon,
         &[&job[..], &["--arg", &world.path("outside")]].concat(),
     );
-    let error = text(&outcome["failed"][0], "error");
+    let error = text_at(&outcome["failed"][0], "error");
     assert!(
         error.starts_with("show ") && error.contains("Permission denied"),
         "{error}"
@@ -167,6 +156,7 @@ fn a_worker_takes_the_environment_of_its_python_and_compiles_it() {
     let Some((world, daemon)) = start("") else {
         return;
     };
+
     let pythons: Value =
         serde_json::from_str(&http(&daemon, "GET /api/v1/jobs/pythons", &[], "").2).unwrap();
     let own = pythons["pythons"]
@@ -186,18 +176,17 @@ fn a_worker_takes_the_environment_of_its_python_and_compiles_it() {
     world.write("own/more.pth", "more\n");
     world.write("own/more/deep.py", "NAME = 'own'\n");
     world.write("other/library.py", "NAME = 'other'\n");
-    let add = |name: &str| text(&daemon.json(&["add", "-r", &world.path(name)]), "cid");
+    let add = |name: &str| text_at(&daemon.json(&["add", "-r", &world.path(name)]), "cid");
     let pack = |environments: Value| {
         let manifest = json!({"entry": "main.py", "python": true});
         let parts = json!({"manifest": manifest, "files": add("p"), "environments": environments});
-        let headers = [("Content-Type", "application/json")];
         let (_, _, reply) = http(
             &daemon,
             "POST /api/v1/jobs/pack",
-            &headers,
+            &[JSON],
             parts.to_string(),
         );
-        text(&serde_json::from_str(&reply).unwrap(), "cid")
+        text_at(&serde_json::from_str(&reply).unwrap(), "cid")
     };
 
     let other = "python-3.1-aarch64-manylinux_2_17";
@@ -244,8 +233,8 @@ fn a_worker_takes_the_environment_of_its_python_and_compiles_it() {
         &["--program", &foreign, "--over", &world.path("in")],
     );
     let status = || daemon.json(&["job", "status", &id]).to_string();
-    eventually("the job says why it waits", || {
-        status().contains("packed for other workers").then_some(())
+    until("the job says why it waits", || {
+        status().contains("packed for other workers")
     });
 }
 
@@ -268,7 +257,7 @@ fn mistakes_in_a_program_are_named_before_any_task() {
         (
             world.path("p"),
             &[][..],
-            "name the file to run with --entry",
+            "name the file to run with `--entry`",
         ),
         (
             world.path("p"),
@@ -277,7 +266,11 @@ fn mistakes_in_a_program_are_named_before_any_task() {
         ),
         (world.path("p"), &["--entry", "none"], "not a file"),
         (world.path("p"), &["--entry", ".hidden.py"], "not sent"),
-        (world.path("true"), &["--entry", "true"], "it is a file"),
+        (
+            world.path("true"),
+            &["--entry", "true"],
+            "the program is a file",
+        ),
         (
             world.path("true"),
             &["--env", "HOME=/"],
@@ -286,9 +279,9 @@ fn mistakes_in_a_program_are_named_before_any_task() {
         (
             world.path("true"),
             &["--env", "=1"],
-            "not a variable's name",
+            "invalid variable name",
         ),
-        (world.path("true"), &["--arg", &long], "at most 64 KiB"),
+        (world.path("true"), &["--arg", &long], "exceed 64 KiB"),
         (
             world.path("true"),
             &["--requirements", "none.txt"],
@@ -301,12 +294,16 @@ fn mistakes_in_a_program_are_named_before_any_task() {
             "requires Python >=3.5, ~=3.99",
         ),
         (world.path("past.py"), &[], "requires Python !=3.*"),
-        (world.path("vague.py"), &[], "requires-python is \"new\""),
+        (
+            world.path("vague.py"),
+            &[],
+            "invalid `requires-python` \"new\"",
+        ),
         (world.add(&daemon), &[], "is not a bundle"),
         (
             world.add(&daemon),
             &["--arg", "1"],
-            "need a --program that is an existing file",
+            "require a `--program` that is an existing file",
         ),
     ] {
         let job = [
@@ -318,14 +315,15 @@ fn mistakes_in_a_program_are_named_before_any_task() {
             "--over",
             &world.path("in"),
         ];
-        let said = daemon.fails(&[&job[..], options].concat());
-        assert!(said.contains(expected), "{expected}: {said}");
+        let error = daemon.fails(&[&job[..], options].concat());
+        assert!(error.contains(expected), "{expected}: {error}");
     }
 }
 
 #[test]
 fn a_handler_imports_the_files_beside_its_script() {
-    let table = "handlers: {greet: {command: [/usr/bin/python3, DIR/h/greet.py], files: [DIR/h/helper.py]}}";
+    let table = "handlers: {greet: {command: [/usr/bin/python3, DIR/h/greet.py], files: \
+        [DIR/h/helper.py]}}";
     let Some((world, daemon)) = start(table) else {
         return;
     };

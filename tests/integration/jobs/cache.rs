@@ -6,7 +6,7 @@ use super::{
     bundles::{run, start},
     world::{World, failed},
 };
-use crate::common::{Start, eventually};
+use crate::common::{Start, binary, eventually, until};
 
 /// The cached files of this name.
 fn cached(world: &World, name: &str) -> Vec<PathBuf> {
@@ -119,6 +119,7 @@ fn unused_entries_are_evicted_and_those_in_use_stay() {
         return;
     };
     world.write("p/oldest", "0".repeat(1 << 20));
+
     // It also ends when the test has failed.
     let wait = format!(
         "for _ in $(seq 1200); do [ -e {} ] && break; sleep 0.1; done",
@@ -130,7 +131,7 @@ fn unused_entries_are_evicted_and_those_in_use_stay() {
     );
 
     std::thread::scope(|scope| {
-        let mut waiting = crate::common::binary();
+        let mut waiting = binary();
         waiting.args([
             "--api-url",
             &daemon.api,
@@ -183,7 +184,7 @@ fn unused_entries_are_evicted_and_those_in_use_stay() {
     assert!(
         outcome
             .to_string()
-            .contains("more than 3.0 MiB; raise tasks.cache"),
+            .contains("more than 3.0 MiB; raise `tasks.cache`"),
         "{outcome}"
     );
 
@@ -194,7 +195,7 @@ fn unused_entries_are_evicted_and_those_in_use_stay() {
             .next()
             .is_none()
     };
-    eventually("a lower limit is in force", || is_empty().then_some(()));
+    until("a lower limit is in force", || is_empty());
 }
 
 #[test]

@@ -1,33 +1,42 @@
 //! How a job divides its input, and what it says about failed tasks and merged results.
 
-use super::world::{World, failed, failed_entries, text};
+use super::world::{World, failed, failed_entries};
+use crate::common::text_at;
 
 #[test]
 fn only_the_bad_entries_of_a_chunk_fail() {
     let world = World::new();
     let bad = ["007", "008", "250", "499"];
     world.files("in", 500);
-    bad.iter()
-        .for_each(|name| world.write(&format!("in/{name}"), "bad file\n"));
+    for name in bad.iter() {
+        world.write(&format!("in/{name}"), "bad file\n");
+    }
     let master = world.master();
+
     let run = ["job", "run", "copy", "--over", &world.add(&master)];
     let job = failed(&master, &run);
     assert_eq!(failed_entries(&job), bad);
+
     // A size that the user has chosen may matter to the program.
     assert_eq!(
         failed_entries(&failed(&master, &[&run[..], &["--chunk", "100"]].concat())).len(),
         300
     );
-    bad.iter()
-        .for_each(|name| std::fs::remove_file(world.path(&format!("in/{name}"))).unwrap());
+
+    for name in bad.iter() {
+        std::fs::remove_file(world.path(&format!("in/{name}"))).unwrap();
+    }
     assert_eq!(job["cid"], world.add(&master));
 }
 
 #[test]
 fn a_job_whose_inputs_crash_names_the_signal_and_the_next_one_runs() {
     let world = World::new();
-    (0..6).for_each(|number| world.write(&format!("in/{number}"), "crash now\n"));
+    for number in 0..6 {
+        world.write(&format!("in/{number}"), "crash now\n");
+    }
     let master = world.master();
+
     let run = [
         "job",
         "run",
@@ -39,9 +48,10 @@ fn a_job_whose_inputs_crash_names_the_signal_and_the_next_one_runs() {
     ];
     let job = failed(&master, &run);
     assert!(
-        text(&job["failed"][5], "error").contains("SIGSEGV"),
+        text_at(&job["failed"][5], "error").contains("SIGSEGV"),
         "{job}"
     );
+
     world.write("fixed", "");
     master.ok(&run);
 }
@@ -52,13 +62,14 @@ fn a_job_whose_inputs_all_crash_names_the_signal_and_stops_splitting() {
     let world = World::new();
     world.write("list", "crash now\n".repeat(3_000));
     let master = world.master();
-    let list = text(&master.json(&["add", &world.path("list")]), "cid");
+    let list = text_at(&master.json(&["add", &world.path("list")]), "cid");
+
     let job = failed(
         &master,
         &["job", "run", "copy", "--over", &list, "--parallel", "0"],
     );
     assert!(
-        text(&job["failed"][0], "error").contains("SIGSEGV"),
+        text_at(&job["failed"][0], "error").contains("SIGSEGV"),
         "{}",
         job["failed"][0]
     );
@@ -75,14 +86,16 @@ fn merged_and_missing_outputs_are_named_and_reduce_sees_all() {
     world.files("in", 6);
     let master = world.master();
     let run = ["job", "run", "copy", "--over", &world.add(&master)];
+
     for (then, note) in [
         ("total", "total: 5 outputs were merged"),
-        ("noop", "noop: no task left any output"),
+        ("noop", "noop: no task produced any output"),
     ] {
-        let said =
+        let printed =
             String::from_utf8(master.run(&[&run[..], &["--then", then]].concat()).stderr).unwrap();
-        assert!(said.contains(note), "{said}");
+        assert!(printed.contains(note), "{printed}");
     }
+
     let job = master.json(&[&run[..], &["--reduce", "total", "-o", &world.path("out")]].concat());
     assert!(job["tasks"] == 7 && job["notes"][0].is_null(), "{job}");
     assert_eq!(world.read("out/total"), "6\n");
@@ -95,10 +108,12 @@ fn a_program_gets_subfolders_whole_unless_it_asks_for_files() {
     world.files("in/small", 3);
     let master = world.master();
     let over = world.add(&master);
+
     let job = master.json(&["job", "run", "copy", "--over", &over]);
     assert!(job["tasks"] == 2 && job["cid"] == over, "{job}");
     let job = master.json(&["job", "run", "copy", "--over", &over, "--glob", "*"]);
     assert!(job["tasks"] == 43 && job["cid"] == over, "{job}");
+
     assert_eq!(
         master.json(&["job", "run", "hash", "--over", &over])["tasks"],
         41
@@ -107,6 +122,7 @@ fn a_program_gets_subfolders_whole_unless_it_asks_for_files() {
         master.json(&["job", "run", "hash", "--over", &over, "--chunk", "1"])["tasks"],
         2
     );
+
     master.ok(&[
         "job",
         "run",
@@ -131,12 +147,13 @@ fn a_mistyped_later_kind_is_refused_before_the_first_task() {
     world.files("in", 2);
     let master = world.master();
     master.ok(&["task", "submit", "noop", "--wait"]);
+
     let run = ["job", "run", "copy", "--over", &world.add(&master)];
     for more in [&["--then", "totl"][..], &["--reduce", "totl", "--detach"]] {
-        let said = master.fails(&[&run[..], more].concat());
+        let error = master.fails(&[&run[..], more].concat());
         assert!(
-            said.contains("did you mean 'total'") && world.processed().is_empty(),
-            "{said}"
+            error.contains("did you mean 'total'") && world.processed().is_empty(),
+            "{error}"
         );
     }
 }

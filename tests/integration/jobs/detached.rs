@@ -5,13 +5,15 @@ use std::{
     process::Stdio,
 };
 
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::world::{World, failed, failed_entries, text};
-use crate::common::{Daemon, Start, binary, eventually, http, with_role};
+use super::world::{World, failed, failed_entries};
+use crate::common::{
+    Daemon, Start, binary, files_below, http, http_json, text_at, until, voter_count,
+};
 
 fn detach(world: &World, daemon: &Daemon) -> String {
-    text(
+    text_at(
         &daemon.json(&[
             "job",
             "run",
@@ -27,20 +29,9 @@ fn detach(world: &World, daemon: &Daemon) -> String {
 }
 
 fn until_ended(daemon: &Daemon, id: &str, tasks: u64) {
-    eventually("tasks end", || {
-        (daemon.json(&["job", "status", id])["ended"].as_u64() >= Some(tasks)).then_some(())
+    until("tasks end", || {
+        daemon.json(&["job", "status", id])["ended"].as_u64() >= Some(tasks)
     });
-}
-
-fn call(daemon: &Daemon, request: &str, body: &str) -> Value {
-    let (status, _, reply) = http(
-        daemon,
-        request,
-        &[("Content-Type", "application/json")],
-        body,
-    );
-    assert_eq!(status, 200, "{reply}");
-    serde_json::from_str(&reply).unwrap()
 }
 
 #[test]
@@ -50,11 +41,13 @@ fn a_job_outlives_its_submitter_and_a_restart_of_everything() {
     world.write("in/last", "wait here\n");
     let master = world.master();
     let leecher = world.join(&master, "leecher", "leecher");
+
     let id = detach(&world, &leecher);
     leecher.kill();
     until_ended(&master, &id, 5);
     master.kill();
     assert_eq!(world.processed().len(), 5);
+
     let master = world.start("master", Start::default());
     master.ok(&["repo", "gc"]);
     world.write("open", "");
@@ -69,7 +62,8 @@ fn a_retry_runs_only_what_failed_and_input_and_result_are_cluster_pins() {
     world.files("in", 102);
     world.write("in/050", "bad file\n");
     let master = world.master();
-    let id = text(
+
+    let id = text_at(
         &master.json(&[
             "job",
             "run",
@@ -86,7 +80,8 @@ fn a_retry_runs_only_what_failed_and_input_and_result_are_cluster_pins() {
         failed_entries(&failed(&master, &["job", "wait", &id])),
         ["050"]
     );
-    let logs = String::from_utf8(master.ok(&["job", "logs", &id, "--failed"])).unwrap();
+
+    let logs = master.text(&["job", "logs", &id, "--failed"]);
     assert!(
         logs.starts_with("copy 050: 050 is bad\ncopy 050: [failed: ") && logs.lines().count() == 2,
         "{logs}"
@@ -103,9 +98,10 @@ fn a_retry_runs_only_what_failed_and_input_and_result_are_cluster_pins() {
         (world.processed(), world.read("out/total")),
         (vec!["050".into()], "102\n".into())
     );
-    let pins = String::from_utf8(master.ok(&["cluster", "pin", "ls", "--long"])).unwrap();
+
+    let pins = master.text(&["cluster", "pin", "ls", "--long"]);
     assert!(
-        pins.contains(&text(&job, "over")) && pins.contains(&text(&job, "cid")),
+        pins.contains(&text_at(&job, "over")) && pins.contains(&text_at(&job, "cid")),
         "{pins}"
     );
     let checkpoint = pins
@@ -123,6 +119,7 @@ fn a_retry_runs_only_what_failed_and_input_and_result_are_cluster_pins() {
             .count(),
         0
     );
+
     assert!(
         master
             .fails(&["job", "retry", &id])
@@ -139,6 +136,7 @@ fn another_member_follows_a_job_whose_tasks_end_when_it_is_cancelled() {
     let master = world.master();
     let leecher = world.join(&master, "leecher", "leecher");
     let id = detach(&world, &master);
+
     let mut logs = binary()
         .args(["--api-url", &leecher.api, "job", "logs", &id, "-f"])
         .stdout(Stdio::piped())
@@ -146,8 +144,9 @@ fn another_member_follows_a_job_whose_tasks_end_when_it_is_cancelled() {
         .unwrap();
     let mut lines = BufReader::new(logs.stdout.take().unwrap()).lines();
     assert_eq!(lines.next().unwrap().unwrap(), "copy last: last waits");
+
     until_ended(&leecher, &id, 2);
-    let running = &call(
+    let running = &http_json(
         &leecher,
         &format!("GET /api/v1/jobs/tasks?id={id}&state=running"),
         "",
@@ -158,6 +157,7 @@ fn another_member_follows_a_job_whose_tasks_end_when_it_is_cancelled() {
             && running["first"] == "last",
         "{running}"
     );
+
     assert!(
         leecher
             .fails(&["job", "wait", &id, "--timeout", "1s"])
@@ -180,16 +180,19 @@ fn another_member_follows_a_job_whose_tasks_end_when_it_is_cancelled() {
         .lines()
         .map(Result::unwrap);
     events.next().unwrap();
+
     assert_eq!(master.json(&["job", "cancel", &id])["state"], "cancelled");
     assert!(events.any(|event| event.contains("job.cancelled") && event.contains(&id)));
     reader.kill().unwrap();
     reader.wait().unwrap();
     assert!(logs.wait().unwrap().success());
-    let task = text(running, "id");
-    eventually("its task ends", || {
-        (master.json(&["task", "status", &task])["state"] == "cancelled").then_some(())
+
+    let task = text_at(running, "id");
+    until("its task ends", || {
+        master.json(&["task", "status", &task])["state"] == "cancelled"
     });
     assert_eq!(world.processed().len(), 2);
+
     master.ok(&["job", "retry", &id]);
     world.write("open", "");
     assert_eq!(leecher.json(&["job", "wait", &id])["reused"], 2);
@@ -201,9 +204,10 @@ fn a_key_names_one_job_and_the_list_has_pages() {
     world.files("in", 1);
     let master = world.master();
     let job = json!({"kind": "hash", "over": world.add(&master)}).to_string();
+
     let [a, b, again, c] = ["a", "b", "a", "c"].map(|key| {
-        text(
-            &call(
+        text_at(
+            &http_json(
                 &master,
                 &format!("POST /api/v1/jobs/submit?key={key}"),
                 &job,
@@ -212,14 +216,15 @@ fn a_key_names_one_job_and_the_list_has_pages() {
         )
     });
     assert_eq!(a, again);
-    let first = call(&master, "GET /api/v1/jobs?limit=2", "");
-    let second = call(
+
+    let first = http_json(&master, "GET /api/v1/jobs?limit=2", "");
+    let second = http_json(
         &master,
-        &format!("GET /api/v1/jobs?limit=2&after={}", text(&first, "next")),
+        &format!("GET /api/v1/jobs?limit=2&after={}", text_at(&first, "next")),
         "",
     );
     assert_eq!(
-        [&first["jobs"][0], &first["jobs"][1], &second["jobs"][0]].map(|job| text(job, "id")),
+        [&first["jobs"][0], &first["jobs"][1], &second["jobs"][0]].map(|job| text_at(job, "id")),
         [c, b, a]
     );
     assert!(second["next"].is_null());
@@ -229,22 +234,16 @@ fn a_key_names_one_job_and_the_list_has_pages() {
     );
 }
 
-/// Over the sources of this project.
+/// The job's input is the source of this project.
 #[test]
 #[ignore = "slow; .ci/run daemons runs it"]
 fn two_stages_over_a_thousand_files_outlive_submitter_leader_and_a_worker() {
     let world = World::new();
     let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut files = Vec::new();
-    let mut open = ["src", "docs", "tests/integration"]
-        .map(|folder| root.join(folder))
-        .to_vec();
-    while let Some(path) = open.pop() {
-        match std::fs::read_dir(&path) {
-            Ok(entries) => open.extend(entries.map(|entry| entry.unwrap().path())),
-            Err(_) => files.push(path),
-        }
-    }
+    let files = ["src", "docs", "tests/integration"]
+        .map(|folder| files_below(&root.join(folder)))
+        .concat();
+
     for (number, file) in files.iter().cycle().take(999).enumerate() {
         world.write(
             &format!("in/{number:03}-{}", file.file_name().unwrap().display()),
@@ -252,6 +251,7 @@ fn two_stages_over_a_thousand_files_outlive_submitter_leader_and_a_worker() {
         );
     }
     world.write("in/last", "wait here\n");
+
     let first = world.master();
     let [submitter, doomed, worker] =
         ["a", "b", "c"].map(|name| world.join(&first, name, "worker"));
@@ -260,13 +260,7 @@ fn two_stages_over_a_thousand_files_outlive_submitter_leader_and_a_worker() {
         world.join(&first, "third", "master"),
         first,
     ];
-    worker.status_when("all vote", |now| {
-        with_role(now, "master")
-            .iter()
-            .filter(|m| m["voter"] == true)
-            .count()
-            == 3
-    });
+    worker.status_when("all vote", |now| voter_count(now) == 3);
 
     let run = [
         "job",
@@ -277,25 +271,25 @@ fn two_stages_over_a_thousand_files_outlive_submitter_leader_and_a_worker() {
         "--over",
         &world.path("in"),
     ];
-    let id = text(&submitter.json(&[&run[..], &["--detach"]].concat()), "id");
+    let id = text_at(&submitter.json(&[&run[..], &["--detach"]].concat()), "id");
     submitter.kill();
     until_ended(&worker, &id, 20);
+
     // The submitter and the doomed worker may be the two holders of the input.
     worker.ok(&[
         "pin",
         "add",
-        &text(&worker.json(&["job", "status", &id]), "over"),
+        &text_at(&worker.json(&["job", "status", &id]), "over"),
     ]);
+
     let status = worker.status_when("a leader", |status| status["leader"].is_string());
-    masters
-        .remove(
-            masters
-                .iter()
-                .position(|master| status["leader"] == master.peer)
-                .unwrap(),
-        )
-        .kill();
+    let leader = masters
+        .iter()
+        .position(|master| status["leader"] == master.peer)
+        .unwrap();
+    masters.remove(leader).kill();
     doomed.kill();
+
     world.write("open", "");
     let alone = world
         .start("alone", Start::default())

@@ -1,17 +1,22 @@
 //! Jobs over local folders, with sent programs, and from job files.
 
-use super::world::{World, failed, text};
-use crate::common::{binary, loudly};
+use super::world::{World, failed};
+use crate::common::{binary, has_sandbox, text_at};
 
 #[test]
 fn a_sent_program_runs_once_for_each_matching_file() {
+    if !has_sandbox() {
+        return;
+    }
+
     let world = World::new();
     world.write("settings.yaml", "tasks: {program_authors: [self]}");
-    ["a.txt", "b.jpg", "x/y/c d.txt"]
-        .iter()
-        .for_each(|name| world.write(&format!("in/{name}"), name));
+    for name in ["a.txt", "b.jpg", "x/y/c d.txt"] {
+        world.write(&format!("in/{name}"), name);
+    }
     world.write("shout", "#!/bin/sh\ntr a-z A-Z\n");
     let master = world.master();
+
     let out = world.path("out");
     let run = [
         "job",
@@ -25,9 +30,6 @@ fn a_sent_program_runs_once_for_each_matching_file() {
         &world.path("in"),
     ];
     let first = master.run(&[&run[..], &["-o", &out, "--reuse"]].concat());
-    if !first.status.success() && format!("{first:?}").contains("Landlock") {
-        return loudly("skipped: this kernel has no sandbox");
-    }
     assert_eq!(
         ["a.txt", "b.jpg", "x/y/c d.txt"].map(|name| world.read(&format!("out/{name}"))),
         ["A.TXT", "", "X/Y/C D.TXT"],
@@ -39,14 +41,15 @@ fn a_sent_program_runs_once_for_each_matching_file() {
     master.ok(&[
         "job",
         "wait",
-        &text(&master.json(&detach), "id"),
+        &text_at(&master.json(&detach), "id"),
         "-o",
         &out,
     ]);
     assert_eq!(world.read("out/a.txt"), "5\n");
+
     // The leader, which may send programs, does not lend its right.
-    let said = world.join(&master, "leecher", "leecher").fails(&detach);
-    assert!(said.contains("tasks.program_authors"), "{said}");
+    let error = world.join(&master, "leecher", "leecher").fails(&detach);
+    assert!(error.contains("tasks.program_authors"), "{error}");
 }
 
 const JOB: &str = "over: in
@@ -74,6 +77,7 @@ fn stages_of_a_job_file_have_their_own_inputs_parameters_and_retries() {
             .collect::<Vec<_>>(),
     );
     let master = world.master();
+
     let run = [
         "job",
         "run",
@@ -92,7 +96,7 @@ fn stages_of_a_job_file_have_their_own_inputs_parameters_and_retries() {
     world.write("in/b", "bad file\n");
     let job = failed(&master, &run);
     assert_eq!(
-        [0, 1, 2].map(|at| text(&job["stages"][at], "state")),
+        [0, 1, 2].map(|at| text_at(&job["stages"][at], "state")),
         ["failed", "completed", "pending"]
     );
 }
@@ -102,19 +106,27 @@ fn mistakes_in_a_job_file_are_named_without_a_daemon() {
     let world = World::new();
     for (right, wrong, error) in [
         ("retries", "retrys", "line 4"),
-        ("10ms", "soon", "stage 1 ('copy'): 'retry_delay'"),
+        ("10ms", "soon", "stage 1 (`copy`): invalid `retry_delay`"),
         (
             "over: input",
             "over: params",
-            "'params' is not among the stages before it",
+            "`params` is not an earlier stage",
         ),
-        ("over: input", "after: [cpy]", "'cpy' is not among"),
-        ("name: count", "name: copy", "its name is taken"),
-        ("kind: total", "chunk: 1", "either a 'kind' or a 'program'"),
+        (
+            "over: input",
+            "after: [cpy]",
+            "`cpy` is not an earlier stage",
+        ),
+        ("name: count", "name: copy", "the name is taken"),
+        (
+            "kind: total",
+            "chunk: 1",
+            "exactly one of `kind` and `program`",
+        ),
         ("over: input", "glob: ['[']", "glob '"),
         ("over: in\n", "", "needs an input"),
         ("kind: total", "kind: Total", "lower-case"),
-        ("sum:", "a/b:", "'with'"),
+        ("sum:", "a/b:", "invalid `with`"),
     ] {
         world.write("job.yaml", JOB.replace(right, wrong));
         let out = binary()
@@ -128,10 +140,11 @@ fn mistakes_in_a_job_file_are_named_without_a_daemon() {
             ])
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&out.stderr);
+
+        let printed = String::from_utf8_lossy(&out.stderr);
         assert!(
-            !out.status.success() && said.contains("job.yaml: ") && said.contains(error),
-            "{wrong}: {said}"
+            !out.status.success() && printed.contains("job.yaml: ") && printed.contains(error),
+            "{wrong}: {printed}"
         );
     }
 }

@@ -5,8 +5,8 @@ use std::{fs, os::unix::fs::symlink, path::Path};
 
 use serde_json::json;
 
-use super::world::{World, failed, text};
-use crate::common::Start;
+use super::world::{World, failed};
+use crate::common::{Daemon, Start, text_at};
 
 #[test]
 fn links_are_followed_or_named() {
@@ -39,10 +39,10 @@ fn links_are_followed_or_named() {
     for (link, target) in [("d", "nothing"), ("e", "."), ("f", "f")] {
         let path = world.path(&format!("in/{link}"));
         symlink(target, &path).unwrap();
-        let said = daemon.fails(&[&run[..], &[&input, "copy"]].concat());
+        let error = daemon.fails(&[&run[..], &[&input, "copy"]].concat());
         assert!(
-            said.contains(&format!("{path}: this symbolic link cannot be followed")),
-            "{said}"
+            error.contains(&format!("{path}: this symbolic link cannot be followed")),
+            "{error}"
         );
 
         let stored = world.add(&daemon);
@@ -58,7 +58,7 @@ fn links_are_followed_or_named() {
             );
             assert!(
                 daemon
-                    .ok(&["cat", &format!("{}/c", text(&job, "cid"))])
+                    .ok(&["cat", &format!("{}/c", text_at(&job, "cid"))])
                     .ends_with(b"  c\n")
             );
         }
@@ -80,7 +80,7 @@ fn links_are_followed_or_named() {
     assert!(
         job["notes"]
             .to_string()
-            .contains("'model' of --with has symbolic links"),
+            .contains("`--with` entry `model` has symbolic links"),
         "{job}"
     );
 }
@@ -89,12 +89,12 @@ fn links_are_followed_or_named() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_job_says_when_it_searches_only_a_part_of_a_remote_input() {
     let world = World::new();
-    (0..150).for_each(|number| {
+    for number in 0..150 {
         world.write(
             &format!("in/all/{number}"),
             format!("{number:04}").repeat(64_000),
-        )
-    });
+        );
+    }
     let master = world.master();
     let over = world.add(&master);
 
@@ -104,7 +104,7 @@ fn a_job_says_when_it_searches_only_a_part_of_a_remote_input() {
     let notes = job["notes"].to_string();
     assert!(
         notes.contains("were not searched for symbolic links")
-            && notes.contains("one task got 'all'"),
+            && notes.contains("one task got `all`"),
         "{notes}"
     );
 }
@@ -154,6 +154,7 @@ fn refresh_replaces_the_results_that_are_reused() {
             ]);
             world.read("out/library")
         };
+
         world.write("library", "old");
         assert_eq!(result("--reuse"), "old");
         world.write("library", "new");
@@ -186,7 +187,7 @@ fn old_outputs_are_named_or_deleted() {
     fs::remove_file(world.path("in/deep/001")).unwrap();
     let notes = daemon.json(&run)["notes"].to_string();
     assert!(
-        notes.contains("no results of this run: deep/001; --delete"),
+        notes.contains("not results of this run: deep/001; pass `--delete`"),
         "{notes}"
     );
 
@@ -196,13 +197,13 @@ fn old_outputs_are_named_or_deleted() {
 
     world.write("fixed", "");
     world.write("out/new/in the way", "");
-    assert!(daemon.fails(&run).contains("new is in the way"));
+    assert!(daemon.fails(&run).contains("new conflicts with a result"));
 
     world.write("out/.git/HEAD", "kept");
     symlink("../in", world.path("out/link")).unwrap();
     daemon.ok(&delete);
     assert_eq!(
-        text(&daemon.json(&["add", "-r", &world.path("out")]), "cid"),
+        text_at(&daemon.json(&["add", "-r", &world.path("out")]), "cid"),
         world.add(&daemon)
     );
     assert_eq!(world.read("out/.git/HEAD"), "kept");
@@ -231,8 +232,8 @@ fn results_never_replace_inputs() {
         ("work", &["--delete"], "would delete the input"),
         ("work", &[], "would change an input"),
     ] {
-        let said = daemon.fails(&[&run[..], &[world.path(out).as_str()], more].concat());
-        assert!(said.contains(error), "{said}");
+        let message = daemon.fails(&[&run[..], &[world.path(out).as_str()], more].concat());
+        assert!(message.contains(error), "{message}");
     }
     assert!(
         world.read("work/in/in") == "input\n" && !Path::new(&world.path("work/in/new")).exists()
@@ -255,10 +256,9 @@ fn a_job_pins_only_its_result_and_names_that_pin() {
         "--name",
         "sums",
     ];
-    let pins =
-        || String::from_utf8(daemon.ok(&["pin", "ls", "--type", "recursive", "--names"])).unwrap();
+    let pins = || daemon.text(&["pin", "ls", "--type", "recursive", "--names"]);
 
-    let cid = text(&daemon.json(&run), "cid");
+    let cid = text_at(&daemon.json(&run), "cid");
     assert_eq!(pins(), format!("{cid} recursive job result: sums\n"));
 
     daemon.ok(&["pin", "add", &cid, "--name", "mine"]);
@@ -272,8 +272,7 @@ fn deleting_spares_repos_and_job_files_and_needs_results() {
     world.files("in", 1);
     world.write("out/old", "kept");
     let daemon = world.start("alone", Start::default());
-    let neighbour =
-        crate::common::Daemon::start(world.path("out/repo").as_ref(), &Start::default());
+    let neighbour = Daemon::start(world.path("out/repo").as_ref(), &Start::default());
     let input = world.path("in");
     let out = world.path("out");
 
@@ -297,6 +296,7 @@ fn deleting_spares_repos_and_job_files_and_needs_results() {
             ])
             .contains("nothing was pushed")
     );
+
     world.write("out/job.yaml", "kind: copy\nover: ../in\n");
     let job_file = world.path("out/job.yaml");
     assert!(

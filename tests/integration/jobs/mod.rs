@@ -23,23 +23,24 @@ use std::{
     process::Stdio,
 };
 
-use crate::common::{Cluster, Daemon, Start, binary, eventually, http};
+use crate::common::{Cluster, Daemon, Start, binary, eventually, http, text_at, until};
 
 #[test]
 fn the_tasks_of_a_job_run_where_their_entries_are() {
     let cluster = Cluster::start(1, 2);
     let folder = tempfile::tempdir().unwrap();
     let master = &cluster.masters[0];
+
     let mut files = Vec::new();
     master.ok(&["files", "mkdir", "/all"]);
     for number in 0..12 {
         let path = folder.path().join(number.to_string());
         let holder = usize::from(number % 3 == 0);
         fs::write(&path, format!("file {number}")).unwrap();
-        let cid = cluster.workers[holder].json(&["add", path.to_str().unwrap()])["cid"]
-            .as_str()
-            .unwrap()
-            .to_owned();
+        let cid = text_at(
+            &cluster.workers[holder].json(&["add", path.to_str().unwrap()]),
+            "cid",
+        );
         master.ok(&[
             "files",
             "cp",
@@ -48,13 +49,15 @@ fn the_tasks_of_a_job_run_where_their_entries_are() {
         ]);
         files.push((cid, holder));
     }
-    let all = String::from_utf8(master.ok(&["files", "stat", "--hash", "/all"])).unwrap();
+    let all = master.text(&["files", "stat", "--hash", "/all"]);
+
     let verified = master.json(&["job", "run", "verify", "--over", all.trim(), "--chunk", "1"]);
     let report = master.ok(&["cat", &format!("{}/1", verified["cid"].as_str().unwrap())]);
     assert_eq!(
         String::from_utf8(report).unwrap(),
         "{\"bad\":[],\"ok\":true}\n"
     );
+
     assert_eq!(
         master.json(&["job", "run", "hash", "--over", all.trim(), "--chunk", "1"])["tasks"],
         12
@@ -72,9 +75,10 @@ fn a_job_on_one_machine_refuses_an_unknown_kind_before_its_first_task() {
     let folder = tempfile::tempdir().unwrap();
     let daemon = Daemon::start(&folder.path().join("repo"), &Start::default());
     daemon.ok(&["files", "mkdir", "-p", "/all/one"]);
-    let over = String::from_utf8(daemon.ok(&["files", "stat", "--hash", "/all"])).unwrap();
+    let over = daemon.text(&["files", "stat", "--hash", "/all"]);
+
     for kinds in [&["hsah"][..], &["hash", "--then", "hsah"]] {
-        let said = daemon.fails(
+        let error = daemon.fails(
             &[
                 &["job", "run", "--over", over.trim(), "--parallel", "0"],
                 kinds,
@@ -82,8 +86,8 @@ fn a_job_on_one_machine_refuses_an_unknown_kind_before_its_first_task() {
             .concat(),
         );
         assert!(
-            said.contains("no handler for tasks of kind 'hsah'") && said.lines().count() == 1,
-            "{said}"
+            error.contains("no handler for tasks of kind `hsah`") && error.lines().count() == 1,
+            "{error}"
         );
     }
 }
@@ -94,10 +98,11 @@ fn a_job_says_what_its_tasks_wait_for() {
     let folder = tempfile::tempdir().unwrap();
     let master = &cluster.masters[0];
     fs::write(folder.path().join("one"), "one").unwrap();
-    let over = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let over = text_at(
+        &master.json(&["add", "-r", folder.path().to_str().unwrap()]),
+        "cid",
+    );
+
     let run = [
         "--api-url",
         &master.api,
@@ -112,13 +117,14 @@ fn a_job_says_what_its_tasks_wait_for() {
         "gpu",
     ];
     let mut job = binary().args(run).stderr(Stdio::piped()).spawn().unwrap();
-    let said = BufReader::new(job.stderr.take().unwrap()).lines().next();
+    let printed = BufReader::new(job.stderr.take().unwrap()).lines().next();
     job.kill().unwrap();
     job.wait().unwrap();
-    let said = said.unwrap().unwrap();
+
+    let printed = printed.unwrap().unwrap();
     assert!(
-        said.contains("no member that runs tasks of kind 'hash' has gpu"),
-        "{said}"
+        printed.contains("no member that runs tasks of kind 'hash' has gpu"),
+        "{printed}"
     );
 }
 
@@ -128,16 +134,18 @@ fn a_job_outlives_its_leader_and_a_worker() {
     const TASKS: usize = 600;
     let mut cluster = Cluster::start(3, 2);
     let folder = tempfile::tempdir().unwrap();
-    (0..TASKS).for_each(|number| {
-        fs::write(folder.path().join(number.to_string()), number.to_string()).unwrap()
-    });
+    for number in 0..TASKS {
+        fs::write(folder.path().join(number.to_string()), number.to_string()).unwrap();
+    }
+
     let doomed = cluster.workers.remove(0);
     let author = cluster.workers.remove(0);
-    let over = author.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let over = text_at(
+        &author.json(&["add", "-r", folder.path().to_str().unwrap()]),
+        "cid",
+    );
     doomed.ok(&["pin", "add", &over]);
+
     let completed = || {
         author.json(&["task", "list", "--state", "completed"])["tasks"]
             .as_array()
@@ -158,7 +166,8 @@ fn a_job_outlives_its_leader_and_a_worker() {
         "1",
     ];
     let job = binary().args(run).stdout(Stdio::piped()).spawn().unwrap();
-    eventually("the job runs", || (completed() > 0).then_some(()));
+    until("the job runs", || completed() > 0);
+
     let status = author.status_when("a leader", |status| status["leader"].is_string());
     let leader = cluster
         .masters
@@ -167,15 +176,14 @@ fn a_job_outlives_its_leader_and_a_worker() {
         .unwrap();
     cluster.masters.remove(leader).kill();
     doomed.kill();
+
     let job: serde_json::Value =
         serde_json::from_slice(&job.wait_with_output().unwrap().stdout).unwrap();
     assert!(
         job["tasks"] == TASKS && job["failed"] == serde_json::json!([]),
         "{job}"
     );
-    eventually("each task has completed once", || {
-        (completed() == TASKS).then_some(())
-    });
+    until("each task has completed once", || completed() == TASKS);
 }
 
 #[test]
@@ -198,16 +206,18 @@ fn a_task_runs_again_when_its_result_is_lost_with_its_worker() {
     let master = &cluster.masters[0];
     let takes_tasks =
         || master.json(&["task", "submit", "noop", "--wait"])["worker"] == doomed.peer;
-    eventually("the worker is back", || takes_tasks().then_some(()));
+    until("the worker is back", || takes_tasks());
+
     fs::write(
         folder.path().join("file"),
         (0..200_000).map(|n| n.to_string()).collect::<String>(),
     )
     .unwrap();
-    let over = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let over = text_at(
+        &master.json(&["add", "-r", folder.path().to_str().unwrap()]),
+        "cid",
+    );
+
     let completed = || {
         let mut tasks = master.json(&["task", "list", "--state", "completed"])["tasks"]
             .as_array()
@@ -216,6 +226,7 @@ fn a_task_runs_again_when_its_result_is_lost_with_its_worker() {
         tasks.retain(|task| task["kind"] == "car-export");
         tasks
     };
+
     let run = ["job", "run", "car-export", "--over", &over];
     let mut job = binary();
     let job = job
@@ -228,6 +239,7 @@ fn a_task_runs_again_when_its_result_is_lost_with_its_worker() {
         eventually("the task completes", || completed().pop())["worker"],
         doomed.peer
     );
+
     let peer = doomed.peer.clone();
     doomed.kill();
     master.ok(&["cluster", "remove", &peer]);
@@ -253,10 +265,11 @@ fn the_results_of_a_job_are_not_announced_but_can_be_read() {
         )
         .unwrap();
     }
-    let over = master.json(&["add", "-r", folder.path().to_str().unwrap()])["cid"]
-        .as_str()
-        .unwrap()
-        .to_owned();
+    let over = text_at(
+        &master.json(&["add", "-r", folder.path().to_str().unwrap()]),
+        "cid",
+    );
+
     assert_eq!(
         master.json(&["job", "run", "hash", "--over", &over, "--chunk", "1"])["tasks"],
         5

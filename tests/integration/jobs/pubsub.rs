@@ -10,7 +10,8 @@ use ipfs_kit::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::world::{World, text};
+use super::world::World;
+use crate::common::{eventually, text_at};
 
 #[derive(Serialize)]
 struct Call<'a> {
@@ -32,12 +33,8 @@ async fn a_member_runs_a_job_over_pubsub_and_old_or_forged_calls_do_nothing() {
     let world = World::new();
     world.write("in/a", "wait here\n");
     let master = world.master();
-    let token = text(
-        &master.json(&["cluster", "token", "create", "--role", "leecher"]),
-        "token",
-    )
-    .parse()
-    .unwrap();
+    let token = master.join_token("leecher").parse().unwrap();
+
     let builder = Node::builder()
         .repo(world.path("client"))
         .swarm(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
@@ -52,12 +49,14 @@ async fn a_member_runs_a_job_over_pubsub_and_old_or_forged_calls_do_nothing() {
         )
         .await
         .unwrap();
+
     let own = cluster.membership().unwrap();
     let topic = format!("ipfs-kit/{}/jobs", own.cluster);
     let mut replies = gossip
         .subscribe(&format!("{topic}/{}", node.peer_id()), 64)
         .await
         .unwrap();
+
     let publish = async |certificate: &Certificate, id, age_ms: u64, request: &Value| {
         let call = Call {
             certificate,
@@ -67,6 +66,7 @@ async fn a_member_runs_a_job_over_pubsub_and_old_or_forged_calls_do_nothing() {
         };
         gossip.publish(&topic, cbor::to_vec(&call)).await.is_ok()
     };
+
     let mut call = async |age_ms, request: Value| {
         let id = random::u64();
         for _ in 0..60 {
@@ -90,23 +90,30 @@ async fn a_member_runs_a_job_over_pubsub_and_old_or_forged_calls_do_nothing() {
         panic!("no reply to {request}");
     };
 
-    let submit = |key| json!({"submit": {"key": key, "job": {"kind": "copy", "over": world.add(&master)}, "wait_ms": 20_000}});
+    let submit = |key| {
+        json!({
+            "submit": {"key": key, "job": {"kind": "copy", "over": world.add(&master)}, "wait_ms": 20_000},
+        })
+    };
     let (old, of_master) = call(120_000, submit("old")).await;
     assert_eq!(old["error"]["kind"], "invalid");
     assert!(publish(&of_master, 0, 0, &submit("forged")).await);
+
     let (cached, _) = call(0, json!({"remember_joined": []})).await;
     assert!(
-        text(&cached["error"], "message").contains("cannot be cached over pubsub"),
+        text_at(&cached["error"], "message").contains("cannot be cached over pubsub"),
         "{cached}"
     );
-    let id = text(&call(0, submit("new")).await.0["ok"], "id");
-    crate::common::eventually("a line", || master.ok(&["job", "logs", &id]).pop());
+
+    let id = text_at(&call(0, submit("new")).await.0["ok"], "id");
+    eventually("a line", || master.ok(&["job", "logs", &id]).pop());
     let logs = call(0, json!({"logs": {"id": id}})).await.0;
     assert_eq!(logs["ok"]["logs"][0]["text"], "a waits\n", "{logs}");
     assert_eq!(
         call(0, json!({"cancel": {"id": id}})).await.0["ok"]["state"],
         "cancelled"
     );
+
     call(0, json!({"retry": {"id": id}})).await;
     world.write("open", "");
     master.ok(&["job", "wait", &id]);
@@ -119,5 +126,6 @@ async fn a_member_runs_a_job_over_pubsub_and_old_or_forged_calls_do_nothing() {
         call(0, json!({"list": {}})).await.0["ok"]["jobs"],
         json!([job])
     );
+
     node.stop().await;
 }

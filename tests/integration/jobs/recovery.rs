@@ -4,8 +4,10 @@ use std::{process::Stdio, sync::mpsc, time::Duration};
 
 use serde_json::Value;
 
-use super::world::{World, detach, failed, holds, is_collected, text};
-use crate::common::{Daemon, Start, binary, eventually, http, loudly, with_role, within};
+use super::world::{World, detach, failed, holds, is_collected};
+use crate::common::{
+    Daemon, Start, binary, eventually, http, loudly, text_at, until, with_role, within,
+};
 
 fn count_tasks(daemon: &Daemon, state: &str) -> usize {
     daemon.json(&["task", "list", "--state", state])["tasks"]
@@ -25,7 +27,7 @@ fn until_waiting(daemon: &Daemon, id: &str, words: &str) {
 fn checkpoint(daemon: &Daemon, id: &str) -> Value {
     holds(daemon, id)
         .into_iter()
-        .find(|hold| text(hold, "owner").contains("checkpoint"))
+        .find(|hold| text_at(hold, "owner").contains("checkpoint"))
         .unwrap()
 }
 
@@ -60,17 +62,15 @@ fn garbage_is_collected_while_jobs_wait() {
         &input,
     ];
     let mut foreground = binary().args(run).stdout(Stdio::null()).spawn().unwrap();
-    eventually("two tasks run", || {
-        (count_tasks(&master, "assigned") == 2).then_some(())
-    });
+    until("two tasks run", || count_tasks(&master, "assigned") == 2);
 
     world.write("garbage", "of no job");
-    let garbage = text(
+    let garbage = text_at(
         &master.json(&["add", "--pin=false", &world.path("garbage")]),
         "cid",
     );
-    eventually("the garbage is collected", || {
-        is_collected(&master, &garbage).then_some(())
+    until("the garbage is collected", || {
+        is_collected(&master, &garbage)
     });
 
     world.write("open", "");
@@ -134,10 +134,11 @@ fn a_checkpoint_outlasts_the_absence_of_its_holder() {
             .iter()
             .any(|m| m["state"] == "alive")
     });
+
     let id = failed_job(&world, &master);
-    let root = text(&checkpoint(&master, &id), "cid");
-    eventually("only the worker has the checkpoint", || {
-        is_collected(&master, &root).then_some(())
+    let root = text_at(&checkpoint(&master, &id), "cid");
+    until("only the worker has the checkpoint", || {
+        is_collected(&master, &root)
     });
     worker.kill();
 
@@ -163,17 +164,18 @@ fn a_job_whose_checkpoint_is_lost_waits_until_it_is_retried_from_scratch() {
     eventually("the job is cleaned up", || {
         checkpoint(&master, &id)["expires_ms"].as_u64()
     });
+
     let hold = checkpoint(&master, &id);
     master.ok(&[
         "cluster",
         "pin",
         "rm",
         "--owner",
-        &text(&hold, "owner"),
+        &text_at(&hold, "owner"),
         "--all",
     ]);
-    eventually("the checkpoint is lost", || {
-        is_collected(&master, &text(&hold, "cid")).then_some(())
+    until("the checkpoint is lost", || {
+        is_collected(&master, &text_at(&hold, "cid"))
     });
 
     master.ok(&["job", "retry", &id]);
@@ -207,14 +209,14 @@ fn the_next_leader_finishes_a_cancel() {
             "gpu",
         ],
     );
-    eventually("all tasks are submitted", || {
+    until("all tasks are submitted", || {
         let (_, _, last) = http(
             &master,
             &format!("GET /api/v2/jobs/tasks?id={id}&after=199"),
             &[],
             "",
         );
-        last.contains("pending").then_some(())
+        last.contains("pending")
     });
 
     assert_eq!(
@@ -231,9 +233,7 @@ fn the_next_leader_finishes_a_cancel() {
 
     let master = world.start("master", Start::default());
     assert_eq!(master.json(&["job", "status", &id])["state"], "cancelled");
-    eventually("its tasks end", || {
-        (count_tasks(&master, "pending") == 0).then_some(())
-    });
+    until("its tasks end", || count_tasks(&master, "pending") == 0);
 }
 
 #[test]
@@ -241,6 +241,7 @@ fn jobs_of_a_released_build_continue_and_never_expire() {
     let Ok(released) = std::env::var("IPFS_KIT_RELEASED") else {
         return loudly("SKIPPED: jobs of a released build; tests/rigs/released.sh runs them");
     };
+
     let world = World::new();
     world.write("in/a", "wait here\n");
     let old = world.start(
@@ -274,9 +275,7 @@ fn jobs_of_a_released_build_continue_and_never_expire() {
     world.write("open", "");
     master.ok(&["job", "wait", &running, "--timeout", "120s"]);
     let new = detach(&master, &["hash", "--over", &input]);
-    eventually("a new job expires", || {
-        holds(&master, &new).is_empty().then_some(())
-    });
+    until("a new job expires", || holds(&master, &new).is_empty());
 
     for id in [ended, running] {
         let job = master.json(&["job", "status", &id]);

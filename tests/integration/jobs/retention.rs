@@ -2,8 +2,8 @@
 
 use serde_json::json;
 
-use super::world::{World, detach, failed, holds, text};
-use crate::common::{Daemon, Start, eventually};
+use super::world::{World, detach, failed, holds};
+use crate::common::{Daemon, Start, text_at, until};
 
 fn set(master: &Daemon, name: &str, value: &str) {
     master.ok(&["cluster", "config", "set", name, value]);
@@ -32,11 +32,11 @@ fn a_job_and_its_holds_expire_together_and_not_while_it_runs() {
     let days =
         (job["expires_ms"].as_u64().unwrap() - job["created_ms"].as_u64().unwrap()) / 86_400_000;
     assert_eq!(days, 30);
-    eventually("input and checkpoint have that date", || {
+    until("input and checkpoint have that date", || {
         let dated = holds(&master, &id)
             .into_iter()
             .filter(|hold| hold["expires_ms"] == job["expires_ms"]);
-        (dated.count() == 2).then_some(())
+        dated.count() == 2
     });
 
     master.ok(&["job", "retry", &id]);
@@ -48,9 +48,7 @@ fn a_job_and_its_holds_expire_together_and_not_while_it_runs() {
 
     set(&master, "jobs.retention", "1s");
     world.write("open", "");
-    eventually("the job expires", || {
-        holds(&master, &id).is_empty().then_some(())
-    });
+    until("the job expires", || holds(&master, &id).is_empty());
     assert_eq!(master.json(&["job", "list"])["jobs"], json!([]));
 }
 
@@ -69,8 +67,8 @@ fn a_job_is_removed_by_its_submitter_or_a_master() {
     let [first, second] =
         ["hash", "copy"].map(|kind| completed(&leecher, &[kind, "--over", &input]));
 
-    let result = text(&master.json(&["job", "status", &first]), "cid");
-    let shown = String::from_utf8(master.ok(&["job", "status", &first])).unwrap();
+    let result = text_at(&master.json(&["job", "status", &first]), "cid");
+    let shown = master.text(&["job", "status", &first]);
     assert!(
         shown.contains(&format!("cluster pin add {result}")),
         "{shown}"
@@ -134,7 +132,7 @@ fn the_blocks_of_a_removed_job_are_reclaimed() {
 
     let roots: Vec<_> = holds(&master, &id)
         .iter()
-        .map(|hold| text(hold, "cid"))
+        .map(|hold| text_at(hold, "cid"))
         .collect();
     let is_stored = |root: &String| {
         master
@@ -148,9 +146,7 @@ fn the_blocks_of_a_removed_job_are_reclaimed() {
     );
 
     leecher.ok(&["job", "rm", &id]);
-    eventually("they are reclaimed", || {
-        (!roots.iter().any(is_stored)).then_some(())
-    });
+    until("they are reclaimed", || !roots.iter().any(is_stored));
 }
 
 #[test]
@@ -162,8 +158,11 @@ fn a_leechers_quota_counts_real_bytes_of_inputs() {
     let leecher = world.join(&master, "leecher", "leecher");
 
     // A folder that declares one byte for its file.
-    let large = text(&leecher.json(&["add", &world.path("large")]), "cid");
-    let folder = json!({"Data": {"/": {"bytes": "CAE"}}, "Links": [{"Hash": {"/": large}, "Name": "a", "Tsize": 1}]});
+    let large = text_at(&leecher.json(&["add", &world.path("large")]), "cid");
+    let folder = json!({
+        "Data": {"/": {"bytes": "CAE"}},
+        "Links": [{"Hash": {"/": large}, "Name": "a", "Tsize": 1}],
+    });
     world.write("folder.json", folder.to_string());
     let stored = leecher.json(&[
         "dag",
@@ -179,11 +178,8 @@ fn a_leechers_quota_counts_real_bytes_of_inputs() {
     // An input that the cluster pins anyway costs nothing, and the job does not prolong its life.
     master.ok(&["cluster", "pin", "add", &input, "--wait"]);
     let id = completed(&leecher, &["hash", "--over", &input]);
-    eventually("the input is released", || {
-        holds(&master, &id)
-            .iter()
-            .all(|hold| hold["cid"] != input)
-            .then_some(())
+    until("the input is released", || {
+        holds(&master, &id).iter().all(|hold| hold["cid"] != input)
     });
 }
 
@@ -201,7 +197,9 @@ fn a_tokens_quota_counts_results_and_outlasts_the_leader() {
     master.kill();
     let master = world.start("master", Start::default());
     let second = detach(&master, &job);
-    assert!(text(&failed(&master, &["job", "wait", &second]), "error").contains("the token 'ci'"));
+    assert!(
+        text_at(&failed(&master, &["job", "wait", &second]), "error").contains("the token `ci`")
+    );
     assert!(refusal(&master, &job).contains("jobs.quota"));
     completed(&master, &["car-export", "--over", &input]);
 
@@ -224,8 +222,8 @@ fn an_archived_job_outlasts_the_leader_and_can_be_retried() {
     // Both are archived before the later one expires.
     set(&master, "jobs.retention", "20s");
     let later = completed(&master, &["hash", "--over", &input]);
-    eventually("the later job expires", || {
-        holds(&master, &later).is_empty().then_some(())
+    until("the later job expires", || {
+        holds(&master, &later).is_empty()
     });
 
     master.kill();

@@ -1,7 +1,7 @@
 //! Work whose handler, parameters and input are unchanged does not run again.
 
 use super::world::{PROGRAM, World};
-use crate::common::{binary, eventually};
+use crate::common::until;
 
 #[test]
 fn changed_and_added_files_are_processed_with_few_others_also_for_another_member() {
@@ -18,6 +18,7 @@ fn changed_and_added_files_are_processed_with_few_others_also_for_another_member
         "*",
         "--reuse",
     ];
+
     assert_eq!(
         (
             master.json(&run)["reused"].as_u64(),
@@ -25,11 +26,12 @@ fn changed_and_added_files_are_processed_with_few_others_also_for_another_member
         ),
         (Some(0), 199)
     );
-    let summary = String::from_utf8(master.ok(&run)).unwrap();
+    let summary = master.text(&run);
     assert!(
         summary.contains("199 of them reused") && world.processed().is_empty(),
         "{summary}"
     );
+
     world.write("in/deep/0", "the new first\n");
     world.write("in/deep/100", "changed\n");
     let job = world.join(&master, "leecher", "leecher").json(&run);
@@ -61,6 +63,7 @@ fn another_program_parameter_or_shared_entry_is_other_work() {
                 .as_u64()
                 .unwrap()
         };
+
         let with = format!("more={}", world.path("in/000"));
         for more in [
             &["--reuse"][..],
@@ -70,6 +73,7 @@ fn another_program_parameter_or_shared_entry_is_other_work() {
             assert_eq!([reused(more), reused(more)], [0, 3], "{more:?}");
         }
         assert_eq!(reused(&[]), 0);
+
         world.write("program.sh", format!("{PROGRAM}# edited\n"));
         assert_eq!([reused(&["--reuse"]), reused(&["--reuse"])], [0, 3]);
     }
@@ -91,25 +95,22 @@ fn an_interrupted_job_keeps_its_completed_work() {
         "--parallel",
         "1",
     ];
-    let mut job = binary()
-        .args(["--api-url", &master.api])
-        .args(run)
-        .spawn()
-        .unwrap();
+
+    let mut job = master.command().args(run).spawn().unwrap();
     let count = |state| {
         master.json(&["task", "list", "--state", state])["tasks"]
             .as_array()
             .unwrap()
             .len()
     };
-    eventually("the last task runs", || {
-        (count("completed") == 5 && count("assigned") == 1).then_some(())
+    until("the last task runs", || {
+        count("completed") == 5 && count("assigned") == 1
     });
+
     job.kill().unwrap();
     job.wait().unwrap();
-    eventually("it is cancelled", || {
-        (count("cancelled") == 1).then_some(())
-    });
+    until("it is cancelled", || count("cancelled") == 1);
+
     world.write("open", "");
     assert_eq!(master.json(&run)["reused"], 5);
 }
@@ -132,11 +133,13 @@ fn a_deterministic_handler_needs_no_flag_and_a_collected_result_is_a_miss() {
         "--parallel",
         "0",
     ];
+
     let daemon = world.start("alone", Default::default());
     let first = daemon.json(&run);
     daemon.stop();
     let daemon = world.start("alone", Default::default());
     assert_eq!(daemon.json(&run)["reused"], 3);
+
     daemon.ok(&["pin", "rm", first["cid"].as_str().unwrap()]);
     daemon.ok(&["repo", "gc"]);
     assert_eq!(daemon.json(&run), first);

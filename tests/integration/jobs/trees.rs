@@ -12,8 +12,8 @@ use std::{
     process::Command,
 };
 
-use super::world::{World, detach, text};
-use crate::common::{Daemon, Random};
+use super::world::{World, detach};
+use crate::common::{Daemon, Random, text_at};
 
 const NAMES: [&[u8]; 16] = [
     b"a",
@@ -129,7 +129,7 @@ fn check_tree(world: &World, master: &Daemon, round: usize, random: &mut Random)
         &mut vec!["first".into()],
         random,
     );
-    let stored = text(&master.json(&["add", "-r", "-H", &tree]), "cid");
+    let stored = text_at(&master.json(&["add", "-r", "-H", &tree]), "cid");
 
     for (kind, script) in [(&["each", "--each"][..], LOOP), (&["whole"], WHOLE)] {
         let all = local_loop(world, &tree, script, true);
@@ -178,7 +178,9 @@ fn check_trees(count: usize) {
 
     let master = world.master();
     let mut random = Random::new();
-    (0..count).for_each(|round| check_tree(&world, &master, round, &mut random));
+    for round in 0..count {
+        check_tree(&world, &master, round, &mut random);
+    }
 }
 
 #[test]

@@ -87,14 +87,14 @@ fn a_job_reads_versions_and_pushes_its_result() {
     for (over, push, error) in [
         ("dataset:fotos", "dataset:thumbs", "fotos"),
         ("dataset:acme/photos@9", "dataset:thumbs", "no such version"),
-        ("dataset:", "dataset:thumbs", "is no name"),
-        ("dataset:acme/photos", "thumbs", "write dataset:NAME"),
-        ("dataset:acme/photos", "dataset:thumbs@3", "is no name"),
+        ("dataset:", "dataset:thumbs", "invalid name"),
+        ("dataset:acme/photos", "thumbs", "expected `dataset:NAME`"),
+        ("dataset:acme/photos", "dataset:thumbs@3", "invalid name"),
     ] {
-        let said = daemon.fails(&["job", "run", "copy", "--over", over, "--push", push]);
+        let message = daemon.fails(&["job", "run", "copy", "--over", over, "--push", push]);
         assert!(
-            said.contains(error) && world.processed().is_empty(),
-            "{said}"
+            message.contains(error) && world.processed().is_empty(),
+            "{message}"
         );
     }
 
@@ -165,14 +165,14 @@ fn a_detached_job_pushes_once_it_completes_with_the_version_that_it_was_given() 
         "--push",
         "dataset:thumbs",
     ];
-    let said = master.fails(
+    let error = master.fails(
         &[
             &submit[..],
             &["--api-token-file", &world.tasks_token(&master, "ci")],
         ]
         .concat(),
     );
-    assert!(said.contains("write"), "{said}");
-    let said = world.join(&master, "leecher", "leecher").fails(&submit);
-    assert!(said.contains("a leecher only reads"), "{said}");
+    assert!(error.contains("write"), "{error}");
+    let error = world.join(&master, "leecher", "leecher").fails(&submit);
+    assert!(error.contains("a leecher can only read"), "{error}");
 }

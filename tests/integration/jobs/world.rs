@@ -4,7 +4,7 @@ use std::fs;
 
 use serde_json::Value;
 
-use crate::common::{Daemon, Start};
+use crate::common::{Daemon, Start, text_at};
 
 /// A file's first word steers `copy`: it fails or crashes until `fixed` exists, fails once, or
 /// waits until `open` exists.
@@ -59,9 +59,9 @@ impl World {
 
     /// Writes the files `000`, `001`, … into a folder.
     pub fn files(&self, folder: &str, count: usize) {
-        (0..count).for_each(|number| {
-            self.write(&format!("{folder}/{number:03}"), format!("file {number}\n"))
-        });
+        for number in 0..count {
+            self.write(&format!("{folder}/{number:03}"), format!("file {number}\n"));
+        }
     }
 
     /// The files that `copy` has processed since the last call.
@@ -90,10 +90,7 @@ impl World {
     }
 
     pub fn join(&self, master: &Daemon, name: &str, role: &str) -> Daemon {
-        let token = text(
-            &master.json(&["cluster", "token", "create", "--role", role]),
-            "token",
-        );
+        let token = master.join_token(role);
         self.start(
             name,
             Start {
@@ -108,7 +105,7 @@ impl World {
         let file = format!("{}-{name}", daemon.peer);
         self.write(
             &file,
-            text(
+            text_at(
                 &daemon.json(&["auth", "create", name, "--scope", "read,tasks"]),
                 "token",
             ),
@@ -118,15 +115,8 @@ impl World {
 
     /// Adds the folder `in`.
     pub fn add(&self, daemon: &Daemon) -> String {
-        text(&daemon.json(&["add", "-r", &self.path("in")]), "cid")
+        text_at(&daemon.json(&["add", "-r", &self.path("in")]), "cid")
     }
-}
-
-pub fn text(value: &Value, key: &str) -> String {
-    value[key]
-        .as_str()
-        .unwrap_or_else(|| panic!("no {key}: {value}"))
-        .to_owned()
 }
 
 /// The JSON of a command that fails.
@@ -147,7 +137,7 @@ pub fn failed_entries(job: &Value) -> Vec<&str> {
 
 /// Submits a detached job; returns its ID.
 pub fn detach(daemon: &Daemon, args: &[&str]) -> String {
-    text(
+    text_at(
         &daemon.json(&[&["job", "run", "--detach"], args].concat()),
         "id",
     )

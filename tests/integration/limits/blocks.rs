@@ -124,15 +124,12 @@ fn every_codec_bears_the_largest_input_of_dag_put() {
             &format!("/api/v0/dag/put?input-codec={codec}&store-codec=raw"),
         );
         let reply = daemon.call(&request.file(dense_value(&codec, bytes)));
-        assert!(
-            reply.text.contains(if codec == "raw" {
-                "block"
-            } else {
-                "is not bytes"
-            }),
-            "{codec}: {}",
-            reply.text
-        );
+        let expected = if codec == "raw" {
+            "block"
+        } else {
+            "is not bytes"
+        };
+        assert!(reply.text.contains(expected), "{codec}: {}", reply.text);
     }
     daemon.finish();
 }

@@ -12,18 +12,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::common::{Daemon, FORM, Start, form};
+use crate::common::{Daemon, FORM, Start, form, host_and_port};
 
-/// Caps in seconds of processor time, for a development build: on a whole request,
+/// The cap on the processor time of a whole request, in a development build.
 const MAX_REQUEST_SECONDS: f64 = 60.0;
-/// while `/health` waits for its answer,
+/// The cap on the processor time that passes while `/health` waits for its answer.
 const MAX_SILENT_SECONDS: f64 = 2.0;
-/// and after the client has left.
+/// The cap on the processor time that a request uses after its client has left.
 const MAX_ABANDONED_SECONDS: f64 = 5.0;
 /// The cap on the daemon's resident memory.
 const MAX_MEMORY_MIB: u64 = 1536;
 
-/// Only a hung daemon reaches it.
+/// A wall-clock limit that only a hung daemon reaches.
 const HANG_TIMEOUT: Duration = Duration::from_secs(300);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
 /// The daemon is idle when none of its threads was runnable in so many samples in a row.
@@ -87,7 +87,8 @@ impl Request {
         } = self;
         let length = body.len();
         let head = format!(
-            "{line} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Length: {length}\r\n{headers}\r\n"
+            "{line} HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\nContent-Length: \
+             {length}\r\n{headers}\r\n"
         );
 
         // Either side may close the connection early.
@@ -154,7 +155,7 @@ impl Watched {
             },
         );
 
-        let api = format!("127.0.0.1:{}", daemon.api.rsplit('/').next().unwrap());
+        let api = host_and_port(&daemon.api);
         let gateway = fs::read_to_string(daemon.repo.join("gateway"))
             .unwrap()
             .replace("http://", "");
@@ -175,12 +176,12 @@ impl Watched {
     /// Returns the reply, or `None` if the client has left before its end.
     pub fn send(&self, request: &Request, leave: Leave) -> Option<Reply> {
         let what = request.summary();
-        let stream = &TcpStream::connect(if request.is_for_gateway {
+        let address = if request.is_for_gateway {
             &self.gateway
         } else {
             &self.api
-        })
-        .unwrap();
+        };
+        let stream = &TcpStream::connect(address).unwrap();
         let began = self.cpu_seconds();
 
         let (sender, replies) = mpsc::channel();

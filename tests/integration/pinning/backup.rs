@@ -5,7 +5,7 @@ use std::{fs, process::Output};
 use serde_json::json;
 
 use super::{service::Tenant, *};
-use crate::common::binary;
+use crate::common::{binary, until};
 
 /// Runs a command in `folder` on one of its repos, with or without a daemon.
 fn on_repo(folder: &Path, repo: &str, line: &str) -> Output {
@@ -36,16 +36,13 @@ fn store_everything(node: &Daemon, token_options: &str) -> Stored {
     let weights = node.repo.with_file_name("weights");
     for (content, options) in [("first", "--alias production"), ("second", "")] {
         fs::write(&weights, content).unwrap();
-        run(
-            node,
-            &format!("model push net {} {options}", weights.display()),
-        );
+        node.json_line(&format!("model push net {} {options}", weights.display()));
     }
 
     let cid = add(node, "requested");
-    run(node, &format!("meta put {cid} --title Report"));
-    run(node, "key gen blog");
-    let name = String::from_utf8(node.ok(&[
+    node.json_line(&format!("meta put {cid} --title Report"));
+    node.json_line("key gen blog");
+    let name = node.text(&[
         "name",
         "publish",
         "-Q",
@@ -53,8 +50,7 @@ fn store_everything(node: &Daemon, token_options: &str) -> Stored {
         "--key",
         "blog",
         &cid,
-    ]))
-    .unwrap();
+    ]);
 
     let ann = Tenant(node, token(node, &format!("ann {token_options}")));
     let request = ann.post("", json!({"cid": cid, "name": "mine"}));
@@ -69,15 +65,18 @@ fn store_everything(node: &Daemon, token_options: &str) -> Stored {
 
 fn weights(node: &Daemon, reference: &str) -> String {
     let out = tempfile::tempdir().unwrap();
-    run(
-        node,
-        &format!("model pull {reference} -o {}", out.path().display()),
-    );
+    node.json_line(&format!(
+        "model pull {reference} -o {}",
+        out.path().display()
+    ));
     fs::read_to_string(out.path().join("weights")).unwrap()
 }
 
 fn titles(node: &Daemon, cid: &str) -> Vec<String> {
-    column(&run(node, &format!("meta get {cid}"))["records"], "title")
+    column(
+        &node.json_line(&format!("meta get {cid}"))["records"],
+        "title",
+    )
 }
 
 fn assert_restored(node: &Daemon, stored: &Stored) {
@@ -100,7 +99,7 @@ fn assert_restored(node: &Daemon, stored: &Stored) {
 }
 
 fn own_pins(node: &Daemon) -> String {
-    String::from_utf8(node.ok(&["pin", "ls", "--type", "recursive", "--quiet"])).unwrap()
+    node.text(&["pin", "ls", "--type", "recursive", "--quiet"])
 }
 
 #[test]
@@ -110,7 +109,7 @@ fn a_lone_node_comes_back_from_its_export() {
     let ok = |repo: &str, line: &str| printed(on_repo(folder.path(), repo, line), 0);
     let old = lone(&at("old"), &[]);
     let stored = store_everything(&old, "");
-    let said = ok("old", "repo export --with-keys monday");
+    let message = ok("old", "repo export --with-keys monday");
     old.kill();
 
     // With the old identity and without a daemon.
@@ -118,7 +117,10 @@ fn a_lone_node_comes_back_from_its_export() {
     fs::copy(at("old/api-tokens.json"), at("heir/api-tokens.json")).unwrap();
     ok("heir", "repo gc");
     assert_restored(&lone(&at("heir"), &[]), &stored);
-    assert!(said.contains("not exported: API tokens; copy "), "{said}");
+    assert!(
+        message.contains("not exported: API tokens; copy "),
+        "{message}"
+    );
 
     // Into another node's daemon, twice.
     let other = lone(&at("other"), &[]);
@@ -133,7 +135,7 @@ fn a_lone_node_comes_back_from_its_export() {
     assert!(ok("other", "pin verify --verbose").contains(&stored.cid));
 
     // Records and holds have their owners again.
-    run(&other, &format!("meta put {} --title Revised", stored.cid));
+    other.json_line(&format!("meta put {} --title Revised", stored.cid));
     ok("other", "repo import monday");
     assert_eq!(titles(&other, &stored.cid), ["Revised"]);
     assert_eq!(own_pins(&other), "");
@@ -153,14 +155,15 @@ fn damaged_state_is_reported_and_its_content_is_kept() {
 
     let import = |code, repo: &str| {
         ends(0, repo, "init");
-        let said = ends(code, repo, "repo import monday");
+        let message = ends(code, repo, "repo import monday");
         ends(0, repo, "repo gc");
         assert_eq!(
             ends(0, repo, &format!("--offline cat {}", stored.cid)),
             "requested"
         );
-        said
+        message
     };
+
     let mut state = fs::read(at("monday/state.bin")).unwrap();
     let title = state
         .windows(6)
@@ -169,10 +172,12 @@ fn damaged_state_is_reported_and_its_content_is_kept() {
     state[title] ^= 1;
     fs::write(at("monday/state.bin"), state).unwrap();
     assert!(import(1, "flipped").contains("does not match its checksum"));
+
     fs::write(at("monday/state.bin"), "").unwrap();
-    assert!(import(1, "cut").contains("cut off"));
+    assert!(import(1, "cut").contains("the file is truncated"));
+
     fs::remove_file(at("monday/state.bin")).unwrap();
-    assert!(import(1, "lost").contains("left behind: state"));
+    assert!(import(1, "lost").contains("skipped state"));
 
     // Without this key it is an export of a released build.
     let mut manifest: Value =
@@ -182,32 +187,29 @@ fn damaged_state_is_reported_and_its_content_is_kept() {
     assert!(import(0, "released").contains("an older build made it"));
 
     fs::write(at("old/metadata.redb"), [7; 8192]).unwrap();
-    let said = ends(1, "old", "repo export tuesday");
+    let message = ends(1, "old", "repo export tuesday");
     assert!(
-        said.contains("the metadata records could not be exported")
-            && said.contains("1 pin request"),
-        "{said}"
+        message.contains("failed to export the metadata records")
+            && message.contains("1 pin request"),
+        "{message}"
     );
 }
 
 #[test]
-#[ignore = "slow; .ci/run slow runs it"]
+#[ignore = "slow; .ci/run daemons runs it"]
 fn a_cluster_comes_back_after_all_its_machines_are_lost() {
     let folder = tempfile::tempdir().unwrap();
     let at = |name: &str| folder.path().join(name);
     let ok = |repo: &str, line: &str| printed(on_repo(folder.path(), repo, line), 0);
     let master = founder(&at("master"), &[]);
-    run(&master, "cluster config set pins.target_copies 1");
+    master.json_line("cluster config set pins.target_copies 1");
     let worker = member(&master, "worker", "worker", &[]);
     let stored = store_everything(&master, "--cluster");
     let pinned = add(&worker, "only on the worker");
-    run(
-        &worker,
-        &format!("cluster pin add {pinned} --name archive --wait"),
-    );
+    worker.json_line(&format!("cluster pin add {pinned} --name archive --wait"));
 
-    let backup_said = ok("master", "cluster backup monday.cluster");
-    let export_said = ok("master", "repo export --with-keys master.export");
+    let backup_output = ok("master", "cluster backup monday.cluster");
+    let export_output = ok("master", "repo export --with-keys master.export");
     ok("worker", "repo export worker.export");
     let lost_worker = worker.peer.clone();
     for lost in [master, worker] {
@@ -218,24 +220,26 @@ fn a_cluster_comes_back_after_all_its_machines_are_lost() {
     let master = lone(&at("new-master"), &[]);
     let worker = member(&master, "new-worker", "worker", &[]);
     ok("new-master", "repo import master.export --with-keys");
-    run(&worker, "meta sync");
+    worker.json_line("meta sync");
     assert_eq!(
         titles(&worker, &stored.cid),
         ["Report"],
         "members accept the records of a lost one"
     );
     ok("new-worker", "repo import worker.export");
-    run(&master, &format!("cluster remove {lost_worker}"));
+    master.json_line(&format!("cluster remove {lost_worker}"));
 
     until("all pins have their copies", || {
         listed(&master, "--state pinned") == listed(&master, "")
     });
+
     for node in [&master, &worker] {
         for cid in own_pins(node).lines() {
             node.ok(&["pin", "rm", cid]);
         }
         node.ok(&["repo", "gc"]);
     }
+
     assert_restored(&master, &stored);
     assert_eq!(weights(&worker, "net@production"), "first");
     assert_eq!(listed(&master, "--name archive"), [pinned.as_str()]);
@@ -243,5 +247,5 @@ fn a_cluster_comes_back_after_all_its_machines_are_lost() {
         worker.ok(&["--offline", "cat", &pinned]),
         b"only on the worker"
     );
-    assert!(backup_said.contains("repo export") && export_said.contains("cluster backup"));
+    assert!(backup_output.contains("repo export") && export_output.contains("cluster backup"));
 }

@@ -11,13 +11,10 @@ use crate::s3_server::{KEY, Server};
 pub fn add_tier(daemon: &Daemon, name: &str, endpoint: &str) {
     let key = daemon.repo.with_extension("key");
     std::fs::write(&key, KEY).unwrap();
-    run(
-        daemon,
-        &format!(
-            "tier add {name} s3://bucket/{name} --endpoint {endpoint} --credentials-file {}",
-            key.display()
-        ),
-    );
+    daemon.json_line(&format!(
+        "tier add {name} s3://bucket/{name} --endpoint {endpoint} --credentials-file {}",
+        key.display()
+    ));
 }
 
 fn buckets_of(status: &Value, member: &Daemon) -> Value {
@@ -39,12 +36,12 @@ fn copies_in_one_bucket_are_named_and_leave_the_cluster_healthy() {
         .map(|server| server.url.replace("http://", "s3://bucket at "));
     let master = founder(&folder.path().join("master"), &[]);
     let worker = worker(&master, "worker", &[]);
-    let status = |cid: &str| run(&worker, &format!("cluster pin status {cid}"));
+    let status = |cid: &str| worker.json_line(&format!("cluster pin status {cid}"));
 
     let [together, apart] = [add(&master, data(1, 1)), add(&master, "one block")];
     pin(&master, &together, 2);
     pin(&master, &apart, 2);
-    assert_eq!(run(&worker, "cluster status")["notes"], json!([]));
+    assert_eq!(worker.json_line("cluster status")["notes"], json!([]));
 
     add_tier(&master, "one", &servers[0].url);
     add_tier(&worker, "two", &format!("{}/", servers[0].url));
@@ -55,12 +52,12 @@ fn copies_in_one_bucket_are_named_and_leave_the_cluster_healthy() {
         text(&cluster["notes"][0]).contains(&format!("2 members archive to one bucket, {shared}"))
     );
     assert!(
-        String::from_utf8(worker.ok(&["cluster", "status", "--check"]))
-            .unwrap()
+        worker
+            .text(&["cluster", "status", "--check"])
             .contains("one bucket")
     );
 
-    run(&master, "tier archive --all");
+    master.json_line("tier archive --all");
     let half = status(&together);
     assert_eq!(
         [buckets_of(&half, &master), buckets_of(&half, &worker)],
@@ -68,27 +65,28 @@ fn copies_in_one_bucket_are_named_and_leave_the_cluster_healthy() {
     );
     assert_eq!(half["shared_buckets"], json!([]));
 
-    run(&worker, &format!("tier archive {together}"));
+    worker.json_line(&format!("tier archive {together}"));
     assert_eq!(status(&together)["shared_buckets"], json!([shared]));
     for command in [
         &["cluster", "pin", "status", &together][..],
         &["why", &together],
     ] {
-        let said = String::from_utf8(master.ok(command)).unwrap();
+        let printed = master.text(command);
         assert_eq!(
-            said.matches(&format!("pinned, depends on {shared}"))
+            printed
+                .matches(&format!("pinned, depends on {shared}"))
                 .count(),
             2,
-            "{said}"
+            "{printed}"
         );
         assert!(
-            said.contains("all 2 complete copies depend on one bucket"),
-            "{said}"
+            printed.contains("all 2 complete copies depend on one bucket"),
+            "{printed}"
         );
     }
 
     add_tier(&worker, "three", &servers[1].url);
-    run(&worker, &format!("tier archive {apart}"));
+    worker.json_line(&format!("tier archive {apart}"));
     let spread = status(&apart);
     assert_eq!(
         [buckets_of(&spread, &master), buckets_of(&spread, &worker)],

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::common::http;
+use crate::common::{ABSENT, JSON, http, until};
 
 #[test]
 fn pins_are_found_by_name_and_label_in_pages_after_a_crash() {
@@ -16,8 +16,9 @@ fn pins_are_found_by_name_and_label_in_pages_after_a_crash() {
         "--name b",
         "",
     ]) {
-        run(&master, &format!("cluster pin add {cid} {options}"));
+        master.json_line(&format!("cluster pin add {cid} {options}"));
     }
+
     let master = lone(&master.kill(), &[]);
     for (options, expected) in [
         ("--name a", 0..1),
@@ -28,6 +29,7 @@ fn pins_are_found_by_name_and_label_in_pages_after_a_crash() {
     ] {
         assert_eq!(listed(&master, options), cids[expected], "{options}");
     }
+
     for options in ["--name *", ""] {
         let line = format!("cluster pin ls --limit 2 {options}");
         let note =
@@ -42,23 +44,20 @@ fn pins_are_found_by_name_and_label_in_pages_after_a_crash() {
         );
     }
 
-    run(&master, &format!("cluster pin add {} --copies 1", cids[1]));
-    run(
-        &master,
-        &format!(
-            "cluster pin add {} --label x= --label z=\u{1b}[2J --wait",
-            cids[1]
-        ),
-    );
+    master.json_line(&format!("cluster pin add {} --copies 1", cids[1]));
+    master.json_line(&format!(
+        "cluster pin add {} --label x= --label z=\u{1b}[2J --wait",
+        cids[1]
+    ));
     assert_eq!(listed(&master, "--name a* --state pinned"), cids[1..2]);
     assert_eq!(
         master.ok(&["cluster", "pin", "ls"]),
         format!("{}\n", listed(&master, "").join("\n")).as_bytes()
     );
-    let line =
-        String::from_utf8(master.ok(&["cluster", "pin", "ls", "--long", "--name", "a/b"])).unwrap();
+    let line = master.text(&["cluster", "pin", "ls", "--long", "--name", "a/b"]);
     assert_eq!(line, format!("{}  a/b  k=12  z=\\u{{1b}}[2J\n", cids[1]));
-    run(&master, &format!("cluster pin rm {}", cids[1]));
+
+    master.json_line(&format!("cluster pin rm {}", cids[1]));
     assert_eq!(
         (listed(&master, "--name *").len(), listed(&master, "").len()),
         (2, 3)
@@ -72,19 +71,16 @@ fn pins_are_found_by_name_and_label_in_pages_after_a_crash() {
         ("--owner follow", "owner"),
     ] {
         assert!(
-            refusal(&master, &format!("cluster pin add {ABSENT} {options}")).contains(why),
+            master
+                .fails_line(&format!("cluster pin add {ABSENT} {options}"))
+                .contains(why),
             "{options}"
         );
     }
+
     let mistyped = json!({"cids": [ABSENT], "expires_in": "1d"}).to_string();
     assert_eq!(
-        http(
-            &master,
-            "POST /api/v2/cluster/pins",
-            &[("Content-Type", "application/json")],
-            mistyped
-        )
-        .0,
+        http(&master, "POST /api/v2/cluster/pins", &[JSON], mistyped).0,
         400
     );
 }
@@ -99,8 +95,9 @@ fn content_stays_until_its_last_pin_is_removed_or_expires() {
         "--owner brief --expire-in 1ms",
         "--owner long --expire-in 1h",
     ] {
-        run(&master, &format!("cluster pin add {cid} {options}"));
+        master.json_line(&format!("cluster pin add {cid} {options}"));
     }
+
     until("one expires", || {
         listed(&master, "--owner brief").is_empty()
     });
@@ -108,11 +105,17 @@ fn content_stays_until_its_last_pin_is_removed_or_expires() {
         ["1m", "2h"].map(|time| listed(&master, &format!("--expires-within {time}")).len()),
         [0, 1]
     );
-    run(&master, &format!("cluster pin rm {cid}"));
-    assert!(refusal(&master, &format!("cluster pin rm {cid}")).contains("--owner long"));
+
+    master.json_line(&format!("cluster pin rm {cid}"));
+    assert!(
+        master
+            .fails_line(&format!("cluster pin rm {cid}"))
+            .contains("--owner long")
+    );
     assert!(survives_gc(&master, &cid));
-    run(&master, &format!("cluster pin add {cid}"));
-    run(&master, "cluster pin rm --owner long --all");
+
+    master.json_line(&format!("cluster pin add {cid}"));
+    master.json_line("cluster pin rm --owner long --all");
     assert_eq!(
         (
             listed(&master, "--owner long").len(),
@@ -120,7 +123,8 @@ fn content_stays_until_its_last_pin_is_removed_or_expires() {
         ),
         (0, 1)
     );
-    run(&master, &format!("cluster pin add {cid} --expire-in 1ms"));
+
+    master.json_line(&format!("cluster pin add {cid} --expire-in 1ms"));
     until("the content goes", || !survives_gc(&master, &cid));
 }
 
@@ -129,22 +133,24 @@ fn an_update_keeps_the_old_content_until_the_new_is_copied() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
     let old = add(&master, "old");
-    run(
-        &master,
-        &format!("cluster pin add {old} --name site --label k=v --copies 1 --wait"),
-    );
-    run(&master, &format!("cluster pin update {old} {ABSENT}"));
+    master.json_line(&format!(
+        "cluster pin add {old} --name site --label k=v --copies 1 --wait"
+    ));
+
+    master.json_line(&format!("cluster pin update {old} {ABSENT}"));
     assert_eq!(
         [listed(&master, ""), listed(&master, "--name site")],
         [[ABSENT]; 2]
     );
     assert!(survives_gc(&master, &old));
+
     let new = add(&master, "new");
-    assert!(refusal(&master, &format!("cluster pin update {old} {new}")).contains("no such pin"));
-    let pin = &run(
-        &master,
-        &format!("cluster pin update {ABSENT} {new} --wait"),
-    )["pins"][0];
+    assert!(
+        master
+            .fails_line(&format!("cluster pin update {old} {new}"))
+            .contains("no such pin")
+    );
+    let pin = &master.json_line(&format!("cluster pin update {ABSENT} {new} --wait"))["pins"][0];
     assert_eq!(
         [&pin["target"], &pin["entries"][0]["labels"]],
         [&json!(1), &json!({"k": "v"})]
@@ -171,6 +177,7 @@ fn a_pin_follows_its_name_and_a_later_leader_keeps_the_record_alive() {
         });
         cid
     };
+
     let first = publish("first");
     until("it is followed", || {
         master
@@ -179,6 +186,7 @@ fn a_pin_follows_its_name_and_a_later_leader_keeps_the_record_alive() {
             .success()
     });
     assert_eq!(listed(&master, ""), [first.as_str()]);
+
     let second = publish("second");
     until("the pin moves", || {
         !master
@@ -198,6 +206,7 @@ fn a_pin_follows_its_name_and_a_later_leader_keeps_the_record_alive() {
         reader.run(&["cat", &name]).stdout == b"second"
     });
     assert_eq!(listed(&master, ""), [second]);
-    run(&master, &format!("cluster pin rm {name}"));
+
+    master.json_line(&format!("cluster pin rm {name}"));
     assert!(listed(&master, "").is_empty());
 }

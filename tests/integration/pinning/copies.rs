@@ -3,7 +3,7 @@
 use std::os::unix::fs::FileExt;
 
 use super::*;
-use crate::common::{http, with_role};
+use crate::common::{http, retry_loudly, until, with_role};
 
 /// One key of each complete copy of a pin, sorted.
 fn complete(daemon: &Daemon, cid: &str, key: &str) -> Vec<String> {
@@ -15,6 +15,7 @@ fn complete(daemon: &Daemon, cid: &str, key: &str) -> Vec<String> {
     )
     .2;
     let status: Value = serde_json::from_str(&reply).unwrap();
+
     let copies = status["copies"]
         .as_array()
         .into_iter()
@@ -32,7 +33,7 @@ fn losing_a_whole_zone_loses_no_pin() {
     let folder = tempfile::tempdir().unwrap();
     let zone = |name| [("IPFS_KIT_NODE_ZONE", name)];
     let leader = founder(&folder.path().join("master-a"), &zone("a"));
-    run(&leader, "cluster config set pins.repair_delay 1");
+    leader.json_line("cluster config set pins.repair_delay 1");
     let masters = ["b", "c"].map(|name| member(&leader, name, "master", &zone(name)));
     // Without zones, half of the pins would have both copies on these.
     let doomed = ["a1", "a2", "a3"].map(|name| member(&leader, name, "worker", &zone("a")));
@@ -42,6 +43,7 @@ fn losing_a_whole_zone_loses_no_pin() {
             .iter()
             .all(|m| m["voter"] == true)
     });
+
     let cids = Vec::from_iter((0..20).map(|n| add(&doomed[0], format!("file {n}"))));
     let pin = Vec::from_iter(
         ["cluster", "pin", "add", "--name", "kept"]
@@ -49,12 +51,12 @@ fn losing_a_whole_zone_loses_no_pin() {
             .chain(cids.iter().map(String::as_str)),
     );
     // On a loaded machine the masters may be between two leaders.
-    until("they are pinned", || doomed[0].run(&pin).status.success());
-    cids.iter().for_each(|cid| {
+    retry_loudly("they are pinned", || doomed[0].run(&pin).status.success());
+    for cid in cids.iter() {
         until("both zones have it", || {
             complete(&leader, cid, "zone") == ["a", "b"]
-        })
-    });
+        });
+    }
 
     drop((leader, doomed));
     for (n, cid) in cids.iter().enumerate() {
@@ -75,11 +77,9 @@ fn a_larger_worker_gets_more_copies() {
     let master = founder(&folder.path().join("master"), &[]);
     let [_small, large] = ["16MiB", "256MiB"]
         .map(|size| member(&master, size, "worker", &[("IPFS_KIT_STORAGE_MAX", size)]));
+
     let cids = Vec::from_iter((0..60).map(inline));
-    run(
-        &master,
-        &format!("cluster pin add {} --copies 1", cids.join(" ")),
-    );
+    master.json_line(&format!("cluster pin add {} --copies 1", cids.join(" ")));
     until("it has most", || {
         cids.iter()
             .filter(|cid| complete(&master, cid, "peer") == [large.peer.as_str()])
@@ -88,13 +88,10 @@ fn a_larger_worker_gets_more_copies() {
     });
 }
 
-fn metric(daemon: &Daemon, name: &str) -> u64 {
-    let metrics = http(daemon, "GET /metrics", &[], "").2;
-    let name = format!("ipfs_kit_scrub_{name}_total ");
-    metrics
-        .lines()
-        .find_map(|line| line.strip_prefix(&name)?.parse().ok())
-        .expect(&metrics)
+fn scrub_counter(daemon: &Daemon, name: &str) -> u64 {
+    daemon
+        .metric(&format!("ipfs_kit_scrub_{name}_total"))
+        .unwrap()
 }
 
 #[test]
@@ -107,29 +104,37 @@ fn the_scrub_repairs_a_copy_that_nobody_reads_within_its_rate() {
         ("IPFS_KIT_STORAGE_SCRUB_RATE", "300kB"),
     ];
     let worker = member(&master, "worker", "worker", &env);
+
     let bytes = Vec::from_iter((0..150_000u32).flat_map(u32::to_be_bytes));
     let cid = add(&worker, &bytes);
-    run(&worker, &format!("cluster pin add {cid}"));
+    worker.json_line(&format!("cluster pin add {cid}"));
     until("both have it", || {
         complete(&master, &cid, "peer").len() == 2
     });
+
     let segment = std::fs::File::options()
         .write(true)
         .open(worker.repo.join("blocks/00000001.seg"))
         .unwrap();
     segment.write_all_at(b"damage", 100_000).unwrap();
-    until("it is repaired", || metric(&worker, "repaired_blocks") == 1);
+    until("it is repaired", || {
+        scrub_counter(&worker, "repaired_blocks") == 1
+    });
+
     master.kill();
     assert_eq!(
         (
-            metric(&worker, "damaged_blocks"),
+            scrub_counter(&worker, "damaged_blocks"),
             worker.ok(&["--offline", "cat", &cid]) == bytes
         ),
         (1, true)
     );
     worker.ok(&["repo", "verify"]);
-    let passes = metric(&worker, "passes");
-    let hashed = metric(&worker, "bytes");
-    until("the pass ends", || metric(&worker, "passes") > passes);
+
+    let passes = scrub_counter(&worker, "passes");
+    let hashed = scrub_counter(&worker, "bytes");
+    until("the pass ends", || {
+        scrub_counter(&worker, "passes") > passes
+    });
     assert!(began.elapsed().as_secs_f64() >= 1.0 + hashed as f64 / 300_000.0);
 }

@@ -11,7 +11,7 @@ use super::{
     space::{data, worker},
     *,
 };
-use crate::common::{http, loudly, with_role, within};
+use crate::common::{http, loudly, until, with_role, within};
 
 /// The groups that get pins, each just enough to split.
 const SPLITTING: usize = 80;
@@ -24,7 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(240);
 /// The state of each pin's copy on each of its holders.
 type States = BTreeMap<String, BTreeMap<String, String>>;
 
-/// `None` while the master is too busy.
+/// The states of all copies; `None` while the master is too busy to answer.
 fn states(master: &Daemon) -> Option<States> {
     let page: Value =
         serde_json::from_str(&http(master, "GET /api/v0/cluster/status", &[], "").2).unwrap();
@@ -71,7 +71,7 @@ fn held_by(states: &States, peer: &str) -> BTreeSet<String> {
 }
 
 fn leaves(daemon: &Daemon, command: &[&str]) -> BTreeSet<String> {
-    let lines = String::from_utf8(daemon.ok(command)).unwrap();
+    let lines = daemon.text(command);
     lines
         .lines()
         .filter(|cid| cid.starts_with("bafk"))
@@ -89,11 +89,7 @@ fn kept_by(states: &States, member: &Daemon) -> BTreeSet<String> {
 }
 
 fn groups(master: &Daemon) -> usize {
-    let metrics = http(master, "GET /metrics", &[], "").2;
-    metrics
-        .lines()
-        .find_map(|line| line.strip_prefix("cluster_placement_groups ")?.parse().ok())
-        .unwrap_or(0)
+    master.metric("cluster_placement_groups").unwrap_or(0) as usize
 }
 
 /// Waits until the workers keep about equally many pins, and exactly those that the status names.
@@ -138,18 +134,15 @@ fn chunks() -> Vec<u8> {
 /// last runs `program`.
 fn before_split(folder: &Path, program: &str) -> (Daemon, Vec<Daemon>) {
     let master = founder(&folder.join("master"), &[]);
-    run(&master, "cluster config set pins.repair_delay 3600");
+    master.json_line("cluster config set pins.repair_delay 3600");
     let mut workers =
         Vec::from_iter((1..FEW_WORKERS).map(|n| worker(&master, &format!("worker{n}"), &[])));
 
-    let token = text(&run(&master, "cluster token create --role worker")["token"]);
-    let address = master.address();
     let start = Start {
-        join: Some((&address, &token, "worker")),
         program,
         ..Start::default()
     };
-    workers.push(Daemon::start(&folder.join("last"), &start));
+    workers.push(master.admit(&folder.join("last"), "worker", start));
 
     let file = folder.join("file");
     std::fs::write(&file, chunks()).unwrap();
@@ -162,7 +155,7 @@ fn before_split(folder: &Path, program: &str) -> (Daemon, Vec<Daemon>) {
         file.to_str().unwrap(),
     ]);
     let cids = Vec::from_iter(leaves(&master, &["refs", "-r", &text(&added["cid"])]));
-    run(&master, &format!("cluster pin add {}", cids.join(" ")));
+    master.json_line(&format!("cluster pin add {}", cids.join(" ")));
 
     let states = await_even(&master, &workers);
     until("the master has no copy", || {
@@ -213,13 +206,10 @@ fn groups_split_without_losing_a_copy_also_on_an_offline_member() {
     workers.push(Daemon::start(&offline, &Start::default()));
     let states = await_even(&master, &workers);
 
-    run(
-        &master,
-        &format!(
-            "cluster pin rm {}",
-            Vec::from_iter(states.keys().cloned()).join(" ")
-        ),
-    );
+    master.json_line(&format!(
+        "cluster pin rm {}",
+        Vec::from_iter(states.keys().cloned()).join(" ")
+    ));
     for worker in &workers {
         until("its copies are gone", || {
             kept_by(&states, worker).is_empty()
@@ -238,7 +228,7 @@ fn a_returning_member_keeps_its_former_share_of_a_split_group_while_that_lacks_c
     let returning = workers.pop().unwrap();
     let peer = returning.peer.clone();
     let repo = returning.kill();
-    run(&master, &format!("cluster drain {peer}"));
+    master.json_line(&format!("cluster drain {peer}"));
     let drained = await_even(&master, &workers);
 
     // The worker that has most of its former pins.
@@ -250,7 +240,7 @@ fn a_returning_member_keeps_its_former_share_of_a_split_group_while_that_lacks_c
     await_loss(&master, &lost_peer);
 
     let returning = Daemon::start(&repo, &Start::default());
-    run(&master, &format!("cluster undrain {peer}"));
+    master.json_line(&format!("cluster undrain {peer}"));
     let states = states_when(&master, "it has new shares", |states| {
         held_by(states, &peer)
             .iter()
@@ -274,6 +264,7 @@ fn a_released_worker_passes_on_groups_that_split_while_it_was_offline() {
             "SKIPPED: split groups on a released worker; tests/rigs/released.sh runs them",
         );
     };
+
     let folder = tempfile::tempdir().unwrap();
     let (master, mut workers) = before_split(folder.path(), &program);
     let repo = workers.pop().unwrap().kill();
@@ -288,7 +279,7 @@ fn a_released_worker_passes_on_groups_that_split_while_it_was_offline() {
             .any(|it| it["state"] == "lost")
     });
     assert_eq!(groups(&master), 256);
-    run(&master, "cluster config set pins.repair_delay 1");
+    master.json_line("cluster config set pins.repair_delay 1");
     workers.push(worker(&master, "ninth", &[]));
     until("the groups split", || groups(&master) == 256 + SPLITTING);
 
@@ -303,7 +294,7 @@ fn a_released_worker_passes_on_groups_that_split_while_it_was_offline() {
 
     // It takes copies again when the other workers are too few.
     for member in workers[1..].iter().chain([&master]) {
-        run(&master, &format!("cluster drain {}", member.peer));
+        master.json_line(&format!("cluster drain {}", member.peer));
     }
     await_even(&master, &[workers.swap_remove(0), released]);
 }
@@ -318,7 +309,7 @@ fn the_groups_of_a_full_member_move_to_members_with_room() {
     full.ok(&["pin", "add", &add(&full, data(0, 28))]);
 
     let cids = Vec::from_iter((1..=18).map(|seed| add(&master, data(seed, 1))));
-    run(&master, &format!("cluster pin add {}", cids.join(" ")));
+    master.json_line(&format!("cluster pin add {}", cids.join(" ")));
     let states = states_when(
         &master,
         "each pin has two holders, both with a copy",

@@ -2,6 +2,7 @@
 //! expiry.
 
 use super::*;
+use crate::common::ABSENT;
 
 #[test]
 fn a_list_of_cids_is_imported_and_an_empty_one_refused() {
@@ -25,12 +26,12 @@ fn a_list_of_cids_is_imported_and_an_empty_one_refused() {
         (&"a".repeat(5_000), "4096 bytes"),
     ] {
         std::fs::write(&file, content).unwrap();
-        assert!(refusal(&master, &command).contains(why), "{content}");
+        assert!(master.fails_line(&command).contains(why), "{content}");
     }
     assert!(listed(&master, "").is_empty());
 
     std::fs::write(&file, list).unwrap();
-    assert_eq!(run(&master, &command)["imported"], 2);
+    assert_eq!(master.json_line(&command)["imported"], 2);
     assert_eq!(listed(&master, "").len(), 2);
 }
 
@@ -38,22 +39,19 @@ fn a_list_of_cids_is_imported_and_an_empty_one_refused() {
 fn the_list_of_one_cluster_is_imported_into_another() {
     let folder = tempfile::tempdir().unwrap();
     let [old, new] = ["old", "new"].map(|name| founder(&folder.path().join(name), &[]));
-    run(
-        &old,
-        &format!(
-            "cluster pin add {} --name a --label k=v --expire-in 1h --copies 3",
-            inline(0)
-        ),
-    );
-    run(&old, &format!("cluster pin add {} --owner ci", inline(1)));
+    old.json_line(&format!(
+        "cluster pin add {} --name a --label k=v --expire-in 1h --copies 3",
+        inline(0)
+    ));
+    old.json_line(&format!("cluster pin add {} --owner ci", inline(1)));
 
     let file = folder.path().join("pins.json");
     std::fs::write(&file, old.ok(&["cluster", "pin", "ls", "--format", "json"])).unwrap();
-    let output = run(&new, &format!("cluster pin import {}", file.display()));
+    let output = new.json_line(&format!("cluster pin import {}", file.display()));
     assert_eq!([&output["imported"], &output["owned"]], [2, 1]);
 
     let [before, after] =
-        [&old, &new].map(|master| run(master, "cluster pin ls --name a")["pins"][0].clone());
+        [&old, &new].map(|master| master.json_line("cluster pin ls --name a")["pins"][0].clone());
     for key in ["cid", "labels", "expires_ms", "target"] {
         assert!(
             !after[key].is_null() && after[key] == before[key],

@@ -11,12 +11,13 @@ use super::{
     space::{data, pin, worker},
     *,
 };
+use crate::common::until;
 use crate::s3_server::Server;
 
 /// Archives all that a node has, and takes the packs out of the bucket.
 fn lose_packs(daemon: &Daemon, server: &Server) -> BTreeMap<String, Bytes> {
     add_tier(daemon, "cold", &server.url);
-    run(daemon, "tier archive --all");
+    daemon.json_line("tier archive --all");
 
     let mut packs = server.objects().clone();
     packs.retain(|name, _| name.ends_with(".car"));
@@ -29,7 +30,7 @@ fn reads(daemon: &Daemon, cid: &str) -> bool {
 }
 
 fn state(daemon: &Daemon, cid: &str) -> String {
-    text(&run(daemon, &format!("cluster pin status {cid}"))["copies"][0]["state"])
+    text(&daemon.json_line(&format!("cluster pin status {cid}"))["copies"][0]["state"])
 }
 
 #[test]
@@ -39,7 +40,9 @@ fn lost_copies_are_fetched_again() {
     let master = founder(&folder.path().join("master"), &[]);
     let worker = worker(&master, "worker", &[]);
     let cids = [add(&master, "one block"), add(&master, data(1, 1))];
-    cids.iter().for_each(|cid| pin(&master, cid, 2));
+    for cid in cids.iter() {
+        pin(&master, cid, 2);
+    }
 
     lose_packs(&worker, &server);
     assert!(!reads(&worker, &cids[0]));

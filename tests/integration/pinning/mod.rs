@@ -21,11 +21,9 @@ use std::{io::Write, path::Path};
 
 use serde_json::Value;
 
-use crate::common::{Daemon, Start, eventually};
+use crate::common::{Daemon, Start, text};
 
-/// A well-formed CID of a block that no peer stores.
-const ABSENT: &str = "QmYwAPJzv5CZsnA625s3Xf2nemtYgPpHdWEz79ojWnPbdG";
-
+/// Starts a daemon without joining or founding a cluster.
 fn lone(repo: &Path, env: &[(&str, &str)]) -> Daemon {
     Daemon::start(
         repo,
@@ -36,39 +34,23 @@ fn lone(repo: &Path, env: &[(&str, &str)]) -> Daemon {
     )
 }
 
+/// Starts the first master of a new cluster, and waits until the cluster has its tables.
 fn founder(repo: &Path, env: &[(&str, &str)]) -> Daemon {
     let master = lone(repo, env);
-    run(&master, "cluster init");
+    master.json_line("cluster init");
     master.status_when("the cluster has tables", |status| {
         status["feature_level"].as_u64() >= Some(5)
     });
     master
 }
 
+/// Starts a member whose repo is called `name`, beside the master's.
 fn member(master: &Daemon, name: &str, role: &str, env: &[(&str, &str)]) -> Daemon {
-    let token = text(&run(master, &format!("cluster token create --role {role}"))["token"]);
-    let address = master.address();
     let start = Start {
-        join: Some((&address, &token, role)),
         env: env.to_vec(),
         ..Start::default()
     };
-    Daemon::start(&master.repo.with_file_name(name), &start)
-}
-
-fn run(daemon: &Daemon, line: &str) -> Value {
-    daemon.json(&Vec::from_iter(line.split_whitespace()))
-}
-
-fn refusal(daemon: &Daemon, line: &str) -> String {
-    daemon.fails(&Vec::from_iter(line.split_whitespace()))
-}
-
-fn text(value: &Value) -> String {
-    value
-        .as_str()
-        .unwrap_or_else(|| panic!("{value} is no text"))
-        .to_owned()
+    master.admit(&master.repo.with_file_name(name), role, start)
 }
 
 /// One key of each object in a list.
@@ -101,9 +83,10 @@ fn inline(number: u16) -> String {
         .to_string()
 }
 
+/// The CIDs that `cluster pin ls` lists with these options.
 fn listed(daemon: &Daemon, options: &str) -> Vec<String> {
     column(
-        &run(daemon, &format!("cluster pin ls {options}"))["pins"],
+        &daemon.json_line(&format!("cluster pin ls {options}"))["pins"],
         "cid",
     )
 }
@@ -113,15 +96,7 @@ fn survives_gc(daemon: &Daemon, cid: &str) -> bool {
     daemon.run(&["--offline", "cat", cid]).status.success()
 }
 
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    eventually(what, || holds().then_some(()));
-}
-
+/// Creates an API token with the scope `pinning`.
 fn token(daemon: &Daemon, name_and_options: &str) -> String {
-    text(
-        &run(
-            daemon,
-            &format!("auth create {name_and_options} --scope pinning"),
-        )["token"],
-    )
+    text(&daemon.json_line(&format!("auth create {name_and_options} --scope pinning"))["token"])
 }

@@ -5,12 +5,10 @@ use std::os::unix::fs::PermissionsExt;
 use serde_json::json;
 
 use super::{service::Tenant, *};
+use crate::common::ABSENT;
 
 fn endpoint(server: &Daemon) -> String {
-    format!(
-        "http://127.0.0.1:{}/pinning/",
-        server.api.rsplit('/').next().unwrap()
-    )
+    format!("http://127.0.0.1:{}/pinning/", server.api_port())
 }
 
 #[test]
@@ -20,34 +18,31 @@ fn content_is_pinned_found_and_removed_at_a_service() {
     let key = token(&server, "ann --max-bytes 100");
     let url = endpoint(&server);
     let cid = add(&client, "kept elsewhere");
-    run(&client, &format!("pin remote service add good {url} {key}"));
-    run(
-        &client,
-        &format!("pin remote service add wrong {url} hunter2"),
-    );
+    client.json_line(&format!("pin remote service add good {url} {key}"));
+    client.json_line(&format!("pin remote service add wrong {url} hunter2"));
+
     for name in ["a&b", "c", "c"] {
-        let pin = run(
-            &client,
-            &format!("pin remote add --service good --name {name} {cid}"),
-        );
+        let pin = client.json_line(&format!(
+            "pin remote add --service good --name {name} {cid}"
+        ));
         assert_eq!(pin, json!({"cid": cid, "name": name, "status": "pinned"}));
     }
     assert!(survives_gc(&server, &cid));
+
     assert_eq!(
-        run(
-            &client,
-            &format!("pin remote add --service good --background {ABSENT}")
-        )["status"],
+        client.json_line(&format!(
+            "pin remote add --service good --background {ABSENT}"
+        ))["status"],
         "pinning"
     );
     assert_eq!(
         column(
-            &run(&client, "pin remote ls --service good --name a&b")["pins"],
+            &client.json_line("pin remote ls --service good --name a&b")["pins"],
             "name"
         ),
         ["a&b"]
     );
-    let locations = run(&client, &format!("meta locations {cid}"));
+    let locations = client.json_line(&format!("meta locations {cid}"));
     assert_eq!(
         locations["locations"][1],
         json!({"peer": "good", "source": "remote"})
@@ -68,11 +63,12 @@ fn content_is_pinned_found_and_removed_at_a_service() {
         ("ls --service wrong".into(), "UNAUTHORIZED"),
         ("rm --service good --name c".into(), "--force"),
     ] {
-        let error = refusal(&client, &format!("pin remote {line}"));
+        let error = client.fails_line(&format!("pin remote {line}"));
         assert!(error.contains(why), "{line}: {error}");
         printed += &error;
     }
-    let services = run(&client, "pin remote service ls --stat");
+
+    let services = client.json_line("pin remote service ls --stat");
     assert_eq!(services["services"][0]["pins"], json!([0, 1, 3, 1]));
     printed.extend([
         services.to_string(),
@@ -94,15 +90,17 @@ fn content_is_pinned_found_and_removed_at_a_service() {
         0
     );
 
-    run(&client, "pin remote rm --service good --name c --force");
+    client.json_line("pin remote rm --service good --name c --force");
     assert!(survives_gc(&server, &cid));
-    run(
-        &client,
-        &format!("pin remote rm --service good --cid {cid}"),
-    );
+    client.json_line(&format!("pin remote rm --service good --cid {cid}"));
     assert!(!survives_gc(&server, &cid));
+
     server.kill();
-    assert!(refusal(&client, "pin remote ls --service good").contains("unreachable"));
+    assert!(
+        client
+            .fails_line("pin remote ls --service good")
+            .contains("unreachable")
+    );
 }
 
 #[test]
@@ -112,21 +110,20 @@ fn a_long_list_is_read_in_pages_from_a_throttling_service() {
     let node = lone(folder.path(), &[]);
     let ann = Tenant(&node, token(&node, "ann"));
     let mut cids = Vec::from_iter((0..1_010).map(inline));
-    cids.iter()
-        .for_each(|cid| drop(ann.post("", json!({"cid": cid}))));
+    for cid in cids.iter() {
+        ann.post("", json!({"cid": cid}));
+    }
     cids.reverse();
-    run(&node, "auth revoke ann");
-    run(
-        &node,
-        &format!(
-            "pin remote service add own {} {}",
-            endpoint(&node),
-            token(&node, "ann --rate-limit 1")
-        ),
-    );
+
+    node.json_line("auth revoke ann");
+    node.json_line(&format!(
+        "pin remote service add own {} {}",
+        endpoint(&node),
+        token(&node, "ann --rate-limit 1")
+    ));
     assert_eq!(
         column(
-            &run(&node, "pin remote ls --service own --status pinning,pinned")["pins"],
+            &node.json_line("pin remote ls --service own --status pinning,pinned")["pins"],
             "cid"
         ),
         cids

@@ -6,7 +6,7 @@ use super::{
     space::{data, pin, worker},
     *,
 };
-use crate::common::within;
+use crate::common::{ABSENT, until, within};
 
 fn succeeds(daemon: &Daemon, line: &str) -> bool {
     daemon
@@ -18,7 +18,7 @@ fn succeeds(daemon: &Daemon, line: &str) -> bool {
 /// Waits until the member is ready, and has this reason for not being settled.
 fn await_reason(member: &Daemon, reason: &str) {
     until(reason, || {
-        refusal(member, "status --settled").contains(reason)
+        member.fails_line("status --settled").contains(reason)
     });
 }
 
@@ -28,6 +28,7 @@ fn restart(member: Daemon) -> Daemon {
     lone(&repo, &[])
 }
 
+/// The reasons why `cluster ok-to-stop` refuses.
 fn objections(daemon: &Daemon, arguments: &str) -> String {
     let output = daemon.run(&Vec::from_iter(
         format!("cluster ok-to-stop {arguments}").split_whitespace(),
@@ -44,16 +45,16 @@ fn a_replacement_settles_when_the_copies_are_back() {
     let staying = worker(&master, "staying", &[]);
     let replaced = worker(&master, "replaced", &[]);
     let cid = add(&staying, "two copies");
-    run(&master, &format!("cluster pin add {cid} {ABSENT}"));
+    master.json_line(&format!("cluster pin add {cid} {ABSENT}"));
     until("both workers have a copy", || {
-        run(&master, &format!("cluster pin status {cid}"))["complete"] == 2
+        master.json_line(&format!("cluster pin status {cid}"))["complete"] == 2
     });
     until("a pin that no one has is not awaited", || {
         succeeds(&staying, "status --settled")
     });
 
     // The leader still has the report of the killed worker.
-    let gone = replaced.peer.clone();
+    let stopped_peer = replaced.peer.clone();
     drop(replaced);
     let new = member(&master, "new", "worker", &[]);
     await_reason(&new, "pins lack copies");
@@ -67,7 +68,7 @@ fn a_replacement_settles_when_the_copies_are_back() {
     });
 
     until("the old worker is removed", || {
-        succeeds(&master, &format!("cluster remove {gone} --force"))
+        succeeds(&master, &format!("cluster remove {stopped_peer} --force"))
     });
     until("the new one settles", || succeeds(&new, "status --settled"));
     let holders = [&master, &staying, &new]
@@ -89,7 +90,7 @@ fn a_new_master_settles_when_all_voters_answer() {
         succeeds(&second, &format!("cluster ok-to-stop {}", first.peer))
     });
 
-    let gone = third.peer.clone();
+    let stopped_peer = third.peer.clone();
     until("the last one votes", || {
         succeeds(&third, "status --settled")
     });
@@ -99,7 +100,7 @@ fn a_new_master_settles_when_all_voters_answer() {
     await_reason(&new, "no vote yet");
 
     until("the old master is removed", || {
-        succeeds(&first, &format!("cluster remove {gone}"))
+        succeeds(&first, &format!("cluster remove {stopped_peer}"))
     });
     until("the new one settles", || succeeds(&new, "status --settled"));
     until("another can stop", || {
@@ -123,9 +124,13 @@ fn stopping_needs_one_copy_elsewhere_and_destroying_needs_all() {
     assert!(objections(&master, &format!("{} {}", first.peer, second.peer)).contains(&cid));
     assert!(objections(&master, &format!("{} --destroy", first.peer)).contains(&cid));
     assert!(objections(&first, &master.peer).contains("0 of 1 voting masters"));
-    assert!(refusal(&master, "cluster ok-to-stop nobody").contains("no member is called nobody"));
+    assert!(
+        master
+            .fails_line("cluster ok-to-stop nobody")
+            .contains("no member is called nobody")
+    );
 
-    run(&master, &format!("cluster drain {}", first.peer));
+    master.json_line(&format!("cluster drain {}", first.peer));
     until("its copy has moved", || {
         succeeds(
             &master,
@@ -135,10 +140,10 @@ fn stopping_needs_one_copy_elsewhere_and_destroying_needs_all() {
     assert!(succeeds(&master, &format!("--offline cat {cid}")));
 
     // A crash counts before the leader has missed a heartbeat.
-    let gone = second.peer.clone();
+    let stopped_peer = second.peer.clone();
     drop(second);
     assert!(objections(&master, &format!("{} {}", master.peer, first.peer)).contains(&cid));
-    assert!(objections(&master, &format!("{gone} --destroy")).contains(&cid));
+    assert!(objections(&master, &format!("{stopped_peer} --destroy")).contains(&cid));
 }
 
 #[test]
@@ -157,10 +162,10 @@ fn removed_masters_can_be_switched_off_at_once() {
     });
 
     for other in others {
-        run(&first, &format!("cluster remove {}", other.peer));
+        first.json_line(&format!("cluster remove {}", other.peer));
         drop(other);
     }
-    run(&first, "cluster config set tasks.per_author 77");
+    first.json_line("cluster config set tasks.per_author 77");
 }
 
 #[test]
@@ -169,16 +174,20 @@ fn the_source_of_a_pin_is_not_removed_before_the_first_copy() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
     let source = worker(&master, "source", &[]);
-    run(&master, &format!("cluster drain {}", source.peer));
-    run(&master, "cluster config set pins.copy_rate 64KiB");
+    master.json_line(&format!("cluster drain {}", source.peer));
+    master.json_line("cluster config set pins.copy_rate 64KiB");
     let cid = add(&source, data(1, 16));
-    run(&source, &format!("cluster pin add {cid}"));
+    source.json_line(&format!("cluster pin add {cid}"));
 
-    assert!(refusal(&master, &format!("cluster remove {}", source.peer)).contains(&cid));
+    assert!(
+        master
+            .fails_line(&format!("cluster remove {}", source.peer))
+            .contains(&cid)
+    );
     assert!(objections(&master, &format!("{} --destroy", source.peer)).contains("cluster pin rm"));
 
-    run(&master, &format!("cluster pin rm {cid}"));
-    run(&master, &format!("cluster remove {}", source.peer));
+    master.json_line(&format!("cluster pin rm {cid}"));
+    master.json_line(&format!("cluster remove {}", source.peer));
 }
 
 #[test]
@@ -195,8 +204,8 @@ fn a_damaged_copy_that_is_the_only_one_keeps_its_member() {
         &holder,
         Vec::from_iter((0..150_000u32).flat_map(u32::to_be_bytes)),
     );
-    let status = || run(&master, &format!("cluster pin status {cid}"));
-    run(&holder, &format!("cluster pin add {cid} --copies 1"));
+    let status = || master.json_line(&format!("cluster pin status {cid}"));
+    holder.json_line(&format!("cluster pin add {cid} --copies 1"));
     until("the worker has the copy", || status()["complete"] == 1);
 
     let segment = std::fs::File::options()
@@ -212,5 +221,9 @@ fn a_damaged_copy_that_is_the_only_one_keeps_its_member() {
     });
 
     assert!(objections(&master, &format!("{} --destroy", holder.peer)).contains(&cid));
-    assert!(refusal(&master, &format!("cluster remove {}", holder.peer)).contains(&cid));
+    assert!(
+        master
+            .fails_line(&format!("cluster remove {}", holder.peer))
+            .contains(&cid)
+    );
 }

@@ -3,16 +3,14 @@
 use serde_json::json;
 
 use super::*;
-use crate::common::http;
+use crate::common::{ABSENT, JSON, eventually, http, until};
 
+/// A user of the Pinning Service API: a daemon and a token.
 pub struct Tenant<'a>(pub &'a Daemon, pub String);
 
 impl Tenant<'_> {
     fn call(&self, method: &str, rest: &str, body: &Value) -> (u16, Value) {
-        let headers = [
-            ("Authorization", &*format!("Bearer {}", self.1)),
-            ("Content-Type", "application/json"),
-        ];
+        let headers = [("Authorization", &*format!("Bearer {}", self.1)), JSON];
         let body = if body.is_null() {
             String::new()
         } else {
@@ -35,7 +33,7 @@ impl Tenant<'_> {
         self.call("DELETE", path, &Value::Null).0
     }
 
-    /// Returns the path of the new request.
+    /// Creates or replaces a request; returns the path of the new one.
     pub fn post(&self, rest: &str, pin: Value) -> String {
         let (status, reply) = self.call("POST", rest, &pin);
         assert!(
@@ -59,6 +57,7 @@ fn tokens_have_their_own_pins_and_quotas(server: &Daemon, holder: &Daemon) {
         .map(|name| Tenant(server, token(server, name)));
     let [shared, other] = [1, 2].map(|byte| add(&source, [byte; 600]));
     let pin = |cid: &str| json!({"cid": cid, "origins": [source.address()]});
+
     let anns = ann.post("", pin(&shared));
     let bobs = bob.post("", pin(&shared));
     assert_eq!(ann.wait(&anns, "pinned")["info"]["dag_size"], "600");
@@ -129,7 +128,7 @@ fn a_lone_node_is_a_pinning_service() {
 fn a_cluster_is_a_pinning_service() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
-    run(&master, "cluster config set pins.target_copies 1");
+    master.json_line("cluster config set pins.target_copies 1");
     let worker = member(&master, "worker", "worker", &[]);
     tokens_have_their_own_pins_and_quotas(&worker, &worker);
 }
@@ -142,16 +141,22 @@ fn lists_filter_count_and_page_as_specified() {
     for n in 0..12 {
         ann.post(
             "",
-            json!({"cid": inline(n % 3), "name": format!("Pin{n}"), "meta": {"rest": format!("is {}", n % 2)}}),
+            json!({
+                "cid": inline(n % 3),
+                "name": format!("Pin{n}"),
+                "meta": {"rest": format!("is {}", n % 2)},
+            }),
         );
     }
     ann.post("", json!({"cid": ABSENT}));
     until("all are pinned", || ann.get("")["count"] == 12);
+
     let times = column(&ann.get("")["results"], "created");
     assert!(
         times.len() == 10 && times.is_sorted_by(|a, b| a > b),
         "{times:?}"
     );
+
     for (query, count) in [
         (&*format!("before={}", times[9]), 2),
         (&format!("before={}", times[9].replace('Z', "1Z")), 3),
@@ -167,6 +172,7 @@ fn lists_filter_count_and_page_as_specified() {
     ] {
         assert_eq!(ann.get(&format!("?{query}"))["count"], count, "{query}");
     }
+
     for query in [
         "limit=0",
         "limit=1001",
@@ -182,6 +188,7 @@ fn lists_filter_count_and_page_as_specified() {
             "{query}"
         );
     }
+
     for pin in [
         json!({}),
         json!({"cid": "x"}),
@@ -190,7 +197,8 @@ fn lists_filter_count_and_page_as_specified() {
     ] {
         assert_eq!(ann.call("POST", "", &pin).0, 400, "{pin}");
     }
-    run(&node, "auth revoke ann");
+
+    node.json_line("auth revoke ann");
     for tenant in [ann, Tenant(&node, "mistyped".into())] {
         assert_eq!(tenant.get("")["error"]["reason"], "UNAUTHORIZED");
     }
@@ -205,15 +213,18 @@ fn requests_outlast_a_crash_and_move_into_a_new_cluster() {
     let key = token(&node, "ann");
     let cid = add(&source, "fetched after the crash");
     let path = Tenant(&node, key.clone()).post("", json!({"cid": cid}));
+
     let node = lone(&node.kill(), &[]);
     source.ok(&["connect", &node.address()]);
     let ann = Tenant(&node, key);
     let before = ann.wait(&path, "pinned");
+
     source.kill();
-    run(&node, "cluster init");
+    node.json_line("cluster init");
     assert_eq!(ann.wait(&path, "pinned"), before);
     assert!(survives_gc(&node, &cid));
-    run(&node, &format!("cluster pin rm {cid} --owner pinning:ann"));
+
+    node.json_line(&format!("cluster pin rm {cid} --owner pinning:ann"));
     assert_eq!(ann.get("")["count"], 0);
     until("the content goes", || !survives_gc(&node, &cid));
 }
@@ -233,14 +244,22 @@ fn tokens_of_two_members_cannot_share_a_name() {
     assert!(text(&namesake.get("")["error"]["details"]).contains(&master.peer));
     assert_eq!(namesake.delete(&request), 403);
 
-    run(&worker, "auth revoke ann");
-    assert!(refusal(&worker, "auth create ann --scope pinning").contains("choose another name"));
+    worker.json_line("auth revoke ann");
+    assert!(
+        worker
+            .fails_line("auth create ann --scope pinning")
+            .contains("choose another name")
+    );
     assert_eq!(ann.get(&request)["pin"]["cid"], inline(1));
 
     // A member's own user becomes one of the cluster.
     let request = Tenant(&worker, token(&worker, "bob")).post("", json!({"cid": inline(2)}));
-    assert!(refusal(&master, "auth create bob --scope pinning --cluster").contains(&worker.peer));
-    run(&worker, "auth revoke bob");
+    assert!(
+        master
+            .fails_line("auth create bob --scope pinning --cluster")
+            .contains(&worker.peer)
+    );
+    worker.json_line("auth revoke bob");
     let bob = token(&master, "bob --cluster");
     for member in [&master, &worker] {
         assert_eq!(

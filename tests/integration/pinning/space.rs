@@ -3,13 +3,13 @@
 use serde_json::json;
 
 use super::{service::Tenant, *};
-use crate::common::binary;
+use crate::common::{ABSENT, binary, until};
 
 const MIB: u64 = 1 << 20;
 const SMALL: (&str, &str) = ("IPFS_KIT_STORAGE_MAX", "8MiB");
-const HASTY: (&str, &str) = ("IPFS_KIT_STORAGE_RECLAIM_AFTER", "1s");
+const QUICK_RECLAIM: (&str, &str) = ("IPFS_KIT_STORAGE_RECLAIM_AFTER", "1s");
 
-/// No two chunks are equal, also between seeds.
+/// Content in which no two chunks are equal, also between seeds.
 pub fn data(seed: u8, mebibytes: u64) -> Vec<u8> {
     (0..mebibytes as u8 * 4)
         .map(|chunk| [seed, chunk].repeat(128 << 10))
@@ -17,6 +17,7 @@ pub fn data(seed: u8, mebibytes: u64) -> Vec<u8> {
         .concat()
 }
 
+/// The bytes of a daemon's block segments.
 pub fn disk(daemon: &Daemon) -> u64 {
     let files = std::fs::read_dir(daemon.repo.join("blocks"))
         .unwrap()
@@ -37,14 +38,12 @@ fn has(daemon: &Daemon, cid: &str) -> bool {
 }
 
 pub fn pin(daemon: &Daemon, cid: &str, copies: u8) {
-    run(
-        daemon,
-        &format!(
-            "cluster pin add {cid} --copies {copies} --min-copies {copies} --wait --timeout 40s"
-        ),
-    );
+    daemon.json_line(&format!(
+        "cluster pin add {cid} --copies {copies} --min-copies {copies} --wait --timeout 40s"
+    ));
 }
 
+/// Starts a worker, and waits until the master lists it as alive.
 pub fn worker(master: &Daemon, name: &str, env: &[(&str, &str)]) -> Daemon {
     let worker = member(master, name, "worker", env);
     master.status_when("the worker is alive", |status| {
@@ -69,16 +68,16 @@ pub fn source(members: &[&Daemon]) -> Daemon {
 /// Returns when `member` has reclaimed something that was released after this call.
 pub fn await_reclaiming(member: &Daemon) {
     let cid = add(member, "a brief pin");
-    run(member, &format!("cluster pin add {cid}"));
-    run(member, &format!("cluster pin rm {cid}"));
+    member.json_line(&format!("cluster pin add {cid}"));
+    member.json_line(&format!("cluster pin rm {cid}"));
     until("the brief pin is reclaimed", || !has(member, &cid));
 }
 
 #[test]
 fn released_copies_and_uploads_go_and_users_content_stays() {
     let folder = tempfile::tempdir().unwrap();
-    let master = founder(&folder.path().join("master"), &[HASTY]);
-    let worker = worker(&master, "worker", &[HASTY]);
+    let master = founder(&folder.path().join("master"), &[QUICK_RECLAIM]);
+    let worker = worker(&master, "worker", &[QUICK_RECLAIM]);
 
     // A file that shares blocks, and two that are blocks of the pin.
     let bytes = data(1, 4);
@@ -94,7 +93,7 @@ fn released_copies_and_uploads_go_and_users_content_stays() {
     until("the upload goes", || disk(&master) < MIB);
     assert!(has(&worker, &cid) && has(&master, &fetched));
 
-    run(&master, &format!("cluster pin rm {cid}"));
+    master.json_line(&format!("cluster pin rm {cid}"));
     until("the copy goes", || disk(&worker) < 2 * MIB);
     assert!(own.iter().chain([&fetched]).all(|cid| has(&worker, cid)));
 }
@@ -121,7 +120,7 @@ fn a_removed_pin_makes_way_for_the_next() {
     for seed in 0..3 {
         let cid = add(&source, data(seed, 6));
         pin(&master, &cid, 1);
-        run(&master, &format!("cluster pin rm {cid}"));
+        master.json_line(&format!("cluster pin rm {cid}"));
     }
 }
 
@@ -135,13 +134,14 @@ fn a_pin_that_no_member_can_store_is_refused_unless_its_blocks_repeat() {
     let large = add(&source, data(1, 12));
     master.ok(&["block", "stat", &large]);
     assert!(
-        refusal(&master, &format!("cluster pin add {large}"))
+        master
+            .fails_line(&format!("cluster pin add {large}"))
             .contains("too large for this cluster")
     );
     assert!(listed(&master, "").is_empty());
 
     pin(&master, &add(&source, vec![0; 12 << 20]), 2);
-    run(&master, &format!("cluster pin add {ABSENT}"));
+    master.json_line(&format!("cluster pin add {ABSENT}"));
 }
 
 #[test]
@@ -151,13 +151,12 @@ fn an_oversized_pin_fills_no_holder_and_its_wait_fails() {
     let worker = worker(&master, "worker", &[SMALL]);
 
     let large = add(&master, data(1, 12));
-    let said = refusal(
-        &master,
-        &format!("cluster pin add {large} --copies 2 --min-copies 2 --wait --timeout 30s"),
-    );
+    let error = master.fails_line(&format!(
+        "cluster pin add {large} --copies 2 --min-copies 2 --wait --timeout 30s"
+    ));
     assert!(
-        said.contains("too few members have space") && said.contains("not enough space"),
-        "{said}"
+        error.contains("too few members have space") && error.contains("not enough space"),
+        "{error}"
     );
     assert!(disk(&worker) < 2 * MIB);
 
@@ -174,33 +173,28 @@ fn a_pin_that_hides_its_size_is_fetched_once_and_blocks_no_other() {
     let node = folder.path().join("node.json");
     let link = json!({"Hash": {"/": add(&source, data(1, 12))}, "Name": "small", "Tsize": 10});
     std::fs::write(&node, json!({"Links": [link]}).to_string()).unwrap();
-    let liar = String::from_utf8(source.ok(&[
+    let liar = source.text(&[
         "dag",
         "put",
         "--store-codec",
         "dag-pb",
         node.to_str().unwrap(),
-    ]))
-    .unwrap();
+    ]);
 
     assert!(
-        refusal(
-            &master,
-            &format!("cluster pin add {liar} --wait --timeout 30s")
-        )
-        .contains("storage.max")
+        master
+            .fails_line(&format!("cluster pin add {liar} --wait --timeout 30s"))
+            .contains("storage.max")
     );
+
     // Asking again does not make an upload of what was fetched.
     master.ok(&["cluster", "pin", "add", liar.trim()]);
     pin(&master, &add(&source, data(2, 3)), 1);
 
-    let said = refusal(
-        &master,
-        &format!("cluster pin add {liar} --wait --timeout 30s"),
-    );
+    let error = master.fails_line(&format!("cluster pin add {liar} --wait --timeout 30s"));
     assert!(
-        said.contains("not enough space") && disk(&master) < 5 * MIB,
-        "{said}"
+        error.contains("not enough space") && disk(&master) < 5 * MIB,
+        "{error}"
     );
 }
 
@@ -224,7 +218,7 @@ fn a_quota_refuses_before_the_content_is_fetched() {
 #[test]
 fn a_tenant_releases_only_what_its_requests_brought() {
     let folder = tempfile::tempdir().unwrap();
-    let server = lone(&folder.path().join("server"), &[HASTY]);
+    let server = lone(&folder.path().join("server"), &[QUICK_RECLAIM]);
     let source = source(&[&server]);
     let tenant = Tenant(&server, token(&server, "ann"));
 
@@ -243,19 +237,19 @@ fn a_tenant_releases_only_what_its_requests_brought() {
 #[test]
 fn an_upload_is_held_until_it_is_copied_or_unpinned() {
     let folder = tempfile::tempdir().unwrap();
-    let master = founder(&folder.path().join("master"), &[HASTY]);
+    let master = founder(&folder.path().join("master"), &[QUICK_RECLAIM]);
     let _worker = worker(&master, "worker", &[]);
-    run(&master, "cluster config set pins.copy_rate 100kB");
+    master.json_line("cluster config set pins.copy_rate 100kB");
 
     let cid = add(&master, data(1, 12));
-    run(&master, &format!("cluster pin add {cid} --copies 1"));
+    master.json_line(&format!("cluster pin add {cid} --copies 1"));
     assert!(survives_gc(&master, &cid));
 
-    run(&master, "cluster gc");
+    master.json_line("cluster gc");
     await_reclaiming(&master);
     assert!(has(&master, &cid));
 
-    run(&master, &format!("cluster pin rm {cid}"));
+    master.json_line(&format!("cluster pin rm {cid}"));
     until("the upload goes", || disk(&master) < MIB);
 }
 
@@ -264,27 +258,27 @@ fn an_upload_is_held_until_it_is_copied_or_unpinned() {
 fn a_partial_copy_goes_after_a_crash_while_another_pin_is_unavailable() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
-    let worker = worker(&master, "worker", &[HASTY]);
-    run(&master, "cluster config set pins.copy_rate 500kB");
+    let worker = worker(&master, "worker", &[QUICK_RECLAIM]);
+    master.json_line("cluster config set pins.copy_rate 500kB");
 
     let cid = add(&master, data(1, 12));
-    run(&master, &format!("cluster pin add {cid} {ABSENT}"));
+    master.json_line(&format!("cluster pin add {cid} {ABSENT}"));
     until("the copy has begun", || disk(&worker) > MIB);
     let repo = worker.kill();
-    run(&master, &format!("cluster pin rm {cid}"));
+    master.json_line(&format!("cluster pin rm {cid}"));
 
-    let worker = lone(&repo, &[HASTY]);
+    let worker = lone(&repo, &[QUICK_RECLAIM]);
     until("the partial copy goes", || disk(&worker) < MIB / 4);
 }
 
 #[test]
 fn the_fetched_input_of_a_task_goes() {
     let folder = tempfile::tempdir().unwrap();
-    let master = founder(&folder.path().join("master"), &[HASTY]);
-    let worker = worker(&master, "worker", &[HASTY]);
+    let master = founder(&folder.path().join("master"), &[QUICK_RECLAIM]);
+    let worker = worker(&master, "worker", &[QUICK_RECLAIM]);
 
     let input = add(&master, data(1, 2));
-    let task = run(&master, &format!("task submit hash {input} --wait"));
+    let task = master.json_line(&format!("task submit hash {input} --wait"));
     assert!(task.to_string().contains(&worker.peer), "{task}");
 
     until("the input goes", || disk(&worker) < MIB);
@@ -297,10 +291,10 @@ fn a_copy_that_restored_masters_have_forgotten_stays() {
     let folder = tempfile::tempdir().unwrap();
     let lost = founder(&folder.path().join("master"), &[]);
     let swarm = lost.swarm[0].clone();
-    let token = text(&run(&lost, "cluster token create --role worker")["token"]);
+    let token = lost.join_token("worker");
     let start = Start {
         join: Some((&swarm, &token, "worker")),
-        env: vec![HASTY],
+        env: vec![QUICK_RECLAIM],
         ..Start::default()
     };
     let worker = Daemon::start(&folder.path().join("worker"), &start);
@@ -332,7 +326,7 @@ fn a_copy_that_restored_masters_have_forgotten_stays() {
     pin(&master, &known, 2);
     await_reclaiming(&worker);
 
-    run(&master, &format!("cluster pin rm {known}"));
+    master.json_line(&format!("cluster pin rm {known}"));
     until("the removed pin goes", || !has(&worker, &known));
     assert!(has(&worker, &forgotten));
 }
@@ -346,8 +340,8 @@ fn cluster_gc_collects_on_all_members_and_names_those_that_it_cannot_reach() {
     pin(&master, &kept, 2);
 
     let garbage = [&master, &worker].map(|member| add(member, data(1, 2)));
-    assert!(refusal(&worker, "cluster gc").contains("master"));
-    let reply = run(&master, "cluster gc");
+    assert!(worker.fails_line("cluster gc").contains("master"));
+    let reply = master.json_line("cluster gc");
     assert_eq!(
         column(&reply["members"], "peer"),
         [master.peer.as_str(), worker.peer.as_str()]
@@ -375,14 +369,11 @@ fn an_update_that_only_its_uploader_can_store_is_undone() {
     let master = founder(&folder.path().join("master"), &[]);
     let _worker = worker(&master, "worker", &[SMALL]);
     let old = add(&master, "old");
-    run(
-        &master,
-        &format!("cluster pin add {old} --name site --wait"),
-    );
+    master.json_line(&format!("cluster pin add {old} --name site --wait"));
 
     let new = add(&master, data(1, 9));
-    run(&master, &format!("cluster pin update {old} {new} --wait"));
-    run(&master, &format!("cluster pin rm {new}"));
+    master.json_line(&format!("cluster pin update {old} {new} --wait"));
+    master.json_line(&format!("cluster pin rm {new}"));
 
     assert_eq!(listed(&master, "--name site"), [old]);
 }
@@ -390,20 +381,20 @@ fn an_update_that_only_its_uploader_can_store_is_undone() {
 #[test]
 fn the_local_input_of_a_removed_job_goes() {
     let folder = tempfile::tempdir().unwrap();
-    let master = founder(&folder.path().join("master"), &[HASTY]);
+    let master = founder(&folder.path().join("master"), &[QUICK_RECLAIM]);
     let input = tempfile::tempdir().unwrap();
     std::fs::write(input.path().join("a"), data(1, 2)).unwrap();
 
     let job = text(
-        &run(
-            &master,
-            &format!("job run hash --over {} --detach", input.path().display()),
-        )["id"],
+        &master.json_line(&format!(
+            "job run hash --over {} --detach",
+            input.path().display()
+        ))["id"],
     );
-    run(&master, &format!("job wait {job}"));
+    master.json_line(&format!("job wait {job}"));
     assert!(disk(&master) > 2 * MIB);
 
-    run(&master, &format!("job rm {job}"));
+    master.json_line(&format!("job rm {job}"));
     until("the input goes", || disk(&master) < MIB);
 }
 
@@ -411,17 +402,15 @@ fn the_local_input_of_a_removed_job_goes() {
 fn a_push_below_the_minimum_of_copies_moves_no_alias() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
-    run(&master, "cluster config set pins.min_copies 2");
+    master.json_line("cluster config set pins.min_copies 2");
     let weights = add(&master, "weights");
 
     assert!(
-        refusal(
-            &master,
-            &format!("model push net {weights} --alias production")
-        )
-        .contains("1 of the 2 copies")
+        master
+            .fails_line(&format!("model push net {weights} --alias production"))
+            .contains("1 of the 2 copies")
     );
-    assert_eq!(run(&master, "model ls")["versions"], json!([]));
+    assert_eq!(master.json_line("model ls")["versions"], json!([]));
 }
 
 #[test]
@@ -430,14 +419,11 @@ fn a_push_gets_its_copies_while_a_holder_is_away() {
     let folder = tempfile::tempdir().unwrap();
     let master = founder(&folder.path().join("master"), &[]);
     let [pusher, lost] = ["pusher", "lost"].map(|name| worker(&master, name, &[]));
-    run(
-        &pusher,
-        &format!("model push net {}", add(&pusher, "first")),
-    );
+    pusher.json_line(&format!("model push net {}", add(&pusher, "first")));
     lost.kill();
 
     let weights = add(&pusher, "second");
-    run(&pusher, &format!("model push net {weights}"));
+    pusher.json_line(&format!("model push net {weights}"));
 
     pusher.kill();
     assert!(survives_gc(&master, &weights));

@@ -7,14 +7,15 @@ use super::{
     space::{await_reclaiming, data, disk, source, worker},
     *,
 };
+use crate::common::{eventually, until};
 
 const MIB: u64 = 1 << 20;
-const HASTY: (&str, &str) = ("IPFS_KIT_STORAGE_RECLAIM_AFTER", "1s");
+const QUICK_RECLAIM: (&str, &str) = ("IPFS_KIT_STORAGE_RECLAIM_AFTER", "1s");
 /// Parts then have up to 2 MiB, and pins of more than 16 MiB are spread.
-const SMALL: &[(&str, &str)] = &[("IPFS_KIT_STORAGE_MAX", "32MiB"), HASTY];
+const SMALL: &[(&str, &str)] = &[("IPFS_KIT_STORAGE_MAX", "32MiB"), QUICK_RECLAIM];
 
 fn cluster(folder: &Path, workers: usize) -> (Daemon, Vec<Daemon>) {
-    let master = founder(&folder.join("master"), &[HASTY]);
+    let master = founder(&folder.join("master"), &[QUICK_RECLAIM]);
     let workers: Vec<Daemon> = (0..workers)
         .map(|number| worker(&master, &format!("w{number}"), SMALL))
         .collect();
@@ -27,7 +28,7 @@ pub fn await_capacities(master: &Daemon) {
         status["feature_level"].as_u64() >= Some(6)
     });
     until("all members have told their capacity", || {
-        run(master, "cluster usage")["members"]
+        master.json_line("cluster usage")["members"]
             .as_array()
             .unwrap()
             .iter()
@@ -43,9 +44,9 @@ fn write_folder(folder: &Path) -> Vec<String> {
         .collect();
     files.push(("deep/large".into(), data(99, 10)));
 
-    files
-        .iter()
-        .for_each(|(name, bytes)| std::fs::write(folder.join(name), bytes).unwrap());
+    for (name, bytes) in files.iter() {
+        std::fs::write(folder.join(name), bytes).unwrap();
+    }
     files.into_iter().map(|(name, _)| name).collect()
 }
 
@@ -56,7 +57,7 @@ fn add_folder(daemon: &Daemon, folder: &Path) -> String {
 
 fn status_with(master: &Daemon, cid: &str, copies: u64) -> Value {
     eventually(&format!("every part has {copies} copies"), || {
-        let status = run(master, &format!("cluster pin status {cid}"));
+        let status = master.json_line(&format!("cluster pin status {cid}"));
         (status["complete"] == copies && status["parts"].is_object()).then_some(status)
     })
 }
@@ -83,13 +84,13 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
     let names = write_folder(&files);
 
     let first = add_folder(&master, &files);
-    run(&master, &format!("cluster pin add {first}"));
+    master.json_line(&format!("cluster pin add {first}"));
     assert!(status_with(&master, &first, 2)["parts"]["total"].as_u64() > Some(20));
     assert_eq!(
         [listed(&master, ""), listed(&master, "--state pinned")],
         [[first.clone()], [first.clone()]]
     );
-    let usage = run(&master, "cluster usage")["owners"][0].clone();
+    let usage = master.json_line("cluster usage")["owners"][0].clone();
     assert_eq!(
         (
             usage["roots"].as_u64(),
@@ -99,15 +100,18 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
     );
 
     // A file is kept by the pin, and cannot be taken from it.
-    let inner = text(&run(&master, &format!("files stat /ipfs/{first}/deep/large"))["cid"]);
+    let inner = text(&master.json_line(&format!("files stat /ipfs/{first}/deep/large"))["cid"]);
     assert_eq!(
-        column(&run(&master, &format!("why {inner}"))["cluster"], "inside"),
+        column(
+            &master.json_line(&format!("why {inner}"))["cluster"],
+            "inside"
+        ),
         [first.as_str()]
     );
-    let small = text(&run(&master, &format!("files stat /ipfs/{first}/f03"))["cid"]);
+    let small = text(&master.json_line(&format!("files stat /ipfs/{first}/f03"))["cid"]);
     until("`why` names the holders of a file's own part", || {
         let named = column(
-            &run(&master, &format!("why {small}"))["cluster"][0]["copies"],
+            &master.json_line(&format!("why {small}"))["cluster"][0]["copies"],
             "peer",
         );
         let holders = workers.iter().filter(|worker| named.contains(&worker.peer));
@@ -118,18 +122,16 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
     });
     master.run(&["cluster", "pin", "rm", &inner]);
     assert!(
-        refusal(
-            &master,
-            &format!("cluster pin rm --owner part-of:{first} --all")
-        )
-        .contains("follow its pins")
+        master
+            .fails_line(&format!("cluster pin rm --owner part-of:{first} --all"))
+            .contains("change or remove its pins instead")
     );
 
     std::fs::write(files.join("f07"), data(50, 1)).unwrap();
     let second = add_folder(&master, &files);
-    run(&master, &format!("cluster pin add {second}"));
+    master.json_line(&format!("cluster pin add {second}"));
     status_with(&master, &second, 2);
-    let members = run(&master, "cluster usage")["members"].clone();
+    let members = master.json_line("cluster usage")["members"].clone();
     let copied: u64 = members
         .as_array()
         .unwrap()
@@ -137,7 +139,7 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
         .map(|member| member["bytes"].as_u64().unwrap())
         .sum();
     assert!(copied < 80 * MIB, "{copied}");
-    run(&master, &format!("cluster pin rm {first}"));
+    master.json_line(&format!("cluster pin rm {first}"));
     until("the uploads go", || disk(&master) < 8 * MIB);
 
     workers.sort_by_key(disk);
@@ -165,9 +167,9 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
         status.to_string().contains("1 pin")
     });
 
-    run(&master, &format!("cluster remove {peer} --force"));
+    master.json_line(&format!("cluster remove {peer} --force"));
     status_with(&master, &second, 2);
-    run(&master, "cluster gc");
+    master.json_line("cluster gc");
     workers.push(master);
     let reader = reader(&workers);
     for name in &names {
@@ -178,7 +180,7 @@ fn versions_share_their_parts_and_outlast_a_lost_worker() {
         );
     }
 
-    run(&workers[0], &format!("cluster pin rm {second}"));
+    workers[0].json_line(&format!("cluster pin rm {second}"));
     until("the space returns", || used(&workers) < 2 * MIB);
 }
 
@@ -197,16 +199,15 @@ fn a_pin_that_hides_its_size_is_cut_when_it_outgrows_its_bound() {
         .map(|link| json!({"Hash": link, "Name": "", "Tsize": 1}))
         .collect();
     std::fs::write(&node, json!({"Links": hidden}).to_string()).unwrap();
-    let root = String::from_utf8(master.ok(&[
+    let root = master.text(&[
         "dag",
         "put",
         "--store-codec",
         "dag-pb",
         node.to_str().unwrap(),
-    ]))
-    .unwrap();
+    ]);
 
-    run(&master, &format!("cluster pin add {root} --copies 1"));
+    master.json_line(&format!("cluster pin add {root} --copies 1"));
     assert!(status_with(&master, &root, 1)["parts"]["members"].as_u64() > Some(1));
 
     master.stop();
@@ -218,18 +219,20 @@ fn a_pin_that_hides_its_size_is_cut_when_it_outgrows_its_bound() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn a_whole_copy_stays_until_the_parts_that_replace_it_are_copied() {
     let folder = tempfile::tempdir().unwrap();
-    let master = founder(&folder.path().join("master"), &[HASTY]);
-    run(&master, "cluster config set pins.target_copies 1");
+    let master = founder(&folder.path().join("master"), &[QUICK_RECLAIM]);
+    master.json_line("cluster config set pins.target_copies 1");
     let bytes = data(1, 36);
     let cid = add(&master, &bytes);
-    assert!(run(&master, &format!("cluster pin add {cid} --wait"))["pins"][0]["parts"].is_null());
+    assert!(
+        master.json_line(&format!("cluster pin add {cid} --wait"))["pins"][0]["parts"].is_null()
+    );
 
     let workers: Vec<Daemon> = (0..3)
         .map(|number| worker(&master, &format!("w{number}"), SMALL))
         .collect();
     until("the workers have taken the pin over", || {
         master.ok(&["repo", "gc"]);
-        let status = run(&master, &format!("cluster pin status {cid}"));
+        let status = master.json_line(&format!("cluster pin status {cid}"));
         assert!(status["complete"] != 0, "{status}");
         status["parts"].is_object() && disk(&master) < 8 * MIB
     });
@@ -265,7 +268,7 @@ fn push_dataset(master: &Daemon, files: &Path) -> Value {
     for (number, chunk) in data(1, 20).chunks(256 << 10).enumerate() {
         std::fs::write(files.join(number.to_string()), chunk).unwrap();
     }
-    run(master, &format!("dataset push big {}", files.display()))
+    master.json_line(&format!("dataset push big {}", files.display()))
 }
 
 #[test]
@@ -273,7 +276,7 @@ fn push_dataset(master: &Daemon, files: &Path) -> Value {
 fn parts_that_move_while_others_are_lost_leave_nothing_behind() {
     let folder = tempfile::tempdir().unwrap();
     let (master, mut workers) = cluster(folder.path(), 2);
-    run(&master, "cluster config set pins.target_copies 1");
+    master.json_line("cluster config set pins.target_copies 1");
     let version = push_dataset(&master, &folder.path().join("files"));
     let root = text(&version["cid"]);
     until("the upload goes", || disk(&master) < 2 * MIB);
@@ -288,18 +291,18 @@ fn parts_that_move_while_others_are_lost_leave_nothing_behind() {
     let lost = workers.pop().unwrap();
     let peer = lost.peer.clone();
     lost.kill();
-    run(&master, &format!("cluster remove {peer} --force"));
+    master.json_line(&format!("cluster remove {peer} --force"));
 
-    let copies = || run(&master, "cluster usage")["members"][1]["roots"].as_u64();
+    let copies = || master.json_line("cluster usage")["members"][1]["roots"].as_u64();
     let before = copies();
     let others = ["x", "y"].map(|name| worker(&master, name, SMALL));
-    run(&master, &format!("cluster drain {}", workers[0].peer));
+    master.json_line(&format!("cluster drain {}", workers[0].peer));
     until("parts have moved", || {
         copies() < before && used(&others) > 2 * MIB
     });
     await_reclaiming(&workers[0]);
 
-    run(&master, "dataset rm big@1");
+    master.json_line("dataset rm big@1");
     until("the space returns", || used(&workers) + used(&others) < MIB);
 }
 
@@ -310,15 +313,15 @@ fn a_version_follows_its_workers_into_a_new_cluster() {
     let (master, workers) = cluster(folder.path(), 3);
     let id = text(&push_dataset(&master, &folder.path().join("files"))["id"]);
     status_with(&master, &id, 2);
-    workers
-        .iter()
-        .for_each(|worker| drop(run(worker, "dataset log big")));
+    for worker in workers.iter() {
+        worker.json_line("dataset log big");
+    }
     master.kill();
 
     let master = founder(&folder.path().join("new"), &[]);
     let mut returned = Vec::new();
     for (number, old) in workers.into_iter().enumerate() {
-        run(&old, "cluster leave --force");
+        old.json_line("cluster leave --force");
         old.stop();
         returned.push(worker(&master, &format!("w{number}"), &[]));
     }
@@ -326,13 +329,10 @@ fn a_version_follows_its_workers_into_a_new_cluster() {
     until("the version is back", || {
         master.run(&["dataset", "log", "big"]).status.success()
     });
-    run(
-        &master,
-        &format!(
-            "dataset pull big -o {}",
-            folder.path().join("pulled").display()
-        ),
-    );
+    master.json_line(&format!(
+        "dataset pull big -o {}",
+        folder.path().join("pulled").display()
+    ));
     assert_eq!(
         std::fs::read_dir(folder.path().join("pulled"))
             .unwrap()

@@ -9,7 +9,7 @@ use super::{
     *,
 };
 use crate::{
-    common::binary,
+    common::{binary, until},
     incremental::{
         noise,
         observe::{Proxy, Reads, settle},
@@ -29,14 +29,14 @@ struct Site {
 }
 
 impl Site {
-    /// With `count` files of `bytes` each, which are named by their numbers.
+    /// A site with `count` files of `bytes` each, which are named by their numbers.
     fn new(count: u64, bytes: u64) -> Site {
         let folder = tempfile::tempdir().unwrap();
         let files = folder.path().join("files");
         fs::create_dir(&files).unwrap();
-        (0..count).for_each(|seed| {
-            fs::write(files.join(seed.to_string()), noise(seed, bytes as usize)).unwrap()
-        });
+        for seed in 0..count {
+            fs::write(files.join(seed.to_string()), noise(seed, bytes as usize)).unwrap();
+        }
 
         let master = founder(
             &folder.path().join("master"),
@@ -75,13 +75,14 @@ impl Site {
     /// Returns the CID, and everything that was printed.
     fn upload(&self, line: &str) -> Result<(String, String), String> {
         let out = self.command(line).output().unwrap();
-        let said = String::from_utf8_lossy(&[&out.stdout[..], &out.stderr].concat()).into_owned();
+        let printed =
+            String::from_utf8_lossy(&[&out.stdout[..], &out.stderr].concat()).into_owned();
         if !out.status.success() {
-            return Err(said);
+            return Err(printed);
         }
         Ok((
             text(&serde_json::from_slice::<Value>(&out.stdout).unwrap()["cid"]),
-            said,
+            printed,
         ))
     }
 
@@ -96,7 +97,7 @@ impl Site {
     /// Changes the file `7` after the master has dropped everything, and pushes again.
     fn assert_second_day(&self) {
         until("the master drops the upload", || {
-            run(&self.master, "cluster gc");
+            self.master.json_line("cluster gc");
             disk(&self.master) < MIB
         });
         fs::write(self.files.join("7"), noise(1 << 20, 100_000)).unwrap();
@@ -107,8 +108,8 @@ impl Site {
         assert_eq!(reads.names(), "7");
         assert!(self.proxy.take_sent() < 200_000);
 
-        run(&self.master, "dataset rm pets@1");
-        run(&self.master, "cluster gc");
+        self.master.json_line("dataset rm pets@1");
+        self.master.json_line("cluster gc");
         self.assert_kept(&cid, "-r files");
     }
 
@@ -118,7 +119,7 @@ impl Site {
 
     fn await_empty(&self) {
         until("the space returns", || {
-            run(&self.master, "cluster gc");
+            self.master.json_line("cluster gc");
             self.used() < 2 * MIB
         });
     }
@@ -133,7 +134,7 @@ fn a_large_folder_is_pushed_and_its_next_version_costs_one_file() {
     assert!(site.workers.iter().map(disk).sum::<u64>() < 130 * MIB);
 
     site.assert_second_day();
-    run(&site.master, "dataset rm pets --all");
+    site.master.json_line("dataset rm pets --all");
     site.await_empty();
 }
 
@@ -158,19 +159,19 @@ fn one_large_file_continues_after_an_interruption() {
     site.proxy.resume();
 
     assert!(!listed(&site.master, &format!("{LEASES} --expires-within 25h")).is_empty());
-    run(&site.master, "cluster gc");
+    site.master.json_line("cluster gc");
 
-    let (cid, said) = site.upload("cluster-add files/0").unwrap();
-    assert!(said.contains("only the cluster pins it"), "{said}");
+    let (cid, printed) = site.upload("cluster-add files/0").unwrap();
+    assert!(printed.contains("only the cluster pins it"), "{printed}");
     assert!(site.proxy.take_sent() < 26 * MIB);
     assert!(listed(&site.master, LEASES).is_empty());
     assert_eq!(
-        run(&site.master, &format!("cluster pin status {cid}"))["complete"],
+        site.master.json_line(&format!("cluster pin status {cid}"))["complete"],
         2
     );
     site.assert_kept(&cid, "files/0");
 
-    run(&site.master, &format!("cluster pin rm {cid}"));
+    site.master.json_line(&format!("cluster pin rm {cid}"));
     site.await_empty();
 }
 
@@ -181,10 +182,10 @@ fn a_sharded_folder_passes_while_a_worker_is_down() {
     site.workers.pop().unwrap().kill();
 
     let arguments = "-r --max-directory-links 16 --max-hamt-fanout 8 files";
-    let (cid, said) = site
+    let (cid, printed) = site
         .upload(&format!("add --copies 4 --min-copies 2 {arguments}"))
         .unwrap();
-    assert!(said.contains("of 4 copies"), "{said}");
+    assert!(printed.contains("of 4 copies"), "{printed}");
     site.assert_kept(&cid, arguments);
 }
 
@@ -192,24 +193,24 @@ fn a_sharded_folder_passes_while_a_worker_is_down() {
 #[ignore = "slow; .ci/run daemons runs it"]
 fn what_the_cluster_cannot_keep_is_refused_and_its_parts_can_be_removed() {
     let mut site = Site::new(1, 40 * MIB);
-    let said = site.upload("add --copies 6 files/0").unwrap_err();
-    assert!(said.contains("too large for this cluster"), "{said}");
+    let error = site.upload("add --copies 6 files/0").unwrap_err();
+    assert!(error.contains("too large for this cluster"), "{error}");
     assert!(site.proxy.take_sent() < MIB);
 
     site.workers.truncate(1);
-    let said = site
+    let error = site
         .upload("add --copies 3 --min-copies 3 files/0")
         .unwrap_err();
-    assert!(said.contains("of the 3 copies that it needs"), "{said}");
+    assert!(error.contains("of the 3 copies that it needs"), "{error}");
     assert!(!listed(&site.master, LEASES).is_empty());
 
-    let advice = said
-        .rsplit("'ipfs-kit ")
+    let advice = error
+        .rsplit("`ipfs-kit ")
         .next()
         .unwrap()
-        .split('\'')
+        .split('`')
         .next()
         .unwrap();
-    run(&site.master, advice);
+    site.master.json_line(advice);
     assert!(listed(&site.master, "").is_empty());
 }

@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{alone, files, join, note_is_stored, pulled_note, references};
-use crate::common::{Cluster, Daemon, FORM, WAIT_TIMEOUT, binary, eventually, form, http, within};
+use crate::common::{Cluster, Daemon, FORM, WAIT_TIMEOUT, binary, form, http, until, within};
 
 fn cluster_pins(member: &Daemon) -> usize {
     member.json(&["cluster", "pin", "ls"])["pins"]
@@ -215,12 +215,9 @@ fn removes_versions(pusher: &Daemon, remover: &Daemon, name: &str, files: &str) 
 
     remover.ok(&["model", "rm", name, "--all"]);
     assert_eq!(pusher.json(&["model", "ls"])["versions"], json!([]));
-    eventually("files and records are gone", || {
+    until("files and records are gone", || {
         let records = remover.json(&["meta", "query", "version>0"])["records"].take();
-        (records == json!([])
-            && !note_is_stored(pusher, &first)
-            && !note_is_stored(remover, &first))
-        .then_some(())
+        records == json!([]) && !note_is_stored(pusher, &first) && !note_is_stored(remover, &first)
     });
 }
 
@@ -306,9 +303,7 @@ fn lone_nodes_bring_their_versions_into_a_cluster() {
     master.ok(&["cluster", "init"]);
     assert_eq!(references(&master, "net"), ["model:net@1"]);
     let worker = join(folder.path(), "worker", &master, "");
-    eventually("the master has a copy", || {
-        note_is_stored(&master, &twin).then_some(())
-    });
+    until("the master has a copy", || note_is_stored(&master, &twin));
 
     let id = twin["id"].as_str().unwrap();
     for member in [&master, &worker] {
@@ -355,9 +350,7 @@ fn an_interrupted_push_leaves_no_version_and_no_hold() {
         &files(folder.path(), "one"),
     ]);
     let mut push = push.stderr(Stdio::null()).spawn().unwrap();
-    eventually("the push has its hold", || {
-        (cluster_pins(master) == 1).then_some(())
-    });
+    until("the push has its hold", || cluster_pins(master) == 1);
     pusher.kill();
     cluster.workers[0].signal(Signal::CONT);
 
@@ -399,8 +392,8 @@ fn a_worker_returns_what_a_restored_cluster_has_lost() {
     assert!(restore.output().unwrap().status.success());
     let master = alone(folder.path(), "restored");
     let worker = join(folder.path(), "worker", &master, "");
-    eventually("the history is whole again", || {
-        (master.json(&["model", "log", "net"]) == before).then_some(())
+    until("the history is whole again", || {
+        master.json(&["model", "log", "net"]) == before
     });
     assert_eq!(cluster_pins(&master), 5);
     assert_eq!(

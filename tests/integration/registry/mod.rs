@@ -8,7 +8,7 @@ use std::{fs, path::Path};
 
 use serde_json::{Value, json};
 
-use crate::common::{Cluster, Daemon, Start, eventually, http};
+use crate::common::{Cluster, Daemon, JSON, Start, binary, eventually, http, until};
 
 /// A folder with a large file that never changes, and a note.
 fn files(parent: &Path, note: &str) -> String {
@@ -41,17 +41,11 @@ fn alone(parent: &Path, name: &str) -> Daemon {
 
 /// Starts a worker of the built binary, or of another `program`.
 fn join(parent: &Path, name: &str, master: &Daemon, program: &str) -> Daemon {
-    let token = master.json(&["cluster", "token", "create", "--role", "worker"]);
-    let address = master.address();
-    let join = Some((address.as_str(), token["token"].as_str().unwrap(), "worker"));
-    let worker = Daemon::start(
-        &parent.join(name),
-        &Start {
-            join,
-            program,
-            ..Start::default()
-        },
-    );
+    let start = Start {
+        program,
+        ..Start::default()
+    };
+    let worker = master.admit(&parent.join(name), "worker", start);
 
     master.status_when("the worker is alive", |status| {
         status["members"]
@@ -92,11 +86,13 @@ fn versions_share_files_and_outlast_a_collection_and_a_kill() {
     let daemon = alone(folder.path(), "repo");
     let one = files(folder.path(), "one");
     let two = files(folder.path(), "two");
+
     let data = daemon.json(&["dataset", "push", "net", &format!("{one}/note")]);
     assert_eq!(
         daemon.ok(&["cat", &format!("{}/note", data["cid"].as_str().unwrap())]),
         b"one"
     );
+
     let push = [
         "model",
         "push",
@@ -147,6 +143,7 @@ fn versions_share_files_and_outlast_a_collection_and_a_kill() {
         "the note, its folder and the manifest"
     );
     assert!(!daemon.ok(&["model", "log", "net"]).contains(&0x1b));
+
     assert_eq!(
         daemon.json(&["model", "push", "Net", first["cid"].as_str().unwrap()])["version"],
         1
@@ -160,6 +157,7 @@ fn versions_share_files_and_outlast_a_collection_and_a_kill() {
         ["net", "model:net@1", "net@best"].map(|name| pulled_note(&daemon, name)),
         ["two", "one", "one"]
     );
+
     let listed = daemon.json(&["model", "ls"])["versions"].take();
     assert_eq!(
         Vec::from_iter(
@@ -171,6 +169,7 @@ fn versions_share_files_and_outlast_a_collection_and_a_kill() {
         ),
         ["model:Net@1", "model:net@2"]
     );
+
     daemon.ok(&["model", "tag", "net", "best", "--remove"]);
     assert_eq!(
         daemon.json(&["model", "log", "net"])["moves"]
@@ -183,10 +182,10 @@ fn versions_share_files_and_outlast_a_collection_and_a_kill() {
     for (args, why) in [
         (&["pull", "net@best"][..], "no such alias"),
         (&["pull", "net@3"], "no such version"),
-        (&["pull", "net", "-o", &one], "must not mix"),
+        (&["pull", "net", "-o", &one], "exists and is not empty"),
         (&["log", "other"], "there is no model 'other'"),
-        (&["log", "../n*"], "is no name"),
-        (&["push", "net", &one, "--from", "net"], "is no source"),
+        (&["log", "../n*"], "invalid name"),
+        (&["push", "net", &one, "--from", "net"], "invalid source"),
     ] {
         let error = daemon.fails(&[&["model"], args].concat());
         assert!(error.contains(why), "{args:?}: {error}");
@@ -199,6 +198,7 @@ fn other_members_continue_a_history_and_keep_its_files() {
     let mut cluster = Cluster::start(1, 1);
     let master = &cluster.masters[0];
     let worker = cluster.workers.remove(0);
+
     let first = worker.json(&[
         "model",
         "push",
@@ -207,15 +207,16 @@ fn other_members_continue_a_history_and_keep_its_files() {
         "--alias",
         "best",
     ]);
-    eventually("the master has the record and a copy", || {
+    until("the master has the record and a copy", || {
         let copies = master.json(&["cluster", "pin", "status", first["id"].as_str().unwrap()]);
-        (copies["complete"] == 2 && master.run(&["model", "log", "acme/net"]).status.success())
-            .then_some(())
+        copies["complete"] == 2 && master.run(&["model", "log", "acme/net"]).status.success()
     });
+
     assert_eq!(
         master.json(&["model", "push", "acme/net", &files(folder.path(), "two")])["version"],
         2
     );
+
     worker.kill();
     master.ok(&["repo", "gc"]);
     eventually("the leecher has the alias", || {
@@ -227,7 +228,7 @@ fn other_members_continue_a_history_and_keep_its_files() {
         cluster
             .leecher
             .fails(&["model", "tag", "acme/net", "mine"])
-            .contains("a leecher only reads")
+            .contains("a leecher can only read")
     );
 }
 
@@ -278,8 +279,8 @@ fn a_push_names_the_files_that_it_leaves_out() {
     fs::write(format!("{one}/deep/.zarray"), "{}").unwrap();
     fs::write(format!("{one}/deep/.env"), "").unwrap();
 
-    let said = daemon.run(&["dataset", "push", "grid", &one]).stderr;
-    assert!(String::from_utf8_lossy(&said).contains("left out hidden files: deep/.env;"));
+    let printed = daemon.run(&["dataset", "push", "grid", &one]).stderr;
+    assert!(String::from_utf8_lossy(&printed).contains("left out hidden files: deep/.env;"));
     let pulled = folder.path().join("pulled");
     daemon.ok(&["dataset", "pull", "grid", "-o", pulled.to_str().unwrap()]);
     assert!(pulled.join("deep/.zarray").exists() && !pulled.join("deep/.env").exists());
@@ -297,7 +298,7 @@ fn a_lone_node_gives_no_number_twice() {
 
     let mut numbers = std::thread::scope(|scope| {
         let pushes = ["a", "b", "c", "d"].map(|message| {
-            let mut push = crate::common::binary();
+            let mut push = binary();
             push.args([
                 "--api-url",
                 &here.api,
@@ -326,6 +327,7 @@ fn samples_are_listed_and_read_together() {
     let daemon = alone(folder.path(), "repo");
     let one = files(folder.path(), "one");
     let root = daemon.json(&["add", "-r", &one])["cid"].take();
+
     let (_, _, page) = http(
         &daemon,
         &format!("GET /api/v2/samples?arg={}", root.as_str().unwrap()),
@@ -338,14 +340,10 @@ fn samples_are_listed_and_read_together() {
         (&page["paths"], &page["sizes"]),
         (&json!(["note", "deep/weights"]), &json!([3, large.len()]))
     );
+
     let read = |cids: Value| {
         let body = json!({"root": root, "cids": cids}).to_string();
-        http(
-            &daemon,
-            "POST /api/v2/samples/read",
-            &[("Content-Type", "application/json")],
-            body,
-        )
+        http(&daemon, "POST /api/v2/samples/read", &[JSON], body)
     };
     let cids = &page["cids"];
     assert!(
@@ -368,6 +366,7 @@ fn queries_take_numbers_with_exponents() {
         "--property",
         "steps=1000",
     ]);
+
     for (query, count) in [
         ("rate<2e-05", 1),
         ("rate>2E-5", 0),

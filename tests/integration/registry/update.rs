@@ -53,7 +53,7 @@ impl Setup {
         tree(&self.source)
     }
 
-    /// By its CID, since a push of the folder would follow links.
+    /// Pushes the source by its CID, since a push of the folder would follow links.
     fn push(&self, options: &[&str]) {
         let added = self.daemon.json(
             &[
@@ -178,12 +178,12 @@ fn local_changes_stop_it_and_other_files_stay() {
         let time = path.metadata().unwrap().modified().unwrap();
         fs::write(&path, "x").unwrap();
         File::open(&path).unwrap().set_modified(time).unwrap();
-        setup.assert_refused("d@2", &format!("local changes: {name}."));
+        setup.assert_refused("d@2", &format!("local changes: {name};"));
         fs::write(&path, "1").unwrap();
     }
     for (name, conflict) in [("new", "new"), ("becomes/mine", "becomes")] {
         fs::write(setup.out.join(name), "x").unwrap();
-        setup.assert_refused("d@2", &format!("local changes: {conflict}."));
+        setup.assert_refused("d@2", &format!("local changes: {conflict};"));
         fs::remove_file(setup.out.join(name)).unwrap();
     }
 
@@ -191,7 +191,7 @@ fn local_changes_stop_it_and_other_files_stay() {
     fs::remove_file(setup.out.join("same")).unwrap();
     let warnings = setup.update("d@2")["warnings"].to_string();
     assert!(
-        warnings.contains("gone/mine") && warnings.contains("deleted: same"),
+        warnings.contains("gone/mine") && warnings.contains("deleted files: same"),
         "{warnings}"
     );
     fs::remove_file(setup.out.join("gone/mine")).unwrap();
@@ -212,7 +212,7 @@ fn without_a_record_equal_files_are_used_and_never_removed() {
     setup.push(&["--chunker", "size-4"]);
     fs::rename(&setup.source, &setup.out).unwrap();
 
-    setup.assert_refused("d@1", "No pull into it is recorded");
+    setup.assert_refused("d@1", "no earlier pull into it is recorded");
     assert_eq!(counts(&setup.update("d@2")), [0, 0, 0]);
     assert_eq!(counts(&setup.update("d@1")), [1, 0, 1]);
     assert!(setup.out.join("mine").exists());
@@ -242,8 +242,8 @@ fn types_change_and_no_link_is_followed() {
     setup.update("d@1");
     fs::remove_dir_all(setup.out.join("b")).unwrap();
     symlink(&outside, setup.out.join("b")).unwrap();
-    setup.assert_refused("d@1", "local changes: b.");
-    setup.assert_refused("d@3", "local changes: b.");
+    setup.assert_refused("d@1", "local changes: b;");
+    setup.assert_refused("d@3", "local changes: b;");
     assert_eq!(tree(&outside), before);
 }
 
@@ -291,8 +291,9 @@ fn an_update_that_is_killed_at_any_step_continues_to_another_version() {
         .output()
         .is_ok_and(|output| output.status.success())
     {
-        return loudly("no update was killed: strace does not work here");
+        return loudly("SKIPPED: strace does not work here");
     }
+
     let setup = Setup::new();
     let versions = TYPES.map(|entries| setup.version(entries));
 

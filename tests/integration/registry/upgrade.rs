@@ -4,7 +4,7 @@
 use serde_json::{Value, json};
 
 use super::{files, join, note_is_stored, pulled_note, references};
-use crate::common::{Daemon, Start, eventually, loudly};
+use crate::common::{Daemon, Start, loudly, until};
 
 fn released_binary() -> Option<String> {
     let path = std::env::var("IPFS_KIT_RELEASED");
@@ -95,14 +95,13 @@ fn versions_of_a_released_build_migrate_during_a_rolling_upgrade() {
             "best",
         ])
     };
-    let master = Daemon::start(
+    let master = Daemon::found(
         &folder.path().join("master"),
         &Start {
             program: &old,
             ..Start::default()
         },
     );
-    master.ok(&["cluster", "init"]);
     let old_worker = join(folder.path(), "old", &master, &old);
     let new_worker = join(folder.path(), "new", &master, "");
 
@@ -126,8 +125,8 @@ fn versions_of_a_released_build_migrate_during_a_rolling_upgrade() {
     assert_eq!(push(&master, "three")["version"], 3);
     assert_eq!(pulled_note(&old_worker, "net@3"), "three");
     assert_eq!(push(&old_worker, "four")["version"], 4);
-    eventually("the old worker's alias counts", || {
-        (pulled_note(&new_worker, "net@best") == "four").then_some(())
+    until("the old worker's alias counts", || {
+        pulled_note(&new_worker, "net@best") == "four"
     });
     assert_eq!(
         references(&master, "net"),
@@ -138,9 +137,7 @@ fn versions_of_a_released_build_migrate_during_a_rolling_upgrade() {
     master.ok(&["model", "rm", "net", "--all", "--force"]);
     let last = upgraded(old_worker);
     for member in [&last, &new_worker, &master] {
-        eventually("the files are freed", || {
-            (!note_is_stored(member, &first)).then_some(())
-        });
+        until("the files are freed", || !note_is_stored(member, &first));
         assert_eq!(member.json(&["model", "ls"])["versions"], json!([]));
     }
     assert_eq!(master.json(&["cluster", "pin", "ls"])["pins"], json!([]));

@@ -6,7 +6,7 @@ use std::{fs, process::Output};
 
 use serde_json::{Value, json};
 
-use super::{Mixed, eventually_says, raised, says, stop, voters};
+use super::{Mixed, eventually_includes, has_current_level, includes, stop, voters};
 use crate::common::{Daemon, Start, binary_path, loudly, program, with_role};
 
 /// The first feature level with all that this test stores.
@@ -94,7 +94,7 @@ impl Member {
     }
 
     fn shows(&self, command: &str, expected: &Value) -> Value {
-        eventually_says(&format!("{}: {command}", self.name), expected, || {
+        eventually_includes(&format!("{}: {command}", self.name), expected, || {
             self.run(command)
         })
     }
@@ -111,9 +111,9 @@ fn only(object: &Value, keys: &[&str]) -> Value {
 /// Everything that the cluster has acknowledged.
 #[derive(Default)]
 struct Stored {
-    /// In the order of their names.
+    /// The pins, in the order of their names.
     pins: Vec<Value>,
-    /// The newest first.
+    /// The dataset's versions, the newest first.
     versions: Vec<Value>,
     jobs: Vec<Value>,
     /// Paths, and the bytes that they lead to.
@@ -170,7 +170,13 @@ impl Stored {
         command.extend(days.map(|days| format!(" --expire-in {days}d")));
         member.ok(&command);
 
-        let mut pin = json!({"cid": cid, "name": name, "labels": {"team": "a"}, "owner": owner, "target": copies});
+        let mut pin = json!({
+            "cid": cid,
+            "name": name,
+            "labels": {"team": "a"},
+            "owner": owner,
+            "target": copies,
+        });
         let listed = member.shows(
             &format!("cluster pin ls --name {name}"),
             &json!({"pins": [pin]}),
@@ -197,7 +203,7 @@ impl Stored {
             "dataset push weather {cid} --alias {alias} -m daily --metric rain=0.5"
         ));
         assert!(
-            says(
+            includes(
                 &pushed,
                 &json!({"version": number, "cid": cid, "aliases": [alias]})
             ),
@@ -333,7 +339,7 @@ fn a_cluster_of_two_builds_keeps_pins_versions_and_jobs() {
     members[m3].upgrade(&mixed);
     members[m3]
         .daemon
-        .status_when("the feature level rises", raised);
+        .status_when("the feature level rises", has_current_level);
     step(&members, &[w1]);
 
     members[w1].upgrade(&mixed);

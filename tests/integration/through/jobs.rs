@@ -27,24 +27,23 @@ fn a_small_node_runs_tasks_at_their_parts_and_leaves_large_results_to_the_cluste
     let fetched = || rig.members().map(received).sum::<u64>();
 
     // Copies that still move to even out the load would count as fetched too.
-    run(&rig.master, "cluster config set pins.copy_rate 64KiB");
+    rig.master
+        .json_line("cluster config set pins.copy_rate 64KiB");
 
     // One at a time, so that no task goes elsewhere because its holders are busy.
     let before = fetched();
-    run(
-        &rig.master,
-        &format!("job run hash --over {root} --parallel 1"),
-    );
+    rig.master
+        .json_line(&format!("job run hash --over {root} --parallel 1"));
     assert!(
         fetched() - before < 32 * MIB,
         "workers at random would fetch 64 MiB"
     );
-    run(&rig.master, "cluster config set pins.copy_rate 0");
+    rig.master.json_line("cluster config set pins.copy_rate 0");
 
-    let job = run(
-        &rig.master,
-        &format!("job run head --each --over {root} -o {}", rig.path("out")),
-    );
+    let job = rig.master.json_line(&format!(
+        "job run head --each --over {root} -o {}",
+        rig.path("out")
+    ));
     let result = text(&job["cid"]);
     assert!(
         job["notes"].to_string().contains("the cluster pins it"),
@@ -53,7 +52,7 @@ fn a_small_node_runs_tasks_at_their_parts_and_leaves_large_results_to_the_cluste
     rig.assert_same("expected", "out");
 
     until("its lease ends", || {
-        run(&rig.master, "cluster pin ls --owner job:*")["pins"] == serde_json::json!([])
+        rig.master.json_line("cluster pin ls --owner job:*")["pins"] == serde_json::json!([])
     });
     until("its pin keeps it", || rig.is_spread(&result));
 }
@@ -64,13 +63,12 @@ fn a_small_leader_pushes_results_that_it_never_fetches() {
     let (mut rig, root) = filled("--private");
 
     let id = text(
-        &run(
-            &rig.master,
-            &format!("job run head --each --over {root} --detach --push dataset:heads"),
-        )["id"],
+        &rig.master.json_line(&format!(
+            "job run head --each --over {root} --detach --push dataset:heads"
+        ))["id"],
     );
     assert_eq!(
-        run(&rig.master, &format!("job wait {id}"))["state"],
+        rig.master.json_line(&format!("job wait {id}"))["state"],
         "completed"
     );
     assert!(received(&rig.master) < 2 * MIB, "{}", received(&rig.master));
@@ -92,22 +90,19 @@ fn tasks_run_again_if_their_worker_is_lost_before_the_results_are_copied() {
     let root = rig.spread();
 
     let id = text(
-        &run(
-            &rig.master,
-            &format!("job run head --each --over {root} --detach"),
-        )["id"],
+        &rig.master
+            .json_line(&format!("job run head --each --over {root} --detach"))["id"],
     );
     until("all tasks but one have ended", || {
-        run(&rig.master, &format!("job status {id}"))["stages"][0]["ended"] == 96
+        rig.master.json_line(&format!("job status {id}"))["stages"][0]["ended"] == 96
     });
     rig.workers.sort_by_cached_key(blocks);
     rig.workers.pop();
     fs::write(rig.path("open"), "").unwrap();
 
-    let job = run(
-        &rig.master,
-        &format!("job wait {id} -o {}", rig.path("out")),
-    );
+    let job = rig
+        .master
+        .json_line(&format!("job wait {id} -o {}", rig.path("out")));
     assert!(job["notes"].to_string().contains("ran again"), "{job}");
     rig.assert_same("expected", "out");
     assert!(fs::read_to_string(rig.path("log")).unwrap().lines().count() < 2 * 96);
@@ -123,18 +118,13 @@ fn results_that_stay_on_workers_count_towards_the_quota() {
 
     rig.master
         .ok(&["cluster", "config", "set", "jobs.quota", "8MiB"]);
-    let id = text(
-        &run(
-            &leecher,
-            &format!("job run head --each --over {root} --detach"),
-        )["id"],
-    );
+    let id = text(&leecher.json_line(&format!("job run head --each --over {root} --detach"))["id"]);
     assert!(leecher.fails(&["job", "wait", &id]).contains("quota"));
 
     // The retry begins with a checkpoint that the leader does not store either.
     rig.master
         .ok(&["cluster", "config", "set", "jobs.quota", "20MiB"]);
-    run(&leecher, &format!("job retry {id}"));
-    run(&leecher, &format!("job wait {id} -o {}", rig.path("out")));
+    leecher.json_line(&format!("job retry {id}"));
+    leecher.json_line(&format!("job wait {id} -o {}", rig.path("out")));
     rig.assert_same("expected", "out");
 }

@@ -7,7 +7,7 @@ use std::{fs, process::Command, time::Duration};
 
 use serde_json::Value;
 
-use crate::common::{Daemon, Start, within};
+use crate::common::{Daemon, Start, http, text, within};
 
 const MIB: u64 = 1 << 20;
 /// Many daemons copy at once.
@@ -34,7 +34,7 @@ impl Rig {
         let folder = tempfile::tempdir().unwrap();
         fs::write(folder.path().join("program.sh"), PROGRAM).unwrap();
         let master = start(&folder, "master", 16, None);
-        run(&master, &format!("cluster init {init_flags}"));
+        master.json_line(&format!("cluster init {init_flags}"));
 
         let mut rig = Rig {
             master,
@@ -49,7 +49,7 @@ impl Rig {
                 status["feature_level"].as_u64() >= Some(6)
             });
         until("all members have told their capacity", || {
-            let members = run(&rig.master, "cluster usage")["members"]
+            let members = rig.master.json_line("cluster usage")["members"]
                 .as_array()
                 .unwrap()
                 .clone();
@@ -59,8 +59,7 @@ impl Rig {
     }
 
     fn join(&self, name: &str, role: &str, mebibytes: u64) -> Daemon {
-        let token =
-            text(&run(&self.master, &format!("cluster token create --role {role}"))["token"]);
+        let token = self.master.join_token(role);
         start(
             &self.folder,
             name,
@@ -92,7 +91,7 @@ impl Rig {
     /// A large leecher that has the folder `in`, and its CID.
     fn source(&self) -> (Daemon, String) {
         let source = self.join("source", "leecher", 1_024);
-        let cid = text(&run(&source, &format!("add -r {}", self.path("in")))["cid"]);
+        let cid = text(&source.json_line(&format!("add -r {}", self.path("in")))["cid"]);
         for member in self.members() {
             source.ok(&["swarm", "connect", &member.address()]);
         }
@@ -102,13 +101,13 @@ impl Rig {
     /// Pins the folder `in`, which only its holders have afterwards.
     fn spread(&self) -> String {
         let (_source, cid) = self.source();
-        run(&self.master, &format!("cluster pin add {cid}"));
+        self.master.json_line(&format!("cluster pin add {cid}"));
         until("every part has its copies", || self.is_spread(&cid));
         cid
     }
 
     fn is_spread(&self, cid: &str) -> bool {
-        let status = run(&self.master, &format!("cluster pin status {cid}"));
+        let status = self.master.json_line(&format!("cluster pin status {cid}"));
         status["complete"].as_u64() >= Some(2) && status["parts"].is_object()
     }
 
@@ -141,6 +140,7 @@ fn start(
          tasks: {{parallel: 4, handlers: ['head=/bin/sh {path}/program.sh']}}\n"
     );
     fs::write(&file, settings).unwrap();
+
     Daemon::start(
         &folder.path().join(name),
         &Start {
@@ -151,24 +151,14 @@ fn start(
     )
 }
 
-fn run(daemon: &Daemon, line: &str) -> Value {
-    daemon.json(&Vec::from_iter(line.split_whitespace()))
-}
-
-fn text(value: &Value) -> String {
-    value
-        .as_str()
-        .unwrap_or_else(|| panic!("{value} is no text"))
-        .into()
-}
-
+/// Polls until a condition holds, up to [`COPY_TIMEOUT`].
 fn until(what: &str, mut holds: impl FnMut() -> bool) {
     within(COPY_TIMEOUT, what, || holds().then_some(()));
 }
 
 /// A number in the answer to a call of Kubo's RPC.
 fn stat(daemon: &Daemon, call: &str, key: &str) -> u64 {
-    let (_, _, body) = crate::common::http(daemon, &format!("POST /api/v0/{call}"), &[], "");
+    let (_, _, body) = http(daemon, &format!("POST /api/v0/{call}"), &[], "");
     serde_json::from_str::<Value>(&body).unwrap()[key]
         .as_u64()
         .unwrap()
@@ -197,8 +187,8 @@ fn gateway(daemon: &Daemon, path: &str) -> (u16, Vec<u8>) {
 }
 
 fn cid_of(daemon: &Daemon, root: &str, path: &str) -> String {
-    String::from_utf8(daemon.ok(&["resolve", &format!("/ipfs/{root}/{path}")]))
-        .unwrap()
+    daemon
+        .text(&["resolve", &format!("/ipfs/{root}/{path}")])
         .trim()
         .replace("/ipfs/", "")
 }

@@ -58,7 +58,7 @@ fn reads_store_nothing_and_keep_no_copy_after_the_removal() {
         }
     }
 
-    run(&rig.master, &format!("cluster pin rm {root}"));
+    rig.master.json_line(&format!("cluster pin rm {root}"));
     until("every member is empty", || {
         rig.members().all(|member| blocks(member) == 0)
     });
@@ -78,8 +78,8 @@ fn a_new_leecher_of_a_private_cluster_finds_the_holders() {
 
     // A pin stores what has passed through.
     let file = cid_of(&leecher, &root, "deep/large");
-    let leaf = String::from_utf8(leecher.ok(&["refs", &file]))
-        .unwrap()
+    let leaf = leecher
+        .text(&["refs", &file])
         .lines()
         .last()
         .unwrap()
@@ -97,16 +97,16 @@ fn the_gateway_serves_a_part_only_if_a_user_has_pinned_above_it() {
     let part = cid_of(&source, &root, "deep/large");
 
     // The leader measures this input for the leecher's quota, and has no space for it.
-    let id = text(&run(&source, &format!("job run hash --over {root} --detach"))["id"]);
+    let id = text(&source.json_line(&format!("job run hash --over {root} --detach"))["id"]);
     drop(source);
     assert_eq!(
-        run(&rig.master, &format!("job wait {id}"))["state"],
+        rig.master.json_line(&format!("job wait {id}"))["state"],
         "completed"
     );
     until("the file is a part", || rig.is_spread(&part));
     assert_eq!(gateway(&rig.master, &part).0, 404);
 
-    run(&rig.master, &format!("cluster pin add {root}"));
+    rig.master.json_line(&format!("cluster pin add {root}"));
     until("the part is served", || {
         gateway(&rig.master, &part).0 == 200
     });

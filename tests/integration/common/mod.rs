@@ -1,0 +1,15 @@
+//! The harness of the integration tests: it starts real daemons from the built binary on free
+//! loopback ports, and runs commands and HTTP requests against them.
+//!
+//! Start with [`Daemon`] for one node, or [`Cluster`] for several. Wait with [`until`] or
+//! [`eventually`]. A test that cannot run on this machine says so with [`loudly`].
+
+mod cluster;
+mod command;
+mod daemon;
+mod data;
+mod requests;
+mod skip;
+mod wait;
+
+pub use self::{cluster::*, command::*, daemon::*, data::*, requests::*, skip::*, wait::*};

@@ -1,0 +1,42 @@
+//! Checks for what a test needs from the machine, and notices about skipped or repeated checks.
+
+use std::io::Write;
+
+use landlock::{AccessFs, CompatLevel, Compatible, Ruleset, RulesetAttr};
+
+/// The system's Python, which is visible inside the sandbox.
+pub const PYTHON: &str = "/usr/bin/python3";
+
+/// Prints a notice that shows even if the test passes, by bypassing the capture of `cargo test`.
+pub fn loudly(text: &str) {
+    // `.ci/run` repeats such lines in its summary. One write keeps the output of other tests out of
+    // it.
+    let line = format!(
+        "\nLOUD  {}: {text}\n",
+        std::thread::current().name().unwrap_or("a test")
+    );
+    let _ = std::io::stderr().write_all(line.as_bytes());
+}
+
+/// Whether [`PYTHON`] exists; prints a notice if not.
+pub fn has_python() -> bool {
+    let exists = std::fs::exists(PYTHON).unwrap();
+    if !exists {
+        loudly(&format!("SKIPPED: there is no {PYTHON}"));
+    }
+    exists
+}
+
+/// Whether the kernel has Landlock; prints a notice if not.
+///
+/// This asks the kernel and not the daemon, so that a broken sandbox fails its tests.
+pub fn has_sandbox() -> bool {
+    let is_supported = Ruleset::default()
+        .set_compatibility(CompatLevel::HardRequirement)
+        .handle_access(AccessFs::Execute)
+        .is_ok();
+    if !is_supported {
+        loudly("SKIPPED: this kernel cannot enforce the sandbox");
+    }
+    is_supported
+}

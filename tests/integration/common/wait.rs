@@ -1,0 +1,63 @@
+//! Waits for other processes. They send no events, so these functions poll with the clock.
+#![allow(clippy::disallowed_methods)]
+
+use std::time::{Duration, Instant};
+
+use super::loudly;
+
+/// The limit of a single wait. Reaching it means a bug, not a slow machine.
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Polls until a condition holds. `what` describes it in the failure message.
+#[track_caller]
+pub fn until(what: &str, mut condition: impl FnMut() -> bool) {
+    eventually(what, || condition().then_some(()));
+}
+
+/// Polls until `poll` returns a value.
+#[track_caller]
+pub fn eventually<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
+    within(WAIT_TIMEOUT, what, poll)
+}
+
+/// As [`eventually`], with another time limit.
+#[track_caller]
+pub fn within<T>(limit: Duration, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + limit;
+    loop {
+        if let Some(answer) = poll() {
+            return answer;
+        }
+
+        assert!(
+            Instant::now() < deadline,
+            "timed out after {} s waiting for: {what}",
+            limit.as_secs()
+        );
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+/// Repeats a check that should pass at once but may fail on a busy machine, and reports with
+/// [`loudly`] if it needed more than one attempt.
+#[track_caller]
+pub fn retry_loudly(what: &str, mut check: impl FnMut() -> bool) {
+    let mut attempts = 0;
+    until(what, || {
+        attempts += 1;
+        check()
+    });
+
+    if attempts > 1 {
+        loudly(&format!(
+            "RETRIED: passed only in attempt {attempts}: {what}"
+        ));
+    }
+}
+
+/// Measures the duration of `run`.
+pub fn timed<T>(run: impl FnOnce() -> T) -> (T, Duration) {
+    let began = Instant::now();
+    (run(), began.elapsed())
+}
