@@ -1,4 +1,5 @@
-//! Ends a request's body at the size limit, and both bodies with their token.
+//! Aborts a request body at the size limit, and request and response bodies when their token is
+//! revoked or expires.
 
 use std::{
     io,
@@ -36,19 +37,21 @@ impl BodyMeter {
                 Ok(None)
             };
         }
+
         let meter = Arc::new(BodyMeter {
             read: AtomicU64::new(0),
             limit,
         });
+
         let counter = meter.clone();
-        let pieces = std::mem::take(request.body_mut())
+        let chunks = std::mem::take(request.body_mut())
             .into_data_stream()
-            .map(move |piece| {
-                let piece = piece?;
-                counter.read.fetch_add(piece.len() as u64, Relaxed);
-                counter.check().map(|()| piece).map_err(axum::Error::new)
+            .map(move |chunk| {
+                let chunk = chunk?;
+                counter.read.fetch_add(chunk.len() as u64, Relaxed);
+                counter.check().map(|()| chunk).map_err(axum::Error::new)
             });
-        *request.body_mut() = Body::from_stream(pieces);
+        *request.body_mut() = Body::from_stream(chunks);
         Ok(Some(meter))
     }
 
@@ -64,15 +67,15 @@ impl BodyMeter {
 /// Makes an upload fail once `token` is no longer valid. [`until_revoked`] does not notice that
 /// while the caller leaves the response unread.
 pub(super) fn upload_until_revoked(request: &mut Request, token: Arc<Token>) {
-    let pieces = std::mem::take(request.body_mut()).into_data_stream();
-    let checked = move |piece| {
+    let chunks = std::mem::take(request.body_mut()).into_data_stream();
+    let checked = move |chunk| {
         if token.is_valid() {
-            piece
+            chunk
         } else {
             Err(axum::Error::new(Refusal::InvalidToken))
         }
     };
-    *request.body_mut() = Body::from_stream(pieces.map(checked));
+    *request.body_mut() = Body::from_stream(chunks.map(checked));
 }
 
 /// Makes a streamed response fail when `token` is revoked or expires.
@@ -80,6 +83,7 @@ pub(super) fn until_revoked(response: Response, token: Arc<Token>, trailers: boo
     if response.body().size_hint().exact().is_some() {
         return response;
     }
+
     response.map(|body| {
         let frames = stream::unfold(Some((body, token)), move |state| async move {
             let (mut body, token) = state?;
@@ -88,6 +92,7 @@ pub(super) fn until_revoked(response: Response, token: Arc<Token>, trailers: boo
                 frame = body.frame() => Some(frame?),
                 () = token.ended() => None,
             };
+
             match frame.filter(|_| token.is_valid()) {
                 Some(frame) => Some((frame.map_err(io::Error::other), Some((body, token)))),
                 None => Some((

@@ -1,8 +1,8 @@
 //! A daemon's copy of the tokens of its cluster, and the first token, which comes from a file.
 //!
-//! The copy is compared with the leader's every second while a token is in use, and before a
-//! request for which it is too old or lacks the token. Without a leader the last copy counts. Start
-//! reading at [`ClusterTokens::find`].
+//! The copy is synchronised with the leader every second while a token is in use, and before a
+//! request if the copy is stale or lacks the token. Without a leader the last copy stays in force.
+//! Start reading at [`ClusterTokens::find`].
 
 use std::{
     collections::HashMap,
@@ -27,23 +27,25 @@ use crate::{
 };
 
 /// The name of the token in `api.first_token_file`.
-const FIRST: &str = "first";
-/// Between comparisons while a token is in use, and while none is.
-const INTERVAL: Duration = Duration::from_secs(1);
-const IDLE_INTERVAL: Duration = Duration::from_secs(60);
-/// Requests do not wait for a comparison so long after the last.
-const MAX_AGE: Duration = Duration::from_secs(2);
-const TIMEOUT: Duration = Duration::from_secs(3);
-/// The least time between comparisons, which callers with wrong tokens cause too.
-const PAUSE: Duration = Duration::from_millis(50);
+const FIRST_TOKEN_NAME: &str = "first";
+/// The time between syncs while a token is in use.
+const SYNC_INTERVAL: Duration = Duration::from_secs(1);
+/// The time between syncs while no token is in use.
+const IDLE_SYNC_INTERVAL: Duration = Duration::from_secs(60);
+/// How long after a sync requests use the copy without waiting for another.
+const REPLICA_TTL: Duration = Duration::from_secs(2);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(3);
+/// The minimum time between syncs, which callers with invalid tokens also trigger.
+const SYNC_COOLDOWN: Duration = Duration::from_millis(50);
 
+/// This node's copy of the cluster's tokens.
 #[derive(Default)]
 struct Replica {
     tokens: HashMap<SecretHash, Arc<Token>>,
-    /// The number of the last comparison that has ended.
+    /// The number of the last sync that has finished.
     round: u64,
     has_failed: bool,
-    /// By [`time::since_boot`], which runs while the machine sleeps.
+    /// When the copy becomes stale, by [`time::since_boot`], which includes suspend.
     fresh_until: Duration,
 }
 
@@ -52,46 +54,45 @@ pub(crate) struct ClusterTokens {
     cluster: Cluster,
     first: Option<ApiTokenRecord>,
     replica: watch::Sender<Replica>,
-    /// The number of the last comparison that has begun.
-    begun: AtomicU64,
-    demand: Notify,
+    /// The number of the last sync that has started.
+    started_round: AtomicU64,
+    sync_requested: Notify,
     was_used: AtomicBool,
 }
 
-/// What the comparisons of one membership have done.
+/// The state of synchronisation since this node's role last changed.
 #[derive(Default)]
-struct Progress {
+struct SyncProgress {
+    /// The version of the token table that was last copied.
     version: Option<u64>,
+    /// Whether this master still has to add the first token to the cluster.
     must_import: bool,
 }
 
 impl ClusterTokens {
-    /// Follows the cluster until `tasks` stop. An API that does not require tokens asks only when
-    /// it is shown one.
+    /// Keeps the copy in sync until `tasks` stop. An API that does not require tokens syncs only
+    /// once a caller presents one.
     pub(super) fn start(
         cluster: Cluster,
         first: Option<SecretHash>,
         is_required: bool,
         tasks: &Tasks,
     ) -> Arc<Self> {
-        let scopes = [Scope::Admin].into();
-        let created_ms = time::unix_ms();
         let grant = Grant {
-            name: FIRST.into(),
-            scopes,
-            created_ms,
+            name: FIRST_TOKEN_NAME.into(),
+            scopes: [Scope::Admin].into(),
+            created_ms: time::unix_ms(),
             ..Grant::default()
         };
-        let first = first.map(|hash| record_of(grant, hash));
-        let (replica, begun, demand, was_used) = Default::default();
         let tokens = Arc::new(ClusterTokens {
             cluster,
-            first,
-            replica,
-            begun,
-            demand,
-            was_used,
+            first: first.map(|hash| record_of(grant, hash)),
+            replica: watch::Sender::default(),
+            started_round: AtomicU64::new(0),
+            sync_requested: Notify::new(),
+            was_used: AtomicBool::new(false),
         });
+
         tasks.spawn(
             "the cluster's API tokens",
             tokens.clone().follow(is_required),
@@ -99,16 +100,17 @@ impl ClusterTokens {
         tokens
     }
 
-    /// Whether there can be any.
+    /// Whether cluster tokens can exist: this node is a member, or has a first token.
     pub(super) fn may_exist(&self) -> bool {
         self.first.is_some() || self.cluster.check_member().is_ok()
     }
 
+    /// Looks up a token. Syncs first if the copy is stale or lacks it.
     pub(super) async fn find(&self, hash: &SecretHash) -> Result<Arc<Token>, Refusal> {
         self.was_used.store(true, Ordering::Relaxed);
 
-        // The cluster may have revoked it. The copy from the daemon's start, before it began to
-        // join, still has it.
+        // The cluster may have revoked the first token. The copy made at startup, before the node
+        // began to join, still contains it.
         let is_first = self
             .first
             .as_ref()
@@ -157,6 +159,7 @@ impl ClusterTokens {
     /// Stores a token in the cluster's log and returns its secret.
     pub async fn create(&self, grant: Grant) -> Result<String, TokenError> {
         grant.check()?;
+
         let secret = super::new_secret();
         self.cluster
             .api_tokens()?
@@ -168,18 +171,21 @@ impl ClusterTokens {
     /// Revokes the token with this name or secret; `None` if there is none.
     pub async fn revoke(&self, name: &str) -> Result<Option<Grant>, TokenError> {
         let as_secret = credentials::hash(name.as_bytes());
-        let is_meant = |record: &ApiTokenRecord| record.name == name || record.sha256 == as_secret;
+        let is_match = |record: &ApiTokenRecord| record.name == name || record.sha256 == as_secret;
+
         let Ok(table) = self.cluster.api_tokens() else {
             self.cluster.check_not_between_roles()?;
-            return if self.first.as_ref().is_some_and(is_meant) {
+            return if self.first.as_ref().is_some_and(is_match) {
                 Err(TokenError::FromFile)
             } else {
                 Ok(None)
             };
         };
-        let Some(record) = table.all().await?.into_values().find(is_meant) else {
+
+        let Some(record) = table.all().await?.into_values().find(is_match) else {
             return Ok(None);
         };
+
         table.revoke(record.sha256).await?;
         if let Some(token) = self.replica.borrow().tokens.get(&record.sha256) {
             token.revoke();
@@ -187,13 +193,14 @@ impl ClusterTokens {
         Ok(Some(grant_of(record)))
     }
 
-    /// Waits for a comparison that begins after this call.
+    /// Waits for a sync that starts after this call.
     async fn refresh(&self) {
         if !self.may_exist() && self.replica.borrow().tokens.is_empty() {
             return;
         }
-        let before = self.begun.load(Ordering::SeqCst);
-        self.demand.notify_one();
+
+        let before = self.started_round.load(Ordering::SeqCst);
+        self.sync_requested.notify_one();
         let _ = self
             .replica
             .subscribe()
@@ -201,14 +208,16 @@ impl ClusterTokens {
             .await;
     }
 
+    /// The sync loop: runs after a change of role, on request, and periodically.
     async fn follow(self: Arc<Self>, is_required: bool) {
         let mut role = self.cluster.watch_role();
-        let mut progress = Progress::default();
+        let mut progress = SyncProgress::default();
         role.mark_changed();
+
         loop {
             let is_due = async {
-                for _ in 0..IDLE_INTERVAL.as_secs() / INTERVAL.as_secs() {
-                    tokio::time::sleep(INTERVAL).await;
+                for _ in 0..IDLE_SYNC_INTERVAL.as_secs() / SYNC_INTERVAL.as_secs() {
+                    tokio::time::sleep(SYNC_INTERVAL).await;
                     if progress.must_import || self.is_in_use() {
                         return;
                     }
@@ -219,32 +228,35 @@ impl ClusterTokens {
                 biased;
                 Ok(()) = role.changed() => {
                     let must_import = self.first.is_some() && *role.borrow() == Some(Role::Master);
-                    progress = Progress { version: None, must_import };
+                    progress = SyncProgress { version: None, must_import };
                 }
-                () = self.demand.notified() => {}
+                () = self.sync_requested.notified() => {}
                 () = is_due, if is_required || has_tokens || progress.must_import => {}
             }
-            let round = self.begun.fetch_add(1, Ordering::SeqCst) + 1;
-            let compared =
-                tokio::time::timeout(TIMEOUT, Box::pin(self.compare(&mut progress))).await;
-            let has_failed = !matches!(compared, Ok(Ok(())));
-            // Without a leader the next comparison takes its whole time too, and requests should
-            // not wait for each.
-            let fresh_until = time::since_boot()
-                + if has_failed {
-                    MAX_AGE + TIMEOUT
-                } else {
-                    MAX_AGE
-                };
+
+            let round = self.started_round.fetch_add(1, Ordering::SeqCst) + 1;
+            let synced =
+                tokio::time::timeout(SYNC_TIMEOUT, Box::pin(self.sync(&mut progress))).await;
+            let has_failed = !matches!(synced, Ok(Ok(())));
+
+            // Without a leader the next sync will time out too, and requests should not wait for
+            // each.
+            let ttl = if has_failed {
+                REPLICA_TTL + SYNC_TIMEOUT
+            } else {
+                REPLICA_TTL
+            };
+            let fresh_until = time::since_boot() + ttl;
             self.replica.send_modify(|replica| {
-                (replica.round, replica.has_failed, replica.fresh_until) =
-                    (round, has_failed, fresh_until);
+                replica.round = round;
+                replica.has_failed = has_failed;
+                replica.fresh_until = fresh_until;
             });
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(SYNC_COOLDOWN).await;
         }
     }
 
-    /// Whether a token was shown since the last call, or an open request holds one.
+    /// Whether a token was presented since the last call, or an open request holds one.
     fn is_in_use(&self) -> bool {
         self.was_used.swap(false, Ordering::Relaxed)
             || self
@@ -255,37 +267,42 @@ impl ClusterTokens {
                 .any(|token| Arc::strong_count(token) > 1)
     }
 
-    async fn compare(&self, progress: &mut Progress) -> Result<(), ClusterError> {
+    async fn sync(&self, progress: &mut SyncProgress) -> Result<(), ClusterError> {
         let table = match self.cluster.api_tokens() {
             Ok(table) => table,
             Err(absence) => {
-                // The cluster that this node waits for may have revoked the first token.
-                self.adopt(Vec::from_iter(
-                    self.first
-                        .clone()
-                        .filter(|_| matches!(absence, ClusterError::NotMember)),
-                ));
+                // The first token is valid only on a standalone node: a cluster that this node is
+                // waiting for may have revoked it.
+                let records = match (absence, &self.first) {
+                    (ClusterError::NotMember, Some(first)) => vec![first.clone()],
+                    _ => Vec::new(),
+                };
+                self.replace_tokens(records);
                 return Ok(());
             }
         };
-        if let Some(first) = self.first.as_ref().filter(|_| progress.must_import) {
+
+        if progress.must_import
+            && let Some(first) = &self.first
+        {
             match table.import(first).await {
-                // The cluster has no tables yet, and so has not revoked it.
+                // The cluster has no token table yet, so it cannot have revoked the token.
                 Err(ClusterError::Refused {
                     kind: Kind::Busy, ..
                 }) if table.version().await?.is_none() => {
-                    self.adopt(vec![first.clone()]);
+                    self.replace_tokens(vec![first.clone()]);
                     return Ok(());
                 }
                 imported => imported?,
             }
             progress.must_import = false;
         }
+
         let version = table.version().await?;
         if version.is_none() {
-            self.adopt(Vec::new());
+            self.replace_tokens(Vec::new());
         } else if version != progress.version {
-            self.adopt(table.all().await?.into_values().collect());
+            self.replace_tokens(table.all().await?.into_values().collect());
         }
         progress.version = version;
         Ok(())
@@ -293,7 +310,7 @@ impl ClusterTokens {
 
     /// Replaces the copy. Tokens that stay keep their requests and rate limits; the requests of the
     /// others end.
-    fn adopt(&self, records: Vec<ApiTokenRecord>) {
+    fn replace_tokens(&self, records: Vec<ApiTokenRecord>) {
         self.replica.send_modify(|replica| {
             let mut former = std::mem::take(&mut replica.tokens);
             for record in records {
@@ -322,6 +339,7 @@ fn record_of(grant: Grant, sha256: SecretHash) -> ApiTokenRecord {
         .iter()
         .map(|scope| scope.as_str().to_owned())
         .collect();
+
     ApiTokenRecord {
         name,
         sha256,
@@ -349,6 +367,7 @@ fn grant_of(record: ApiTokenRecord) -> Grant {
         .iter()
         .filter_map(|scope| scope.parse().ok())
         .collect();
+
     Grant {
         name,
         scopes,

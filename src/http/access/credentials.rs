@@ -3,18 +3,20 @@
 use data_encoding::{BASE64, HEXLOWER};
 use sha2::{Digest, Sha256};
 
-/// Begins every secret, so that scanners and [`redact`] find it.
+/// The prefix of every secret, by which secret scanners and [`redact`] find it.
 const PREFIX: &str = "ipka_";
-/// Begins a cluster's join token.
+/// The prefix of a cluster's join token.
 const JOIN_PREFIX: &str = "ipk1_";
-/// A shorter word only mentions a prefix.
+/// Shorter words are not redacted: they only mention a prefix.
 const MIN_SECRET_BYTES: usize = 16;
+/// The number of random bytes in a secret.
+const RANDOM_BYTES: usize = 24;
 
 /// The SHA-256 of a secret. A secret has 192 random bits, so its hash needs neither salt nor
 /// stretching, and the time of a lookup by hash reveals nothing about it.
 pub(super) type SecretHash = [u8; 32];
 
-pub(super) fn secret(random: [u8; 24]) -> String {
+pub(super) fn secret(random: [u8; RANDOM_BYTES]) -> String {
     format!("{PREFIX}{}", HEXLOWER.encode(&random))
 }
 
@@ -23,7 +25,7 @@ pub(super) fn is_secret(text: &str) -> bool {
     text.strip_prefix(PREFIX).is_some_and(|digits| {
         HEXLOWER
             .decode(digits.as_bytes())
-            .is_ok_and(|bytes| bytes.len() == 24)
+            .is_ok_and(|bytes| bytes.len() == RANDOM_BYTES)
     })
 }
 
@@ -36,6 +38,7 @@ pub(super) fn hash(secret: &[u8]) -> SecretHash {
 pub(super) fn presented(header: &[u8]) -> Option<SecretHash> {
     let hashed = |text: &[u8]| text.starts_with(PREFIX.as_bytes()).then(|| hash(text));
     let (scheme, value) = header.split_at(header.iter().position(|&byte| byte == b' ')?);
+
     if scheme.eq_ignore_ascii_case(b"bearer") {
         hashed(value.trim_ascii())
     } else if scheme.eq_ignore_ascii_case(b"basic") {
@@ -53,13 +56,14 @@ pub(super) fn presented(header: &[u8]) -> Option<SecretHash> {
 pub(crate) fn redact(text: &str) -> String {
     let is_in_word = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     let mut out = String::with_capacity(text.len());
+
     for piece in text.split_inclusive(|c| !is_in_word(c)) {
         let word = piece.trim_end_matches(|c| !is_in_word(c));
-        match [PREFIX, JOIN_PREFIX]
+        let secret_start = [PREFIX, JOIN_PREFIX]
             .iter()
             .filter_map(|prefix| word.find(prefix))
-            .min()
-        {
+            .min();
+        match secret_start {
             Some(start) if word.len() - start >= MIN_SECRET_BYTES => {
                 out.extend([&word[..start], "[secret]", &piece[word.len()..]])
             }
@@ -94,6 +98,7 @@ mod tests {
                 BASE64.encode(pair.replace('S', &secret).as_bytes())
             )
         };
+
         for header in [
             format!("Bearer {secret}"),
             format!("bearer  {secret} "),
@@ -107,6 +112,7 @@ mod tests {
                 "{header}"
             );
         }
+
         for header in [
             "",
             "Bearer",

@@ -52,8 +52,8 @@ use refusal::Refusal;
 use tokens::{Origin, Token};
 
 /// How long a browser may cache the reply to a preflight request.
-const PREFLIGHT_AGE: Duration = Duration::from_secs(600);
-/// The start of the routes that manage tokens.
+const PREFLIGHT_TTL: Duration = Duration::from_secs(600);
+/// The path prefix of the routes that manage tokens.
 const AUTH_ROUTES: &str = "/api/v1/auth/";
 
 /// The sender of a request: a token, or a local caller that needs none.
@@ -61,31 +61,31 @@ const AUTH_ROUTES: &str = "/api/v1/auth/";
 pub(crate) struct Caller(Option<Arc<Token>>);
 
 impl Caller {
-    /// Its token; `None` for a local caller.
+    /// The caller's token; `None` for a local caller.
     pub fn grant(&self) -> Option<&Grant> {
         self.0.as_ref().map(|token| &token.grant)
     }
 
-    /// The name of its token.
+    /// The name of the caller's token.
     pub fn name(&self) -> Option<&str> {
         self.grant().map(|grant| grant.name.as_str())
     }
 
-    /// Whether its token is stored on this node alone, so that another member may have one of the
-    /// same name.
+    /// Whether the caller's token is stored on this node alone, so that another member may have one
+    /// of the same name.
     pub fn is_of_this_node(&self) -> bool {
         self.0
             .as_ref()
             .is_some_and(|token| token.origin == Origin::Node)
     }
 
-    /// Whether it may use the routes of `scope`.
+    /// Whether the caller may use the routes of `scope`.
     pub fn has(&self, scope: Scope) -> bool {
         self.0.as_ref().is_none_or(|token| token.has_any(&[scope]))
     }
 
-    /// Resolves when its token is revoked or expires. Only work that outlives the response has to
-    /// wait for it.
+    /// Resolves when the caller's token is revoked or expires. Only work that outlives the response
+    /// has to watch this.
     pub async fn revoked(&self) {
         match &self.0 {
             Some(token) => token.ended().await,
@@ -115,15 +115,15 @@ impl FromRequestParts<Node> for Tokens {
 }
 
 /// The cluster's tokens, for the routes that manage tokens. Only a daemon has them.
-pub(crate) struct OfCluster(pub Option<Arc<ClusterTokens>>);
+pub(crate) struct MaybeClusterTokens(pub Option<Arc<ClusterTokens>>);
 
-impl Input for OfCluster {}
+impl Input for MaybeClusterTokens {}
 
-impl FromRequestParts<Node> for OfCluster {
+impl FromRequestParts<Node> for MaybeClusterTokens {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &Node) -> Result<Self, Infallible> {
-        Ok(OfCluster(parts.extensions.get().cloned()))
+        Ok(MaybeClusterTokens(parts.extensions.get().cloned()))
     }
 }
 
@@ -131,7 +131,7 @@ impl FromRequestParts<Node> for OfCluster {
 pub(crate) struct Access {
     options: AccessOptions,
     tokens: Tokens,
-    of_cluster: Option<Arc<ClusterTokens>>,
+    cluster_tokens: Option<Arc<ClusterTokens>>,
     audit: Arc<AuditLog>,
     /// Only routes whose paths begin with this are audited.
     audited_prefix: &'static str,
@@ -142,6 +142,7 @@ impl Access {
     pub fn open(node: &Node, options: AccessOptions) -> Result<Access, TokenError> {
         let access = Access::new(node, options, "/");
         access.tokens.check()?;
+
         let first = access
             .options
             .first_token_file
@@ -151,12 +152,13 @@ impl Access {
         let follow = |cluster| {
             ClusterTokens::start(cluster, first, access.options.requires_token, node.tasks())
         };
-        let of_cluster = node
+        let cluster_tokens = node
             .online()
             .ok()
             .map(|online| follow(online.cluster.clone()));
+
         Ok(Access {
-            of_cluster,
+            cluster_tokens,
             ..access
         })
     }
@@ -179,7 +181,7 @@ impl Access {
         Access {
             options,
             tokens: Tokens::of(repo),
-            of_cluster: None,
+            cluster_tokens: None,
             audit,
             audited_prefix,
         }
@@ -190,7 +192,7 @@ impl Access {
         self.options.requires_token
             && !self.tokens.any_is_valid()
             && !self
-                .of_cluster
+                .cluster_tokens
                 .as_ref()
                 .is_some_and(|tokens| tokens.may_exist())
     }
@@ -205,6 +207,7 @@ impl Access {
         if route.is_public {
             return handler(request).await;
         }
+
         if let Err(why) = self.guard(route, &request) {
             // Other machines must not be able to fill the log.
             if !self.options.requires_token {
@@ -212,21 +215,20 @@ impl Access {
             }
             return Refusal::WebPage(why).into_response();
         }
-        if let Some(tokens) = self
-            .of_cluster
-            .as_ref()
-            .filter(|_| route.path.starts_with(AUTH_ROUTES))
+
+        if let Some(tokens) = &self.cluster_tokens
+            && route.path.starts_with(AUTH_ROUTES)
         {
             request.extensions_mut().insert(tokens.clone());
         }
-        let headers = request.headers();
-        let from = remote(&request);
-        let caller = self.authenticate(headers, from).await;
+
+        let caller = self.authenticate(request.headers(), remote(&request)).await;
         if route.is_audited && caller.is_ok() {
             self.audit.catch_up().await;
         }
+
         match caller.and_then(|caller| self.authorize(caller, route, &mut request)) {
-            Ok(caller) => self.audited(route, caller, request, handler).await,
+            Ok(caller) => self.serve_audited(route, caller, request, handler).await,
             Err(_) if route.is_liveness => Json(json!({"status": "ok"})).into_response(),
             Err(refusal) => refusal.into_response(),
         }
@@ -235,11 +237,8 @@ impl Access {
     /// Checks that a request to a private node's gateway has a token with the scope `read`.
     pub async fn check_reader(&self, headers: &HeaderMap) -> Result<(), (StatusCode, String)> {
         let checking = async {
-            let token = self
-                .authenticate(headers, None)
-                .await?
-                .0
-                .ok_or(Refusal::InvalidToken)?;
+            let Caller(token) = self.authenticate(headers, None).await?;
+            let token = token.ok_or(Refusal::InvalidToken)?;
             self.check_rate(&token)?;
             if !token.has_any(&[Scope::Read]) {
                 return Err(Refusal::Scope {
@@ -250,6 +249,7 @@ impl Access {
             }
             Ok(())
         };
+
         checking
             .await
             .map_err(|refusal| (refusal.status_and_kind().0, refusal.to_string()))
@@ -263,8 +263,8 @@ impl Access {
     }
 
     fn guard(&self, route: &Route, request: &Request) -> Result<(), &'static str> {
-        // A page that has rebound its name to this address has no token, and no page reaches a
-        // socket.
+        // DNS rebinding is harmless if tokens are required, as the page has none, and no page can
+        // reach a Unix socket.
         let any_host =
             self.options.requires_token || matches!(remote(request), Some(Remote::Unix { .. }));
         guard::verdict(
@@ -275,14 +275,15 @@ impl Access {
                 origins: &self.options.origins,
             },
         )?;
+
         if route.method == Method::GET && Dialect::of(route.path) == Dialect::Kubo {
             guard::refuse_browsers(request.headers())?;
         }
         Ok(())
     }
 
-    /// A token counts also where none is required, so that it never has more rights than its
-    /// scopes.
+    /// Identifies the caller. A token is honoured even where none is required, so that it never has
+    /// more rights than its scopes.
     async fn authenticate(
         &self,
         headers: &HeaderMap,
@@ -293,7 +294,7 @@ impl Access {
             let token = match self.tokens.find(&hash) {
                 Some(token) => token,
                 None => {
-                    self.of_cluster
+                    self.cluster_tokens
                         .as_ref()
                         .ok_or(Refusal::InvalidToken)?
                         .find(&hash)
@@ -306,6 +307,7 @@ impl Access {
                 Err(Refusal::InvalidToken)
             };
         }
+
         let is_owner = |uid| uid == 0 || uid == rustix::process::geteuid().as_raw();
         match from {
             _ if !self.options.requires_token => Ok(Caller(None)),
@@ -315,6 +317,7 @@ impl Access {
         }
     }
 
+    /// Checks the caller's rate limit and scopes. A missing scope is audited.
     fn authorize(
         &self,
         caller: Caller,
@@ -324,10 +327,12 @@ impl Access {
         let Some(token) = &caller.0 else {
             return Ok(caller);
         };
+
         self.check_rate(token)?;
         if token.has_any(&route.scopes) {
             return Ok(caller);
         }
+
         if route.is_audited {
             self.audit
                 .begin(route, &caller, request)
@@ -340,7 +345,8 @@ impl Access {
         })
     }
 
-    async fn audited<F: Future<Output = Response>>(
+    /// Runs the handler of an authorised request under the body limit, and audits it.
+    async fn serve_audited<F: Future<Output = Response>>(
         &self,
         route: &'static Route,
         caller: Caller,
@@ -352,16 +358,23 @@ impl Access {
         if let (Some(token), Some(RequestBody::Files)) = (&caller.0, route.body) {
             bodies::upload_until_revoked(&mut request, token.clone());
         }
-        let entry = is_audited.then(|| self.audit.begin(route, &caller, &mut request));
+
+        let entry = if is_audited {
+            Some(self.audit.begin(route, &caller, &mut request))
+        } else {
+            None
+        };
         let response = match meter {
             Ok(meter) => {
                 let response = run_as(caller, request, handler).await;
-                meter
-                    .and_then(|meter| meter.check().err())
-                    .map_or(response, Refusal::into_response)
+                match meter.map(|meter| meter.check()) {
+                    Some(Err(refusal)) => refusal.into_response(),
+                    _ => response,
+                }
             }
             Err(refusal) => refusal.into_response(),
         };
+
         if let Some(entry) = entry {
             entry.end(response.status());
             if route.scopes == [Scope::Admin] {
@@ -387,7 +400,7 @@ impl Access {
                 .allow_headers(AllowHeaders::mirror_request())
                 .allow_private_network(true)
                 .expose_headers(exposed.map(HeaderName::from_static))
-                .max_age(PREFLIGHT_AGE)
+                .max_age(PREFLIGHT_TTL)
         })
     }
 }
@@ -401,9 +414,11 @@ async fn run_as<F: Future<Output = Response>>(
     let Some(token) = caller.0.clone() else {
         return handler(request).await;
     };
+
     let trailers =
         request.version() >= Version::HTTP_11 && reply::takes_trailers(request.headers());
     request.extensions_mut().insert(caller);
+
     let response = tokio::select! {
         biased;
         response = handler(request) => response,

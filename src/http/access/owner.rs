@@ -13,7 +13,8 @@ use crate::base::random;
 const PREFIX: &str = "owner-";
 const SECRET_BYTES: usize = 16;
 
-/// Valid for one request, until it is dropped.
+/// A file in the repo whose name contains a secret. It authorises one request, and is removed on
+/// drop.
 pub(crate) struct OwnerProof {
     pub secret: String,
     _file: NamedTempFile,
@@ -32,7 +33,7 @@ impl OwnerProof {
         })
     }
 
-    /// Whether `secret` is that of a proof, which this uses up.
+    /// Consumes the proof with this secret. Returns whether there was one.
     pub async fn redeem(repo: &Path, secret: &str) -> bool {
         let is_secret =
             secret.len() == 2 * SECRET_BYTES && secret.bytes().all(|byte| byte.is_ascii_hexdigit());

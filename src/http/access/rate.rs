@@ -2,23 +2,23 @@
 
 use std::{num::NonZeroU32, time::Duration};
 
-/// The requests of this long may come at once.
+/// A burst may use up the allowance for this much time.
 const BURST: Duration = Duration::from_secs(1);
 
 /// The state of one token's rate limit.
 #[derive(Debug, Default)]
 pub(super) struct RateLimiter {
-    /// When the requests so far would have been made at an even pace.
-    paid_until: Duration,
+    /// The theoretical arrival time: when the requests so far would have ended at an even pace.
+    arrival_time: Duration,
 }
 
 impl RateLimiter {
     /// Counts a request unless it is over the limit.
     pub fn admit(&mut self, per_second: NonZeroU32, now: Duration) -> bool {
-        let paid_until = self.paid_until.max(now) + Duration::from_secs(1) / per_second.get();
-        let is_within = paid_until <= now + BURST;
+        let arrival_time = self.arrival_time.max(now) + Duration::from_secs(1) / per_second.get();
+        let is_within = arrival_time <= now + BURST;
         if is_within {
-            self.paid_until = paid_until;
+            self.arrival_time = arrival_time;
         }
         is_within
     }
@@ -37,6 +37,7 @@ mod tests {
                 .filter(|_| limiter.admit(rate, Duration::from_millis(ms)))
                 .count()
         };
+
         assert_eq!(
             [5_000, 5_099, 5_100, 5_600, 60_000].map(&mut admitted),
             [10, 0, 1, 5, 10]

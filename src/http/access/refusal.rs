@@ -15,18 +15,20 @@ pub(super) enum Refusal {
     #[error("{0}")]
     WebPage(&'static str),
     #[error(
-        "this API needs a token; create one on the node with 'ipfs-kit auth create', and set IPFS_KIT_API_TOKEN or \
-         send 'Authorization: Bearer TOKEN'"
+        "this API needs a token; create one on the node with `ipfs-kit auth create`, and set \
+         IPFS_KIT_API_TOKEN or send `Authorization: Bearer TOKEN`"
     )]
     NoToken,
-    #[error("the token is wrong, revoked or expired; see 'ipfs-kit auth list' on the node")]
+    #[error("the token is wrong, revoked or expired; see `ipfs-kit auth list` on the node")]
     InvalidToken,
     #[error(
-        "this node does not know the token, and reaches no leader to ask; try again, or use a token of this node"
+        "failed to verify the token: this node does not know it and cannot reach the leader; try \
+         again, or use one of this node's own tokens"
     )]
     Unverified,
     #[error(
-        "this node has not joined its cluster, which must confirm the token; see the node's log, and try again"
+        "failed to verify the token: this node has not joined its cluster; see the node's log, and \
+         try again"
     )]
     NotJoined,
     #[error("{path} needs the scope {needed}, which the token '{token}' lacks")]
@@ -35,9 +37,9 @@ pub(super) enum Refusal {
         needed: String,
         token: String,
     },
-    #[error("this token may make {0} requests a second; try again in a second")]
+    #[error("this token's rate limit of {0} per second is exceeded; try again in a second")]
     Rate(NonZeroU32),
-    #[error("the request's body is over the limit of {}; see the setting api.max_body", size(*.0))]
+    #[error("the request body is over the limit of {}; see the setting `api.max_body`", size(*.0))]
     TooLarge(u64),
 }
 
@@ -70,6 +72,7 @@ impl Refusal {
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
         let mut response = (self.status_and_kind().0, self.error()).into_response();
+
         let headers = response.headers_mut();
         match self {
             Refusal::NoToken | Refusal::InvalidToken => {
@@ -82,7 +85,7 @@ impl IntoResponse for Refusal {
                 }
             }
             Refusal::Rate(_) | Refusal::Unverified | Refusal::NotJoined => {
-                drop(headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1")))
+                headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
             }
             _ => {}
         }

@@ -13,11 +13,11 @@ use super::{
 
 const MAX_BYTES: u64 = 16 * 1024;
 
-/// The text of the file, with its line end.
+/// Reads a token file. The text is not trimmed.
 pub(crate) fn read_token(file: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(file)?.take(MAX_BYTES).read_to_end(&mut bytes)?;
-    // This follows a byte order mark: PowerShell redirects output as UTF-16.
+    // `decode` honours a byte order mark: PowerShell redirects output as UTF-16.
     Ok(encoding_rs::UTF_8.decode(&bytes).0.into_owned())
 }
 
@@ -28,10 +28,11 @@ pub(super) fn read_first(file: &Path) -> Result<SecretHash, TokenError> {
         path: credentials::redact(&file.to_string_lossy()),
         reason,
     };
+
     let text = read_token(file).map_err(|error| unusable(error.to_string()))?;
     if !credentials::is_secret(text.trim()) {
         return Err(unusable(
-            "it has no API token; write one with 'ipfs-kit auth secret'".into(),
+            "the file contains no API token; generate one with `ipfs-kit auth secret`".into(),
         ));
     }
     Ok(credentials::hash(text.trim().as_bytes()))

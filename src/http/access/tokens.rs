@@ -31,34 +31,41 @@ use crate::{
 const FILE: &str = "api-tokens.json";
 const FORMAT: u32 = 1;
 const MAX_TOKENS: usize = 1_000;
-/// Shorter than a secret, so that none becomes a name by mistake.
+/// Names are shorter than secrets, so that a secret cannot become a name by mistake.
 const MAX_NAME_BYTES: usize = 48;
 
 /// Why tokens could not be read or changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum TokenError {
-    #[error("a token's name has 1 to {MAX_NAME_BYTES} letters, digits, '-', '_', '.' or '@'")]
+    #[error(
+        "invalid token name: expected 1 to {MAX_NAME_BYTES} letters, digits, '-', '_', '.' or '@'"
+    )]
     Name,
     #[error("a token needs a scope: read, write, tasks, pinning or admin")]
     NoScope,
-    #[error("a token named '{0}' exists; choose another name, or revoke it first")]
+    #[error("a token named '{0}' already exists; choose another name, or revoke it first")]
     Exists(String),
-    #[error("there is no token '{0}'; 'ipfs-kit auth list' shows their names")]
+    #[error("there is no token '{0}'; run `ipfs-kit auth list` to see the names")]
     Unknown(String),
-    #[error("this node has {MAX_TOKENS} tokens; revoke some first")]
+    #[error("this node has reached the limit of {MAX_TOKENS} tokens; revoke some first")]
     TooMany,
-    #[error("{} is damaged: {reason}; restore it, or delete it and create new tokens", path.display())]
+    #[error(
+        "{} is damaged: {reason}; restore it, or delete it and create new tokens",
+        path.display()
+    )]
     Damaged { path: PathBuf, reason: String },
-    #[error("cannot use {}: {error}", path.display())]
+    #[error("failed to access {}: {error}", path.display())]
     File { path: PathBuf, error: io::Error },
     #[error(
-        "the token is refused only until the daemon stops; revoke it again, because of this: {0}"
+        "failed to save the revocation: {0}. The token is refused only until the daemon stops; \
+         revoke it again"
     )]
     NotSaved(Box<TokenError>),
-    #[error("cannot use {path}, the setting api.first_token_file: {reason}")]
+    #[error("failed to read `api.first_token_file` ({path}): {reason}")]
     FirstFile { path: String, reason: String },
     #[error(
-        "outside a cluster this token is valid while it is in api.first_token_file; change that and restart"
+        "the first token cannot be revoked outside a cluster; change `api.first_token_file` and \
+         restart the daemon"
     )]
     FromFile,
     #[error(transparent)]
@@ -86,7 +93,7 @@ pub(crate) struct Grant {
     pub scopes: BTreeSet<Scope>,
     pub created_ms: u64,
     pub expires_ms: Option<u64>,
-    /// Requests a second, in place of `api.rate_limit`.
+    /// Requests per second; overrides `api.rate_limit`.
     pub rate_limit: Option<NonZeroU32>,
     /// The quotas of the Pinning Service API.
     pub max_pins: Option<u64>,
@@ -126,23 +133,19 @@ struct TokenRow {
 
 type Grants = Vec<(SecretHash, Grant)>;
 
+/// Parses the token file.
 pub(super) fn decode(bytes: &[u8]) -> Result<Grants, String> {
     let file: TokenFile = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
     if file.format != FORMAT {
         return Err(format!(
-            "it has format {}, and this version reads format {FORMAT}",
+            "unsupported format {}: expected format {FORMAT}",
             file.format
         ));
     }
+
     let read = |row: TokenRow| {
-        Some((
-            HEXLOWER
-                .decode(row.sha256.as_bytes())
-                .ok()?
-                .try_into()
-                .ok()?,
-            row.grant,
-        ))
+        let hash = HEXLOWER.decode(row.sha256.as_bytes()).ok()?;
+        Some((hash.try_into().ok()?, row.grant))
     };
     file.tokens
         .into_iter()
@@ -164,7 +167,7 @@ pub(super) struct Token {
     pub grant: Grant,
     pub origin: Origin,
     limiter: Mutex<RateLimiter>,
-    /// Read for every piece of a response; `revocation` would take a lock.
+    /// Mirrors `revocation`, which would take a lock for every chunk of a response.
     is_revoked: AtomicBool,
     revocation: CancellationToken,
 }
@@ -192,7 +195,7 @@ impl Token {
         self.limiter.lock().admit(per_second, time::since_boot())
     }
 
-    /// Refuses it from now on, and ends its requests.
+    /// Refuses the token from now on, and aborts its requests.
     pub fn revoke(&self) {
         self.is_revoked.store(true, Ordering::Release);
         self.revocation.cancel();
@@ -202,13 +205,13 @@ impl Token {
         !self.is_revoked.load(Ordering::Acquire) && !self.grant.has_expired()
     }
 
-    /// Resolves when it is revoked or expires.
+    /// Resolves when the token is revoked or expires.
     pub async fn ended(&self) {
         let Some(end) = self.grant.expires_ms else {
             return self.revocation.cancelled().await;
         };
-        let left = Duration::from_millis(end.saturating_sub(time::unix_ms()));
-        let _ = tokio::time::timeout(left, self.revocation.cancelled()).await;
+        let remaining = Duration::from_millis(end.saturating_sub(time::unix_ms()));
+        let _ = tokio::time::timeout(remaining, self.revocation.cancelled()).await;
     }
 }
 
@@ -254,6 +257,7 @@ impl Tokens {
     /// so that a revocation through one holds for the others.
     pub fn of(repo: &Path) -> Tokens {
         static OPEN: Mutex<Vec<Weak<Store>>> = Mutex::new(Vec::new());
+
         let path = repo.join(FILE);
         let mut open = OPEN.lock();
         if let Some(store) = open
@@ -263,6 +267,7 @@ impl Tokens {
         {
             return Tokens(store);
         }
+
         let store = Store {
             path,
             writer: Mutex::default(),
@@ -277,12 +282,13 @@ impl Tokens {
             live: RwLock::new(live.collect()),
             ..store
         });
+
         open.retain(|other| other.strong_count() > 0);
         open.push(Arc::downgrade(&store));
         Tokens(store)
     }
 
-    /// Fails if their file cannot be read.
+    /// Fails if the token file cannot be read.
     pub(super) fn check(&self) -> Result<(), TokenError> {
         self.0.read().map(drop)
     }
@@ -320,6 +326,7 @@ impl Tokens {
             },
             Origin::Memory,
         );
+
         self.0
             .live
             .write()
@@ -336,13 +343,13 @@ impl Tokens {
             let mut requests = Vec::new();
             Ok((store.revoke(&name, &mut requests), requests))
         });
-        // Its requests end when the guards are dropped here, so that a token that revokes itself
-        // gets its reply.
+        // The token's requests are aborted only when the guards are dropped here, so that a token
+        // that revokes itself gets its reply.
         let (revoked, _requests) = revoking.await?;
         revoked
     }
 
-    /// Runs `work` to its end, even if the request is dropped.
+    /// Runs `work` under the file's lock, to completion even if the request is dropped.
     async fn with_file<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Store) -> Result<T, TokenError> + Send + 'static,
@@ -352,7 +359,8 @@ impl Tokens {
             let _writer = store.writer.lock();
             work(&store)
         });
-        done.await.map_err(|error| self.0.failed(error.into()))?
+        done.await
+            .map_err(|error| self.0.file_error(error.into()))?
     }
 }
 
@@ -366,37 +374,43 @@ impl Store {
         if grants.len() >= MAX_TOKENS {
             return Err(TokenError::TooMany);
         }
+
         let secret = new_secret();
         let hash = credentials::hash(secret.as_bytes());
         grants.push((hash, grant.clone()));
         self.write(grants)?;
+
         let mut live = self.live.write();
         live.retain(|_, token| token.is_valid());
         live.insert(hash, Token::new(grant, Origin::Node));
         Ok(secret)
     }
 
-    /// Memory comes first: a full disk or a damaged file must not keep a leaked token working.
+    /// Revokes in memory first: a full disk or a damaged file must not keep a leaked token working.
+    /// Dropping the guards in `requests` aborts the token's requests.
     fn revoke(&self, name: &str, requests: &mut Vec<DropGuard>) -> Result<Grant, TokenError> {
         let as_secret = credentials::hash(name.as_bytes());
-        let is_meant = |hash: &SecretHash, grant: &Grant| grant.name == name || *hash == as_secret;
+        let is_match = |hash: &SecretHash, grant: &Grant| grant.name == name || *hash == as_secret;
+
         let mut revoked = None;
         let mut live = self.live.write();
-        for (_, token) in live.extract_if(|hash, token| is_meant(hash, &token.grant)) {
+        for (_, token) in live.extract_if(|hash, token| is_match(hash, &token.grant)) {
             token.is_revoked.store(true, Ordering::Release);
             requests.push(token.revocation.clone().drop_guard());
             revoked = Some(token.grant.clone());
         }
         drop(live);
+
         let not_saved = |error| TokenError::NotSaved(Box::new(error));
         let mut grants = self.read().map_err(not_saved)?;
         if let Some(index) = grants
             .iter()
-            .position(|(hash, grant)| is_meant(hash, grant))
+            .position(|(hash, grant)| is_match(hash, grant))
         {
             revoked = Some(grants.remove(index).1);
             self.write(grants).map_err(not_saved)?;
         }
+
         revoked.ok_or_else(|| {
             TokenError::Unknown(
                 credentials::redact(name)
@@ -414,7 +428,7 @@ impl Store {
                 reason,
             }),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            Err(error) => Err(self.failed(error)),
+            Err(error) => Err(self.file_error(error)),
         }
     }
 
@@ -427,11 +441,12 @@ impl Store {
             format: FORMAT,
             tokens: tokens.collect(),
         };
+
         let bytes = serde_json::to_vec_pretty(&file).expect("plain data becomes JSON");
-        files::write_atomic(&self.path, &bytes).map_err(|error| self.failed(error))
+        files::write_atomic(&self.path, &bytes).map_err(|error| self.file_error(error))
     }
 
-    fn failed(&self, error: io::Error) -> TokenError {
+    fn file_error(&self, error: io::Error) -> TokenError {
         TokenError::File {
             path: self.path.clone(),
             error,

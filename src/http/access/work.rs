@@ -1,4 +1,5 @@
-//! Sans-IO: what a task or job does for a caller needs the scope that the direct call needs.
+//! Sans-IO: scope checks for tasks and jobs. Work needs the scope that the equivalent direct call
+//! needs.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +11,11 @@ use crate::{
     jobs::{Job, is_reference},
 };
 
-/// The kinds whose results and logs have neither bytes nor names of their input. Any other may hand
-/// its input back.
+/// The kinds whose results and logs reveal neither the bytes nor the names of their input. Any
+/// other kind may return its input.
 const CONTENT_FREE_KINDS: [&str; 5] = ["noop", "word-count", "dag-stat", "verify", PIN_KIND];
 
-/// What a task is to do.
+/// The properties of a task that decide which scopes it needs.
 pub(crate) struct Work<'a> {
     kind: &'a str,
     gets_content: bool,
@@ -37,21 +38,21 @@ impl<'a> Work<'a> {
 }
 
 impl Caller {
-    /// Refuses unless it has `scope`; `what` is the subject of the message.
+    /// Fails unless the caller has `scope`. `what` is the subject of the error message.
     pub fn require(&self, scope: Scope, what: &str) -> Result<(), HttpError> {
         if self.has(scope) {
             return Ok(());
         }
 
         let token = self.name().unwrap_or_default();
-        let why = format!(
+        let message = format!(
             "{what} needs the scope {}, which the token '{token}' lacks",
             scope.as_str()
         );
-        Err(HttpError::new(Kind::Denied, why))
+        Err(HttpError::new(Kind::Denied, message))
     }
 
-    /// Refuses unless it may start this job.
+    /// Fails unless the caller may start this job.
     pub fn check_job(&self, job: &Job) -> Result<(), HttpError> {
         if job.push.is_some() {
             self.require(Scope::Write, "a job that pushes its result")?;
@@ -66,7 +67,7 @@ impl Caller {
         Ok(())
     }
 
-    /// Refuses unless it may start this work, or repeat it.
+    /// Fails unless the caller may start or retry this work.
     pub fn check_start(&self, work: &Work<'_>) -> Result<(), HttpError> {
         if work.kind == PIN_KIND {
             self.require(Scope::Write, "a task of kind 'pin'")?;
@@ -74,15 +75,16 @@ impl Caller {
         self.check_results(work)
     }
 
-    /// Refuses unless it may read the result and the log of this work.
+    /// Fails unless the caller may read the result and the log of this work.
     pub fn check_results(&self, work: &Work<'_>) -> Result<(), HttpError> {
         if !work.gets_content || CONTENT_FREE_KINDS.contains(&work.kind) {
             return Ok(());
         }
+
         self.require(
             Scope::Read,
             &format!(
-                "a task of kind '{:.64}' can hand content back, so it",
+                "a task of kind '{:.64}' can return content, so it",
                 work.kind
             ),
         )

@@ -1,6 +1,6 @@
-//! The audit log's files. All tokens share `audit.log` and its rotated files. The lines that leave
-//! those move to a file for each token, which is rotated on its own, so only a token's own lines
-//! can displace its earlier ones.
+//! The audit log's files. All tokens share `audit.log` and its rotated files. Lines that are
+//! rotated out of those move to one file per token, which is rotated separately, so a token can
+//! only displace its own earlier lines.
 
 use std::{
     collections::BTreeMap,
@@ -14,25 +14,29 @@ use serde::Deserialize;
 
 /// The size at which the shared file is rotated.
 const FILE_BYTES: u64 = 16 << 20;
-const OLD_FILES: u32 = 4;
-/// The folder with the files of tokens, and the size at which each replaces its one old file.
+/// The number of rotated shared files to keep.
+const ROTATED_FILES: u32 = 4;
+/// The folder with the per-token files.
 const TOKENS_FOLDER: &str = "audit";
+/// The size at which a token's file is rotated. One rotated file is kept.
 const TOKEN_FILE_BYTES: u64 = 4 << 20;
-/// A token's file is measured after so many lines.
+/// The number of lines written between two checks of the size of a token's file.
 const LINES_PER_WRITE: usize = 64;
 
 /// Appends to the shared file.
 pub(super) fn append(path: &Path, lines: &[u8]) -> io::Result<()> {
     if has_reached(path, FILE_BYTES) {
         // On a full disk the rotation makes room for the newest lines, which matter more.
-        if let Err(error) = split_by_token(&old(path, OLD_FILES)) {
-            tracing::error!(%error, "the oldest lines of the audit log cannot be kept");
+        if let Err(error) = split_by_token(&rotated_path(path, ROTATED_FILES)) {
+            tracing::error!(%error, "failed to archive the oldest lines of the audit log");
         }
-        rotate(path, OLD_FILES)?;
+        rotate(path, ROTATED_FILES)?;
     }
+
     write(path, lines)
 }
 
+/// Copies the lines of the oldest shared file into the per-token files.
 fn split_by_token(oldest: &Path) -> io::Result<()> {
     let text = match fs::read(oldest) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -44,7 +48,7 @@ fn split_by_token(oldest: &Path) -> io::Result<()> {
         by_file.entry(file_of(line)).or_default().push(line);
     }
 
-    // A flood comes last, as it may fill the disk.
+    // The busiest token is written last, because its lines may fill the disk.
     let mut by_file = Vec::from_iter(by_file);
     by_file.sort_by_key(|(_, lines)| lines.len());
 
@@ -65,6 +69,7 @@ fn split_by_token(oldest: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// The name of the per-token file that `line` belongs in.
 fn file_of(line: &[u8]) -> String {
     #[derive(Deserialize)]
     struct WithToken {
@@ -81,28 +86,30 @@ fn has_reached(path: &Path, bytes: u64) -> bool {
     fs::metadata(path).is_ok_and(|file| file.len() >= bytes)
 }
 
-fn old(path: &Path, number: u32) -> PathBuf {
+fn rotated_path(path: &Path, number: u32) -> PathBuf {
     path.with_extension(format!("log.{number}"))
 }
 
-fn rotate(path: &Path, old_files: u32) -> io::Result<()> {
-    for number in (1..old_files)
+fn rotate(path: &Path, keep: u32) -> io::Result<()> {
+    for number in (1..keep)
         .rev()
-        .filter(|number| old(path, *number).exists())
+        .filter(|number| rotated_path(path, *number).exists())
     {
-        fs::rename(old(path, number), old(path, number + 1))?;
+        fs::rename(rotated_path(path, number), rotated_path(path, number + 1))?;
     }
-    fs::rename(path, old(path, 1))
+    fs::rename(path, rotated_path(path, 1))
 }
 
-/// Opens the file anew each time, so that other programs can move it away.
+/// Appends `lines`, and undoes a partial write. The file is reopened each time, so that other
+/// programs can move it away.
 fn write(path: &Path, lines: &[u8]) -> io::Result<()> {
     let mut file = OpenOptions::new()
         .append(true)
         .create(true)
         .mode(0o600)
         .open(path)?;
-    let whole = file.metadata()?.len();
+
+    let previous_len = file.metadata()?.len();
     file.write_all(lines)
-        .inspect_err(|_| drop(file.set_len(whole)))
+        .inspect_err(|_| drop(file.set_len(previous_len)))
 }

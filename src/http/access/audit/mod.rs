@@ -20,7 +20,7 @@ use axum::{
 };
 use http_body_util::BodyExt;
 use jiff::Timestamp;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
@@ -37,8 +37,9 @@ use crate::{
 };
 
 const FILE: &str = "audit.log";
+/// How long lines are collected before they are written.
 const BATCH_DELAY: Duration = Duration::from_millis(50);
-/// With more unwritten, requests wait for the disk.
+/// Requests wait for the disk while more than this many bytes are unwritten.
 const MAX_PENDING_BYTES: usize = 1 << 20;
 
 pub(super) struct AuditLog {
@@ -66,18 +67,12 @@ impl AuditLog {
         caller: &Caller,
         request: &mut Request,
     ) -> Entry {
-        let body =
-            matches!(route.body, Some(RequestBody::Json(_))).then(Arc::<Mutex<Vec<u8>>>::default);
-        if let Some(copy) = body.clone() {
-            let copying = std::mem::take(request.body_mut()).map_frame(move |frame| {
-                let mut copy = copy.lock();
-                if let Some(data) = frame.data_ref().filter(|_| copy.len() < BODY_LIMIT_BYTES) {
-                    copy.extend_from_slice(data);
-                }
-                frame
-            });
-            *request.body_mut() = Body::new(copying);
-        }
+        let has_json_body = matches!(route.body, Some(RequestBody::Json(_)));
+        let body = if has_json_body {
+            Some(tee_body(request))
+        } else {
+            None
+        };
 
         let form = FormArgs::default();
         request.extensions_mut().insert(form.clone());
@@ -117,6 +112,7 @@ impl AuditLog {
         let starts_batch = pending.is_empty();
         pending.extend_from_slice(line);
         drop(pending);
+
         if self.tasks.is_stopped() || tokio::runtime::Handle::try_current().is_err() {
             self.write_pending();
         } else if starts_batch {
@@ -128,19 +124,46 @@ impl AuditLog {
         }
     }
 
-    /// A failure does not fail requests: on a full disk they are needed to free space.
+    /// Writes the pending lines, blocking. A failure is only logged: on a full disk, requests are
+    /// needed to free space.
     fn write_pending(&self) {
         let mut failed = self.last_write_failed.lock();
         let lines = std::mem::take(&mut *self.pending.lock());
         if lines.is_empty() {
             return;
         }
+
         let written = files::append(&self.path, &lines);
-        if let (Err(error), false) = (&written, *failed) {
-            tracing::error!(%error, file = %self.path.display(), "the audit log loses lines until it can be written");
+        if let Err(error) = &written
+            && !*failed
+        {
+            tracing::error!(
+                %error,
+                file = %self.path.display(),
+                "failed to write the audit log; lines are dropped until it is writable again"
+            );
         }
         *failed = written.is_err();
     }
+}
+
+/// Returns a buffer that receives a copy of the request's body, up to the size limit, as it is
+/// read.
+fn tee_body(request: &mut Request) -> Arc<Mutex<Vec<u8>>> {
+    let buffer = Arc::<Mutex<Vec<u8>>>::default();
+    let copy = buffer.clone();
+
+    let body = std::mem::take(request.body_mut()).map_frame(move |frame| {
+        let mut copy = copy.lock();
+        if let Some(data) = frame.data_ref()
+            && copy.len() < BODY_LIMIT_BYTES
+        {
+            copy.extend_from_slice(data);
+        }
+        frame
+    });
+    *request.body_mut() = Body::new(body);
+    buffer
 }
 
 /// A request in progress. It is logged when dropped, so that a caller cannot avoid the log by
@@ -168,6 +191,7 @@ struct Line<'a> {
 }
 
 impl Entry {
+    /// Logs the request with the status of its response.
     pub fn end(mut self, status: StatusCode) {
         self.status = Some(status);
     }

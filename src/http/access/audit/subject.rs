@@ -6,28 +6,30 @@ use serde_json::{Map, Value};
 
 use crate::http::{Route, access::redact, params::Params};
 
-/// The most items of a list, and characters of a text, in a line.
+/// Lists are truncated to this many items.
 const MAX_ITEMS: usize = 16;
+/// Strings are truncated to this many characters.
 const MAX_CHARS: usize = 200;
-/// The levels of lists and objects below a key, as for a list of records.
+/// The maximum nesting of lists and objects below a key; enough for a list of records.
 const MAX_DEPTH: usize = 2;
 
 /// The options and keys that say what a request is about. Others may hold secrets.
 #[rustfmt::skip]
 const SUBJECTS: &[&str] = &[
-    "agree", "alias", "all", "cid", "cids", "cluster", "content", "copies", "drop", "expire_in", "export", "files_to",
-    "follow", "force", "from", "from_scratch", "id", "input", "key", "kind", "kubo_folder", "max_copies", "member",
-    "method", "min_copies", "name", "over", "owner", "path", "peer", "pin-name", "pins", "private", "program",
-    "proposal", "push", "records", "recursive", "reduce", "reference", "remove", "replication", "replication-max",
-    "replication-min", "revision", "role", "scopes", "service", "stages", "status", "then", "tier", "to", "to-files",
+    "agree", "alias", "all", "cid", "cids", "cluster", "content", "copies", "drop", "expire_in",
+    "export", "files_to", "follow", "force", "from", "from_scratch", "id", "input", "key", "kind",
+    "kubo_folder", "max_copies", "member", "method", "min_copies", "name", "over", "owner", "path",
+    "peer", "pin-name", "pins", "private", "program", "proposal", "push", "records", "recursive",
+    "reduce", "reference", "remove", "replication", "replication-max", "replication-min",
+    "revision", "role", "scopes", "service", "stages", "status", "then", "tier", "to", "to-files",
     "version",
 ];
-/// The options of which handlers read every value, and not only the last.
+/// The options that may repeat. For the others, handlers read only the last value.
 const REPEATED: [&str; 2] = ["cid", "status"];
-/// A job's further inputs. Their keys are the caller's own.
+/// The key of a job's additional inputs. The caller names them, so only their values are logged.
 const WITH: &str = "with";
 
-/// Takes the arguments of an audited request that has sent some in a form.
+/// Passes the arguments that a handler has read from a form to the request's audit entry.
 #[derive(Clone, Default)]
 pub(crate) struct FormArgs(Arc<OnceLock<Vec<Value>>>);
 
@@ -37,7 +39,7 @@ impl FormArgs {
     }
 }
 
-/// `body` is the JSON that the handler has read.
+/// Builds the `subject` of an audit line. `body` is the JSON that the handler has read.
 pub(super) fn of(
     route: &Route,
     params: &Params,
@@ -50,7 +52,7 @@ pub(super) fn of(
         Err(_) => Map::from_iter([("unreadable".to_owned(), Value::Bool(true))]),
     };
 
-    // Parameters that the handler ignores must not pass for the subject.
+    // Only declared parameters count: one that the handler ignores would be misleading.
     for name in route
         .params
         .iter()
@@ -78,6 +80,7 @@ pub(super) fn of(
     subject
 }
 
+/// Redacts and truncates a string.
 pub(super) fn text(text: &str) -> String {
     redact(text).chars().take(MAX_CHARS).collect()
 }
@@ -89,26 +92,24 @@ fn args(params: &Params) -> Vec<Value> {
     )
 }
 
+/// Truncates a list of `count` items, and notes how many were omitted.
 fn list(items: impl Iterator<Item = Value>, count: usize) -> Vec<Value> {
     let more =
         (count > MAX_ITEMS).then(|| Value::String(format!("and {} more", count - MAX_ITEMS)));
     items.take(MAX_ITEMS).chain(more).collect()
 }
 
+/// Keeps the keys that describe the subject, with abridged values.
 fn object(keys: &Map<String, Value>, depth: usize) -> Map<String, Value> {
     let mut kept = Map::new();
     for (key, value) in keys.iter().filter(|(_, value)| !value.is_null()) {
         if SUBJECTS.contains(&key.as_str()) {
             kept.insert(key.clone(), abridged(value, depth));
-        } else if let Some(inputs) = value.as_object().filter(|_| key == WITH) {
-            kept.insert(
-                key.clone(),
-                list(
-                    inputs.values().map(|input| abridged(input, 0)),
-                    inputs.len(),
-                )
-                .into(),
-            );
+        } else if key == WITH
+            && let Some(inputs) = value.as_object()
+        {
+            let values = inputs.values().map(|input| abridged(input, 0));
+            kept.insert(key.clone(), list(values, inputs.len()).into());
         }
     }
     kept
