@@ -31,7 +31,7 @@ use crate::{
 };
 use backlog::Backlog;
 
-/// The queue of events to the client.
+/// The capacity of the queue of events to the client.
 const EVENT_QUEUE: usize = 64;
 /// The default `inline-limit`: blocks up to this size are embedded in identity CIDs when `inline`
 /// is set.
@@ -49,7 +49,8 @@ pub async fn add(
 ) -> Result<Response<Body>, HttpError> {
     let content = content(&node, &params)?;
     let (sender, events) = mpsc::channel(EVENT_QUEUE);
-    let (ending, end) = oneshot::channel();
+    let (outcome_tx, outcome_rx) = oneshot::channel();
+
     let mut options = options(&params, &node.config().import)?;
     options.events = Some(sender);
     let progress = params.flag("progress")?.unwrap_or(false);
@@ -67,6 +68,7 @@ pub async fn add(
         (false, true) => AddEventFilter::All,
         (false, false) => AddEventFilter::Added,
     };
+
     let lines = ReceiverStream::new(events).filter_map(move |event| {
         let line = match event {
             Event::Progress { path, bytes } if progress => Some(AddEvent {
@@ -79,26 +81,26 @@ pub async fn add(
         };
         ready(line.map(Ok))
     });
+
     let (client, pieces) = mpsc::channel(1);
-    let (mut backlog, early) = (
-        Backlog::new(node.repo().clone(), client),
-        backlog::may_respond_early(version, &headers),
-    );
+    let mut backlog = Backlog::new(node.repo().clone(), client);
+    let early = backlog::may_respond_early(version, &headers);
     let lines = reply::json_lines(lines).boxed();
     let adding = async move {
-        let (added, kept) = tokio::join!(
+        let (added, buffered) = tokio::join!(
             run(content, options, form, to_files, pusher),
             backlog.fill(lines, early)
         );
-        kept?;
+        buffered?;
         backlog.drain().await?;
         added
     };
     node.tasks()
-        .spawn("add", async move { drop(ending.send(adding.await)) });
+        .spawn("add", async move { drop(outcome_tx.send(adding.await)) });
+
     // The outcome follows the last event. A dropped sender means that the daemon has aborted the
     // import.
-    let ended = stream::once(end).filter_map(|ended| {
+    let ended = stream::once(outcome_rx).filter_map(|ended| {
         let outcome = ended.unwrap_or_else(|_| Err(HttpError::stopping()));
         ready(outcome.err().map(Err))
     });
@@ -123,6 +125,7 @@ fn line(added: Added, wrapped: bool, text: CidText) -> AddEvent {
         .filter(|mode| *mode != 0)
         .map(|mode| format!("0{mode:o}"));
     let (mtime, nanos) = added.attributes.mtime.unzip();
+
     AddEvent {
         name,
         bytes: None,
@@ -134,6 +137,7 @@ fn line(added: Added, wrapped: bool, text: CidText) -> AddEvent {
     }
 }
 
+/// Imports the parts of `form`. With `pusher`, that node's registry holds the roots for a push.
 async fn run(
     content: Content,
     options: AddOptions,
@@ -144,27 +148,29 @@ async fn run(
     // Protects blocks from garbage collection until the files tree or a push holds them.
     let _adding =
         (to_files.is_some() || pusher.is_some()).then(|| content.repo().blocks().adding());
+
     let mut tree = content.add_tree(options.clone())?;
-    let mut any = false;
-    let mut named = options.wrap;
+    let mut has_parts = false;
+    let mut has_tree = options.wrap;
     while let Some(part) = form.next_part().await? {
         let head = part::PartHeaders::read(part.headers());
         let path = head.path;
-        any = true;
+        has_parts = true;
         if to_files.as_ref().is_some_and(FilesPath::names_directory) {
             check_root_name(&path)?;
         }
+
         match part.media_type().as_deref() {
             // An unnamed directory is the wrapping directory.
             Some("application/x-directory") if path.is_empty() => {}
             Some("application/x-directory") => {
                 tree.dir(&path, head.attributes).await?;
-                named = true;
+                has_tree = true;
             }
             Some("application/symlink") => {
                 let target = read_symlink_target(part).await?;
                 tree.symlink(&path, head.attributes, &target).await?;
-                named = true;
+                has_tree = true;
             }
             _ if path.is_empty() && options.wrap => {
                 tree.nameless(head.attributes, part.pieces()).await?;
@@ -172,20 +178,22 @@ async fn run(
             _ if path.is_empty() => {
                 content.add_stream(part.pieces(), options.clone()).await?;
                 if to_files.is_some() {
-                    let why = "to-files: content without a name cannot be put into the files tree; name it with --stdin-name";
-                    return Err(HttpError::invalid(why));
+                    let message = "to-files: content without a name cannot be put into the files \
+                        tree; name it with `--stdin-name`";
+                    return Err(HttpError::invalid(message));
                 }
             }
             _ => {
                 tree.file(&path, head.attributes, part.pieces()).await?;
-                named = true;
+                has_tree = true;
             }
         }
     }
-    if !any {
+    if !has_parts {
         return Err(form::missing("path"));
     }
-    if named {
+
+    if has_tree {
         let roots = tree.finish().await?;
         if let Some(node) = pusher {
             for root in &roots {
@@ -201,7 +209,7 @@ async fn run(
     Ok(())
 }
 
-/// Refuses a root whose name no path of the files tree can spell.
+/// Rejects a root whose name cannot be expressed as a path of the files tree.
 fn check_root_name(path: &[u8]) -> Result<(), HttpError> {
     let name = path.split(|byte| *byte == b'/').next().unwrap_or_default();
     str::from_utf8(name).map(drop).map_err(|_| {
@@ -224,14 +232,15 @@ pub async fn copy_to_files(
     } else {
         to.clone()
     };
+
     content
         .files()
         .cp(&format!("/ipfs/{root}"), &to, &CpOptions::default(), true)
         .await
         .map_err(|error| {
-            let why =
-                format!("to-files: {name} is added as {root}, but cannot be copied there: {error}");
-            HttpError::new(error.kind(), why)
+            let message =
+                format!("to-files: added {name} as {root}, but failed to copy it there: {error}");
+            HttpError::new(error.kind(), message)
         })?;
     Ok(())
 }
@@ -253,25 +262,23 @@ async fn read_symlink_target(mut part: Part<'_>) -> Result<Vec<u8>, HttpError> {
 pub fn options(params: &Params, import: &ImportParams) -> Result<AddOptions, HttpError> {
     for refused in ["nocopy", "fscache"] {
         if params.flag(refused)? == Some(true) {
-            let why =
-                "this node keeps every block in its own store and has no filestore; leave it out";
             return Err(HttpError::invalid(format!(
-                "add does not support --{refused}: {why}"
+                "add does not support --{refused}: this node keeps every block in its own store \
+                 and has no filestore; remove the option"
             )));
         }
     }
-    let conflict = |one: &str, other: &str| {
-        Err(HttpError::invalid(format!(
-            "{one} and {other} options are not compatible"
-        )))
-    };
+
     let given = |name: &str| params.text(name).filter(|text| !text.is_empty());
     let only_hash = params.flag("only-hash")?.unwrap_or(false);
     let wrap = params.flag("wrap-with-directory")?.unwrap_or(false);
     let pin = params.flag("pin")?.unwrap_or(true);
     if given("pin-name").is_some() && !pin {
-        return conflict("pin-name", "pin=false");
+        return Err(HttpError::invalid(
+            "pin-name and pin=false options are not compatible",
+        ));
     }
+
     let set = Attributes {
         mode: mode(params)?,
         mtime: mtime(params)?,
@@ -279,10 +286,12 @@ pub fn options(params: &Params, import: &ImportParams) -> Result<AddOptions, Htt
     let preserve_mode = params.flag("preserve-mode")?.unwrap_or(false);
     let preserve_mtime = params.flag("preserve-mtime")?.unwrap_or(false);
     let has_attributes = preserve_mode || preserve_mtime || !set.is_empty();
+
     // Accepted and ignored: roots are always announced in the background.
     for accepted in ["fast-provide-root", "fast-provide-dag", "fast-provide-wait"] {
         params.flag(accepted)?;
     }
+
     Ok(AddOptions {
         params: import_params(params, import, has_attributes)?,
         pin: pin && !only_hash,
@@ -302,6 +311,7 @@ pub fn to_files(params: &Params, options: &AddOptions) -> Result<Option<FilesPat
     let Some(path) = params.text("to-files") else {
         return Ok(None);
     };
+
     for (other, given) in [
         ("only-hash", options.only_hash),
         ("wrap-with-directory", options.wrap),
@@ -312,11 +322,9 @@ pub fn to_files(params: &Params, options: &AddOptions) -> Result<Option<FilesPat
             )));
         }
     }
-    Ok(Some(FilesPath::parse(if path.is_empty() {
-        "/"
-    } else {
-        path
-    })?))
+
+    let path = if path.is_empty() { "/" } else { path };
+    Ok(Some(FilesPath::parse(path)?))
 }
 
 /// The parameters that determine the CIDs.
@@ -330,6 +338,7 @@ fn import_params(
         Some(profile) => ImportParams::profile(profile)?,
         None => import.clone(),
     };
+
     // As in Kubo: a hash function other than SHA2-256 needs CIDv1, and CIDv1 implies raw leaves
     // unless a profile sets them.
     let has_profile = given("profile").is_some();
@@ -339,11 +348,9 @@ fn import_params(
     match params.number::<u8>("cid-version")? {
         Some(version) => {
             out.cid_version = version;
-            out.raw_leaves = if has_profile {
-                out.raw_leaves
-            } else {
-                version > 0
-            };
+            if !has_profile {
+                out.raw_leaves = version > 0;
+            }
         }
         None if out.hash != Hash::Sha2_256 && out.cid_version == 0 => {
             out.cid_version = 1;
@@ -351,17 +358,19 @@ fn import_params(
         }
         None => {}
     }
+
     match params.flag("raw-leaves")? {
         Some(true) if has_attributes => {
-            let why =
+            let message =
                 "raw-leaves can't be used with UnixFS metadata like mode or modification time";
-            return Err(HttpError::invalid(why));
+            return Err(HttpError::invalid(message));
         }
         Some(raw) => out.raw_leaves = raw,
         // Only a UnixFS node can store mode and mtime.
         None if has_attributes => out.raw_leaves = false,
         None => {}
     }
+
     if let Some(chunker) = given("chunker") {
         out.chunker = Chunking::parse(chunker)?;
     }
@@ -379,15 +388,18 @@ fn import_params(
     if let Some(fanout) = params.number("max-hamt-fanout")? {
         out.hamt_fanout = fanout;
     }
-    if let Some(inline) = params.flag("inline")? {
-        out.inline = inline
-            .then(|| {
+    match params.flag("inline")? {
+        Some(true) => {
+            out.inline = Some(
                 params
-                    .number("inline-limit")
-                    .map(|n| n.unwrap_or(DEFAULT_INLINE_BYTES))
-            })
-            .transpose()?;
+                    .number("inline-limit")?
+                    .unwrap_or(DEFAULT_INLINE_BYTES),
+            );
+        }
+        Some(false) => out.inline = None,
+        None => {}
     }
+
     out.validate()?;
     Ok(out)
 }
@@ -398,16 +410,21 @@ fn mode(params: &Params) -> Result<Option<u32>, HttpError> {
     let Some(text) = params.text("mode").filter(|text| !text.is_empty()) else {
         return Ok(None);
     };
-    let bad = || HttpError::invalid(format!("mode={text} is not a mode; write it as 0644"));
+    let invalid = || {
+        HttpError::invalid(format!(
+            "invalid `mode={text}`: expected a mode such as 0644"
+        ))
+    };
+
     // Go's notation: a leading 0 or 0o means octal digits.
     let mode = match (
         text.strip_prefix("0x"),
         text.strip_prefix("0o").or(text.strip_prefix('0')),
     ) {
-        (Some(digits), _) => u32::from_str_radix(digits, 16).map_err(|_| bad())?,
+        (Some(digits), _) => u32::from_str_radix(digits, 16).map_err(|_| invalid())?,
         (None, Some("")) => 0,
-        (None, Some(digits)) => u32::from_str_radix(digits, 8).map_err(|_| bad())?,
-        (None, None) => text.parse().map_err(|_| bad())?,
+        (None, Some(digits)) => u32::from_str_radix(digits, 8).map_err(|_| invalid())?,
+        (None, None) => text.parse().map_err(|_| invalid())?,
     };
     Ok((mode != 0).then(|| part::unix_mode(mode)))
 }
@@ -420,6 +437,7 @@ fn mtime(params: &Params) -> Result<Option<(i64, u32)>, HttpError> {
     let nanos = params
         .number::<u32>("mtime-nsecs")?
         .filter(|nanos| *nanos != 0);
+
     match (seconds, nanos) {
         (None, Some(_)) => Err(HttpError::invalid(
             "option \"mtime-nsecs\" requires \"mtime\" to be provided as well",
@@ -507,12 +525,14 @@ mod tests {
             .await
             .unwrap();
         node.tasks().stop();
+
         let client = crate::http::Client::in_process(node.clone());
         let refused = client
             .add_bytes(b"a file", &Default::default())
             .await
             .unwrap_err()
             .to_string();
+
         assert!(refused.contains("stopping"), "{refused}");
         node.stop().await;
     }

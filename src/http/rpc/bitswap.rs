@@ -1,4 +1,4 @@
-//! `bitswap`: what the node exchanges with others.
+//! `bitswap`: statistics, wantlists and ledgers.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
@@ -12,7 +12,7 @@ use crate::{
     node::Node,
 };
 
-/// The most entries of a wantlist in one reply.
+/// The maximum number of wantlist entries in one reply.
 const MAX_WANTS: usize = 100_000;
 
 /// A CID as a link.
@@ -39,17 +39,17 @@ pub struct StatReply {
     pub peers: Vec<String>,
     /// Wanted blocks received.
     pub blocks_received: u64,
-    /// Their bytes.
+    /// Bytes of wanted blocks received.
     pub data_received: u64,
     /// Blocks received that were stored already.
     pub dup_blks_received: u64,
-    /// Their bytes.
+    /// Bytes of duplicate blocks received.
     pub dup_data_received: u64,
     /// Messages received.
     pub messages_received: u64,
     /// Blocks sent.
     pub blocks_sent: u64,
-    /// Their bytes.
+    /// Bytes of blocks sent.
     pub data_sent: u64,
 }
 
@@ -59,6 +59,7 @@ pub async fn stat(State(node): State<Node>, params: Params) -> Result<Json<StatR
     let stat = exchange.stat();
     let mut peers: Vec<_> = exchange.partners().iter().map(PeerId::to_string).collect();
     peers.sort_unstable();
+
     Ok(Json(StatReply {
         wantlist: links(exchange.wantlist(MAX_WANTS), &params.cid_text()?),
         peers,
@@ -91,16 +92,17 @@ pub async fn wantlist(
     params: Params,
 ) -> Result<Json<KeysReply>, HttpError> {
     let exchange = &node.online()?.exchange;
-    let of = params
+    let owner = params
         .text("peer")
         .or(params.text("p"))
         .filter(|text| !text.is_empty());
-    let of = if let Some(text) = of {
+    let owner = if let Some(text) = owner {
         Some(peer(&node, text).await?)
     } else {
         None
     };
-    let wanted = match of.filter(|peer| *peer != node.peer_id()) {
+
+    let wanted = match owner.filter(|peer| *peer != node.peer_id()) {
         Some(peer) => exchange.wantlist_of(&peer),
         None => exchange.wantlist(MAX_WANTS),
     };

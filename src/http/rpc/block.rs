@@ -62,6 +62,7 @@ pub async fn put(
     let text = params.cid_text()?;
     let pin = params.flag("pin")?.unwrap_or(false);
     let content = content(&node, &params)?;
+
     let _adding = content.repo().blocks().adding();
     let mut cids = Vec::new();
     let mut lines = Vec::new();
@@ -78,6 +79,7 @@ pub async fn put(
     if lines.is_empty() {
         return Err(form::missing("data"));
     }
+
     content.commit_blocks(&cids, pin).await?;
     reply::stream(StreamType::Lines, params.trailers, stream::iter(lines)).await
 }
@@ -93,11 +95,13 @@ pub async fn remove(
     let quiet = params.flag("quiet")?.unwrap_or(false);
     let content = content(&node, &params)?;
     params.arg("cid")?;
+
     let mut cids = Vec::new();
     for arg in params.args() {
         cids.push(content.resolve_path(&DagPath::parse(arg)?).await?.cid);
     }
     let removed = content.block_remove(&cids, force).await?;
+
     let lines = cids
         .into_iter()
         .zip(removed)
@@ -122,13 +126,14 @@ fn format(params: &Params) -> Result<BlockFormat, HttpError> {
         .is_some_and(|n| n != -1 && hash.digest(b"").is_ok_and(|d| i64::from(d.size()) != n))
     {
         return Err(HttpError::invalid(
-            "mhlen: shortened digests are not made; leave it out",
+            "`mhlen`: truncated digests are not supported; remove the option",
         ));
     }
+
     let named = |name: &str| {
         let unknown = || {
             HttpError::invalid(format!(
-                "codec '{name}' is not known; 'cid codecs' lists them"
+                "unknown codec `{name}`; run `ipfs-kit cid codecs` to list them"
             ))
         };
         names::codec_named(name).ok_or_else(unknown)
@@ -148,6 +153,7 @@ fn format(params: &Params) -> Result<BlockFormat, HttpError> {
         (Some("cbor"), _) => (Codec::DagCbor, 1),
         (Some(name), _) | (None, name) => (named(name)?, 1),
     };
+
     Ok(BlockFormat {
         codec,
         hash,

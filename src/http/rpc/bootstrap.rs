@@ -1,4 +1,4 @@
-//! `bootstrap`: the peers at which the node begins to look for others.
+//! `bootstrap`: the peers that the node dials first to discover others.
 
 use std::collections::HashSet;
 
@@ -14,8 +14,8 @@ use crate::{
     node::{Node, public_bootstrap_peers},
 };
 
-/// Kubo's words for its default peers.
-const DEFAULT: [&str; 2] = ["default", "auto"];
+/// Kubo's keywords for its default peers.
+const DEFAULT_KEYWORDS: [&str; 2] = ["default", "auto"];
 
 /// Addresses of bootstrap peers.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -32,7 +32,7 @@ fn reply(peers: &[Multiaddr]) -> Json<BootstrapReply> {
     Json(BootstrapReply { peers })
 }
 
-/// Lists them.
+/// Lists the bootstrap peers.
 pub async fn list(State(node): State<Node>) -> Result<Json<BootstrapReply>, HttpError> {
     Ok(reply(&node.bootstrap_peers()?))
 }
@@ -53,15 +53,18 @@ pub async fn add(
 pub(super) fn parse<'a>(texts: impl Iterator<Item = &'a str>) -> Result<Vec<Multiaddr>, HttpError> {
     let mut added = Vec::new();
     for text in texts {
-        if DEFAULT.contains(&text) {
+        if DEFAULT_KEYWORDS.contains(&text) {
             added.extend(public_bootstrap_peers());
             continue;
         }
-        let address: Multiaddr =
-            id_text::decode(text).map_err(|e| HttpError::invalid(format!("'{text}': {e}")))?;
+
+        let address: Multiaddr = id_text::decode(text)
+            .map_err(|e| HttpError::invalid(format!("invalid address `{text}`: {e}")))?;
         if !matches!(address.iter().skip(1).last(), Some(Protocol::P2p(_))) {
-            let how = "give an address that ends in /p2p/PEER, such as /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo...";
-            return Err(HttpError::invalid(format!("'{text}' names no peer; {how}")));
+            return Err(HttpError::invalid(format!(
+                "invalid address `{text}`: expected one that ends in /p2p/PEER, such as \
+                 /ip4/192.168.1.7/tcp/4001/p2p/12D3Koo..."
+            )));
         }
         added.push(address);
     }
@@ -76,7 +79,7 @@ async fn append(node: &Node, added: Vec<Multiaddr>) -> Result<Json<BootstrapRepl
     Ok(reply)
 }
 
-/// Adds those of the public network.
+/// Adds the public network's bootstrap peers.
 pub async fn add_default(State(node): State<Node>) -> Result<Json<BootstrapReply>, HttpError> {
     append(&node, public_bootstrap_peers()).await
 }
@@ -90,14 +93,15 @@ pub async fn remove(
         return remove_all(State(node)).await;
     }
     params.arg("peer")?;
-    let now = node.bootstrap_peers()?;
+
+    let current = node.bootstrap_peers()?;
     let mut given = HashSet::new();
     for text in params.args() {
         heavy::step(text.len()).await;
         given.insert(match id_text::decode::<Multiaddr>(text) {
             // The settings may list an address without a peer.
             Ok(address)
-                if now.contains(&address)
+                if current.contains(&address)
                     || matches!(address.iter().last(), Some(Protocol::P2p(_))) =>
             {
                 address
@@ -105,6 +109,7 @@ pub async fn remove(
             _ => Protocol::P2p(peer_in(text)?).into(),
         });
     }
+
     let listed = move |peer: &Multiaddr| {
         given.contains(peer)
             || peer
@@ -112,10 +117,11 @@ pub async fn remove(
                 .last()
                 .is_some_and(|id| given.contains(&Multiaddr::from(id)))
     };
-    // Without a change no file is written, which would replace the profile's defaults.
-    if !now.iter().any(&listed) {
+    // Write no file unless something changes: it would replace the profile's defaults.
+    if !current.iter().any(&listed) {
         return Ok(reply(&[]));
     }
+
     let remove = move |peers: &mut Vec<Multiaddr>| {
         peers
             .extract_if(.., |peer| listed(peer))
@@ -124,7 +130,7 @@ pub async fn remove(
     Ok(reply(&node.change_bootstrap_peers(remove).await?))
 }
 
-/// Removes all.
+/// Removes all bootstrap peers.
 pub async fn remove_all(State(node): State<Node>) -> Result<Json<BootstrapReply>, HttpError> {
     Ok(reply(&node.change_bootstrap_peers(std::mem::take).await?))
 }

@@ -79,14 +79,14 @@ async fn format(Args(params): Args) -> Result<Response<Body>, HttpError> {
             "invalid format string: {format:?}"
         )));
     }
-    all(params, rewrite, format).await
+    format_all(params, rewrite, format).await
 }
 
 async fn base32(Args(params): Args) -> Result<Response<Body>, HttpError> {
-    all(params, Rewrite::parse("1", "", "base32")?, "%s".into()).await
+    format_all(params, Rewrite::parse("1", "", "base32")?, "%s".into()).await
 }
 
-async fn all(
+async fn format_all(
     params: Params,
     rewrite: Rewrite,
     format: String,
@@ -134,6 +134,7 @@ pub fn inspected(text: &str) -> CidInspected {
             };
         }
     };
+
     CidInspected {
         cid: text.into(),
         version: parts.version,

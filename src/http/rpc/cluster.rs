@@ -20,14 +20,14 @@ use crate::{
     node::Node,
 };
 
-/// Concurrent questions to the leader for one request.
+/// The number of concurrent calls to the leader for one request.
 const CONCURRENT_CALLS: usize = 8;
 
 /// Where the copies of pins are.
 #[derive(Debug, Serialize, JsonSchema)]
 struct PinStatusPage {
     pins: Vec<ReplicasReply>,
-    /// For the next page; null at the end
+    /// The cursor of the next page; null on the last
     next: Option<String>,
 }
 
@@ -45,7 +45,7 @@ pub(super) fn rows() -> Vec<Route> {
             "List a page of the cluster's pins",
             cluster_pins::list,
         )
-        .text("after", "`next` of the page before"),
+        .text("after", "`next` of the previous page"),
         Route::post(
             "/api/v0/cluster/status",
             Scope::Read,
@@ -54,7 +54,7 @@ pub(super) fn rows() -> Vec<Route> {
         )
         .args("CIDs or paths; without any, a page of all pins")
         .optional()
-        .text("after", "`next` of the page before"),
+        .text("after", "`next` of the previous page"),
         Route::post(
             "/api/v0/cluster/pin/add",
             Scope::Write,
@@ -66,8 +66,8 @@ pub(super) fn rows() -> Vec<Route> {
             "replication",
             "Number of copies; by default that of the cluster's settings",
         )
-        .number("replication-min", "Their minimum")
-        .number("replication-max", "Their maximum"),
+        .number("replication-min", "Minimum number of copies")
+        .number("replication-max", "Maximum number of copies"),
         Route::post(
             "/api/v0/cluster/pin/rm",
             Scope::Write,
@@ -128,7 +128,8 @@ async fn status(node: State<Node>, params: Params) -> Result<Json<PinStatusPage>
             page.next,
         )
     };
-    let look = |cid: Cid| async move {
+
+    let status_of = |cid: Cid| async move {
         match cluster.pin_status(cid).await? {
             None if are_named => Err(HttpError::new(
                 Kind::NotFound,
@@ -138,10 +139,11 @@ async fn status(node: State<Node>, params: Params) -> Result<Json<PinStatusPage>
         }
     };
     let found: Vec<_> = stream::iter(cids)
-        .map(look)
+        .map(status_of)
         .buffered(CONCURRENT_CALLS)
         .try_collect()
         .await?;
+
     Ok(Json(PinStatusPage {
         pins: found.into_iter().flatten().collect(),
         next,

@@ -10,18 +10,18 @@ const PREFIX: &str = "/api/v0/";
 
 /// Kubo's routes, present and past, with their replacements. An entry covers the routes below it;
 /// the first match counts.
-const INSTEAD: &[(&str, &str)] = &[
-    ("commands/completion", "run 'ipfs-kit completions SHELL'"),
+const REPLACEMENTS: &[(&str, &str)] = &[
+    ("commands/completion", "run `ipfs-kit completions SHELL`"),
     (
         "config/edit",
-        "edit the file that 'ipfs-kit config show' names",
+        "edit the file that `ipfs-kit config show` names",
     ),
     (
         "config/profile",
-        "run 'ipfs-kit config set' for network.profile or import.profile",
+        "run `ipfs-kit config set` for `network.profile` or `import.profile`",
     ),
     ("config/replace", "use config for each key"),
-    ("daemon", "run 'ipfs-kit daemon'"),
+    ("daemon", "run `ipfs-kit daemon`"),
     ("dht/findpeer", "use routing/findpeer"),
     ("dht/findprovs", "use routing/findprovs"),
     ("dht/get", "use routing/get"),
@@ -34,7 +34,7 @@ const INSTEAD: &[(&str, &str)] = &[
     ("diag/datastore", "use repo/stat and repo/verify"),
     (
         "diag",
-        "use GET /health and GET /metrics, or run 'ipfs-kit doctor'",
+        "use GET /health and GET /metrics, or run `ipfs-kit doctor`",
     ),
     ("dns", "use name/resolve"),
     ("file", "use ls"),
@@ -42,16 +42,16 @@ const INSTEAD: &[(&str, &str)] = &[
         "filestore",
         "add always copies a file into the repo; use refs/local and repo/verify",
     ),
-    ("init", "run 'ipfs-kit init'"),
+    ("init", "run `ipfs-kit init`"),
     (
         "key/export",
-        "no route gives a private key away; run 'ipfs-kit key export' on the node's machine",
+        "the API never returns private keys; run `ipfs-kit key export` on the node's machine",
     ),
     (
         "key/rotate",
-        "make a new repo, and fill it by 'ipfs-kit repo export' and 'ipfs-kit repo import'",
+        "create a new repo, and fill it with `ipfs-kit repo export` and `ipfs-kit repo import`",
     ),
-    ("mount", "use the command 'ipfs-kit mount'"),
+    ("mount", "run `ipfs-kit mount`"),
     (
         "name/pubsub",
         "use name/publish with a short ttl, and name/resolve",
@@ -79,7 +79,7 @@ const INSTEAD: &[(&str, &str)] = &[
     ("repo/fsck", "use repo/verify"),
     (
         "repo/migrate",
-        "stop the daemon and run 'ipfs-kit repo migrate'",
+        "stop the daemon and run `ipfs-kit repo migrate`",
     ),
     ("swarm/limit", "use swarm/resources"),
     ("swarm/stats", "use swarm/resources"),
@@ -113,6 +113,7 @@ struct KuboOption {
 }
 
 impl KuboCommand {
+    /// The subcommand `name`, inserted in sorted order if it is missing.
     fn subcommand(&mut self, name: &'static str) -> &mut KuboCommand {
         let found = self
             .subcommands
@@ -156,7 +157,7 @@ async fn commands() -> Json<KuboCommand> {
     Json(root)
 }
 
-/// What to use in place of a path below `/api/v0` that has no route.
+/// Advice for a path below `/api/v0` that has no route.
 pub(in crate::http) fn instead(path: &str) -> Option<String> {
     let command = path.strip_prefix(PREFIX)?.trim_end_matches('/');
     let covers = |outer: &str, inner: &str| {
@@ -164,9 +165,14 @@ pub(in crate::http) fn instead(path: &str) -> Option<String> {
             .strip_prefix(outer)
             .is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
     };
-    if let Some((_, advice)) = INSTEAD.iter().find(|(known, _)| covers(known, command)) {
+
+    if let Some((_, advice)) = REPLACEMENTS
+        .iter()
+        .find(|(known, _)| covers(known, command))
+    {
         return Some((*advice).to_owned());
     }
+
     let below: Vec<&str> = served()
         .map(|(path, _)| path)
         .filter(|path| covers(command, path))
@@ -184,7 +190,7 @@ mod tests {
 
     #[test]
     fn advice_names_only_routes_that_exist() {
-        let words = INSTEAD
+        let words = REPLACEMENTS
             .iter()
             .flat_map(|(_, advice)| advice.split([' ', ',']));
         for word in words.filter(|word| word.contains('/')) {
@@ -195,6 +201,7 @@ mod tests {
                 "{word}"
             );
         }
+
         assert_eq!(
             instead("/api/v0/dht/findprovs").unwrap(),
             "use routing/findprovs"

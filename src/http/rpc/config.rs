@@ -1,5 +1,5 @@
 //! `config` and `config/show`: the settings under Kubo's keys. As in Kubo, they read and change the
-//! file, which counts from the next start. Our other settings, some of which name programs and
+//! file, which takes effect at the next start. Our other settings, some of which name programs and
 //! files, cannot be reached this way.
 
 use axum::{Json, extract::State};
@@ -36,7 +36,7 @@ pub(super) fn rows() -> Vec<Route> {
         Route::post(
             "/api/v0/config/show",
             Scope::Admin,
-            "The settings that Kubo has keys for",
+            "Show the settings that Kubo has keys for",
             show,
         )
         .unaudited(),
@@ -48,24 +48,28 @@ pub(super) fn rows() -> Vec<Route> {
 pub struct ConfigField {
     pub key: String,
     pub value: Value,
-    /// What a change has done; not in Kubo.
+    /// The effects of a change; not in Kubo.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
 }
 
 fn load(node: &Node) -> Result<Settings, ConfigError> {
-    // A command that has opened the repo lacks the variables of the stopped daemon.
+    // A command that has opened the repo lacks the stopped daemon's environment variables, so it
+    // uses those recorded at the last launch.
     let search = node.settings_search();
     let launch = Launch::load(node.repo().dir()).ok().flatten();
     let launch =
         launch.filter(|launch| node.online().is_err() && launch.file() == search.first_existing());
+
     Settings::load(&search, &|name| {
         variables::get(name).or_else(|| launch.as_ref()?.variables.get(name).cloned())
     })
 }
 
+/// The settings in the form of Kubo's configuration file.
 fn document(node: &Node) -> Result<Value, HttpError> {
     let settings = load(node)?;
+
     // Clients find the listeners here, so their real addresses replace the defaults.
     let swarm = if node.online().is_ok() {
         node.swarm_addresses()
@@ -89,6 +93,7 @@ fn document(node: &Node) -> Result<Value, HttpError> {
     actual.retain(|(name, _)| {
         keys::find(name).is_some_and(|key| settings.origin(key) == Origin::Default)
     });
+
     let mut document =
         kubo::document(
             |key| match actual.iter().find(|(name, _)| *name == key.name) {
@@ -112,37 +117,33 @@ async fn show(State(node): State<Node>) -> Result<Json<Value>, HttpError> {
         .map(Json)
 }
 
-/// Returns notes for the user.
+/// Changes a setting in the file, and returns notes for the user.
 fn set(node: &Node, name: &str, value: &Value) -> Result<Vec<String>, HttpError> {
     let change = Change::new(name, value, &document(node)?)?;
     let mut notes = change.ignored.clone();
     if change.settings.is_empty() {
         return Ok(notes);
     }
+
     let (file, _) = node
         .settings_search()
         .change(|path, text| change.apply(path, text))?;
+
     let settings = load(node)?;
     for (key, typed) in &change.settings {
-        notes.push(format!(
-            "{}: {} = {}",
-            file.display(),
-            key.name,
-            if typed.is_empty() {
-                "its default"
-            } else {
-                typed
-            }
-        ));
+        let shown = if typed.is_empty() {
+            "its default"
+        } else {
+            typed
+        };
+        notes.push(format!("{}: {} = {shown}", file.display(), key.name));
         if let Origin::Variable(variable) = settings.origin(key) {
             notes.push(format!("${variable} is set and overrides the file"));
         }
     }
-    notes.extend(
-        node.online()
-            .is_ok()
-            .then(|| "restart the running daemon to apply it".into()),
-    );
+    if node.online().is_ok() {
+        notes.push("restart the running daemon to apply it".into());
+    }
     Ok(notes)
 }
 
@@ -156,16 +157,18 @@ async fn config(State(node): State<Node>, params: Params) -> Result<Json<ConfigF
             notes: Vec::new(),
         }));
     };
-    let value: Value = match params.flag("json")?.unwrap_or(false)
-        || params.flag("bool")?.unwrap_or(false)
-    {
-        true => serde_json::from_str(text)
-            .map_err(|error| HttpError::invalid(format!("failed to unmarshal json. {error}")))?,
-        false => text.into(),
+
+    let is_json = params.flag("json")?.unwrap_or(false) || params.flag("bool")?.unwrap_or(false);
+    let value: Value = if is_json {
+        serde_json::from_str(text)
+            .map_err(|error| HttpError::invalid(format!("failed to unmarshal json. {error}")))?
+    } else {
+        text.into()
     };
+
     if key.eq_ignore_ascii_case("Bootstrap") {
         let peers: Option<Vec<String>> = serde_json::from_value(value.clone()).map_err(|_| {
-            HttpError::invalid("Bootstrap takes a list of multiaddresses, with --json")
+            HttpError::invalid("Bootstrap takes a list of multiaddresses, with `--json`")
         })?;
         let peers = super::bootstrap::parse(peers.iter().flatten().map(String::as_str))?;
         node.change_bootstrap_peers(move |all| *all = peers).await?;
@@ -175,6 +178,7 @@ async fn config(State(node): State<Node>, params: Params) -> Result<Json<ConfigF
             notes: Vec::new(),
         }));
     }
+
     let changing = spawn_blocking(move || {
         set(&node, &key, &value).map(|notes| ConfigField { key, value, notes })
     });

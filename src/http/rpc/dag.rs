@@ -29,9 +29,9 @@ use crate::{
 };
 
 /// The body limit of `dag/put`: a few values of the largest size.
-const PUT_BYTES: usize = 4 * MAX_INPUT_BYTES;
-/// The most values in one `dag/put`.
-const PUT_VALUES: usize = 1024;
+const MAX_PUT_BYTES: usize = 4 * MAX_INPUT_BYTES;
+/// The maximum number of values in one `dag/put`.
+const MAX_PUT_VALUES: usize = 1024;
 
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
@@ -63,7 +63,7 @@ pub(super) fn rows() -> Vec<Route> {
             .text("hash", "Hash function")
             .flag("pin", "Pin the blocks")
             .flag("allow-big-block", "Accept blocks of up to 4 MiB")
-            .body_limit(PUT_BYTES)
+            .body_limit(MAX_PUT_BYTES)
             .lines::<CidReply>(),
         Route::post("/api/v0/dag/get", Scope::Read, "Read an IPLD value", get)
             .arg("A CID or path")
@@ -94,9 +94,10 @@ async fn export(State(node): State<Node>, Args(params): Args) -> Result<Response
     let partial = params.flag("local-only")?.unwrap_or(false);
     if partial && params.flag("offline")? == Some(false) {
         return Err(HttpError::invalid(
-            "local-only means offline and conflicts with offline=false; leave one out",
+            "`local-only` implies `offline` and conflicts with `offline=false`; remove one",
         ));
     }
+
     let content = content(&node, &params)?;
     let content = if partial { content.offline() } else { content };
     let root = content.resolve(&params.path()?).await?;
@@ -116,20 +117,22 @@ async fn import(
     let pin = params.flag("pin-roots")?;
     if partial && pin == Some(true) {
         return Err(HttpError::invalid(
-            "local-only means pin-roots=false and conflicts with pin-roots=true",
+            "`local-only` implies `pin-roots=false` and conflicts with `pin-roots=true`",
         ));
     }
     let pin = pin.unwrap_or(!partial);
+
     let content = content(&node, &params)?;
     let mut import = content.import();
-    let mut any = false;
+    let mut has_parts = false;
     while let Some(part) = form.next_part().await? {
-        any = true;
+        has_parts = true;
         import.archive(part.pieces()).await?;
     }
-    if !any {
+    if !has_parts {
         return Err(form::missing("path"));
     }
+
     let stats = import.stats();
     let stats = ImportStats {
         block_count: stats.blocks,
@@ -143,6 +146,7 @@ async fn import(
             stats: Some(stats),
             root: None,
         });
+
     let roots = stream::iter(roots).map(move |root| {
         let content = content.clone();
         async move {
@@ -150,6 +154,7 @@ async fn import(
                 content.announce(&root).await;
                 return None;
             }
+
             let pin_error_msg = content
                 .pin_local(&root)
                 .await
@@ -171,6 +176,7 @@ async fn import(
     let roots = roots
         .buffered(CONCURRENT_PINS)
         .filter_map(std::future::ready);
+
     let lines = roots.chain(stream::iter(stats_event)).map(move |event| {
         // Protects the blocks from garbage collection until the last root is pinned.
         let _adding = &adding;
@@ -193,18 +199,20 @@ async fn put(
         .map_or(Ok(Hash::Sha2_256), Hash::parse)?;
     let pin = params.flag("pin")?.unwrap_or(false);
     let content = content(&node, &params)?;
+
     let mut values = Vec::new();
     while let Some(part) = form.next_part().await? {
         values.push(part.bytes().await?.to_vec());
-        if values.len() > PUT_VALUES {
+        if values.len() > MAX_PUT_VALUES {
             return Err(HttpError::invalid(format!(
-                "more than {PUT_VALUES} values at once; put them in turn"
+                "more than {MAX_PUT_VALUES} values in one request; split them over several"
             )));
         }
     }
     if values.is_empty() {
         return Err(form::missing("object data"));
     }
+
     let cids = content.dag_put(values, input, store, hash, pin).await?;
     let lines = cids.into_iter().map(|cid| {
         Ok(reply::line(&CidReply {
@@ -226,9 +234,9 @@ fn codec(name: Option<&str>, default: &str) -> Result<Codec, HttpError> {
     let name = name.filter(|t| !t.is_empty()).unwrap_or(default);
     let found = names::codec_named(name).filter(|codec| names::is_known(*codec));
     found.ok_or_else(|| {
-        let known = "use dag-cbor, dag-json, dag-jose, dag-pb, cbor, json or raw";
         HttpError::invalid(format!(
-            "codec '{name}' is not read or written here; {known}"
+            "unsupported codec `{name}`; use dag-cbor, dag-json, dag-jose, dag-pb, cbor, json or \
+             raw"
         ))
     })
 }
@@ -257,6 +265,7 @@ async fn resolve(
     let found = content(&node, &params)?
         .resolve_path(&params.path()?)
         .await?;
+
     let rem_path = found
         .rest
         .iter()
@@ -277,12 +286,14 @@ async fn stat(State(node): State<Node>, Args(params): Args) -> Result<Response<B
     let text = params.cid_text()?;
     let progress = params.flag("progress")?.unwrap_or(true);
     params.arg("root")?;
+
     let content = &content;
     let roots = resolve_all(&params, |path| async move { content.resolve(&path).await })
         .await?
         .boxed()
         .try_collect()
         .await?;
+
     let lines = content
         .dag_stat(roots)
         .map_err(HttpError::from)
@@ -300,21 +311,17 @@ fn summary(stats: &DagStats, text: CidText) -> StatSummary {
         size: root.bytes,
         num_blocks: root.blocks,
     };
-    let dag_stats = stats.roots.iter().map(root).collect();
-    // As in Kubo, the last three are set in the final line only.
-    let (unique_blocks, shared_size, ratio) = match stats.done {
-        true => (
-            stats.unique_blocks,
-            all - stats.unique_bytes,
-            all as f32 / stats.unique_bytes as f32,
-        ),
-        false => (0, 0, 0.0),
-    };
-    StatSummary {
-        unique_blocks,
+    let mut summary = StatSummary {
         total_size: stats.unique_bytes,
-        shared_size,
-        ratio,
-        dag_stats,
+        dag_stats: stats.roots.iter().map(root).collect(),
+        ..StatSummary::default()
+    };
+
+    // As in Kubo, these are set in the final line only.
+    if stats.done {
+        summary.unique_blocks = stats.unique_blocks;
+        summary.shared_size = all - stats.unique_bytes;
+        summary.ratio = all as f32 / stats.unique_bytes as f32;
     }
+    summary
 }

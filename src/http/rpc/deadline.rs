@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Lets an operation with the same time limit fail first, because its error is more specific.
-const GRACE: Duration = Duration::from_millis(100);
+const GRACE_DELAY: Duration = Duration::from_millis(100);
 
 /// Middleware that aborts requests after `timeout`.
 pub async fn enforce(params: Params, request: Request, next: Next) -> Response {
@@ -27,28 +27,35 @@ pub async fn enforce(params: Params, request: Request, next: Next) -> Response {
         Ok(None) => return next.run(request).await,
         Err(error) => return error.into_response(),
     };
+
     let timed_out = HttpError::new(
         Kind::Timeout,
         format!(
-            "not done within {} s; give it a longer timeout",
+            "the request did not finish within {} s; pass a longer timeout",
             limit.as_secs_f64()
         ),
     );
-    let mut end = Box::pin(tokio::time::sleep(limit.saturating_add(GRACE)));
+
+    let mut deadline = Box::pin(tokio::time::sleep(limit.saturating_add(GRACE_DELAY)));
     let response = tokio::select! {
         response = next.run(request) => response,
-        () = &mut end => return timed_out.into_response(),
+        () = &mut deadline => return timed_out.into_response(),
     };
     if response.size_hint().exact().is_some() {
         return response;
     }
+
+    // The same deadline applies to a streamed body.
     response.map(|body| {
-        let frames = stream::unfold(Some((body, end, timed_out)), move |state| async move {
-            let (mut body, mut end, timed_out) = state?;
+        let frames = stream::unfold(Some((body, deadline, timed_out)), move |state| async move {
+            let (mut body, mut deadline, timed_out) = state?;
             tokio::select! {
                 biased;
-                () = &mut end => Some((reply::failed(timed_out, params.trailers).await, None)),
-                frame = body.frame() => Some((frame?.map_err(std::io::Error::other), Some((body, end, timed_out)))),
+                () = &mut deadline => Some((reply::failed(timed_out, params.trailers).await, None)),
+                frame = body.frame() => {
+                    let frame = frame?.map_err(std::io::Error::other);
+                    Some((frame, Some((body, deadline, timed_out))))
+                }
             }
         });
         Body::new(StreamBody::new(frames))
@@ -101,6 +108,7 @@ mod tests {
                 "{query}"
             );
         }
+
         assert_eq!(ask("timeout=500ms", false).await.status(), 500);
         assert!(
             ask("timeout=10s", false)
@@ -110,6 +118,7 @@ mod tests {
                 .await
                 .is_err()
         );
+
         let cut = ask("timeout=10s", true)
             .await
             .into_body()

@@ -29,12 +29,12 @@ use crate::{
     node::Node,
 };
 
-/// The most directory entries in one piece of a listing.
+/// The maximum number of directory entries in one chunk of a listing.
 const LS_CHUNK: usize = 512;
 
 /// The default `format` that Kubo's command line sends with `files/stat`.
-const STAT_FORMAT: &str = "<hash>\nSize: <size>\nCumulativeSize: <cumulsize>\nChildBlocks: <childs>\nType: <type>\n\
-                           Mode: <mode> (<mode-octal>)\nMtime: <mtime>";
+const STAT_FORMAT: &str = "<hash>\nSize: <size>\nCumulativeSize: <cumulsize>\n\
+    ChildBlocks: <childs>\nType: <type>\nMode: <mode> (<mode-octal>)\nMtime: <mtime>";
 
 type EmptyReply = Result<(), HttpError>;
 
@@ -57,7 +57,7 @@ pub(super) fn rows() -> Vec<Route> {
         Route::post("/api/v0/files/read", Scope::Read, "Read a file", read)
             .arg("The path")
             .number("offset", "First byte")
-            .number("count", "Most bytes")
+            .number("count", "Maximum number of bytes")
             .bytes("text/plain"),
         Route::post(
             "/api/v0/files/write",
@@ -67,7 +67,7 @@ pub(super) fn rows() -> Vec<Route> {
         )
         .arg("The path")
         .number("offset", "First byte")
-        .number("count", "Most bytes")
+        .number("count", "Maximum number of bytes")
         .flag("create", "Create the file if it is missing")
         .flag("truncate", "Empty the file first")
         .flag(
@@ -153,7 +153,7 @@ pub(super) fn rows() -> Vec<Route> {
         )
         .arg("The path")
         .integer("mtime", "Modification time in seconds since 1970")
-        .number("mtime-nsecs", "Its nanoseconds"),
+        .number("mtime-nsecs", "Nanoseconds of `mtime`"),
         Route::post(
             "/api/v0/files/chroot",
             Scope::Admin,
@@ -183,8 +183,8 @@ fn path(params: &Params, at: usize, what: &str) -> Result<FilesPath, HttpError> 
     Ok(FilesPath::parse(arg(params, at, what)?).map_err(ContentError::from)?)
 }
 
-/// The `/ipfs/` path of a source below a name. What the tree has in a folder `/ipns` takes
-/// precedence.
+/// Resolves a source below a name to an `/ipfs/` path; `None` for any other source. An entry of the
+/// tree's own `/ipns` folder takes precedence.
 async fn resolve_name(
     node: &Node,
     params: &Params,
@@ -194,23 +194,25 @@ async fn resolve_name(
         || source.starts_with('/')
             && (ContentPath::parse(source).is_err()
                 || files(node, params)?.stat(source, false).await.is_ok());
-    Ok(if in_tree {
-        None
-    } else {
-        Some(params.names(node)?.resolve_path(source).await?.to_string())
-    })
+    if in_tree {
+        return Ok(None);
+    }
+
+    let path = params.names(node)?.resolve_path(source).await?;
+    Ok(Some(path.to_string()))
 }
 
 /// Source and destination. js-ipfs took several sources; here the second would be mistaken for the
 /// destination.
 fn source_and_dest(params: &Params) -> Result<(&str, FilesPath), HttpError> {
-    let source_and_dest = (arg(params, 0, "source")?, path(params, 1, "dest")?);
+    let source = arg(params, 0, "source")?;
+    let dest = path(params, 1, "dest")?;
     match params.args().count() {
-        2 => Ok(source_and_dest),
-        count => {
-            let why = "one source and one destination are taken; ask once for each source";
-            Err(HttpError::invalid(format!("{count} paths came: {why}")))
-        }
+        2 => Ok((source, dest)),
+        count => Err(HttpError::invalid(format!(
+            "expected one source and one destination, got {count} paths; send one request for \
+             each source"
+        ))),
     }
 }
 
@@ -235,7 +237,7 @@ fn bytes(params: &Params, names: &[&str], what: &str) -> Result<Option<u64>, Htt
     Ok(None)
 }
 
-fn flushed(params: &Params) -> Result<bool, HttpError> {
+fn wants_flush(params: &Params) -> Result<bool, HttpError> {
     flag(params, &["flush", "f"], true)
 }
 
@@ -254,6 +256,7 @@ fn style(params: &Params) -> Result<Option<NodeStyle>, HttpError> {
     if version.is_none() && function.is_none() {
         return Ok(None);
     }
+
     let cid_version = if function.is_some() {
         version.unwrap_or(1).max(1)
     } else {
@@ -281,7 +284,11 @@ fn attributes(params: &Params) -> Result<Option<Attributes>, HttpError> {
 }
 
 fn octal(text: &str) -> Result<u32, HttpError> {
-    let bad = |_| HttpError::invalid(format!("mode '{text}' is not an octal number such as 0644"));
+    let bad = |_| {
+        HttpError::invalid(format!(
+            "invalid mode `{text}`: expected an octal number such as 0644"
+        ))
+    };
     Ok(u32::from_str_radix(text, 8).map_err(bad)? & 0o7777)
 }
 
@@ -289,24 +296,23 @@ fn octal(text: &str) -> Result<u32, HttpError> {
 async fn stat(State(node): State<Node>, params: Params) -> Result<Json<StatReply>, HttpError> {
     let local = flag(&params, &["with-local"], false)?;
     let text = params.cid_text()?;
+
     // These options only affect the output of the command line, but as in Kubo the daemon rejects
     // combinations.
     let format = params
         .text("format")
         .is_some_and(|format| !format.is_empty() && format != STAT_FORMAT);
-    if [
+    let format_options = [
         flag(&params, &["hash"], false)?,
         flag(&params, &["size"], false)?,
         format,
-    ]
-    .iter()
-    .filter(|on| **on)
-    .count()
-        > 1
-    {
-        let why = "invalid parameters: format was set by multiple options; give one of --hash, --size and --format";
-        return Err(HttpError::usage(why));
+    ];
+    if format_options.into_iter().filter(|is_set| *is_set).count() > 1 {
+        let message = "invalid parameters: format was set by multiple options; give one of \
+            --hash, --size and --format";
+        return Err(HttpError::usage(message));
     }
+
     let path = arg(&params, 0, "path")?;
     let resolved = resolve_name(&node, &params, path).await?;
     let stat = files(&node, &params)?
@@ -316,17 +322,18 @@ async fn stat(State(node): State<Node>, params: Params) -> Result<Json<StatReply
 }
 
 fn stat_reply(stat: FilesStat, text: CidText) -> StatReply {
-    let of_kind = match stat.kind {
+    let kind_bits = match stat.kind {
         EntryKind::Directory => MODE_DIR,
         EntryKind::Symlink => MODE_SYMLINK,
         EntryKind::File | EntryKind::Unknown => 0,
     };
     let mode = match (stat.attributes.mode.unwrap_or(0), stat.kind) {
-        (0, EntryKind::Symlink) => of_kind | 0o777,
+        (0, EntryKind::Symlink) => kind_bits | 0o777,
         (0, _) => 0,
-        (mode, _) => of_kind | go_mode(mode),
+        (mode, _) => kind_bits | go_mode(mode),
     };
     let (mtime, mtime_nsecs) = stat.attributes.mtime.unwrap_or_default();
+
     StatReply {
         hash: text.of(&stat.cid),
         size: stat.size,
@@ -364,6 +371,7 @@ async fn ls(State(node): State<Node>, params: Params) -> Result<Response<Body>, 
     .await
 }
 
+/// Serialises `entries` as one [`LsReply`], chunk by chunk.
 fn listing(
     entries: impl Stream<Item = Result<FilesEntry, ContentError>> + Send,
     long: bool,
@@ -371,23 +379,26 @@ fn listing(
     let chunks = entries
         .try_ready_chunks(LS_CHUNK)
         .map_err(|error| HttpError::from(error.1));
+
+    // The first separator opens the object; all later ones are commas.
     let state = Some((Box::pin(chunks), &b"{\"Entries\":["[..]));
     stream::try_unfold(state, move |state| async move {
-        let Some((mut chunks, mut before)) = state else {
+        let Some((mut chunks, mut separator)) = state else {
             return Ok(None);
         };
         let Some(chunk) = chunks.next().await.transpose()? else {
-            let end: &[u8] = if before == b"," {
+            let end: &[u8] = if separator == b"," {
                 b"]}\n"
             } else {
                 b"{\"Entries\":null}\n"
             };
             return Ok(Some((Bytes::from_static(end), None)));
         };
+
         let mut out = Vec::with_capacity(chunk.len() * 64);
         for entry in chunk {
-            out.extend_from_slice(before);
-            before = b",";
+            out.extend_from_slice(separator);
+            separator = b",";
             let kind = u8::from(entry.kind == EntryKind::Directory);
             let hash = entry.cid.to_string();
             let hash = if long { hash } else { String::new() };
@@ -399,7 +410,7 @@ fn listing(
             };
             serde_json::to_writer(&mut out, &line).expect("plain data becomes JSON");
         }
-        Ok(Some((Bytes::from(out), Some((chunks, before)))))
+        Ok(Some((Bytes::from(out), Some((chunks, separator)))))
     })
 }
 
@@ -436,7 +447,7 @@ async fn write(State(node): State<Node>, params: Params, mut form: Form) -> Empt
     };
 
     let path = path(&params, 0, "path")?;
-    let flush = flushed(&params)?;
+    let flush = wants_flush(&params)?;
     let part = form
         .next_part()
         .await?
@@ -454,7 +465,7 @@ async fn mkdir(State(node): State<Node>, params: Params) -> EmptyReply {
         attributes: attributes(&params)?.unwrap_or_default(),
     };
     Ok(files(&node, &params)?
-        .mkdir(&path(&params, 0, "path")?, &options, flushed(&params)?)
+        .mkdir(&path(&params, 0, "path")?, &options, wants_flush(&params)?)
         .await?)
 }
 
@@ -465,6 +476,7 @@ async fn cp(State(node): State<Node>, params: Params) -> EmptyReply {
         force: flag(&params, &["force"], false)?,
         style: style(&params)?.unwrap_or_default(),
     };
+
     let (from, mut to) = source_and_dest(&params)?;
     let resolved = resolve_name(&node, &params, from).await?;
     let dest = arg(&params, 1, "dest")?;
@@ -472,9 +484,10 @@ async fn cp(State(node): State<Node>, params: Params) -> EmptyReply {
         to = FilesPath::parse(&format!("{dest}{}", ContentPath::file_name(from)))
             .map_err(ContentError::from)?;
     }
+
     let from = resolved.as_deref().unwrap_or(from);
     Ok(files(&node, &params)?
-        .cp(from, &to, &options, flushed(&params)?)
+        .cp(from, &to, &options, wants_flush(&params)?)
         .await?)
 }
 
@@ -483,28 +496,33 @@ async fn mv(State(node): State<Node>, params: Params) -> EmptyReply {
     let from = path(&params, 0, "source")?;
     let (_, to) = source_and_dest(&params)?;
     // Kubo has no such option, but kubo-rpc-client sends it.
-    let parents = flag(&params, &["parents", "p"], false)?
-        .then(|| style(&params))
-        .transpose()?;
-    let parents = parents.map(Option::unwrap_or_default);
+    let parents = if flag(&params, &["parents", "p"], false)? {
+        Some(style(&params)?.unwrap_or_default())
+    } else {
+        None
+    };
+
     Ok(files(&node, &params)?
-        .mv_making(&from, &to, parents, flushed(&params)?)
+        .mv_making(&from, &to, parents, wants_flush(&params)?)
         .await?)
 }
 
-/// The most paths that the error of `files/rm` names.
+/// The maximum number of paths listed in the error of `files/rm`.
 const MAX_LISTED_FAILURES: usize = 100;
 
 /// Removes all paths that can be removed, and reports the others.
 async fn rm(State(node): State<Node>, Args(params): Args) -> EmptyReply {
-    if !flushed(&params)? {
-        let why = "files rm always flushes for safety. The --flush flag cannot be set to false for this command";
-        return Err(HttpError::new(crate::base::Kind::Conflict, why));
+    if !wants_flush(&params)? {
+        let message = "files rm always flushes for safety. The --flush flag cannot be set to false \
+            for this command";
+        return Err(HttpError::new(crate::base::Kind::Conflict, message));
     }
+
     arg(&params, 0, "path")?;
     let paths: Vec<String> = params.args().map(str::to_owned).collect();
     let recursive = flag(&params, &["recursive", "r"], false)?;
     let force = flag(&params, &["force"], false)?;
+
     let mut failures = files(&node, &params)?.rm(&paths, recursive, force).await?;
     if failures.is_empty() {
         return Ok(());
@@ -534,7 +552,7 @@ async fn flush(State(node): State<Node>, params: Params) -> Result<Json<FlushRep
 async fn chcid(State(node): State<Node>, params: Params) -> EmptyReply {
     let path = FilesPath::parse(params.args().next().unwrap_or("/")).map_err(ContentError::from)?;
     Ok(files(&node, &params)?
-        .chcid(&path, style(&params)?, flushed(&params)?)
+        .chcid(&path, style(&params)?, wants_flush(&params)?)
         .await?)
 }
 
@@ -542,7 +560,7 @@ async fn chcid(State(node): State<Node>, params: Params) -> EmptyReply {
 async fn chmod(State(node): State<Node>, params: Params) -> EmptyReply {
     let mode = octal(arg(&params, 0, "mode")?)?;
     Ok(files(&node, &params)?
-        .chmod(&path(&params, 1, "path")?, mode, flushed(&params)?)
+        .chmod(&path(&params, 1, "path")?, mode, wants_flush(&params)?)
         .await?)
 }
 
@@ -559,17 +577,19 @@ async fn touch(State(node): State<Node>, params: Params) -> EmptyReply {
             nanos % 1_000_000_000,
         ),
     };
+
     Ok(files(&node, &params)?
-        .touch(&path(&params, 0, "path")?, mtime, flushed(&params)?)
+        .touch(&path(&params, 0, "path")?, mtime, wants_flush(&params)?)
         .await?)
 }
 
 /// Replaces the root of the tree; returns the old root.
 async fn chroot(State(node): State<Node>, params: Params) -> Result<Json<FlushReply>, HttpError> {
     if !flag(&params, &["confirm"], false)? {
-        let why = "this is a potentially destructive operation; pass --confirm to proceed";
-        return Err(HttpError::new(crate::base::Kind::Conflict, why));
+        let message = "this is a potentially destructive operation; pass --confirm to proceed";
+        return Err(HttpError::new(crate::base::Kind::Conflict, message));
     }
+
     let root = params.args().next().map(cid::parse).transpose()?;
     let old = files(&node, &params)?.chroot(root).await?;
     Ok(Json(FlushReply {

@@ -29,10 +29,10 @@ use futures::{Stream, StreamExt, TryStreamExt, stream};
 use crate::base::heavy;
 use crate::http::{HttpError, access::FormArgs, params::Params};
 
-/// The most bytes before a part begins: the parser buffers them.
+/// The maximum number of bytes before a part begins; the parser buffers them.
 const MAX_PREAMBLE_BYTES: usize = 1 << 20;
 
-/// The most arguments in a form; more than the CIDs that fit the body limit.
+/// The maximum number of arguments in a form; more than the CIDs that fit the body limit.
 const MAX_ARGS: usize = 400_000;
 /// The longest argument in a form, as in a URL.
 const MAX_ARG_BYTES: usize = 64 * 1024;
@@ -45,6 +45,7 @@ struct BodyGate {
     passed: AtomicUsize,
 }
 
+/// The parser gets no more data until it has used up its buffer.
 const CLOSED: u8 = 0;
 /// The next piece may pass, and closes the gate.
 const OPEN: u8 = 1;
@@ -60,6 +61,7 @@ impl BodyGate {
             if gate.state.load(Ordering::Relaxed) == CLOSED {
                 return Poll::Pending;
             }
+
             let piece = body.poll_next_unpin(cx);
             gate.state.store(
                 if piece.is_ready() { CLOSED } else { STARVED },
@@ -105,17 +107,19 @@ impl Form {
             return Ok(None);
         };
         heavy::step(0).await;
+
         let mut next = pin!(parts.next_field());
         gate.passed.store(0, Ordering::Relaxed);
         let mut read = |cx: &mut Context<'_>| match next.as_mut().poll(cx) {
             Poll::Pending if gate.passed.load(Ordering::Relaxed) > MAX_PREAMBLE_BYTES => {
-                let why = "no part begins within a megabyte; is the boundary that of the header?";
-                Poll::Ready(Err(HttpError::usage(format!(
-                    "the form cannot be read: {why}"
-                ))))
+                Poll::Ready(Err(HttpError::usage(
+                    "failed to read the form: no part begins within 1 MiB; check that the boundary \
+                     matches the Content-Type header",
+                )))
             }
             field => field.map_err(form_error),
         };
+
         let field = poll_fn(|cx| gate.poll_read(cx, &mut read)).await?;
         Ok(field.map(|field| Part {
             field,
@@ -142,7 +146,7 @@ impl<S: Send + Sync> FromRequest<S> for Form {
         match <Multipart as OptionalFromRequest<S>>::from_request(request, state).await {
             Ok(parts) => Ok(Form { parts, gate }),
             Err(error) => Err(HttpError::usage(format!(
-                "the form cannot be read: {}",
+                "failed to read the form: {}",
                 error.body_text()
             ))),
         }
@@ -232,6 +236,7 @@ impl<'a> Part<'a> {
             heavy::step(first.len()).await;
             return Ok(first);
         };
+
         let mut out = Vec::from(first);
         out.extend_from_slice(&second);
         while let Some(piece) = self.chunk().await? {
@@ -259,7 +264,7 @@ impl Stream for Part<'_> {
 
 /// The error of a malformed form.
 fn form_error(error: MultipartError) -> HttpError {
-    HttpError::usage(format!("the form cannot be read: {}", error.body_text()))
+    HttpError::usage(format!("failed to read the form: {}", error.body_text()))
 }
 
 #[cfg(test)]
@@ -294,7 +299,8 @@ mod tests {
                     Poll::Pending
                 }
                 2 => {
-                    let form = "--b\r\ncontent-disposition: form-data; name=\"file\"\r\n\r\nbytes\r\n--b--\r\n";
+                    let form = "--b\r\ncontent-disposition: form-data; name=\"file\"\r\n\r\n\
+                        bytes\r\n--b--\r\n";
                     Poll::Ready(Some(Ok::<_, std::io::Error>(form)))
                 }
                 _ => Poll::Ready(None),
@@ -309,8 +315,9 @@ mod tests {
             .unwrap();
         assert!(
             bare.next_field().await.is_err(),
-            "multer is mended: the end of a body needs no care"
+            "multer is fixed: the end of a body needs no workaround"
         );
+
         let mut form = form(late()).await;
         assert_eq!(
             form.next_part()
@@ -351,8 +358,9 @@ mod tests {
         assert_eq!(
             taken.load(Ordering::Relaxed),
             PARTS + 1,
-            "multer is mended: a form needs no tap"
+            "multer is fixed: a form needs no gate"
         );
+
         let (body, taken) = many();
         let mut form = form(body).await;
         for n in 0..PARTS {
@@ -375,6 +383,7 @@ mod tests {
             counted.fetch_add(1, Ordering::Relaxed);
             Ok::<_, std::io::Error>(vec![b'x'; 1 << 16])
         });
+
         let mut form = form(Body::from_stream(pieces)).await;
         let refused = form.next_part().await.err().unwrap().to_string();
         assert!(
@@ -396,6 +405,7 @@ mod tests {
             tokio::task::yield_now().await;
             Ok::<_, std::io::Error>(vec![byte])
         });
+
         let mut form = form(Body::from_stream(slow)).await;
         for n in 0..PARTS {
             let part = form.next_part().await.unwrap().unwrap();
@@ -413,6 +423,7 @@ mod tests {
             .try_concat()
             .await
             .unwrap();
+
         for cut in 0..100 {
             let mut form = form(Body::from(bytes[..cut].to_vec())).await;
             let refused = async {

@@ -13,6 +13,7 @@ use super::{form::Form, part::PartHeaders};
 /// not leave their root, and the content must be the bytes between the boundaries.
 pub fn upload(data: &[u8]) {
     let _ = parts(data.to_vec());
+
     let (line, content) = match data.iter().position(|byte| *byte == b'\n') {
         Some(at) => (&data[..at], &data[at + 1..]),
         None => (data, &b""[..]),
@@ -24,6 +25,7 @@ pub fn upload(data: &[u8]) {
         header::CONTENT_DISPOSITION,
         value,
     )]));
+
     let form = [
         &b"--X\r\nContent-Disposition: "[..],
         line,
@@ -35,6 +37,7 @@ pub fn upload(data: &[u8]) {
     if content.windows(3).any(|bytes| bytes == b"--X") {
         return;
     }
+
     // The parser may reject the header.
     if let Some(found) = parts(form) {
         assert!(
@@ -44,10 +47,12 @@ pub fn upload(data: &[u8]) {
     }
 }
 
+/// The path and the content of each part; `None` if the form is malformed.
 fn parts(body: Vec<u8>) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
     let request =
         Request::post("/").header(header::CONTENT_TYPE, "multipart/form-data; boundary=X");
     let request = request.body(Body::from(body)).expect("it is a request");
+
     block_on(async {
         let mut form = <Form as FromRequest<()>>::from_request(request, &())
             .await
@@ -62,6 +67,7 @@ fn parts(body: Vec<u8>) -> Option<Vec<(Vec<u8>, Vec<u8>)>> {
     })
 }
 
+/// Parses the headers of a part, and asserts their invariants.
 fn checked(headers: &HeaderMap) -> PartHeaders {
     let head = PartHeaders::read(headers);
     let names = || head.path.split(|byte| *byte == b'/');

@@ -34,10 +34,11 @@ pub async fn id(State(node): State<Node>, params: Params) -> Result<Json<IdReply
             .ok_or_else(|| HttpError::no_peer_id(text))?,
         None => own,
     };
+
     let mut reply = if peer == own {
-        this(&node)
+        own_identity(&node)
     } else {
-        other(&node, peer, &params).await?
+        peer_identity(&node, peer, &params).await?
     };
     reply.protocols.sort_unstable();
     reply.protocols.dedup();
@@ -47,7 +48,7 @@ pub async fn id(State(node): State<Node>, params: Params) -> Result<Json<IdReply
     Ok(Json(reply))
 }
 
-fn this(node: &Node) -> IdReply {
+fn own_identity(node: &Node) -> IdReply {
     let own = node.peer_id();
     let (addresses, protocols) = match node.online() {
         Ok(online) => (
@@ -56,6 +57,7 @@ fn this(node: &Node) -> IdReply {
         ),
         Err(_) => Default::default(),
     };
+
     IdReply {
         public_key: data_encoding::BASE64.encode(&node.repo().keypair().public().encode_protobuf()),
         addresses: addresses.iter().map(|a| format!("{a}/p2p/{own}")).collect(),
@@ -65,7 +67,7 @@ fn this(node: &Node) -> IdReply {
     }
 }
 
-async fn other(node: &Node, peer: PeerId, params: &Params) -> Result<IdReply, HttpError> {
+async fn peer_identity(node: &Node, peer: PeerId, params: &Params) -> Result<IdReply, HttpError> {
     let net = &node.online()?.net;
     let peers = net.peers();
     let known = || {
@@ -74,6 +76,7 @@ async fn other(node: &Node, peer: PeerId, params: &Params) -> Result<IdReply, Ht
             .into_iter()
             .find(|info| info.peer == peer && info.agent_version.is_some())
     };
+
     if known().is_none() && !params.flag("offline")?.unwrap_or(false) {
         let mut events = peers.subscribe();
         if !peers.is_connected(&peer) {
@@ -82,12 +85,13 @@ async fn other(node: &Node, peer: PeerId, params: &Params) -> Result<IdReply, Ht
         let identified = async {
             while known().is_none() && !matches!(events.recv().await, Err(RecvError::Closed)) {}
         };
-        // Without an identify message its fields stay empty.
+        // Without an identify message, the agent version and the protocols stay empty.
         let _ = tokio::time::timeout(IDENTIFY_TIMEOUT, identified).await;
     }
+
     let info = known();
     Ok(IdReply {
-        public_key: key_within(&peer)
+        public_key: embedded_key(&peer)
             .map(|key| data_encoding::BASE64.encode(key))
             .unwrap_or_default(),
         addresses: peers
@@ -105,7 +109,7 @@ async fn other(node: &Node, peer: PeerId, params: &Params) -> Result<IdReply, Ht
 }
 
 /// The public key embedded in a peer id (an identity multihash), as for Ed25519.
-fn key_within(peer: &PeerId) -> Option<&[u8]> {
+fn embedded_key(peer: &PeerId) -> Option<&[u8]> {
     let hash = peer.as_ref();
     (hash.code() == 0).then(|| hash.digest())
 }

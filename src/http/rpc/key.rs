@@ -1,4 +1,4 @@
-//! `key/*`: the keys that sign names. As in Kubo, no route gives a private key away.
+//! `key/*`: the keys that sign names. As in Kubo, no route returns a private key.
 
 use axum::{Json, extract::State};
 use multibase::Base;
@@ -17,23 +17,27 @@ use crate::{
 
 pub(super) fn rows() -> Vec<Route> {
     let rows = [
-        Route::post("/api/v0/key/gen", Scope::Admin, "Make a key", generate)
-            .arg("Its name")
-            .choice("type", &["ed25519", "secp256k1", "rsa"], "Its algorithm")
+        Route::post("/api/v0/key/gen", Scope::Admin, "Generate a key", generate)
+            .arg("The key's name")
+            .choice(
+                "type",
+                &["ed25519", "secp256k1", "rsa"],
+                "The key's algorithm",
+            )
             .number("size", "Bits of an RSA key: 2048, 3072 or 4096"),
         Route::post("/api/v0/key/list", Scope::Admin, "List the keys", list).unaudited(),
         Route::post("/api/v0/key/ls", Scope::Admin, "List the keys", list).unaudited(),
         Route::post("/api/v0/key/rename", Scope::Admin, "Rename a key", rename)
             .args("The old name and the new one")
             .flag("force", "Replace a key that has the new name"),
-        Route::post("/api/v0/key/rm", Scope::Admin, "Remove keys", remove).args("Their names"),
+        Route::post("/api/v0/key/rm", Scope::Admin, "Remove keys", remove).args("The keys' names"),
         Route::post(
             "/api/v0/key/import",
             Scope::Admin,
             "Store the key of a protobuf or PEM file",
             import,
         )
-        .arg("Its name"),
+        .arg("The key's name"),
         Route::post("/api/v0/key/sign", Scope::Admin, "Sign a file", sign)
             .text("key", "Name or ID of the key"),
         Route::post(
@@ -47,6 +51,7 @@ pub(super) fn rows() -> Vec<Route> {
         .text("signature", "The signature in a multibase")
         .required(),
     ];
+
     rows.map(|row| row.text("ipns-base", "Multibase of IDs, or b58mh; by default base36"))
         .into()
 }
@@ -120,7 +125,7 @@ impl IdText {
     }
 }
 
-/// The option `key`.
+/// The key that the option `key` selects; by default the node's own.
 pub(super) fn chosen(params: &Params) -> String {
     params
         .text("key")
@@ -142,20 +147,18 @@ async fn generate(State(node): State<Node>, params: Params) -> Result<Json<KeyRe
         .number::<i32>("size")?
         .or(params.number("s")?)
         .and_then(|bits| u32::try_from(bits).ok());
-    Ok(Json(
-        text.key(
-            node.names()
-                .keys(move |keys| keys.generate(&name, &algorithm, bits))
-                .await?,
-        ),
-    ))
+
+    let key = node
+        .name_service()
+        .keys(move |keys| keys.generate(&name, &algorithm, bits))
+        .await?;
+    Ok(Json(text.key(key)))
 }
 
 async fn list(State(node): State<Node>, params: Params) -> Result<Json<KeysReply>, HttpError> {
     let text = IdText::of(&params)?;
-    Ok(Json(
-        text.keys(node.names().keys(|keys| keys.list()).await?),
-    ))
+    let keys = node.name_service().keys(|keys| keys.list()).await?;
+    Ok(Json(text.keys(keys)))
 }
 
 async fn rename(
@@ -171,8 +174,9 @@ async fn rename(
         .to_owned();
     let from = was.clone();
     let force = params.flag("force")?.or(params.flag("f")?).unwrap_or(false);
+
     let (key, overwrite) = node
-        .names()
+        .name_service()
         .keys(move |keys| keys.rename(&from, &to, force))
         .await?;
     Ok(Json(KeyRenameReply {
@@ -190,9 +194,12 @@ async fn remove(
     params.arg("name")?;
     let text = IdText::of(&params)?;
     let names = params.args().map(str::to_owned).collect::<Vec<_>>();
-    Ok(Json(text.keys(
-        node.names().keys(move |keys| keys.remove(&names)).await?,
-    )))
+
+    let removed = node
+        .name_service()
+        .keys(move |keys| keys.remove(&names))
+        .await?;
+    Ok(Json(text.keys(removed)))
 }
 
 async fn import(
@@ -203,13 +210,12 @@ async fn import(
     let text = IdText::of(&params)?;
     let name = params.arg("name")?.to_owned();
     let file = form.file("key").await?;
-    Ok(Json(
-        text.key(
-            node.names()
-                .keys(move |keys| keys.import(&name, &file))
-                .await?,
-        ),
-    ))
+
+    let key = node
+        .name_service()
+        .keys(move |keys| keys.import(&name, &file))
+        .await?;
+    Ok(Json(text.key(key)))
 }
 
 async fn sign(
@@ -220,8 +226,9 @@ async fn sign(
     let text = IdText::of(&params)?;
     let key = chosen(&params);
     let message = form.file("data").await?;
+
     let (key, signature) = node
-        .names()
+        .name_service()
         .keys(move |keys| keys.sign(&key, &message))
         .await?;
     Ok(Json(KeySignReply {
@@ -244,12 +251,13 @@ async fn verify(
     let (_, signature) =
         id_text::decode_multibase(signature, MAX_SIGNATURE_BYTES).map_err(|_| {
             HttpError::invalid(
-                "the signature is no multibase text; give it as 'key sign' has printed it",
+                "invalid signature: expected multibase text, as `ipfs-kit key sign` prints it",
             )
         })?;
     let message = form.file("data").await?;
+
     let (key, signature_valid) = node
-        .names()
+        .name_service()
         .keys(move |keys| keys.verify(&key, &message, &signature))
         .await?;
     Ok(Json(KeyVerifyReply {

@@ -21,14 +21,14 @@ use crate::{
     },
 };
 
-/// The levels that were asked for, or what was changed.
+/// The requested levels, or a description of the change.
 #[derive(Debug, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "PascalCase")]
 pub(crate) struct LogLevelReply {
     /// Levels by subsystem
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub levels: BTreeMap<String, String>,
-    /// The change, in words
+    /// Description of the change
     #[serde(skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
@@ -64,13 +64,15 @@ async fn level(daemon: Daemon, params: Params) -> Result<Json<LogLevelReply>, Ht
         .next()
         .map(|name| if name == "all" { "*" } else { name });
     let levels = log.levels();
+
+    // Without a new level, the request only reads.
     let Some((name, level)) = name.zip(args.next()) else {
-        let asked = match name {
+        let requested = match name {
             None => vec![("", "")],
             Some("*") => subsystems().chain([("(default)", "")]).collect(),
             Some(name) => vec![(name, target_of(name)?)],
         };
-        let levels = asked
+        let levels = requested
             .into_iter()
             .map(|(name, target)| (name.to_owned(), levels.get(target).to_string()))
             .collect();
@@ -79,6 +81,7 @@ async fn level(daemon: Daemon, params: Params) -> Result<Json<LogLevelReply>, Ht
             ..LogLevelReply::default()
         }));
     };
+
     let level = if level == "default" {
         levels.get("")
     } else {
@@ -90,6 +93,7 @@ async fn level(daemon: Daemon, params: Params) -> Result<Json<LogLevelReply>, Ht
         let target = target_of(name)?;
         log.change(|levels| levels.set(target, level));
     }
+
     let message = format!("Changed log level of '{name}' to '{level}'");
     tracing::info!("{message}");
     Ok(Json(LogLevelReply {
@@ -102,7 +106,7 @@ fn target_of(name: &str) -> Result<&'static str, HttpError> {
     let unknown = || {
         HttpError::new(
             Kind::NotFound,
-            format!("No such logger: '{name:.40}'; 'ipfs-kit log ls' lists them"),
+            format!("No such logger: '{name:.40}'; `ipfs-kit log ls` lists them"),
         )
     };
     subsystems()
@@ -127,7 +131,8 @@ async fn tail(daemon: Daemon, params: Params) -> Result<Response, HttpError> {
         .log
         .tail
         .follow(wanted.map_err(HttpError::invalid)?);
-    // The empty piece sends the head before the first entry. Kubo's command expects bytes, not
+
+    // The empty chunk flushes the headers before the first entry. Kubo's command expects bytes, not
     // values.
     let pieces = reply::once(Bytes::new()).chain(reply::json_lines(entries.map(Ok)));
     reply::stream(reply::StreamType::Bytes, params.trailers, pieces.boxed()).await

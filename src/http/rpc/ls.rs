@@ -16,7 +16,7 @@ use crate::{
     node::Node,
 };
 
-/// The most entries of a response without `stream`, which is sorted in memory.
+/// The maximum number of entries in a response without `stream`, which is sorted in memory.
 const MAX_SORTED: usize = 1_000_000;
 
 /// Lists directories: sorted in one response or, with `stream`, entry by entry as found.
@@ -31,6 +31,7 @@ pub async fn ls(State(node): State<Node>, Args(params): Args) -> Result<Response
         look: kinds || sizes,
         lenient: false,
     };
+
     params.arg("ipfs-path")?;
     let mut paths = Vec::new();
     for arg in params.args() {
@@ -40,6 +41,7 @@ pub async fn ls(State(node): State<Node>, Args(params): Args) -> Result<Response
             params.names(&node)?.resolve_path(arg).await?,
         ));
     }
+
     if params.flag("stream")?.unwrap_or(false) {
         let lines = stream::iter(paths).flat_map(move |(hash, path)| {
             let entries = content.ls_stream(path, options).map_err(HttpError::from);
@@ -47,6 +49,7 @@ pub async fn ls(State(node): State<Node>, Args(params): Args) -> Result<Response
         });
         return reply::lines(params.trailers, lines).await;
     }
+
     let mut objects = Vec::with_capacity(paths.len());
     let mut remaining = MAX_SORTED;
     for (hash, path) in paths {
@@ -78,13 +81,14 @@ async fn sorted_links(
     while let Some(entry) = entries.try_next().await? {
         let full = || {
             HttpError::invalid(format!(
-                "over {MAX_SORTED} entries are not listed at once; ask with stream=true"
+                "cannot list over {MAX_SORTED} entries at once; pass `stream=true`"
             ))
         };
         *remaining = remaining.checked_sub(1).ok_or_else(full)?;
         heavy::step(entry.name.len()).await;
         links.push(LsLink::new(entry, text));
     }
+
     heavy::step(size_of_val(links.as_slice())).await;
     links.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(links)

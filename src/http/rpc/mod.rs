@@ -76,6 +76,7 @@ pub(super) fn with_deadline(
     node: Node,
     handler: &'static BoxedHandler,
 ) -> BoxFuture<'static, Response> {
+    // Most requests have no timeout, and skip the middleware.
     if !request
         .uri()
         .query()
@@ -83,6 +84,7 @@ pub(super) fn with_deadline(
     {
         return handler(request, node);
     }
+
     let inner =
         service_fn(move |request: Request| handler(request, node.clone()).map(Ok::<_, Infallible>));
     let limited = middleware::from_fn::<_, (Params, Request)>(deadline::enforce).layer(inner);
@@ -98,23 +100,23 @@ pub(super) fn content(node: &Node, params: &Params) -> Result<Content, HttpError
         Some(limit) => node.content().with_timeout(limit),
         None => node.content().clone(),
     };
+
     if params.flag("allow-big-block")?.unwrap_or(false) {
         content = content.with_big_blocks();
     }
     if let Some(request) = waits::request(params) {
         content = content.for_request(request);
     }
-    Ok(if params.flag("offline")?.unwrap_or(false) {
-        content.offline()
-    } else {
-        content
-    })
+    if params.flag("offline")?.unwrap_or(false) {
+        content = content.offline();
+    }
+    Ok(content)
 }
 
 /// Paths of one request that are resolved at once: each may take round trips to a peer.
 const CONCURRENT_PATHS: usize = 32;
 
-/// Runs `resolve` for the arguments, which are paths, some at a time; the results keep their order.
+/// Runs `resolve` concurrently on the path arguments. The results keep their order.
 async fn resolve_all<T, F: Future<Output = Result<T, ContentError>>>(
     params: &Params,
     resolve: impl FnMut(DagPath) -> F,

@@ -1,4 +1,4 @@
-//! `multibase/*`: converts between bytes and their texts.
+//! `multibase/*`: encodes and decodes multibase text.
 
 use ::multibase::Base;
 use axum::response::Response;
@@ -17,8 +17,7 @@ use crate::{
 
 /// The body limit; base2 takes eight times as much.
 const MAX_BODY_BYTES: usize = 4 << 20;
-/// The most data in a base that is no power of two, where the time grows with the square of the
-/// size.
+/// The size limit for bases that are not a power of two, whose conversion takes quadratic time.
 const MAX_SLOW_BYTES: usize = 16 * 1024;
 
 pub(super) fn rows() -> Vec<Route> {
@@ -51,6 +50,7 @@ pub(super) fn rows() -> Vec<Route> {
         "The same as `cid/bases`",
         super::cid::bases,
     );
+
     conversions
         .into_iter()
         .map(|row| row.body_limit(MAX_BODY_BYTES).bytes("text/plain"))
@@ -75,7 +75,7 @@ fn check_size(base: Base, bytes: usize) -> Result<(), HttpError> {
 
 fn encoded(base: Base, data: &[u8]) -> Result<Vec<u8>, HttpError> {
     check_size(base, data.len())?;
-    // The crate's identity is for UTF-8 only.
+    // The crate's identity base supports UTF-8 only.
     Ok(if base == Base::Identity {
         [&[0], data].concat()
     } else {
@@ -87,16 +87,17 @@ fn decoded(file: &[u8]) -> Result<Vec<u8>, HttpError> {
     if let [0, data @ ..] = file {
         return Ok(data.to_vec());
     }
+
     let failed = |error: String| HttpError::invalid(format!("failed to decode multibase: {error}"));
     let text = encoding_rs::UTF_8.decode(file).0.replace(['\r', '\n'], "");
     let text = text.trim();
     let base = Base::from_code(text.chars().next().unwrap_or(' '))
         .map_err(|error| failed(error.to_string()))?;
+
     // A byte takes fewer than two digits in base36 and base58.
     check_size(base, text.len() / 2)?;
-    Ok(id_text::decode_multibase(text, MAX_BODY_BYTES)
-        .map_err(failed)?
-        .1)
+    let (_, data) = id_text::decode_multibase(text, MAX_BODY_BYTES).map_err(failed)?;
+    Ok(data)
 }
 
 type Conversion = fn(Base, &[u8]) -> Result<Vec<u8>, HttpError>;
@@ -112,6 +113,7 @@ async fn convert(
             .filter(|name| !name.is_empty())
             .unwrap_or("base64url"),
     )?;
+
     heavy::step(file.len().saturating_pow(2)).await;
     let converted = conversion(base, &file)?;
     reply::stream(
@@ -154,6 +156,7 @@ mod tests {
                 "{name}"
             );
         }
+
         assert_eq!(decoded(b"\xef\xbb\xbfuaGVs\r\nbG8\r\n").unwrap(), b"hello");
         assert!(encoded(Base::Base58Btc, &[1; MAX_SLOW_BYTES + 1]).is_err());
         for wrong in [

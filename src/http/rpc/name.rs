@@ -45,8 +45,11 @@ pub(super) fn rows() -> Vec<Route> {
             "Check first that the path exists; by default true",
         )
         .duration("lifetime", "How long the record is valid; by default 48h")
-        .duration("ttl", "How long readers cache it; by default 5m")
-        .number("sequence", "Its sequence number, above the current one")
+        .duration("ttl", "How long resolvers cache the record; by default 5m")
+        .number(
+            "sequence",
+            "The record's sequence number, above the current one",
+        )
         .flag("v1compat", "Add the fields for old nodes; by default true")
         .text("ipns-base", "Multibase of the name, or b58mh"),
         Route::post(
@@ -61,7 +64,7 @@ pub(super) fn rows() -> Vec<Route> {
             "recursive",
             "Follow names that point to names; by default true",
         )
-        .flag("nocache", "Look it up anew")
+        .flag("nocache", "Bypass the cache")
         .duration("dht-timeout", "Time limit of the lookup"),
         Route::post(
             "/api/v0/name/inspect",
@@ -69,7 +72,7 @@ pub(super) fn rows() -> Vec<Route> {
             "Show the fields of a record",
             inspect,
         )
-        .text("verify", "The name to verify it against")
+        .text("verify", "The name to verify the record against")
         .flag("dump", "Add a hex dump; by default true"),
         Route::post(
             "/api/v0/name/get",
@@ -85,11 +88,11 @@ pub(super) fn rows() -> Vec<Route> {
             "Store a signed record, and republish it until it expires",
             put,
         )
-        .arg("Its name"),
+        .arg("The record's name"),
     ]
 }
 
-/// Kubo has the first two fields only.
+/// A published name. Kubo has the first two fields only.
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct PublishReply {
@@ -148,6 +151,7 @@ impl Inspection {
                 name: Name::Key(name).to_string(),
             }
         });
+
         let entry = RecordFields {
             value: value_text(&record),
             validity_type: 0,
@@ -174,7 +178,7 @@ fn value_text(record: &Record) -> String {
     )
 }
 
-/// In the layout of `hexdump -C`.
+/// Formats bytes like `hexdump -C`.
 fn hex_dump(bytes: &[u8]) -> String {
     let hex = |bytes: &[u8]| {
         bytes
@@ -202,10 +206,11 @@ fn hex_dump(bytes: &[u8]) -> String {
             hex(right)
         )
     };
+
     bytes.chunks(16).enumerate().map(line).collect()
 }
 
-/// A name that has records.
+/// Parses a name that is a key. Only those have IPNS records.
 fn key_name(text: &str) -> Result<PeerId, NameError> {
     match ContentPath::parse_named(text)? {
         ContentPath {
@@ -228,6 +233,7 @@ fn link(gateway: &str, name: PeerId) -> Option<String> {
         Host::Ipv4(ip) => ip == std::net::Ipv4Addr::LOCALHOST || ip.is_unspecified(),
         Host::Ipv6(ip) => ip.is_loopback() || ip.is_unspecified(),
     };
+
     if is_localhost && url.scheme() == "http" {
         url.set_host(Some(&format!("{name}.ipns.localhost"))).ok()?;
     } else {
@@ -242,11 +248,12 @@ async fn publish_reply(node: &Node, text: IdText, published: Published) -> Json<
         record,
         copies,
     } = published;
-    // Without a network, the file is that of a daemon that was killed.
+    // On an offline node, the file was left by a killed daemon.
     let gateway = tokio::fs::read_to_string(node.repo().dir().join("gateway"))
         .await
         .ok()
         .filter(|_| node.online().is_ok());
+
     Json(PublishReply {
         name: text.id(name),
         value: value_text(&record),
@@ -276,12 +283,14 @@ async fn publish(
         sequence: params.number("sequence")?,
         v2_only: params.flag("v1compat")? == Some(false),
     };
+
     if params.flag("resolve")?.unwrap_or(true) {
         let content = content(&node, &params)?;
         let target = names.follow(path.clone()).await?.path;
         let cid = content.resolve_path(&target).await?.cid;
         content.block_get(&cid).await?;
     }
+
     let published = names.publish(&key::chosen(&params), &path, options).await?;
     Ok(publish_reply(&node, text, published).await)
 }
@@ -306,24 +315,25 @@ async fn resolve(State(node): State<Node>, params: Params) -> Result<Json<PathRe
         .time("dht-timeout")?
         .or(params.time("dhtt")?)
         .unwrap_or(std::time::Duration::MAX);
+
     let timed_out = HttpError::new(
         Kind::Timeout,
         format!("could not resolve name {path} within dht-timeout"),
     );
     let resolving = async {
-        match recursive {
-            true => names
+        if recursive {
+            names
                 .follow(path)
                 .await
-                .map(|resolved| resolved.path.to_string()),
-            false => names.step(path).await.map(|(next, _)| next.to_string()),
+                .map(|resolved| resolved.path.to_string())
+        } else {
+            names.step(path).await.map(|(next, _)| next.to_string())
         }
     };
-    Ok(Json(PathReply {
-        path: tokio::time::timeout(limit, resolving)
-            .await
-            .map_err(|_| timed_out)??,
-    }))
+    let path = tokio::time::timeout(limit, resolving)
+        .await
+        .map_err(|_| timed_out)??;
+    Ok(Json(PathReply { path }))
 }
 
 async fn inspect(params: Params, mut form: Form) -> Result<Json<Inspection>, HttpError> {
@@ -341,6 +351,7 @@ async fn get(State(node): State<Node>, params: Params) -> Result<Response, HttpE
         .fresh()
         .get(key_name(params.arg("name")?)?)
         .await?;
+
     let mut response = reply::stream(
         StreamType::Bytes,
         params.trailers,
@@ -374,6 +385,7 @@ mod tests {
         let id = PeerId::random();
         let link =
             |gateway| link(gateway, id).map(|link| link.replace(&Name::Key(id).to_string(), "KEY"));
+
         assert_eq!(
             link("http://127.0.0.1:8080\n").unwrap(),
             "http://KEY.ipns.localhost:8080/"

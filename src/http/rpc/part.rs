@@ -22,15 +22,18 @@ impl PartHeaders {
             .get(header::CONTENT_DISPOSITION)
             .map(|value| value.as_bytes())
             .unwrap_or_default();
+
         let extended = attribute(value, "filename*").and_then(|value| extended(&value));
         let name =
             extended.or_else(|| attribute(value, "filename").map(|name| unescape_strict(&name)));
         let path = clean(&name.unwrap_or_default());
+
         let form = attribute(value, "name").unwrap_or_default();
         let query = form
             .iter()
             .position(|b| *b == b'?')
             .map(|at| String::from_utf8_lossy(&form[at + 1..]).into_owned());
+
         PartHeaders {
             path,
             attributes: query.map(|query| attributes(&query)).unwrap_or_default(),
@@ -65,6 +68,7 @@ fn extended(value: &[u8]) -> Option<Vec<u8>> {
     let charset = parts.next()?;
     let _language = parts.next()?;
     let text = parts.next()?;
+
     let known = charset.eq_ignore_ascii_case(b"utf-8") || charset.eq_ignore_ascii_case(b"us-ascii");
     // A plus stays a plus here.
     let decoded = || {
@@ -96,6 +100,7 @@ fn attribute(header: &[u8], wanted: &str) -> Option<Vec<u8>> {
         let name_end = rest.iter().position(|b| *b == b'=')?;
         let name = rest[..name_end].trim_ascii();
         rest = rest[name_end + 1..].trim_ascii_start();
+
         let mut value = Vec::new();
         if let Some(quoted) = rest.strip_prefix(b"\"") {
             let mut at = 0;
@@ -118,6 +123,7 @@ fn attribute(header: &[u8], wanted: &str) -> Option<Vec<u8>> {
             value.extend_from_slice(rest[..end].trim_ascii_end());
             rest = &rest[end..];
         }
+
         if name.eq_ignore_ascii_case(wanted.as_bytes()) {
             return Some(value);
         }
@@ -125,6 +131,7 @@ fn attribute(header: &[u8], wanted: &str) -> Option<Vec<u8>> {
     }
 }
 
+/// Parses mode and mtime from the query in a part's `name`.
 fn attributes(query: &str) -> Attributes {
     let value = |name: &str| {
         query
@@ -223,6 +230,7 @@ mod tests {
         let read = |name: &str| {
             read(format!("form-data; name=\"{name}\"; filename=\"x\"").as_bytes()).attributes
         };
+
         assert_eq!(read("file"), Attributes::default());
         assert_eq!(
             read("file?mode=0644&mtime=-7&mtime-nsecs=5"),
@@ -242,6 +250,7 @@ mod tests {
             "Go's bit for folders"
         );
         assert_eq!(read("file?mode=9&mtime=soon"), Attributes::default());
+
         for unix in [0o7777, 0o1000, 0o2000, 0o4000, 0o644] {
             assert_eq!(unix_mode(go_mode(unix)), unix);
         }

@@ -59,6 +59,7 @@ pub async fn add(
     params.arg("address")?;
     let addresses = params.parse_args(address::with_peer).await?;
     heavy::step(addresses.iter().map(|address| address.len()).sum()).await;
+
     let peers = addresses
         .iter()
         .map(|address| discovery.add_peering(address))
@@ -66,7 +67,7 @@ pub async fn add(
     lines(peers, params.trailers).await
 }
 
-/// Lists them.
+/// Lists the peers that the node stays connected to.
 pub async fn list(State(node): State<Node>) -> Result<Json<PeeringReply>, HttpError> {
     let all = node.online()?.net.discovery().peering().into_iter();
     let peers = all.map(|(peer, addrs)| RoutingPeer {
@@ -78,7 +79,7 @@ pub async fn list(State(node): State<Node>) -> Result<Json<PeeringReply>, HttpEr
     }))
 }
 
-/// Lets connections to these peers end.
+/// Stops reconnecting to these peers.
 pub async fn remove(
     State(node): State<Node>,
     Args(params): Args,
@@ -86,9 +87,10 @@ pub async fn remove(
     let discovery = node.online()?.net.discovery();
     params.arg("ID")?;
     let peers = params.parse_args(super::swarm::peer_in).await?;
+
     for peer in &peers {
         heavy::step(0).await;
-        // As in Kubo, one that is not in the list is no error.
+        // As in Kubo, removing an unlisted peer is not an error.
         let _ = discovery.remove_peering(peer);
     }
     lines(peers, params.trailers).await

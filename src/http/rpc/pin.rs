@@ -13,7 +13,7 @@ use futures::{Stream, StreamExt, TryStreamExt, stream};
 use super::{content, form::Args};
 use crate::{
     base::{Cid, Kind, heavy},
-    content::{Content, ContentError, PinEntry, PinFilter, PinProgress, PinType},
+    content::{Content, PinEntry, PinFilter, PinProgress, PinType},
     dag::{DagPath, cids::CidText},
     http::{
         HttpError,
@@ -27,11 +27,11 @@ use crate::{
     store::{PinKind, pins},
 };
 
-/// Kubo's clients compare the whole message with this. With `explain` (not in Kubo) it names the
-/// CID too.
+/// Kubo's clients compare the whole message with this text. With `explain` (not in Kubo), they get
+/// the full error, which names the CID.
 const NOT_PINNED: &str = "not pinned or pinned indirectly";
-/// The most pins in a response without `stream`.
-const LIST_LIMIT: usize = 1_000_000;
+/// The maximum number of pins in a response without `stream`.
+const MAX_LISTED_PINS: usize = 1_000_000;
 /// Pins resolved or added concurrently for one request.
 const CONCURRENT_PINS: usize = 64;
 /// The interval of progress events.
@@ -64,6 +64,7 @@ pub async fn add(
     if params.flag("outside")?.unwrap_or(false) {
         content = content.with_outside();
     }
+
     let kind = if params.flag("recursive")?.unwrap_or(true) {
         PinKind::Recursive
     } else {
@@ -73,16 +74,17 @@ pub async fn add(
     let with_progress = params.flag("progress")?.unwrap_or(false);
     let text = params.cid_text()?;
     let paths = paths(&params).await?;
+
     let progress = PinProgress::default();
-    let counted = progress.clone();
+    let counter = progress.clone();
     let pinning = async move {
         let pin = |path: DagPath| {
             let content = &content;
             let name = name.clone();
-            let counted = &counted;
+            let counter = &counter;
             async move {
                 let cid = content.resolve(&path).await?;
-                content.pin_watched(&cid, kind, name, counted).await?;
+                content.pin_watched(&cid, kind, name, counter).await?;
                 Ok::<_, HttpError>(text.of(&cid))
             }
         };
@@ -96,6 +98,7 @@ pub async fn add(
             ..PinEvent::default()
         })
     };
+
     if with_progress {
         reply::lines(params.trailers, progress_events(pinning, progress)).await
     } else {
@@ -116,6 +119,7 @@ fn progress_events(
     let mut ticks = tokio::time::interval(PROGRESS_INTERVAL);
     ticks.reset();
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+
     stream::unfold(
         Some((Box::pin(pinning), ticks, count)),
         |state| async move {
@@ -151,12 +155,14 @@ pub async fn remove(
     let text = params.cid_text()?;
     let roots = roots(&content, paths(&params).await?).await?;
     let explain = params.flag("explain")?.unwrap_or(false);
+
     match content.unpin_all(roots.clone(), kind).await {
-        Err(ContentError::NotPinned { hint, .. }) if hint.contains(NOT_PINNED) && !explain => {
+        Err(error) if error.is_unpinned() && !explain => {
             return Err(HttpError::new(Kind::NotFound, NOT_PINNED));
         }
         done => done?,
     }
+
     heavy::step(size_of_val(roots.as_slice())).await;
     Ok(Json(PinsReply {
         pins: roots.iter().map(|cid| text.of(cid)).collect(),
@@ -180,6 +186,7 @@ pub async fn update(
     };
     let from = next("from-path")?;
     let to = next("to-path")?;
+
     let from = content.resolve(&from).await?;
     let to = content.resolve(&to).await?;
     content
@@ -205,6 +212,7 @@ pub async fn verify(
             "the --verbose and --quiet options can not be used at the same time",
         ));
     }
+
     let text = params.cid_text()?;
     let roots = roots(&content, params.parse_args(DagPath::parse).await?).await?;
     let checks = if roots.is_empty() {
@@ -212,6 +220,7 @@ pub async fn verify(
     } else {
         content.check_dags(roots).boxed()
     };
+
     let lines = checks
         .map_err(HttpError::from)
         .try_filter_map(move |check| {
@@ -229,6 +238,7 @@ pub async fn verify(
             };
             std::future::ready(Ok((verbose || !line.ok).then_some(line)))
         });
+
     // Complete pins produce no output, so the stream may be silent for long.
     let lines = reply::with_keep_alive(Box::pin(reply::json_lines(lines)));
     reply::stream(reply::StreamType::Lines, params.trailers, Box::pin(lines)).await
@@ -258,13 +268,14 @@ pub async fn list(State(node): State<Node>, Args(params): Args) -> Result<Respon
     let wanted = name(&params)?;
     let names = params.flag("names")?.unwrap_or(false) || wanted.is_some();
     let text = params.cid_text()?;
+
     let found = if params.args().next().is_some() {
         let roots = roots(&content, paths(&params).await?).await?;
-        let how = content.pinned_as(&roots, filter).await?;
-        let asked = how.into_iter().zip(params.args());
+        let pins = content.pinned_as(&roots, filter).await?;
+        let requested = pins.into_iter().zip(params.args());
         let missing =
             |path: &str| HttpError::new(Kind::NotFound, format!("path '{path}' is not pinned"));
-        let found: Vec<_> = asked
+        let found: Vec<_> = requested
             .map(|(pin, path)| pin.ok_or_else(|| missing(path)))
             .collect::<Result<_, _>>()?;
         stream::iter(
@@ -291,24 +302,27 @@ pub async fn list(State(node): State<Node>, Args(params): Args) -> Result<Respon
         pins.map_ok(move |pin| line(pin, text, names, false))
             .boxed()
     };
+
     if params.flag("stream")?.unwrap_or(false) {
         return reply::lines(params.trailers, found).await;
     }
+
     let mut keys = BTreeMap::new();
     let mut found = found;
     while let Some(PinLine { cid, name, kind }) = found.try_next().await? {
         heavy::step(0).await;
         keys.insert(cid, TypeReply { kind, name });
-        if keys.len() > LIST_LIMIT {
+        if keys.len() > MAX_LISTED_PINS {
             return Err(HttpError::new(
                 Kind::Busy,
-                "over a million pins; ask again with stream=true",
+                "cannot list over a million pins at once; pass `stream=true`",
             ));
         }
     }
     Ok(Json(PinList { keys }).into_response())
 }
 
+/// Converts a pin to Kubo's form. With `through`, an indirect pin's type names its root.
 fn line(pin: PinEntry, text: CidText, names: bool, through: bool) -> PinLine {
     let kind = match pin.via {
         Some(via) if through => format!("indirect through {}", text.of(&via)),

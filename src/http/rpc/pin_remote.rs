@@ -14,7 +14,7 @@ use crate::{
     node::Node,
     pinning::{
         remote::{Remote, Selection, Services},
-        wire::{MAX_ADDRS, Pin, PinStatus, STATUSES},
+        wire::{MAX_ADDRS, Pin, PinStatus, RequestStatus},
     },
 };
 
@@ -59,7 +59,7 @@ pub(crate) struct ServiceStat {
     pub status: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pin_count: Option<PinCount>,
-    /// Why it is invalid; not in Kubo.
+    /// Why the service is invalid; not in Kubo.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -88,6 +88,7 @@ pub(super) fn rows() -> Vec<Route> {
                 "`queued`, `pinning`, `pinned` (the default) or `failed`, separated by commas",
             )
     };
+
     vec![
         at_service(Route::post(
             "/api/v0/pin/remote/add",
@@ -118,7 +119,7 @@ pub(super) fn rows() -> Vec<Route> {
             "Add a remote pinning service",
             add_service,
         )
-        .args("Its name, endpoint and key")
+        .args("The service's name, endpoint and key")
         .secret_args(),
         Route::post(
             "/api/v0/pin/remote/service/ls",
@@ -126,14 +127,14 @@ pub(super) fn rows() -> Vec<Route> {
             "List the remote pinning services",
             list_services,
         )
-        .flag("stat", "Ask each for its numbers of pins"),
+        .flag("stat", "Ask each service for its pin counts"),
         Route::post(
             "/api/v0/pin/remote/service/rm",
             Scope::Admin,
             "Forget a remote pinning service",
             remove_service,
         )
-        .arg("Its name"),
+        .arg("The service's name"),
     ]
 }
 
@@ -147,7 +148,7 @@ fn remote(node: &Node, params: &Params) -> Result<Remote, HttpError> {
 fn selection(params: &Params) -> Result<Selection, HttpError> {
     if params.args().next().is_some() {
         return Err(HttpError::usage(
-            "this takes no argument; select pins by 'cid' or 'name'",
+            "unexpected argument; select pins with `cid` or `name`",
         ));
     }
     Ok(Selection {
@@ -165,6 +166,7 @@ async fn add(State(node): State<Node>, params: Params) -> Result<Json<RemotePin>
         .resolve_path(&params.path()?)
         .await?
         .cid;
+
     let mut pin = Pin {
         cid: cid.to_string(),
         name: params.text("name").map(str::to_owned),
@@ -179,6 +181,7 @@ async fn add(State(node): State<Node>, params: Params) -> Result<Json<RemotePin>
             .map(ToString::to_string)
             .collect();
     }
+
     let status = remote.add(&pin).await?;
     if let Ok(online) = node.online() {
         // The operator chose the service, so its public addresses are dialled in any profile.
@@ -190,14 +193,13 @@ async fn add(State(node): State<Node>, params: Params) -> Result<Json<RemotePin>
             .collect();
         online.net.peers().connect_all_public(delegates).await;
     }
-    Ok(Json(
-        if waits {
-            remote.wait(status).await?
-        } else {
-            status
-        }
-        .into(),
-    ))
+
+    let status = if waits {
+        remote.wait(status).await?
+    } else {
+        status
+    };
+    Ok(Json(status.into()))
 }
 
 async fn list(State(node): State<Node>, params: Params) -> Result<Response, HttpError> {
@@ -208,11 +210,12 @@ async fn list(State(node): State<Node>, params: Params) -> Result<Response, Http
 async fn remove(State(node): State<Node>, params: Params) -> Result<(), HttpError> {
     let remote = remote(&node, &params)?;
     let force = params.flag("force")? == Some(true);
+
     let mut pins = remote.list(selection(&params)?);
     while let Some(pin) = pins.try_next().await? {
         if !force && pins.try_next().await?.is_some() {
             return Err(HttpError::invalid(
-                "multiple remote pins match; add --force to remove them all",
+                "multiple remote pins match; add `--force` to remove them all",
             ));
         }
         remote.remove(&pin.requestid).await?;
@@ -223,7 +226,7 @@ async fn remove(State(node): State<Node>, params: Params) -> Result<(), HttpErro
 async fn add_service(State(node): State<Node>, params: Params) -> Result<(), HttpError> {
     let [name, endpoint, key] = Vec::from_iter(params.args())[..] else {
         return Err(HttpError::usage(
-            "this takes three arguments: the service's name, endpoint and key",
+            "expected three arguments: the service's name, endpoint and key",
         ));
     };
     Ok(Services::of(node.repo().dir())
@@ -263,11 +266,12 @@ async fn list_services(
 }
 
 async fn stat(remote: &Remote) -> ServiceStat {
-    let selections = STATUSES.map(|status| Selection {
+    let selections = RequestStatus::ALL.map(|status| Selection {
         name: None,
         cids: Vec::new(),
         statuses: vec![status],
     });
+
     match try_join_all(selections.iter().map(|selection| remote.count(selection))).await {
         Ok(counts) => {
             let count = PinCount {

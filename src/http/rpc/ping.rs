@@ -18,10 +18,10 @@ use crate::{
 };
 
 const PROTOCOL: &str = "/ipfs/ping/1.0.0";
-/// Between two pings, as in Kubo.
-const INTERVAL: Duration = Duration::from_secs(1);
+/// The time between two pings, as in Kubo.
+const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one ping may take, as in Kubo.
-const LIMIT: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A line of `ping`: a round trip, a failed one, or a remark.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -50,6 +50,7 @@ pub async fn ping(
             "ping count must be greater than 0, was 0",
         ));
     }
+
     let online = node.online()?;
     let net = online.net.clone();
     let peer = match cids::peer_named(text) {
@@ -59,11 +60,13 @@ pub async fn ping(
         }
         None => swarm::connect_to(online, address::peer(text)?).await?,
     };
+
     let remark = |text| PingLine {
         success: true,
         time: 0,
         text,
     };
+    // Line 0 is a heading, lines 1 to `count` are pings, and the last is the average.
     let lines = stream::unfold((0, Vec::new()), move |(number, mut times)| {
         let net = net.clone();
         async move {
@@ -71,7 +74,7 @@ pub async fn ping(
                 0 => Ok(remark(format!("PING {peer}."))),
                 _ if number <= count => {
                     if number > 1 {
-                        tokio::time::sleep(INTERVAL).await;
+                        tokio::time::sleep(PING_INTERVAL).await;
                     }
                     Ok(match round_trip(&net, peer).await {
                         Ok(time) => {
@@ -114,17 +117,20 @@ async fn round_trip(net: &Net, peer: PeerId) -> Result<Duration, String> {
             done => done,
         }
     };
-    let late = |_| format!("no answer within {} s", LIMIT.as_secs());
-    tokio::time::timeout(LIMIT, ping).await.map_err(late)?
+    let timed_out = |_| format!("no answer within {} s", PING_TIMEOUT.as_secs());
+    tokio::time::timeout(PING_TIMEOUT, ping)
+        .await
+        .map_err(timed_out)?
 }
 
 async fn echo(net: &Net, peer: PeerId) -> Result<Duration, String> {
-    // Without a class, so that it does not wait for a limit of bandwidth.
+    // No stream class, so that bandwidth limits do not delay the ping.
     let (_, mut stream) = net
         .streams()
         .open_on(peer, &[PROTOCOL], None)
         .await
         .map_err(|e| e.to_string())?;
+
     let sent = random::bytes::<32>();
     let mut received = [0; 32];
     let started = time::now();
@@ -135,10 +141,11 @@ async fn echo(net: &Net, peer: PeerId) -> Result<Duration, String> {
     };
     exchange.await.map_err(|e| e.to_string())?;
     let time = started.elapsed();
+
     let _ = stream.close().await;
     if received == sent {
         Ok(time)
     } else {
-        Err("the peer sent other bytes back".into())
+        Err("the peer echoed different bytes".into())
     }
 }

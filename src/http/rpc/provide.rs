@@ -21,12 +21,18 @@ pub struct StatReply {
     sweep: Value,
 }
 
-/// Numbers of the announcements.
+/// Returns statistics of the announcements.
 pub async fn stat(State(node): State<Node>) -> Result<Json<StatReply>, HttpError> {
     let online = node.online()?;
     let own = online.routing.provide_stat();
+    let status = if online.net.dht().is_alone() {
+        "disconnected"
+    } else {
+        "online"
+    };
+
     let sweep = json!({
-        "connectivity": {"status": if online.net.dht().is_alone() { "disconnected" } else { "online" }},
+        "connectivity": {"status": status},
         "queues": {"pending_key_provides": own.queued},
         "schedule": {"keys": own.swept},
         "timing": {"reprovides_interval": REANNOUNCE.as_nanos() as u64},

@@ -21,13 +21,13 @@ use crate::{
 /// A line of `pubsub/sub`.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub struct PubsubMessage {
-    /// Peer ID of its author
+    /// Peer ID of the message's author
     pub from: String,
     /// The payload, in multibase
     pub data: String,
     /// The author's sequence number: eight bytes, big-endian, in multibase
     pub seqno: String,
-    /// Its topic, in multibase
+    /// The message's topic, in multibase
     #[serde(rename = "topicIDs")]
     pub topics: Vec<String>,
 }
@@ -79,10 +79,11 @@ pub fn decode(text: &str) -> Option<Vec<u8>> {
 }
 
 fn topic(arg: &str) -> Result<String, HttpError> {
-    let why = "URL arg must be multibase encoded: 'u', then the base64url of a topic in UTF-8, such as ubmV3cw for 'news'";
+    let message = "URL arg must be multibase encoded: 'u', then the base64url of a topic in UTF-8, \
+        such as ubmV3cw for 'news'";
     decode(arg)
         .and_then(|bytes| String::from_utf8(bytes).ok())
-        .ok_or_else(|| HttpError::invalid(why))
+        .ok_or_else(|| HttpError::invalid(message))
 }
 
 async fn publish(
@@ -97,6 +98,7 @@ async fn publish(
         .ok_or_else(|| form::missing("data"))?
         .bytes()
         .await?;
+
     // A slice would keep the request's whole buffer for as long as a subscriber has not read it.
     Ok(node
         .pubsub()?
@@ -117,7 +119,8 @@ async fn subscribe(State(node): State<Node>, params: Params) -> Result<Response,
             topics: vec![encode(&topic)],
         }))
     });
-    // The empty piece sends the headers, which tell the client that it is subscribed.
+
+    // The empty chunk flushes the headers, which tell the client that it is subscribed.
     let lines = reply::once(Bytes::new())
         .chain(lines)
         .chain(stream::once(future::err(HttpError::stopping())));
@@ -137,6 +140,7 @@ async fn peers(State(node): State<Node>, params: Params) -> Result<Json<Strings>
         .map(topic)
         .transpose()?
         .filter(|topic| !topic.is_empty());
+
     let mut strings: Vec<_> = node
         .pubsub()?
         .peers(topic.as_deref())

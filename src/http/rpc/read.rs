@@ -3,7 +3,7 @@
 use axum::{
     body::Body,
     extract::State,
-    http::{HeaderName, HeaderValue, Response},
+    http::{HeaderValue, Response},
 };
 use bytes::Bytes;
 use futures::{Stream, StreamExt, TryStreamExt, stream};
@@ -13,13 +13,12 @@ use crate::{
     content::{EntryKind, TarMetadata},
     http::{
         HttpError, gzip,
+        params::Params,
         reply::{self, StreamType},
     },
     names::ContentPath,
     node::Node,
 };
-
-const LENGTH: HeaderName = HeaderName::from_static("x-content-length");
 
 /// Streams the concatenated bytes of files; `offset` and `length` apply to the whole.
 pub async fn cat(
@@ -37,6 +36,8 @@ pub async fn cat(
     let mut skip = number("offset")?.unwrap_or(0);
     let limit = number("length")?;
     params.arg("ipfs-path")?;
+
+    // Find the part of each file that lies in the requested range.
     let mut files = resolve_all(&params, |path| content.open(path))
         .await?
         .boxed();
@@ -54,19 +55,21 @@ pub async fn cat(
             skip -= file.size();
             continue;
         }
+
         let take = (file.size() - skip).min(remaining);
         total = total.saturating_add(take);
         parts.push((file, skip..skip + take));
         skip = 0;
     }
     drop(files);
+
     let bytes = stream::iter(parts)
         .flat_map(|(file, range)| file.range(range))
         .map_err(HttpError::from);
     let mut response = reply::stream(StreamType::Bytes, params.trailers, bytes.boxed()).await?;
     response
         .headers_mut()
-        .insert(LENGTH, HeaderValue::from(total));
+        .insert(reply::CONTENT_LENGTH, HeaderValue::from(total));
     Ok(response)
 }
 
@@ -79,37 +82,26 @@ pub async fn get(
 ) -> Result<Response<Body>, HttpError> {
     let content = content(&node, &params)?;
     let archive = params.flag("archive")?.unwrap_or(false);
-    let level =
-        match (
-            params.flag("compress")?.unwrap_or(false),
-            params.number::<i64>("compression-level")?,
-        ) {
-            (false, _) => None,
-            (true, None) => Some(gzip::DEFAULT_LEVEL),
-            (true, Some(level)) => {
-                let level = u32::try_from(level)
-                    .ok()
-                    .filter(|level| (1..=9).contains(level));
-                Some(level.ok_or_else(|| {
-                    HttpError::invalid("compression level must be between 1 and 9")
-                })?)
-            }
-        };
-    let typed = params.arg("ipfs-path")?;
-    let path = params.names(&node)?.resolve_path(typed).await?;
-    if let (Some(level), false) = (level, archive) {
+    let level = compression_level(&params)?;
+    let arg = params.arg("ipfs-path")?;
+    let path = params.names(&node)?.resolve_path(arg).await?;
+
+    if let Some(level) = level
+        && !archive
+    {
         let file = content.open(path).await?;
         let bytes = file.range(0..file.size()).map_err(HttpError::from);
-        return packed(params.trailers, Some(level), file.size(), bytes).await;
+        return download_response(params.trailers, Some(level), file.size(), bytes).await;
     }
+
     let root = content.resolve(&path).await?;
-    let name = match ContentPath::is_named(typed) {
-        true => ContentPath::file_name(typed).to_owned(),
-        false => path
-            .segments
+    let name = if ContentPath::is_named(arg) {
+        ContentPath::file_name(arg).to_owned()
+    } else {
+        path.segments
             .last()
             .cloned()
-            .unwrap_or_else(|| root.to_string()),
+            .unwrap_or_else(|| root.to_string())
     };
     let found = content.stat_node(&root, false).await?;
     let size = if found.kind == EntryKind::Directory {
@@ -117,23 +109,38 @@ pub async fn get(
     } else {
         found.size
     };
-    let stamps = match params.flag("recorded")?.unwrap_or(false) {
-        true => TarMetadata::Recorded,
-        false if archive => TarMetadata::Seconds,
-        false => TarMetadata::Fractions,
+    let metadata = if params.flag("recorded")?.unwrap_or(false) {
+        TarMetadata::Recorded
+    } else if archive {
+        TarMetadata::Seconds
+    } else {
+        TarMetadata::Fractions
     };
-    packed(
-        params.trailers,
-        level,
-        size,
-        content.tar(root, &name, stamps).map_err(HttpError::from),
-    )
-    .await
+
+    let tar = content.tar(root, &name, metadata).map_err(HttpError::from);
+    download_response(params.trailers, level, size, tar).await
 }
 
-/// `size` is sent in a header for progress bars: the bytes of a file, or of all blocks of a
-/// directory.
-async fn packed<S>(
+/// The gzip level; `None` without `compress`.
+fn compression_level(params: &Params) -> Result<Option<u32>, HttpError> {
+    let compress = params.flag("compress")?.unwrap_or(false);
+    let level = params.number::<i64>("compression-level")?;
+    if !compress {
+        return Ok(None);
+    }
+
+    match level {
+        None => Ok(Some(gzip::DEFAULT_LEVEL)),
+        Some(level @ 1..=9) => Ok(Some(level as u32)),
+        Some(_) => Err(HttpError::invalid(
+            "compression level must be between 1 and 9",
+        )),
+    }
+}
+
+/// Streams `bytes`, compressed if a `level` is given. `size` is sent in a header for progress bars:
+/// the bytes of a file, or of all blocks of a directory.
+async fn download_response<S>(
     trailers: bool,
     level: Option<u32>,
     size: u64,
@@ -150,6 +157,6 @@ where
     }?;
     response
         .headers_mut()
-        .insert(LENGTH, HeaderValue::from(size));
+        .insert(reply::CONTENT_LENGTH, HeaderValue::from(size));
     Ok(response)
 }

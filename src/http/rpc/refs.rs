@@ -60,6 +60,7 @@ async fn refs(State(node): State<Node>, Args(params): Args) -> Result<Response<B
     let params = params.resolved(&node).await?;
     let content = content(&node, &params)?;
     let text = params.cid_text()?;
+
     let mut format = params.format("format", "<dst>")?;
     if params.flag("edges")?.unwrap_or(false) {
         if format != "<dst>" {
@@ -69,10 +70,12 @@ async fn refs(State(node): State<Node>, Args(params): Args) -> Result<Response<B
         }
         format = "<src> -> <dst>".into();
     }
+
     let max_depth: Option<i64> = params.number("max-depth")?;
-    let max_depth = match params.flag("recursive")?.unwrap_or(false) {
-        true => max_depth.and_then(|depth| u32::try_from(depth).ok()),
-        false => Some(1),
+    let max_depth = if params.flag("recursive")?.unwrap_or(false) {
+        max_depth.and_then(|depth| u32::try_from(depth).ok())
+    } else {
+        Some(1)
     };
     let unique = params.flag("unique")?.unwrap_or(false);
     let options = RefsOptions {
@@ -80,6 +83,7 @@ async fn refs(State(node): State<Node>, Args(params): Args) -> Result<Response<B
         max_depth,
         names: format.contains("<linkname>"),
     };
+
     params.arg("ipfs-path")?;
     let content = &content;
     let resolved = resolve_all(&params, |path| async move {
@@ -87,6 +91,7 @@ async fn refs(State(node): State<Node>, Args(params): Args) -> Result<Response<B
     })
     .await?;
     let roots = resolved.boxed().try_collect().await?;
+
     let lines = content.refs(roots, options).map(move |found| {
         Ok(reply::line(&match found {
             Ok(found) => RefLine {
@@ -136,8 +141,10 @@ async fn resolve(
             path: names.step(ContentPath::parse(name)?).await?.0.to_string(),
         }));
     }
+
     let path = names.resolve_path(name).await?;
     let found = content(&node, &params)?.resolve_path(&path).await?;
+
     // The default is the multibase of the request.
     let text = match params.text("cid-base").unwrap_or_default() {
         "" if !ContentPath::is_named(name) => CidText::like(DagPath::root_text(name)),

@@ -7,7 +7,7 @@ use futures::{StreamExt, stream};
 
 use super::{content, refs};
 use crate::{
-    base::{HasKind, Kind},
+    base::{HasKind, Kind, units::plural},
     cluster::Cluster,
     config::duration,
     content::{ContentError, Repair, VerifyEvent},
@@ -80,6 +80,7 @@ async fn stat(State(node): State<Node>, params: Params) -> Result<Json<RepoStat>
     let repo_size = crate::base::spawn_blocking(move || measured.disk_bytes())
         .await
         .map_err(ContentError::joined)??;
+
     let sizes = RepoStat {
         repo_size,
         storage_max: repo.blocks().limit().unwrap_or(u64::MAX),
@@ -88,6 +89,7 @@ async fn stat(State(node): State<Node>, params: Params) -> Result<Json<RepoStat>
     if params.flag("size-only")?.unwrap_or(false) {
         return Ok(Json(sizes));
     }
+
     let repo_path = repo.dir().display().to_string();
     let version = format!("fs-repo@{LAYOUT}");
     Ok(Json(RepoStat {
@@ -103,6 +105,7 @@ async fn gc(State(node): State<Node>, params: Params) -> Result<Response<Body>, 
     let silent = params.flag("silent")?.unwrap_or(false);
     let stream_errors = params.flag("stream-errors")?.unwrap_or(false);
     let text = params.cid_text()?;
+
     let removed = content(&node, &params)?.collect();
     let lines = removed.flat_map(move |found| {
         let lines = match found {
@@ -125,6 +128,7 @@ async fn gc(State(node): State<Node>, params: Params) -> Result<Response<Body>, 
         };
         stream::iter(lines)
     });
+
     let lines = reply::with_keep_alive(Box::pin(reply::json_lines(lines)));
     reply::stream(reply::StreamType::Lines, params.trailers, Box::pin(lines)).await
 }
@@ -136,7 +140,7 @@ const HEAL_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Default)]
 struct VerifyCounts {
     damaged: u64,
-    mended: u64,
+    repaired: u64,
     blocks: u64,
     /// The blocks whose data is in a tier, and was not read.
     archived: u64,
@@ -163,6 +167,7 @@ async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Bod
         (false, false) => Repair::Nothing,
     };
     let text = params.cid_text()?;
+
     let dir = node.repo().dir().to_owned();
     let id = node.repo().storage_id();
     let cluster = crate::base::spawn_blocking(move || Cluster::check_files(&dir, id))
@@ -172,6 +177,7 @@ async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Bod
         .into_iter()
         .map(|(file, reason)| Ok(VerifyEvent::Fault(Box::new(Fault::of(file, reason)))));
     let found = stream::iter(cluster).chain(content(&node, &params)?.verify_with(repair, drop));
+
     // `None` marks the end, for the summary.
     let all = found
         .map(|found| found.map(Some))
@@ -188,7 +194,7 @@ async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Bod
             }
             Ok(Some(VerifyEvent::Fault(fault))) => {
                 counts.damaged += 1;
-                counts.mended += u64::from(fault.mended);
+                counts.repaired += u64::from(fault.mended);
                 vec![Ok(fault_line(*fault, text))]
             }
             Ok(None) => {
@@ -198,6 +204,7 @@ async fn verify(State(node): State<Node>, params: Params) -> Result<Response<Bod
         };
         std::future::ready(Some(stream::iter(lines)))
     });
+
     let lines = reply::with_keep_alive(Box::pin(reply::json_lines(lines.flatten())));
     reply::stream(reply::StreamType::Lines, params.trailers, Box::pin(lines)).await
 }
@@ -210,13 +217,15 @@ fn fault_line(fault: Fault, text: CidText) -> VerifyLine {
         reason,
         mended,
     } = fault;
+
     let cid = cid.map(|cid| text.of(&cid));
-    let place = offset.map_or(file.clone(), |offset| format!("{file}, byte {offset}"));
+    let location = offset.map_or(file.clone(), |offset| format!("{file}, byte {offset}"));
     let msg = match &cid {
-        Some(cid) => format!("block {cid} was corrupt ({place}: {reason})"),
-        None if mended => format!("{place} was corrupt ({reason}), rebuilt"),
-        None => format!("{place} was corrupt ({reason})"),
+        Some(cid) => format!("block {cid} was corrupt ({location}: {reason})"),
+        None if mended => format!("{location} was corrupt ({reason}), rebuilt"),
+        None => format!("{location} was corrupt ({reason})"),
     };
+
     VerifyLine {
         msg,
         progress: 0,
@@ -233,32 +242,37 @@ fn fault_line(fault: Fault, text: CidText) -> VerifyLine {
 /// The last line. It is an error when damage remains, preceded by a normal line for clients without
 /// trailers, which would only see the connection break.
 fn summary(counts: &VerifyCounts, trailers: bool) -> Vec<Result<VerifyLine, HttpError>> {
-    let mut msg = match (counts.damaged, counts.mended) {
+    let mut msg = match (counts.damaged, counts.repaired) {
         (0, _) if counts.archived > 0 => {
             "verify complete, the blocks on the disk are valid".to_owned()
         }
         (0, _) => "verify complete, all blocks validated.".to_owned(),
         (damaged, 0) => format!("verify complete, {damaged} blocks or files corrupt"),
-        (damaged, mended) => {
-            format!("verify complete, {damaged} blocks or files corrupt, {mended} of them mended")
+        (damaged, repaired) => {
+            format!(
+                "verify complete, {damaged} blocks or files corrupt, {repaired} of them repaired"
+            )
         }
     };
     if counts.archived > 0 {
         msg += &format!(
-            "; did not read {} archived block(s), which 'ipfs-kit tier check --read-data 100' does",
-            counts.archived
+            "; did not read {}, which `ipfs-kit tier check --read-data 100` does",
+            plural(counts.archived, "archived block")
         );
     }
 
-    let failed =
-        (counts.damaged > counts.mended).then(|| Err(HttpError::new(Kind::Corrupt, msg.clone())));
-    let line = (failed.is_none() || !trailers).then(|| {
-        Ok(VerifyLine {
-            msg,
+    let mut lines = Vec::new();
+    let has_failed = counts.damaged > counts.repaired;
+    if !has_failed || !trailers {
+        lines.push(Ok(VerifyLine {
+            msg: msg.clone(),
             ..VerifyLine::default()
-        })
-    });
-    line.into_iter().chain(failed).collect()
+        }));
+    }
+    if has_failed {
+        lines.push(Err(HttpError::new(Kind::Corrupt, msg)));
+    }
+    lines
 }
 
 async fn version() -> Json<RepoVersion> {
@@ -273,11 +287,11 @@ mod tests {
 
     #[test]
     fn the_summary_is_a_line_for_clients_without_trailers() {
-        let shapes = |damaged, mended, trailers| -> Vec<bool> {
+        let shapes = |damaged, repaired, trailers| -> Vec<bool> {
             summary(
                 &VerifyCounts {
                     damaged,
-                    mended,
+                    repaired,
                     blocks: 9,
                     archived: 0,
                 },
@@ -287,6 +301,7 @@ mod tests {
             .map(Result::is_ok)
             .collect()
         };
+
         assert_eq!(
             (shapes(0, 0, false), shapes(2, 2, true)),
             (vec![true], vec![true])

@@ -24,8 +24,9 @@ use crate::{
 const FINAL_PEER: u8 = 2;
 const PROVIDER: u8 = 4;
 const VALUE: u8 = 5;
-/// The most providers of one search.
+/// The maximum number of providers in one search.
 const MAX_PROVIDERS: usize = 1000;
+const DEFAULT_PROVIDERS: usize = 20;
 
 /// Streams provider records of the DHT and the routers as they are found; `ID` is the one that
 /// returned the record.
@@ -36,8 +37,9 @@ pub async fn find_providers(
     let cid = params.cid()?;
     let limit = params
         .number("num-providers")?
-        .unwrap_or(20usize)
+        .unwrap_or(DEFAULT_PROVIDERS)
         .clamp(1, MAX_PROVIDERS);
+
     let found = node
         .online()?
         .exchange
@@ -60,20 +62,21 @@ pub async fn find_peer(
     let peer = cids::peer_named(text).ok_or_else(|| HttpError::no_peer_id(text))?;
     if peer == node.peer_id() {
         return Err(HttpError::invalid(
-            "this is the node's own ID; 'id' shows its addresses",
+            "this is the node's own ID; `ipfs-kit id` shows its addresses",
         ));
     }
+
     let addrs = node.online()?.exchange.http().find_peer(peer).await?;
     let found = RoutingPeer {
         id: peer.to_string(),
         addrs: addrs.iter().map(ToString::to_string).collect(),
     };
-    one(
+    single_event(
         &params,
         RoutingEvent {
             responses: vec![found],
             kind: FINAL_PEER,
-            ..nothing()
+            ..empty_event()
         },
     )
     .await
@@ -87,13 +90,15 @@ pub async fn provide(
 ) -> Result<Response<Body>, HttpError> {
     params.arg("key")?;
     let online = node.online()?;
+
     let mut cids = Vec::new();
     for text in params.args() {
         heavy::step(text.len()).await;
         let cid = cid::parse(text)?;
         if !node.repo().blocks().has(&cid).await? {
-            let why = format!("the block {cid} is not in the repo, so this node cannot provide it");
-            return Err(HttpError::new(Kind::NotFound, why));
+            let message =
+                format!("the block {cid} is not in the repo, so this node cannot provide it");
+            return Err(HttpError::new(Kind::NotFound, message));
         }
         cids.push(cid);
     }
@@ -103,6 +108,7 @@ pub async fn provide(
             "no DHT server is known; connect to a peer first",
         ));
     }
+
     if params.flag("recursive")?.unwrap_or(false) {
         let options = RefsOptions {
             unique: true,
@@ -127,20 +133,14 @@ pub async fn provide(
             online.net.dht().announce(&keys, &|_| ()).await?;
         }
     }
-    let stored = online
-        .net
-        .dht()
-        .provide_all(
-            &cids
-                .iter()
-                .map(|cid| cid.hash().to_bytes())
-                .collect::<Vec<_>>(),
-        )
-        .await?;
+
+    let keys: Vec<_> = cids.iter().map(|cid| cid.hash().to_bytes()).collect();
+    let stored = online.net.dht().provide_all(&keys).await?;
+
     let event = |servers: usize| RoutingEvent {
         extra: servers.to_string(),
         kind: FINAL_PEER,
-        ..nothing()
+        ..empty_event()
     };
     let lines: Vec<_> = stored
         .into_iter()
@@ -156,13 +156,13 @@ fn value_key(text: &str) -> Result<Vec<u8>, HttpError> {
         ["", kind @ ("ipns" | "pk"), name] => cids::peer_named(name).map(|peer| (kind, peer)),
         _ => None,
     };
-    let wrong = || {
+    let invalid = || {
         HttpError::invalid(format!(
-            "'{text}' is no key of a value: give /ipns/NAME or /pk/PEER"
+            "invalid key `{text}`: expected /ipns/NAME or /pk/PEER"
         ))
     };
     key.map(|(kind, peer)| [format!("/{kind}/").as_bytes(), &peer.to_bytes()].concat())
-        .ok_or_else(wrong)
+        .ok_or_else(invalid)
 }
 
 /// The newest value of a key, in base64 in `Extra`.
@@ -172,12 +172,12 @@ pub async fn get(
 ) -> Result<Response<Body>, HttpError> {
     let key = value_key(params.arg("key")?)?;
     let value = node.online()?.net.dht().get_value(&key).await?;
-    one(
+    single_event(
         &params,
         RoutingEvent {
             extra: BASE64.encode(&value),
             kind: VALUE,
-            ..nothing()
+            ..empty_event()
         },
     )
     .await
@@ -192,6 +192,7 @@ pub async fn put(
     let text = params.arg("key")?;
     let key = value_key(text)?;
     let value = form.file("value-file").await?;
+
     match text.strip_prefix("/ipns/").and_then(cids::peer_named) {
         Some(name) if params.flag("allow-offline")?.unwrap_or(false) => {
             params.names(&node)?.keep(name, &value).await?;
@@ -204,19 +205,20 @@ pub async fn put(
                 .await?;
         }
     }
+
     let id = text.rsplit('/').next().unwrap_or_default().to_owned();
-    one(
+    single_event(
         &params,
         RoutingEvent {
             id,
             kind: VALUE,
-            ..nothing()
+            ..empty_event()
         },
     )
     .await
 }
 
-async fn one(params: &Params, event: RoutingEvent) -> Result<Response<Body>, HttpError> {
+async fn single_event(params: &Params, event: RoutingEvent) -> Result<Response<Body>, HttpError> {
     reply::stream(
         StreamType::Lines,
         params.trailers,
@@ -225,7 +227,7 @@ async fn one(params: &Params, event: RoutingEvent) -> Result<Response<Body>, Htt
     .await
 }
 
-fn nothing() -> RoutingEvent {
+fn empty_event() -> RoutingEvent {
     RoutingEvent {
         extra: String::new(),
         id: String::new(),

@@ -1,4 +1,4 @@
-//! `stats/*`: bandwidth and the routing tables, and Kubo's second names for other statistics.
+//! `stats/*`: bandwidth, the routing tables, and Kubo's aliases for other statistics.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// The time over which the first rates are measured, and the shortest interval.
-const SAMPLE: Duration = Duration::from_millis(200);
+const MIN_INTERVAL: Duration = Duration::from_millis(200);
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) fn rows() -> Vec<Route> {
@@ -26,18 +26,18 @@ pub(super) fn rows() -> Vec<Route> {
         Route::post(
             "/api/v0/stats/bw",
             Scope::Read,
-            "Bytes exchanged with peers, and their rates",
+            "Show the bytes exchanged with peers, and their rates",
             bandwidth,
         )
-        .text("peer", "Only those of this peer")
-        .text("proto", "Only those of this protocol")
+        .text("peer", "Only the traffic with this peer")
+        .text("proto", "Only the traffic of this protocol")
         .flag("poll", "Send a line at every interval, without end")
         .duration("interval", "By default 1s; at least 200ms")
         .lines::<BandwidthLine>(),
         Route::post(
             "/api/v0/stats/dht",
             Scope::Read,
-            "The routing tables of the DHTs",
+            "Show the routing tables of the DHTs",
             dht,
         )
         .args("wan or lan; by default all")
@@ -64,7 +64,7 @@ pub(super) fn rows() -> Vec<Route> {
     ]
 }
 
-/// Bytes since the start, and bytes a second.
+/// Total bytes since the start, and bytes per second.
 #[derive(Serialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 struct BandwidthLine {
@@ -75,12 +75,13 @@ struct BandwidthLine {
 }
 
 async fn measure(net: Net, traffic: Traffic, span: Duration) -> BandwidthLine {
-    let began = time::timer_now();
+    let started = time::timer_now();
     let before = net.bandwidth().bytes(&traffic);
     tokio::time::sleep(span).await;
     let after = net.bandwidth().bytes(&traffic);
+
     let [rate_in, rate_out] = [0, 1]
-        .map(|way| after[way].saturating_sub(before[way]) as f64 / began.elapsed().as_secs_f64());
+        .map(|way| after[way].saturating_sub(before[way]) as f64 / started.elapsed().as_secs_f64());
     BandwidthLine {
         total_in: after[0],
         total_out: after[1],
@@ -105,17 +106,21 @@ async fn bandwidth(State(node): State<Node>, params: Params) -> Result<Response,
         }
         (Some(_), Some(_)) => return Err(HttpError::usage("please only specify peer OR protocol")),
     };
+
     let interval = params
         .time("interval")?
         .or(params.time("i")?)
         .filter(|interval| *interval != Duration::MAX);
-    let later = params
+    let poll_interval = params
         .flag("poll")?
         .unwrap_or(false)
-        .then(|| interval.unwrap_or(DEFAULT_INTERVAL).max(SAMPLE));
+        .then(|| interval.unwrap_or(DEFAULT_INTERVAL).max(MIN_INTERVAL));
+
     let net = node.online()?.net.clone();
     let tasks = node.tasks().clone();
-    let spans = stream::iter(std::iter::successors(Some(SAMPLE), move |_| later));
+    let spans = stream::iter(std::iter::successors(Some(MIN_INTERVAL), move |_| {
+        poll_interval
+    }));
     let lines = spans
         .then(move |span| measure(net.clone(), traffic.clone(), span))
         .map(Ok);
@@ -148,7 +153,7 @@ struct DhtServer {
     id: String,
     connected: bool,
     agent_version: String,
-    /// When it has last answered.
+    /// When the server last responded.
     last_queried_at: String,
 }
 
@@ -170,6 +175,7 @@ async fn dht(State(node): State<Node>, params: Params) -> Result<Response, HttpE
         .unwrap_or_default()
         .to_string(),
     };
+
     let names = if params.args().next().is_some() {
         params.args().collect()
     } else {
@@ -186,6 +192,7 @@ async fn dht(State(node): State<Node>, params: Params) -> Result<Response, HttpE
                 )));
             }
         };
+
         let buckets = net.dht().buckets(public).into_iter();
         let buckets = buckets
             .map(|bucket| DhtBucket {

@@ -31,13 +31,15 @@ pub async fn peers(
 ) -> Result<Json<SwarmPeers>, HttpError> {
     if params.flag("streams")?.unwrap_or(false) {
         return Err(HttpError::invalid(
-            "the streams of a peer are not listed; 'swarm resources' counts all",
+            "listing a peer's streams is not supported; `ipfs-kit swarm resources` counts all",
         ));
     }
+
     let verbose = params.flag("verbose")?.unwrap_or(false);
     let latency = verbose || params.flag("latency")?.unwrap_or(false);
     let direction = verbose || params.flag("direction")?.unwrap_or(false);
     let identify = verbose || params.flag("identify")?.unwrap_or(false);
+
     let connected = node.online()?.net.peers().connected();
     let list: Vec<_> = connected
         .into_iter()
@@ -72,6 +74,7 @@ pub async fn peers(
     }))
 }
 
+/// Removes the final `/p2p/PEER` from an address, unless it is relayed.
 fn without_peer(address: &str) -> String {
     match address.rsplit_once("/p2p/") {
         Some((bare, _)) if !address.contains("/p2p-circuit") => bare.to_owned(),
@@ -96,7 +99,7 @@ pub(super) fn peer_in(text: &str) -> Result<PeerId, HttpError> {
         .map_or(text, |(_, peer)| peer);
     cids::peer_named(last).ok_or_else(|| {
         HttpError::invalid(format!(
-            "'{text}' names no peer: give a peer ID, or an address that ends in /p2p/PEER"
+            "invalid peer `{text}`: expected a peer ID, or an address that ends in /p2p/PEER"
         ))
     })
 }
@@ -108,6 +111,7 @@ pub async fn connect(
 ) -> Result<Json<Strings>, HttpError> {
     let online = node.online()?;
     params.arg("address")?;
+
     let mut strings = Vec::new();
     for text in params.args() {
         let address = address::peer(text)?;
@@ -139,6 +143,7 @@ pub async fn disconnect(
 ) -> Result<Json<Strings>, HttpError> {
     let peers = node.online()?.net.peers();
     params.arg("address")?;
+
     let mut strings = Vec::new();
     let mut named = Vec::new();
     for text in params.args() {
@@ -147,13 +152,15 @@ pub async fn disconnect(
             &crate::http::rest::member_names::id_of(&node, text).await?,
         )?);
     }
+
     for peer in named {
         heavy::step(0).await;
         if !peers.is_connected(&peer) {
-            // Kubo's words.
+            // Kubo's exact message.
             strings.push(format!("disconnect {peer} failure: conn not found"));
             continue;
         }
+
         let mut events = peers.subscribe();
         peers.disconnect(peer);
         let closed = async {
@@ -161,7 +168,7 @@ pub async fn disconnect(
                 && !matches!(events.recv().await, Err(RecvError::Closed))
             {}
         };
-        let late = |_| {
+        let timed_out = |_| {
             HttpError::new(
                 Kind::Timeout,
                 format!("the connections to {peer} are still closing"),
@@ -169,7 +176,7 @@ pub async fn disconnect(
         };
         tokio::time::timeout(DISCONNECT_TIMEOUT, closed)
             .await
-            .map_err(late)?;
+            .map_err(timed_out)?;
         strings.push(format!("disconnect {peer} success"));
     }
     Ok(Json(Strings { strings }))
@@ -269,14 +276,14 @@ pub async fn add_filters(
 ) -> Result<Json<Strings>, HttpError> {
     let peers = node.online()?.net.peers();
     let filters = filters_named(&params).await?;
-    if !filters
-        .iter()
-        .all(|filter| peers.add_filter(filter.clone()))
-    {
-        return Err(HttpError::new(
-            Kind::Busy,
-            "there are too many address filters; remove some",
-        ));
+
+    for filter in &filters {
+        if !peers.add_filter(filter.clone()) {
+            return Err(HttpError::new(
+                Kind::Busy,
+                "there are too many address filters; remove some",
+            ));
+        }
     }
     Ok(Json(Strings {
         strings: filters.iter().map(ToString::to_string).collect(),
@@ -306,7 +313,7 @@ pub async fn listen_addrs(
     State(node): State<Node>,
     params: Params,
 ) -> Result<Json<Strings>, HttpError> {
-    own(&node, &params, node.online()?.net.peers().listen_addrs())
+    addresses_reply(&node, &params, node.online()?.net.peers().listen_addrs())
 }
 
 /// Lists the addresses that the node announces.
@@ -314,10 +321,10 @@ pub async fn local_addrs(
     State(node): State<Node>,
     params: Params,
 ) -> Result<Json<Strings>, HttpError> {
-    own(&node, &params, node.online()?.net.peers().announce_addrs())
+    addresses_reply(&node, &params, node.online()?.net.peers().announce_addrs())
 }
 
-fn own(
+fn addresses_reply(
     node: &Node,
     params: &Params,
     addresses: Vec<Multiaddr>,

@@ -70,11 +70,11 @@ fn content() -> Vec<Route> {
             .flag("raw-leaves", "Store leaves as raw blocks")
             .flag("trickle", "Use the trickle layout")
             .flag("inline", "Put small blocks into their CIDs")
-            .number("inline-limit", "Most bytes of such a block")
-            .number("max-file-links", "Most links in a node of a file")
+            .number("inline-limit", "Maximum size of an inlined block in bytes")
+            .number("max-file-links", "Maximum number of links in a file node")
             .number(
                 "max-directory-links",
-                "Most entries of a directory before it is sharded",
+                "Maximum number of entries in a directory before it is sharded",
             )
             .number("max-hamt-fanout", "Width of a sharded directory")
             .flag("empty-dirs", "Keep empty directories; true by default")
@@ -85,13 +85,13 @@ fn content() -> Vec<Route> {
             )
             .text("mode", "Permissions to store")
             .integer("mtime", "Modification time to store, in seconds since 1970")
-            .number("mtime-nsecs", "Its nanoseconds")
+            .number("mtime-nsecs", "Nanoseconds of `mtime`")
             .upload()
             .lines::<AddEvent>(),
         Route::post("/api/v0/cat", Read, "Read files", read::cat)
             .args("CIDs or paths")
             .number("offset", "First byte")
-            .number("length", "Most bytes")
+            .number("length", "Maximum number of bytes")
             // Each file stays open during the response, so the limit is lower.
             .body_limit(BODY_LIMIT_BYTES)
             .bytes("text/plain"),
@@ -149,7 +149,7 @@ fn pins() -> Vec<Route> {
                 &["all", "recursive", "direct", "indirect"],
                 "Type of the pins",
             )
-            .flag("names", "Include their names")
+            .flag("names", "Include the pins' names")
             .text("name", "Only pins whose names contain this")
             .flag("stream", "Send a line for each pin")
             .json::<PinList>()
@@ -389,7 +389,10 @@ fn routing() -> Vec<Route> {
             routing::find_providers,
         )
         .arg("The CID")
-        .number("num-providers", "Most providers; 20 by default")
+        .number(
+            "num-providers",
+            "Maximum number of providers; 20 by default",
+        )
         .lines::<RoutingEvent>(),
         Route::post(
             "/api/v0/routing/findpeer",
@@ -452,7 +455,7 @@ fn routing() -> Vec<Route> {
             "List wanted blocks",
             bitswap::wantlist,
         )
-        .text("peer", "Those that this peer wants"),
+        .text("peer", "Show this peer's wantlist instead"),
         Route::post(
             "/api/v0/bitswap/ledger",
             Read,

@@ -1,6 +1,6 @@
-//! Response lines that the client does not take yet. An upload must never wait for them: many
-//! clients read only when they have sent everything, and nginx stops sending at the first byte of
-//! the response.
+//! Buffers the response lines that the client has not read yet. An upload must never wait for them:
+//! many clients read only when they have sent everything, and nginx stops sending at the first byte
+//! of the response.
 
 use std::{fs::File, io, os::unix::fs::FileExt, pin::pin, sync::Arc};
 
@@ -15,9 +15,9 @@ use crate::{
     store::Repo,
 };
 
-/// Bytes that stay in memory; more go to a file without a name.
+/// The size of the memory buffer. More is spilled to an anonymous temporary file.
 const MEMORY_BYTES: usize = 256 * 1024;
-/// The limit of that file: the lines of some 30 million files.
+/// The size limit of the spill file: the lines of some 30 million files.
 const MAX_BYTES: u64 = 4 << 30;
 
 /// Whether the response may begin during the upload. That is safe only without an HTTP/1 proxy, so
@@ -26,17 +26,19 @@ pub(super) fn may_respond_early(version: Version, headers: &HeaderMap) -> bool {
     if version != Version::HTTP_11 {
         return version > Version::HTTP_11;
     }
+
     let is_proxied = ["via", "forwarded", "x-forwarded-for", "x-real-ip"]
         .iter()
         .any(|name| headers.contains_key(*name));
+
     // nginx adds no header by default. But it drops `TE`, and puts its own framing before the
     // headers of the client.
-    let telling = [
+    let markers = [
         header::USER_AGENT,
         header::CONTENT_LENGTH,
         header::TRANSFER_ENCODING,
     ];
-    let first = headers.keys().find(|name| telling.contains(name));
+    let first = headers.keys().find(|name| markers.contains(name));
     !is_proxied && (headers.contains_key(header::TE) || first == Some(&header::USER_AGENT))
 }
 
@@ -62,8 +64,8 @@ impl Backlog {
         }
     }
 
-    /// Takes `lines` as they come, until they end or the client goes. With `early`, the client gets
-    /// what it takes meanwhile.
+    /// Buffers `lines` until they end or the client disconnects. With `early`, also forwards them
+    /// as fast as the client reads.
     pub(super) async fn fill(
         &mut self,
         lines: impl Stream<Item = Result<Bytes, HttpError>>,
@@ -74,7 +76,9 @@ impl Backlog {
         loop {
             tokio::select! {
                 biased;
-                Ok(permit) = client.reserve(), if early && !self.is_empty() => permit.send(self.pop().await?),
+                Ok(permit) = client.reserve(), if early && !self.is_empty() => {
+                    permit.send(self.pop().await?);
+                }
                 () = client.closed() => return Ok(()),
                 piece = lines.next() => match piece {
                     Some(piece) => self.push(&piece?).await?,
@@ -104,9 +108,11 @@ impl Backlog {
         }
         if self.written >= MAX_BYTES {
             return Err(HttpError::invalid(
-                "4 GiB of the response are unread; add fewer files at once, or with roots-only=true",
+                "the client has left 4 GiB of the response unread; add fewer files at once, or \
+                 pass `roots-only=true`",
             ));
         }
+
         let bytes = std::mem::take(&mut self.newest);
         let at = self.written;
         self.written += bytes.len() as u64;
@@ -116,9 +122,11 @@ impl Backlog {
 
     async fn pop(&mut self) -> Result<Bytes, HttpError> {
         if self.read == self.written {
-            (self.read, self.written) = (0, 0);
+            self.read = 0;
+            self.written = 0;
             return Ok(std::mem::take(&mut self.newest).into());
         }
+
         let mut bytes = vec![0; (self.written - self.read).min(MEMORY_BYTES as u64) as usize];
         let at = self.read;
         self.read += bytes.len() as u64;
@@ -133,18 +141,18 @@ impl Backlog {
         let failed = |e: io::Error| {
             HttpError::new(
                 HasKind::kind(&e),
-                format!("the unread response cannot be kept: {e}"),
+                format!("failed to buffer the unread response: {e}"),
             )
         };
+
         let file = match &self.file {
             Some(file) => file.clone(),
-            None => self
-                .file
-                .insert(Arc::new(
-                    tempfile::tempfile_in(self.repo.scratch()?).map_err(failed)?,
-                ))
-                .clone(),
+            None => {
+                let file = tempfile::tempfile_in(self.repo.scratch()?).map_err(failed)?;
+                self.file.insert(Arc::new(file)).clone()
+            }
         };
+
         spawn_blocking(move || work(&file))
             .await
             .map_err(|_| HttpError::stopping())?
