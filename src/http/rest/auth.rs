@@ -13,7 +13,7 @@ use crate::{
     base::{Kind, time},
     http::{
         Caller, HttpError, Route, Scope,
-        access::{Grant, OfCluster, TokenError, Tokens},
+        access::{Grant, MaybeClusterTokens, TokenError, Tokens},
     },
     node::Node,
 };
@@ -51,23 +51,23 @@ pub(super) fn rows() -> Vec<Route> {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct CreateApiToken {
-    /// Its name, for lists and the audit log
+    /// The token's name, for lists and the audit log
     #[schemars(regex(pattern = r"^[A-Za-z0-9_.@-]{1,48}$"))]
     pub name: String,
-    /// Its permissions
+    /// The token's permissions
     #[schemars(length(min = 1))]
     pub scopes: Vec<Scope>,
-    /// Its lifetime; unlimited by default
+    /// The token's lifetime; unlimited by default
     pub ttl_seconds: Option<NonZeroU64>,
-    /// Most requests a second; by default the setting `api.rate_limit`
+    /// Maximum requests per second; by default the setting `api.rate_limit`
     pub rate_limit: Option<NonZeroU32>,
-    /// Most pins that it may hold by the Pinning Service API; unlimited by default
+    /// Maximum number of pins through the Pinning Service API; unlimited by default
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_pins: Option<u64>,
-    /// Most bytes of those pins; unlimited by default
+    /// Maximum total size of those pins in bytes; unlimited by default
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_bytes: Option<u64>,
-    /// Whether every member of the cluster accepts it; only masters create such tokens
+    /// Whether every member of the cluster accepts the token; only masters create such tokens
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub cluster: bool,
 }
@@ -76,30 +76,30 @@ pub(crate) struct CreateApiToken {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RevokeApiToken {
-    /// Its name, or its secret
+    /// The token's name or secret
     pub name: String,
 }
 
 /// A token without its secret.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct ApiToken {
-    /// Its name
+    /// The token's name
     pub name: String,
     /// `read`, `write`, `tasks`, `pinning` or `admin`
     pub scopes: Vec<String>,
-    /// When it was created, in milliseconds since 1970
+    /// Creation time, in milliseconds since 1970
     pub created_ms: u64,
-    /// When it expires, in milliseconds since 1970; null for never
+    /// Expiry time, in milliseconds since 1970; null for never
     pub expires_ms: Option<u64>,
-    /// Whether it has expired
+    /// Whether the token has expired
     pub expired: bool,
-    /// Most requests a second; null for the setting `api.rate_limit`
+    /// Maximum requests per second; null for the setting `api.rate_limit`
     pub rate_limit: Option<u32>,
-    /// Most pins by the Pinning Service API; null for no limit
+    /// Maximum number of pins through the Pinning Service API; null for no limit
     pub max_pins: Option<u64>,
-    /// Most bytes of those pins; null for no limit
+    /// Maximum total size of those pins in bytes; null for no limit
     pub max_bytes: Option<u64>,
-    /// Whether every member of the cluster accepts it
+    /// Whether every member of the cluster accepts the token
     #[serde(default)]
     pub cluster: bool,
 }
@@ -145,7 +145,7 @@ type Reply<T> = Result<axum::Json<T>, HttpError>;
 async fn create(
     State(node): State<Node>,
     tokens: Tokens,
-    OfCluster(shared): OfCluster,
+    MaybeClusterTokens(shared): MaybeClusterTokens,
     Json(request): Json<CreateApiToken>,
 ) -> Reply<NewApiToken> {
     let CreateApiToken {
@@ -157,6 +157,7 @@ async fn create(
         max_bytes,
         cluster,
     } = request;
+
     let created_ms = time::unix_ms();
     let expires_ms = ttl_seconds.map(|ttl| created_ms + ttl.get().min(MAX_TTL_SECONDS) * 1000);
     let grant = Grant {
@@ -170,7 +171,7 @@ async fn create(
     };
     grant.check()?;
 
-    // `revoke` and the audit log know a token by its name.
+    // Names must be unique, because `revoke` and the audit log identify a token by its name.
     let others = match &shared {
         Some(shared) if !cluster => shared.list().await,
         _ => tokens.list().await?,
@@ -182,8 +183,8 @@ async fn create(
         return Err(TokenError::Exists(grant.name).into());
     }
 
-    // So does the Pinning Service API, on all members. No member may have the name of a token of
-    // the cluster.
+    // The Pinning Service API does so too, across all members, so no member's token may share its
+    // name with a cluster token.
     if let Ok(pinning) = node.pinning()
         && grant.scopes.contains(&Scope::Pinning)
     {
@@ -196,7 +197,7 @@ async fn create(
         (true, None) => {
             return Err(HttpError::new(
                 Kind::Offline,
-                "only a master's daemon creates the cluster's tokens",
+                "cluster tokens can only be created through a master's running daemon",
             ));
         }
     };
@@ -206,13 +207,14 @@ async fn create(
     }))
 }
 
-async fn list(own: Tokens, OfCluster(shared): OfCluster) -> Reply<ApiTokens> {
+async fn list(own: Tokens, MaybeClusterTokens(shared): MaybeClusterTokens) -> Reply<ApiTokens> {
     let mut tokens: Vec<_> = own
         .list()
         .await?
         .into_iter()
         .map(|grant| ApiToken::new(grant, false))
         .collect();
+
     if let Some(shared) = shared {
         tokens.extend(
             shared
@@ -230,26 +232,27 @@ async fn revoke(
     State(node): State<Node>,
     caller: Caller,
     tokens: Tokens,
-    OfCluster(shared): OfCluster,
+    MaybeClusterTokens(shared): MaybeClusterTokens,
     Json(request): Json<RevokeApiToken>,
 ) -> Reply<ApiToken> {
-    Ok(axum::Json(
-        match (tokens.revoke(request.name.clone()).await, shared) {
-            (Err(unknown @ TokenError::Unknown(_)), Some(shared)) => {
-                ApiToken::new(shared.revoke(&request.name).await?.ok_or(unknown)?, true)
+    let revoked = tokens.revoke(request.name.clone()).await;
+    let token = match (revoked, shared) {
+        (Err(unknown @ TokenError::Unknown(_)), Some(shared)) => {
+            ApiToken::new(shared.revoke(&request.name).await?.ok_or(unknown)?, true)
+        }
+        (revoked, _) => {
+            let grant = revoked?;
+            if grant.scopes.contains(&Scope::Pinning) || grant.scopes.contains(&Scope::Admin) {
+                free_pinning_name(node, &caller, grant.name.clone()).await;
             }
-            (own, _) => {
-                let grant = own?;
-                if grant.scopes.contains(&Scope::Pinning) || grant.scopes.contains(&Scope::Admin) {
-                    free_pinning_name(node, &caller, grant.name.clone()).await;
-                }
-                ApiToken::new(grant, false)
-            }
-        },
-    ))
+            ApiToken::new(grant, false)
+        }
+    };
+    Ok(axum::Json(token))
 }
 
-/// In a task of its own, because a token that has revoked itself must get its reply at once.
+/// Releases a revoked token's name in the Pinning Service API. This runs in a separate task,
+/// because a token that has revoked itself must get its reply immediately.
 async fn free_pinning_name(node: Node, caller: &Caller, name: String) {
     let (done, freed) = oneshot::channel();
     node.tasks()

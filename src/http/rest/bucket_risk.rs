@@ -1,4 +1,4 @@
-//! Tells which copies and members share the risk of one S3 bucket.
+//! Finds the copies and members that depend on the same S3 bucket.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -9,7 +9,7 @@ use crate::{
     cluster::Cluster,
 };
 
-/// The most members that a note names.
+/// The maximum number of members listed in a note.
 const MAX_NAMED: usize = 5;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -17,32 +17,32 @@ pub(crate) struct BucketRisk {
     /// The buckets on which every complete copy depends
     #[serde(default)]
     pub shared_buckets: Vec<String>,
-    /// That risk in words, and the members that did not tell their buckets
+    /// Descriptions of that risk, and the members that did not report their buckets
     #[serde(default)]
     pub notes: Vec<String>,
 }
 
-/// Asks the holders of the complete copies for their buckets, and enters them.
+/// Asks the holders of the complete copies for their buckets, and records them in `copies`.
 pub(super) async fn of_copies(
     cluster: &Cluster,
     root: Cid,
     copies: &mut [CopyReply],
 ) -> BucketRisk {
-    let complete = copies.iter_mut().filter(|copy| copy.state == "pinned");
+    let complete = copies.iter_mut().filter(|copy| copy.is_pinned());
     let complete: Vec<(PeerId, _)> = complete
         .filter_map(|copy| Some((copy.peer.parse().ok()?, copy)))
         .collect();
     let holders = complete.iter().map(|(peer, _)| *peer).collect();
-    let told = cluster.buckets_of_copies(root, holders).await;
+    let reported = cluster.buckets_of_copies(root, holders).await;
 
     let subject = match complete.len() {
         1 => "the only complete copy depends".to_owned(),
         count => format!("all {count} complete copies depend"),
     };
-    let mut shared_buckets = told.values().next().cloned().unwrap_or_default();
+    let mut shared_buckets = reported.values().next().cloned().unwrap_or_default();
     let mut notes = Vec::new();
     for (peer, copy) in complete {
-        copy.buckets = told.get(&peer).cloned();
+        copy.buckets = reported.get(&peer).cloned();
         shared_buckets.retain(|bucket| {
             copy.buckets
                 .as_ref()
@@ -76,7 +76,8 @@ pub(super) async fn of_members(cluster: &Cluster) -> Vec<String> {
             named += " and others";
         }
         notes.push(format!(
-            "{} members archive to one bucket, {bucket}, so their archived copies can be lost together: {named}",
+            "{} members archive to one bucket, {bucket}, so their archived copies can be lost \
+             together: {named}",
             members.len()
         ));
     }

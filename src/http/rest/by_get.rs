@@ -5,7 +5,7 @@ use axum::http::Method;
 
 use crate::http::{Route, rpc};
 
-/// Probes that were written for early versions of Kubo call it, without a token.
+/// Probes written for early versions of Kubo call this route, without a token.
 const VERSION: &str = "/api/v0/version";
 
 const PATHS: &[&str] = &[
@@ -22,7 +22,8 @@ const PATHS: &[&str] = &[
 
 pub(super) fn rows() -> Vec<Route> {
     let by_get = |mut row: Route| {
-        (row.method, row.body) = (Method::GET, None);
+        row.method = Method::GET;
+        row.body = None;
         if row.path == VERSION {
             row = row
                 .liveness()
@@ -30,6 +31,7 @@ pub(super) fn rows() -> Vec<Route> {
         }
         row.note("Not for browsers.")
     };
+
     rpc::GROUPS
         .iter()
         .flat_map(|(_, rows)| rows())

@@ -1,4 +1,4 @@
-//! `/api/v1/cluster`: creates a cluster, shows its state and makes tokens.
+//! `/api/v1/cluster`: creates a cluster, shows its state and issues join tokens.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use crate::{
     base::{Role, time},
     cluster::{
         Alert, AlertEvent, ClusterError, ClusterStatus, Timing, Token,
+        model::view::ShownState,
         plan::{alerts::affects_health, resources::MemberResources},
         problems,
         tokens::TokenRecord,
@@ -48,10 +49,10 @@ pub struct TokenRequest {
 pub struct TokenReply {
     /// The token, for `daemon --token`
     pub token: String,
-    /// Role that it admits to: `master`, `worker` or `leecher`
+    /// Role that the token grants: `master`, `worker` or `leecher`
     #[schemars(with = "String")]
     pub role: Role,
-    /// When it expires, in milliseconds since 1970
+    /// Expiry time, in milliseconds since 1970
     pub expires_ms: u64,
     /// ID of the cluster
     pub cluster: String,
@@ -77,39 +78,30 @@ pub struct TokensReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ListedToken {
-    /// Its ID, for `cluster token revoke`
+    /// The token's ID, for `cluster token revoke`
     pub id: String,
-    /// Role that it admits to: `master`, `worker` or `leecher`
+    /// Role that the token grants: `master`, `worker` or `leecher`
     #[schemars(with = "String")]
     pub role: Role,
-    /// When it was made, in milliseconds since 1970
+    /// Creation time, in milliseconds since 1970
     pub created_ms: u64,
-    /// When it expires, in milliseconds since 1970
+    /// Expiry time, in milliseconds since 1970
     pub expires_ms: u64,
-    /// Node ID of the master that made it
+    /// Node ID of the master that created the token
     pub node: String,
-    /// Whether it was revoked and admits no more
+    /// Whether the token was revoked
     pub revoked: bool,
 }
 
 impl From<TokenRecord> for ListedToken {
-    fn from(
-        TokenRecord {
-            id,
-            role,
-            created_ms,
-            expires_ms,
-            by,
-            revoked,
-        }: TokenRecord,
-    ) -> Self {
+    fn from(record: TokenRecord) -> Self {
         ListedToken {
-            id,
-            role,
-            created_ms,
-            expires_ms,
-            node: by.to_string(),
-            revoked,
+            id: record.id,
+            role: record.role,
+            created_ms: record.created_ms,
+            expires_ms: record.expires_ms,
+            node: record.by.to_string(),
+            revoked: record.revoked,
         }
     }
 }
@@ -131,28 +123,21 @@ pub struct AlertReply {
     /// `draining`, `few-holders`, `tasks-full`, `kind-suspended`, `tier-failing`,
     /// `name-duplicated`, `members-stranded`, `privacy-gap` or `no-leader`
     pub name: String,
-    /// Peer ID of the member that has it; null when it is the cluster's
+    /// Peer ID of the affected member; null if the alert concerns the whole cluster
     pub peer: Option<String>,
     /// The problem and its remedy
     pub message: String,
-    /// Since when the leader knows it, in milliseconds since 1970
+    /// When the leader first noticed the problem, in milliseconds since 1970
     pub since_ms: u64,
 }
 
 impl From<Alert> for AlertReply {
-    fn from(
-        Alert {
-            name,
-            peer,
-            message,
-            since_ms,
-        }: Alert,
-    ) -> Self {
+    fn from(alert: Alert) -> Self {
         AlertReply {
-            name,
-            peer: peer.map(|peer| peer.to_string()),
-            message,
-            since_ms,
+            name: alert.name,
+            peer: alert.peer.map(|peer| peer.to_string()),
+            message: alert.message,
+            since_ms: alert.since_ms,
         }
     }
 }
@@ -171,47 +156,40 @@ pub struct ClusterResources {
 pub struct MemberResourcesReply {
     /// Peer ID of the member
     pub peer: String,
-    /// Its setting `node.name`; null until it has told the cluster
+    /// The member's `node.name`; null until it has reported one
     pub name: Option<String>,
-    /// Its setting `tasks.labels`, such as `gpu` or `gpus=2`
+    /// The member's `tasks.labels`, such as `gpu` or `gpus=2`
     #[serde(default)]
     pub labels: Vec<String>,
     /// `master` or `worker`
     #[schemars(with = "String")]
     pub role: Role,
-    /// Tasks that run there
+    /// Number of running tasks
     pub tasks: u32,
     /// Load average over one minute
     pub load: f64,
     /// Number of processors
     pub cores: u32,
-    /// Bytes of memory that programs can still have
+    /// Available memory in bytes
     pub memory_free: u64,
-    /// All bytes of memory, or the limit of its cgroup
+    /// Total memory in bytes, or the limit of the member's cgroup
     pub memory_total: u64,
-    /// Free bytes of the disk with the repo, within storage.max
+    /// Free bytes on the repo's disk, within `storage.max`
     pub disk_free: u64,
-    /// All bytes of that disk, or storage.max if that is less
+    /// Size of the repo's disk in bytes, or `storage.max` if that is less
     pub disk_total: u64,
-    /// By how many bytes an hour the free disk space changes; null during the first ten minutes
+    /// Change in free disk space, in bytes per hour; null during the first ten minutes
     pub disk_trend: Option<i64>,
 }
 
 impl From<MemberResources> for MemberResourcesReply {
-    fn from(
-        MemberResources {
-            peer,
-            role,
-            resources,
-            disk_trend,
-            ..
-        }: MemberResources,
-    ) -> Self {
+    fn from(member: MemberResources) -> Self {
+        let resources = member.resources;
         MemberResourcesReply {
-            peer: peer.to_string(),
+            peer: member.peer.to_string(),
             name: None,
             labels: Vec::new(),
-            role,
+            role: member.role,
             tasks: resources.tasks,
             load: f64::from(resources.load_percent) / 100.0,
             cores: resources.cores,
@@ -219,7 +197,7 @@ impl From<MemberResources> for MemberResourcesReply {
             memory_total: resources.memory_total,
             disk_free: resources.disk_free,
             disk_total: resources.disk_total,
-            disk_trend,
+            disk_trend: member.disk_trend,
         }
     }
 }
@@ -239,7 +217,7 @@ pub struct StatusReply {
     pub applied: u64,
     /// The node that was asked.
     pub me: MeReply,
-    /// The masters and workers, lost ones too.
+    /// The masters and workers, including lost ones.
     pub members: Vec<MemberReply>,
 }
 
@@ -250,15 +228,14 @@ pub struct ClusterReply {
     /// The cluster's state.
     #[serde(flatten)]
     pub status: StatusReply,
-    /// Version of the formats that the masters use; it rises by itself when all of them are
-    /// upgraded
+    /// Version of the formats that the masters use; raised automatically once all are upgraded
     #[serde(default)]
     pub feature_level: u32,
     /// Problems for the operator to look at, such as a lost member or a wrong clock, each with its
     /// remedy
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// Whether there are no such problems
+    /// Whether there are no warnings
     #[serde(default)]
     pub healthy: bool,
 }
@@ -271,26 +248,33 @@ pub struct MeReply {
     /// `master`, `worker` or `leecher`
     #[schemars(with = "String")]
     pub role: Role,
-    /// Its node ID in the cluster, such as `1.7`; null for a leecher
+    /// The node's ID in the cluster, such as `1.7`; null for a leecher
     pub node: Option<String>,
 }
 
 /// A member of the cluster.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct MemberReply {
-    /// Peer ID of a master or worker, lost ones too
+    /// Peer ID of the master or worker
     pub peer: String,
-    /// Its node ID in the cluster
+    /// The member's node ID in the cluster
     pub node: String,
     /// `master` or `worker`
     #[schemars(with = "String")]
     pub role: Role,
     /// `alive`, `suspect`, `lost` or `draining`
     pub state: String,
-    /// Whether it votes in Raft
+    /// Whether the member votes in Raft
     pub voter: bool,
-    /// Multiaddresses on which it listens, as far as known
+    /// The member's known listen addresses
     pub addresses: Vec<String>,
+}
+
+impl MemberReply {
+    /// The typed form of `state`; `None` if this build does not know it.
+    pub(crate) fn shown_state(&self) -> Option<ShownState> {
+        ShownState::parse(&self.state)
+    }
 }
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
@@ -300,7 +284,7 @@ pub(super) fn timing_of(request: &InitRequest) -> Result<Timing, HttpError> {
         None | Some("lan") => Ok(Timing::LAN),
         Some("wan") => Ok(Timing::WAN),
         Some(other) => Err(HttpError::invalid(format!(
-            "timing '{other}' is not known; use lan or wan"
+            "invalid timing `{other}`: expected lan or wan"
         ))),
     }
 }
@@ -321,8 +305,9 @@ pub async fn status(State(node): State<Node>) -> Reply<ClusterReply> {
     let cluster = &node.online()?.cluster;
     let status = cluster.status().await?;
     let feature_level = cluster.feature_level().await?;
+
     let mut found = cluster.problems_of(&status).await;
-    // The leader knows of further ones. Masters of earlier versions have no alerts.
+    // The leader knows of more problems. Masters of earlier versions have no alerts.
     if status.leader.is_some() {
         let alerts = cluster.alerts_at_once().await.into_iter();
         found.extend(alerts.filter(|alert| affects_health(alert, &status.members)));
@@ -332,6 +317,7 @@ pub async fn status(State(node): State<Node>) -> Reply<ClusterReply> {
         .map(|alert| alert.message)
         .chain(cluster.warnings()?)
         .collect();
+
     let status = status_reply(status);
     let healthy = warnings.is_empty();
     Ok(axum::Json(ClusterReply {
@@ -349,7 +335,7 @@ pub async fn peers(State(node): State<Node>) -> Reply<Vec<MemberReply>> {
     ))
 }
 
-/// Makes a token for joining the cluster.
+/// Creates a token for joining the cluster.
 pub async fn token(
     State(node): State<Node>,
     Json(request): Json<TokenRequest>,
@@ -357,9 +343,10 @@ pub async fn token(
     let ttl = request.ttl_seconds.map_or(TOKEN_TTL, Duration::from_secs);
     if ttl.is_zero() {
         return Err(HttpError::invalid(
-            "the lifetime of a token must be at least one second; set it with --ttl",
+            "the lifetime of a token must be at least one second; set it with `--ttl`",
         ));
     }
+
     let token: Token = node
         .online()?
         .cluster
@@ -386,19 +373,15 @@ pub async fn revoke_token(
     State(node): State<Node>,
     Json(request): Json<RevokeRequest>,
 ) -> Reply<ListedToken> {
-    Ok(axum::Json(
-        node.online()?
-            .cluster
-            .token_revoke(&request.token)
-            .await?
-            .into(),
-    ))
+    let record = node.online()?.cluster.token_revoke(&request.token).await?;
+    Ok(axum::Json(record.into()))
 }
 
 /// The free resources of the members' machines.
 pub async fn resources(State(node): State<Node>) -> Reply<ClusterResources> {
     let members = node.online()?.cluster.resources().await?;
     let mut facts = node.online()?.cluster.member_facts().await;
+
     let described = |member: MemberResources| match facts.remove(&member.peer) {
         Some(facts) => MemberResourcesReply {
             name: Some(facts.name),
@@ -424,6 +407,7 @@ pub async fn alerts(State(node): State<Node>) -> Reply<AlertsReply> {
             .collect(),
         alerts => alerts?,
     };
+
     Ok(axum::Json(AlertsReply {
         alerts: alerts.into_iter().map(AlertReply::from).collect(),
     }))
@@ -439,6 +423,7 @@ pub async fn alert_events(
         AlertEvent::Closed(alert) => json!({"closed": AlertReply::from(alert)}),
         AlertEvent::Checked(open) => json!({"checked": {"open": open}}),
     };
+
     reply::lines(
         params.trailers,
         node.online()?.cluster.alert_events()?.map(line).map(Ok),

@@ -1,7 +1,5 @@
 //! `/api/v1/cluster/config`: the settings of the cluster, their changes, and the votes on them.
 
-use std::collections::BTreeMap;
-
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -22,7 +20,7 @@ use crate::{
 pub struct SettingRequest {
     /// The setting's name.
     pub key: String,
-    /// Its new value.
+    /// The new value.
     pub value: String,
 }
 
@@ -70,15 +68,15 @@ pub struct RollbackReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct SettingReply {
-    /// Its name
+    /// The setting's name
     pub key: String,
-    /// Its value; durations of members' settings in milliseconds
+    /// The setting's value; durations of members' settings are in milliseconds
     pub value: u64,
-    /// Revision that set it; null when it has its default
+    /// Revision that set the value; null for the default
     pub revision: Option<u64>,
     /// Whether a majority of the masters has to agree to a change
     pub guarded: bool,
-    /// Its description
+    /// The setting's description
     pub about: String,
 }
 
@@ -86,7 +84,7 @@ pub struct SettingReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ProposalReply {
-    /// Its number, for `cluster config vote`
+    /// The proposal's number, for `cluster config vote`
     pub proposal: u64,
     /// Name of the setting
     pub key: String,
@@ -94,7 +92,7 @@ pub struct ProposalReply {
     pub value: Option<u64>,
     /// Node IDs of the masters that agree
     pub agree: Vec<String>,
-    /// Node IDs of the masters that do not
+    /// Node IDs of the masters that disagree
     pub disagree: Vec<String>,
     /// `open`, `accepted` or `rejected`
     pub state: String,
@@ -112,13 +110,13 @@ pub struct HistoryReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ChangeReply {
-    /// Revision that it made
+    /// Revision that the change created
     pub revision: u64,
-    /// When, in milliseconds since 1970
+    /// Time of the change, in milliseconds since 1970
     pub time_ms: u64,
-    /// Node ID of the master that made it
+    /// Node ID of the master that made the change
     pub node: String,
-    /// Settings that it changed
+    /// The changed settings
     pub settings: Vec<ChangedSetting>,
 }
 
@@ -126,7 +124,7 @@ pub struct ChangeReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ChangedSetting {
-    /// Its name
+    /// The setting's name
     pub key: String,
     /// Value before; null for the default
     pub before: Option<u64>,
@@ -154,20 +152,10 @@ impl From<ClusterSetting> for SettingReply {
 }
 
 impl From<(Proposal, VoteResult)> for ProposalReply {
-    fn from(
-        (
-            Proposal {
-                id,
-                key,
-                value,
-                votes,
-                ..
-            },
-            verdict,
-        ): (Proposal, VoteResult),
-    ) -> Self {
-        let of = |yes| {
-            votes
+    fn from((proposal, verdict): (Proposal, VoteResult)) -> Self {
+        let voters = |yes| {
+            proposal
+                .votes
                 .iter()
                 .filter(|(_, vote)| **vote == yes)
                 .map(|(node, _)| node.to_string())
@@ -178,30 +166,23 @@ impl From<(Proposal, VoteResult)> for ProposalReply {
             VoteResult::Accepted => "accepted",
             VoteResult::Rejected => "rejected",
         };
+
         ProposalReply {
-            proposal: id,
-            key,
-            value,
-            agree: of(true),
-            disagree: of(false),
+            proposal: proposal.id,
+            key: proposal.key,
+            value: proposal.value,
+            agree: voters(true),
+            disagree: voters(false),
             state: state.into(),
         }
     }
 }
 
 impl From<Change> for ChangeReply {
-    fn from(
-        Change {
-            revision,
-            time_ms,
-            by,
-            before,
-            after,
-        }: Change,
-    ) -> Self {
-        let before: BTreeMap<_, _> = before;
-        let old = |key: &str| before.get(key).copied().flatten();
-        let settings = after
+    fn from(change: Change) -> Self {
+        let old = |key: &str| change.before.get(key).copied().flatten();
+        let settings = change
+            .after
             .into_iter()
             .map(|(key, after)| ChangedSetting {
                 before: old(&key),
@@ -209,10 +190,11 @@ impl From<Change> for ChangeReply {
                 after,
             })
             .collect();
+
         ChangeReply {
-            revision,
-            time_ms,
-            node: by.to_string(),
+            revision: change.revision,
+            time_ms: change.time_ms,
+            node: change.by.to_string(),
             settings,
         }
     }
@@ -228,6 +210,7 @@ pub async fn settings(State(node): State<Node>) -> Reply<SettingsReply> {
         proposals,
         ..
     } = node.online()?.cluster.all_settings().await?;
+
     let proposals = proposals
         .into_iter()
         .map(|proposal| (proposal, VoteResult::Open).into())
@@ -245,13 +228,9 @@ pub async fn set(
     State(node): State<Node>,
     Json(request): Json<SettingRequest>,
 ) -> Reply<SettingReply> {
-    Ok(axum::Json(
-        node.online()?
-            .cluster
-            .set_setting(&request.key, &request.value)
-            .await?
-            .into(),
-    ))
+    let cluster = &node.online()?.cluster;
+    let setting = cluster.set_setting(&request.key, &request.value).await?;
+    Ok(axum::Json(setting.into()))
 }
 
 /// The latest changes.
@@ -269,6 +248,7 @@ pub async fn rollback(
 ) -> Reply<RollbackReply> {
     let cluster = &node.online()?.cluster;
     cluster.roll_back_settings(request.revision).await?;
+
     let ClusterSettings {
         revision, settings, ..
     } = cluster.all_settings().await?;
@@ -283,13 +263,11 @@ pub async fn propose(
     State(node): State<Node>,
     Json(request): Json<SettingRequest>,
 ) -> Reply<ProposalReply> {
-    Ok(axum::Json(
-        node.online()?
-            .cluster
-            .propose_setting(&request.key, &request.value)
-            .await?
-            .into(),
-    ))
+    let cluster = &node.online()?.cluster;
+    let proposal = cluster
+        .propose_setting(&request.key, &request.value)
+        .await?;
+    Ok(axum::Json(proposal.into()))
 }
 
 /// Votes on a proposal.
@@ -297,11 +275,9 @@ pub async fn vote(
     State(node): State<Node>,
     Json(request): Json<VoteRequest>,
 ) -> Reply<ProposalReply> {
-    Ok(axum::Json(
-        node.online()?
-            .cluster
-            .vote_on_setting(request.proposal, request.agree)
-            .await?
-            .into(),
-    ))
+    let cluster = &node.online()?.cluster;
+    let proposal = cluster
+        .vote_on_setting(request.proposal, request.agree)
+        .await?;
+    Ok(axum::Json(proposal.into()))
 }

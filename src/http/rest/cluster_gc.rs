@@ -13,7 +13,7 @@ use crate::{
 pub(crate) struct ClusterGcReply {
     /// The masters and workers that have collected garbage
     pub members: Vec<CollectedMember>,
-    /// Those that have not
+    /// The members on which garbage collection failed
     pub failed: Vec<UncollectedMember>,
 }
 
@@ -23,9 +23,9 @@ pub(crate) struct CollectedMember {
     pub peer: String,
     /// Number of blocks that were removed
     pub removed_blocks: u64,
-    /// Bytes by which its block files have shrunk
+    /// Bytes by which the member's block files have shrunk
     pub freed_bytes: u64,
-    /// Bytes that its block files take now
+    /// Current size of the member's block files in bytes
     pub used_bytes: u64,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct CollectedMember {
 pub(crate) struct UncollectedMember {
     /// Peer ID of the member
     pub peer: String,
-    /// Why it has not collected garbage
+    /// Why garbage collection failed
     pub error: String,
 }
 
@@ -44,7 +44,7 @@ pub(super) fn row() -> Route {
         "Collect garbage on all masters and workers",
         collect,
     )
-    .note("On masters only. The status is 200 also if `failed` lists members.")
+    .note("On masters only. The status is 200 even if `failed` lists members.")
 }
 
 async fn collect(State(node): State<Node>) -> Result<axum::Json<ClusterGcReply>, HttpError> {

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Json,
     bucket_risk::{self, BucketRisk},
+    invalid_cursor,
     pin_catalog::{self, EntryReply},
     pin_parts::PartsReply,
 };
@@ -17,7 +18,7 @@ use crate::{
     cluster::{
         catalog::PinDetails,
         holds::StrongerPin,
-        replication::{PinState, PinStatus, Pool},
+        replication::{PinState, PinStatus, Pool, ReplicaState},
         state::PinId,
     },
     http::{HttpError, Route, Scope, params::Params},
@@ -26,8 +27,8 @@ use crate::{
 
 /// The longest wait for copies.
 const MAX_WAIT: Duration = Duration::from_secs(600);
-/// Pause between two looks at the copies.
-const PAUSE: Duration = Duration::from_millis(100);
+/// How often the copies are counted during a wait.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The request body of the routes that change pins.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
@@ -37,9 +38,9 @@ pub struct PinsRequest {
     pub cids: Vec<String>,
     /// The number of copies of added pins; without it they follow the cluster's settings.
     pub copies: Option<u8>,
-    /// Their minimum.
+    /// The minimum number of copies.
     pub min_copies: Option<u8>,
-    /// Their maximum.
+    /// The maximum number of copies.
     pub max_copies: Option<u8>,
 }
 
@@ -49,7 +50,7 @@ impl PinsRequest {
             (Some(target), _) => Ok(Pool::new(self.min_copies, target, self.max_copies)?),
             (None, None) => Ok(Pool::default()),
             (None, Some(_)) => Err(HttpError::invalid(
-                "'min_copies' and 'max_copies' need 'copies'",
+                "`min_copies` and `max_copies` require `copies`",
             )),
         }
     }
@@ -61,7 +62,7 @@ impl PinsRequest {
 pub struct ClusterPinsReply {
     /// The roots.
     pub cids: Vec<String>,
-    /// For the next page; none at the end.
+    /// The cursor of the next page; null on the last.
     pub next: Option<String>,
     /// Effects of a change that the caller may not expect.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -88,17 +89,17 @@ pub struct ReplicasReply {
     pub replicated: bool,
     /// How many copies are complete, on members that can be reached
     pub complete: usize,
-    /// Its minimum of copies
+    /// The pin's minimum number of copies
     pub min: u32,
-    /// The number of copies that the cluster keeps of it
+    /// The pin's target number of copies
     pub target: u32,
-    /// The members that hold it or are to hold it; for a pin in parts, those of its weakest part
+    /// The current and assigned holders; for a pin in parts, those of its least replicated part
     pub copies: Vec<CopyReply>,
-    /// The pins that keep it, up to 100; one with another CID was updated, and keeps it until that
-    /// is copied
+    /// Up to 100 pins that keep this CID. One with another CID was updated, and keeps this CID
+    /// until the new one is copied
     #[serde(default)]
     pub(crate) entries: Vec<EntryReply>,
-    /// Only for a large pin, which is spread over members
+    /// The parts of a large pin that is spread over members; absent for other pins
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) parts: Option<PartsReply>,
     #[serde(flatten)]
@@ -113,17 +114,24 @@ pub struct CopyReply {
     pub peer: String,
     /// `pinned`, `queued`, `copying`, `failed` or `away`
     pub state: String,
-    /// Why it is not pinned there, as far as known; or until when it stays
+    /// Why the copy is incomplete, if known; or until when it is kept
     pub reason: Option<String>,
     /// The member's zone
     pub zone: Option<String>,
-    /// The S3 buckets on which a complete copy depends; null if the member was not asked or did not
-    /// tell
+    /// The S3 buckets on which a complete copy depends; null if the member has not reported them
     pub(crate) buckets: Option<Vec<String>>,
 }
 
 impl CopyReply {
-    /// What follows its state in a line of text.
+    pub(crate) fn state(&self) -> ReplicaState {
+        ReplicaState::from_name(&self.state)
+    }
+
+    pub(crate) fn is_pinned(&self) -> bool {
+        self.state() == ReplicaState::Pinned
+    }
+
+    /// The text that follows the copy's state in a status line.
     pub(crate) fn remarks(&self) -> String {
         let buckets = self.buckets.as_ref().filter(|buckets| !buckets.is_empty());
         let buckets = buckets.map(|buckets| format!(", depends on {}", buckets.join(" and ")));
@@ -135,21 +143,21 @@ impl CopyReply {
 impl From<PinStatus> for ReplicasReply {
     fn from(status: PinStatus) -> Self {
         let complete = status.complete();
-        let copies = status.replicas.into_iter();
-        let copy = copies.map(|copy| CopyReply {
+        let copies = status.replicas.into_iter().map(|copy| CopyReply {
             peer: copy.peer.to_string(),
             state: copy.state,
             reason: copy.reason,
             zone: None,
             buckets: None,
         });
+
         ReplicasReply {
             cid: status.cid.to_string(),
             replicated: complete >= status.min as usize,
             complete,
             min: status.min,
             target: status.target,
-            copies: copy.collect(),
+            copies: copies.collect(),
             entries: Vec::new(),
             parts: None,
             risk: BucketRisk::default(),
@@ -158,25 +166,15 @@ impl From<PinStatus> for ReplicasReply {
 }
 
 impl ReplicasReply {
-    pub(super) fn detailed(
-        PinDetails {
-            status,
-            zones,
-            entries,
-            parts,
-            ..
-        }: PinDetails,
-    ) -> Self {
+    pub(super) fn detailed(details: PinDetails) -> Self {
         let mut reply = ReplicasReply {
-            entries: entries.into_iter().map(Into::into).collect(),
-            ..status.into()
+            entries: details.entries.into_iter().map(Into::into).collect(),
+            parts: details.parts.as_ref().map(PartsReply::without_paths),
+            ..details.status.into()
         };
-        reply
-            .copies
-            .iter_mut()
-            .zip(zones)
-            .for_each(|(copy, zone)| copy.zone = zone);
-        reply.parts = parts.as_ref().map(PartsReply::without_paths);
+        for (copy, zone) in reply.copies.iter_mut().zip(details.zones) {
+            copy.zone = zone;
+        }
         reply
     }
 }
@@ -186,37 +184,86 @@ type Reply<T> = Result<axum::Json<T>, HttpError>;
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/api/v1/cluster/pins", Scope::Read, "List the cluster's pins", pin_catalog::list)
-            .flag("details", "Reply with `pins` too; the next five parameters imply it")
-            .text("name", "Only pins with this name; `START*` for all that begin so, sorted by name")
-            .text("label", "Only pins with this `KEY=VALUE`; the value may end with `*`; may be repeated")
-            .text("owner", "Only pins of this owner; it may end with `*`")
-            .duration("expires_within", "Only pins that expire within this time")
-            .number("limit", "The most pins in the page, up to 2,000")
-            .text("after", "`next` of the previous page")
-            .choice("state", PinState::NAMES, "Only the pins in this state; pages before the last may be empty")
-            .note("The last page has no `next`."),
-        Route::post("/api/v1/cluster/pins", Scope::Write, "Pin DAGs in the cluster", pin_catalog::add)
-            .note("Replies with the same `cids` once they are in the cluster's log, as `cluster pin add`."),
-        Route::post("/api/v1/cluster/pins/rm", Scope::Write, "Remove pins from the cluster", pin_catalog::remove)
-            .note("Replies with the same `cids` once the removal is in the cluster's log.")
-            .note("An `/ipns/` path removes the pin that follows it."),
-        Route::post("/api/v1/cluster/pins/update", Scope::Write, "Move a pin to another CID", pin_catalog::update)
-            .note("As `cluster pin update`."),
+        Route::get(
+            "/api/v1/cluster/pins",
+            Scope::Read,
+            "List the cluster's pins",
+            pin_catalog::list,
+        )
+        .flag(
+            "details",
+            "Reply with `pins` too; the next five parameters imply it",
+        )
+        .text(
+            "name",
+            "Only pins with this name; `PREFIX*` matches by prefix and sorts by name",
+        )
+        .text(
+            "label",
+            "Only pins with this `KEY=VALUE`; the value may end with `*`; may be repeated",
+        )
+        .text("owner", "Only pins of this owner; it may end with `*`")
+        .duration("expires_within", "Only pins that expire within this time")
+        .number("limit", "Page size, up to 2,000")
+        .text("after", "`next` of the previous page")
+        .choice(
+            "state",
+            PinState::NAMES,
+            "Only the pins in this state; pages before the last may be empty",
+        )
+        .note("The last page has no `next`."),
+        Route::post(
+            "/api/v1/cluster/pins",
+            Scope::Write,
+            "Pin DAGs in the cluster",
+            pin_catalog::add,
+        )
+        .note(
+            "Replies with the same `cids` once they are in the cluster's log, as \
+             `cluster pin add`.",
+        ),
+        Route::post(
+            "/api/v1/cluster/pins/rm",
+            Scope::Write,
+            "Remove pins from the cluster",
+            pin_catalog::remove,
+        )
+        .note("Replies with the same `cids` once the removal is in the cluster's log.")
+        .note("An `/ipns/` path removes the pin that follows it."),
+        Route::post(
+            "/api/v1/cluster/pins/update",
+            Scope::Write,
+            "Move a pin to another CID",
+            pin_catalog::update,
+        )
+        .note("As `cluster pin update`."),
         Route::post(
             "/api/v1/cluster/pins/import",
             Scope::Write,
             "Add pins that each have their own details",
             pin_catalog::import,
         ),
-        Route::get("/api/v1/cluster/pins/status", Scope::Read, "Show where the copies of a pin are", status)
-            .or(Scope::Write)
-            .text("cid", "The pin's root")
-            .required()
-            .number("wait_ms", "How long to wait for its minimum of copies; with it, no buckets are looked up")
-            .note("As `cluster pin status`."),
-        Route::post("/api/v1/cluster/pins/recover", Scope::Write, "Retry failed copies", recover)
-            .note("Members also check their copies for missing blocks. `cids` of the reply is empty."),
+        Route::get(
+            "/api/v1/cluster/pins/status",
+            Scope::Read,
+            "Show where the copies of a pin are",
+            status,
+        )
+        .or(Scope::Write)
+        .text("cid", "The pin's root")
+        .required()
+        .number(
+            "wait_ms",
+            "How long to wait for its minimum of copies; with it, no buckets are looked up",
+        )
+        .note("As `cluster pin status`."),
+        Route::post(
+            "/api/v1/cluster/pins/recover",
+            Scope::Write,
+            "Retry failed copies",
+            recover,
+        )
+        .note("Members also check their copies for missing blocks. `cids` of the reply is empty."),
         super::cluster_gc::row(),
         super::ok_to_stop::row(),
     ]
@@ -242,9 +289,22 @@ pub async fn add(
     let stronger = cluster.stronger_pins(&roots, pool).await?;
     cluster.pin_add_to(pool, roots).await?;
 
-    let notes = stronger.into_iter().map(|StrongerPin { cid, copies, protected_as }| match protected_as {
-        Some(name) => format!("the pin '{name}' of {cid} keeps its {copies} copies; give its --name to lower them"),
-        None => format!("the pin of {cid} had {copies} copies and now has fewer; --copies {copies} brings them back"),
+    let notes = stronger.into_iter().map(|pin| {
+        let StrongerPin {
+            cid,
+            copies,
+            protected_as,
+        } = pin;
+        match protected_as {
+            Some(name) => format!(
+                "the pin '{name}' of {cid} keeps its {copies} copies; pass its `--name` to lower \
+                 that number"
+            ),
+            None => format!(
+                "the pin of {cid} had {copies} copies and now has fewer; `--copies {copies}` \
+                 restores them"
+            ),
+        }
     });
     Ok(axum::Json(ClusterPinsReply {
         cids: request.cids,
@@ -263,8 +323,12 @@ pub async fn remove(
 }
 
 pub(super) fn state(params: &Params) -> Result<Option<PinState>, HttpError> {
-    let unknown =
-        |_| HttpError::invalid(format!("'state' is one of {}", PinState::NAMES.join(", ")));
+    let unknown = |_| {
+        HttpError::invalid(format!(
+            "invalid `state`: expected one of {}",
+            PinState::NAMES.join(", ")
+        ))
+    };
     params
         .text("state")
         .map(|name| serde_json::from_value(name.into()))
@@ -274,24 +338,24 @@ pub(super) fn state(params: &Params) -> Result<Option<PinState>, HttpError> {
 
 /// A page of the cluster's pins.
 pub async fn list(State(node): State<Node>, params: Params) -> Reply<ClusterPinsReply> {
-    let wrong = || HttpError::invalid("'after' is no 'next' of an earlier page");
     let after = params.text("after").map(|text| {
         let bytes = data_encoding::HEXLOWER
             .decode(text.as_bytes())
-            .map_err(|_| wrong())?;
-        bytes.try_into().map(PinId).map_err(|_| wrong())
+            .map_err(|_| invalid_cursor())?;
+        bytes.try_into().map(PinId).map_err(|_| invalid_cursor())
     });
     let cluster = &node.online()?.cluster;
     let after = after.transpose()?;
+
     let (cids, next) = match state(&params)? {
         Some(state) => cluster.pins_in(state, after).await?,
-        None => cluster.pins(after).await.map(|page| {
-            (
-                page.pins.into_iter().map(|(_, cid)| cid).collect(),
-                page.next,
-            )
-        })?,
+        None => {
+            let page = cluster.pins(after).await?;
+            let cids = page.pins.into_iter().map(|(_, cid)| cid).collect();
+            (cids, page.next)
+        }
     };
+
     Ok(axum::Json(ClusterPinsReply {
         cids: cids.iter().map(Cid::to_string).collect(),
         next: next.map(|id| id.to_string()),
@@ -304,20 +368,26 @@ pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasR
     let cluster = &node.online()?.cluster;
     let text = params
         .text("cid")
-        .ok_or_else(|| HttpError::invalid("'cid' is required: the root of a pin"))?;
+        .ok_or_else(|| HttpError::invalid("missing parameter `cid`: the root of a pin"))?;
     let cid = cid::parse(text)?;
+    let wait_ms = params
+        .text("wait_ms")
+        .map(str::parse)
+        .transpose()
+        .map_err(|_| {
+            HttpError::invalid("invalid `wait_ms`: expected a whole number of milliseconds")
+        })?;
+
     let details = async || {
-        let status = cluster.pin_details(cid).await?;
-        let message =
-            || format!("the cluster does not pin {text}; add it with 'ipfs-kit cluster pin add'");
-        let unknown = || HttpError::new(Kind::NotFound, message());
-        status.ok_or_else(unknown)
+        cluster.pin_details(cid).await?.ok_or_else(|| {
+            HttpError::new(
+                Kind::NotFound,
+                format!("the cluster does not pin {text}; add it with `ipfs-kit cluster pin add`"),
+            )
+        })
     };
-    let look = async || details().await.map(ReplicasReply::detailed);
-    let wait_ms = params.text("wait_ms").map(str::parse).transpose();
-    let Some(wait_ms) =
-        wait_ms.map_err(|_| HttpError::invalid("'wait_ms' is a whole number of milliseconds"))?
-    else {
+
+    let Some(wait_ms) = wait_ms else {
         let details = details().await?;
         let has_tiers = details.has_tiers;
         let parts = details.parts.clone();
@@ -331,23 +401,25 @@ pub async fn status(State(node): State<Node>, params: Params) -> Reply<ReplicasR
         }
         return Ok(axum::Json(reply));
     };
+
+    let poll = async || details().await.map(ReplicasReply::detailed);
     let waiting = async {
         loop {
-            let reply = look().await?;
+            let reply = poll().await?;
             if reply.replicated {
                 return Ok(reply);
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     };
     match tokio::time::timeout(Duration::from_millis(wait_ms).min(MAX_WAIT), waiting).await {
         Ok(reply) => reply.map(axum::Json),
         // The current status shows the reason.
-        Err(_) => look().await.map(axum::Json),
+        Err(_) => poll().await.map(axum::Json),
     }
 }
 
-/// Has all members try failed copies again.
+/// Makes all members retry their failed copies.
 pub async fn recover(State(node): State<Node>) -> Reply<ClusterPinsReply> {
     node.online()?.cluster.retry_pins().await?;
     Ok(axum::Json(ClusterPinsReply::new(Vec::new(), None)))

@@ -17,7 +17,7 @@ pub struct NodeStatReply {
     /// `file`, `directory` or `symlink`; `unknown` when it is not UnixFS
     #[serde(rename = "type")]
     pub kind: String,
-    /// Name of its codec in the multicodec table
+    /// Name of the block's codec in the multicodec table
     pub codec: String,
     /// Bytes of the block
     pub block_size: u64,
@@ -40,6 +40,7 @@ pub async fn stat(
     let stat = rpc::content(&node, &params)?
         .node_stat(&params.path()?)
         .await?;
+
     Ok(Json(NodeStatReply {
         cid: text.of(&stat.cid),
         kind: stat.kind.as_str().into(),

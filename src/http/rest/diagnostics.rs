@@ -20,9 +20,9 @@ use crate::{
     },
 };
 
-/// The most CIDs of one request.
+/// The maximum number of CIDs in one request.
 const MAX_CIDS: usize = 256;
-/// The most entries of a listing.
+/// The maximum number of entries in a listing.
 const MAX_ENTRIES: usize = 100_000;
 /// How long sources are searched, unless the request's time limit is shorter.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -69,12 +69,12 @@ pub(super) fn pools() -> BTreeMap<&'static str, PoolStatus> {
 /// The result of checking all backends.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct BackendsReply {
-    /// Whether none has failed
+    /// Whether no backend has failed
     pub healthy: bool,
     pub backends: Vec<Backend>,
 }
 
-/// The backends that have something to work with, in the form that monitors of IPFS nodes read.
+/// The backends that are in use, in the format that monitors of IPFS nodes read.
 #[derive(Debug, Serialize, JsonSchema)]
 struct IpfsHealth {
     /// `healthy` if none has failed, `unhealthy` if the storage has, otherwise `degraded`
@@ -95,7 +95,7 @@ struct BackendCounts {
 pub(crate) struct RestartReply {
     /// Name of the backend
     pub name: String,
-    /// What was done
+    /// Description of the action taken
     pub done: String,
 }
 
@@ -176,9 +176,9 @@ pub(super) fn rows() -> Vec<Route> {
             "Measure this machine",
             benchmark,
         )
-        .duration("duration", "Replaces that of the body")
-        .number("workers", "Replaces that of the body")
-        .note("The body may be left out. It answers when the run has ended."),
+        .duration("duration", "Overrides `duration` in the body")
+        .number("workers", "Overrides `workers` in the body")
+        .note("The body is optional. Replies when the run has ended."),
     ]
 }
 
@@ -188,19 +188,21 @@ async fn health(
 ) -> Result<Reply<BackendsReply>, HttpError> {
     let _permit = BACKENDS.permits.acquire().await;
     let mut backends = node.check_backends().await?;
+
     if let Ok(Daemon { serving, .. }) = daemon {
         let alive = serving
-            .workers()
+            .acceptors()
             .iter()
-            .filter(|worker| worker.alive)
+            .filter(|acceptor| acceptor.alive)
             .count();
-        let all = serving.worker_count();
+        let all = serving.acceptor_count();
         backends.push(Backend::known(
             "api",
             alive == all,
-            format!("{alive} of {all} workers accept connections"),
+            format!("{alive} of {all} acceptors are running"),
         ));
     }
+
     Ok(Reply(BackendsReply {
         healthy: !backends.iter().any(Backend::has_failed),
         backends,
@@ -212,7 +214,7 @@ async fn ipfs_health(
     daemon: Result<Daemon, HttpError>,
 ) -> Result<Reply<IpfsHealth>, HttpError> {
     let mut details = health(node, daemon).await?.0.backends;
-    details.retain(|backend| backend.status != "idle");
+    details.retain(|backend| !backend.is_idle());
 
     let failed: Vec<&Backend> = details
         .iter()
@@ -243,10 +245,11 @@ async fn restart(
 ) -> Result<Reply<RestartReply>, HttpError> {
     let name = params
         .text("name")
-        .ok_or_else(|| HttpError::invalid("'name' is required: the backend to restart"))?;
+        .ok_or_else(|| HttpError::invalid("missing parameter `name`: the backend to restart"))?;
+
     let done = if name == "api" {
         daemon?.serving.restart();
-        "new workers accept connections, and the old ones finish their requests".to_owned()
+        "started new acceptors; the old ones finish their requests".to_owned()
     } else {
         node.restart_backend(name).await?
     };
@@ -268,9 +271,10 @@ async fn optimize(
     let cids: Vec<Cid> = named.map(cid::parse).collect::<Result<_, _>>()?;
     if !(1..=MAX_CIDS).contains(&cids.len()) {
         return Err(HttpError::invalid(format!(
-            "'cids' needs 1 to {MAX_CIDS} CIDs, separated by commas"
+            "invalid `cids`: expected 1 to {MAX_CIDS} CIDs, separated by commas"
         )));
     }
+
     let limit = params
         .timeout()?
         .map_or(SEARCH_TIMEOUT, |limit| limit.min(SEARCH_TIMEOUT));
@@ -288,16 +292,12 @@ async fn stats(State(node): State<Node>) -> Result<Reply<RouteStats>, HttpError>
 async fn list(State(node): State<Node>, params: Params) -> Result<Reply<VfsListing>, HttpError> {
     let path = FilesPath::parse(params.text("path").unwrap_or("/"))?;
     let _permit = LISTINGS.permits.acquire().await;
-    let entry = |FilesEntry {
-                     name,
-                     cid,
-                     kind,
-                     size,
-                 }| VfsEntry {
-        name,
-        cid: cid.to_string(),
-        kind: kind.as_str(),
-        size,
+
+    let entry = |entry: FilesEntry| VfsEntry {
+        name: entry.name,
+        cid: entry.cid.to_string(),
+        kind: entry.kind.as_str(),
+        size: entry.size,
     };
     let entries: Vec<_> = node
         .content()
@@ -310,9 +310,10 @@ async fn list(State(node): State<Node>, params: Params) -> Result<Reply<VfsListi
         .await?;
     if entries.len() > MAX_ENTRIES {
         return Err(HttpError::invalid(format!(
-            "{path} has over {MAX_ENTRIES} entries; list it by /api/v0/files/ls"
+            "{path} has over {MAX_ENTRIES} entries; list it with /api/v0/files/ls"
         )));
     }
+
     Ok(Reply(VfsListing {
         path: path.to_string(),
         entries,
@@ -334,10 +335,11 @@ async fn benchmark(
         .time("duration")?
         .map_or(options.duration, |duration| duration.as_secs_f64());
     options.workers = params.number("workers")?.unwrap_or(options.workers);
+
     let busy = |_| {
         HttpError::new(
             Kind::Busy,
-            "another benchmark runs, which would distort this one; try again later",
+            "another benchmark is running, which would distort this one; try again later",
         )
     };
     let _permit = BENCHMARKS.permits.try_acquire().map_err(busy)?;

@@ -1,4 +1,4 @@
-//! `/api/v1/doctor`: says in words how well the node is connected, and what to change.
+//! `/api/v1/doctor`: diagnoses the node's connectivity and configuration, and suggests remedies.
 
 use axum::{Json, extract::State};
 use futures::future::join_all;
@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    base::{Multiaddr, time},
+    base::{Multiaddr, time, units::plural},
     deny::ListFile,
     http::HttpError,
     net::{PortMapping, Reachability},
@@ -29,7 +29,7 @@ pub struct Finding {
     /// `peers`, `dht`, `reachability`, `peering`, `router`, `gateway`, `denylist`, `tier`,
     /// `cluster`, `privacy` or `handler`
     pub about: String,
-    /// Whether it is as it should be
+    /// Whether the check passed
     pub ok: bool,
     /// The result of the check
     pub found: String,
@@ -54,43 +54,39 @@ pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpE
     let mut findings = vec![
         peers(net.peers().connected().len(), reachability.is_public),
         dht(net.dht().routing_table_size()),
-        reached(&reachability, &net.peers().listen_addrs()),
+        check_reachability(&reachability, &net.peers().listen_addrs()),
     ];
-    let away = net
+
+    let disconnected = net
         .discovery()
         .peering()
         .into_iter()
         .filter(|(peer, _)| !net.peers().is_connected(peer));
-    findings.extend(away.map(|(peer, addresses)| {
+    findings.extend(disconnected.map(|(peer, addresses)| {
         let address = addresses
             .first()
             .map(ToString::to_string)
             .unwrap_or_default();
-        let advice = format!(
-            "'ipfs-kit connect {address}/p2p/{peer}' tries at once, and says why it fails."
-        );
+        let advice =
+            format!("Run `ipfs-kit connect {address}/p2p/{peer}` to retry now and see the error.");
         finding(
             "peering",
             format!("The peer {peer} is not connected."),
             Some(advice),
         )
     }));
-    findings.extend(
-        join_all(
-            online
-                .exchange
-                .http()
-                .services()
-                .into_iter()
-                .map(|one| service(online, one)),
-        )
-        .await,
-    );
+
+    let services = online.exchange.http().services();
+    let checks = services
+        .into_iter()
+        .map(|service| check_service(online, service));
+    findings.extend(join_all(checks).await);
+
     findings.extend(node.deny_list().files().iter().map(deny_list));
     findings.extend(online.cluster.stranding().map(|problem| {
         finding(
             "cluster",
-            "This member reaches no leader of its cluster.",
+            "This member cannot reach the leader of its cluster.",
             Some(format!("The cause: {problem}.")),
         )
     }));
@@ -102,35 +98,41 @@ pub async fn doctor(State(node): State<Node>) -> Result<Json<DoctorReply>, HttpE
             .into_iter()
             .map(|note| finding("handler", note.found, note.advice)),
     );
+
     Ok(Json(DoctorReply {
         healthy: findings.iter().all(|finding| finding.ok),
         findings,
     }))
 }
 
-async fn service(online: &Online, service: Service) -> Finding {
+/// Probes an HTTP router or gateway.
+async fn check_service(online: &Online, service: Service) -> Finding {
     let kind = service.kind.to_string();
     let url = service.endpoint.origin();
     let id = service.endpoint.id();
+
     if let Some(until_ms) = online.routing.score(&id).banned_until_ms {
         let left = time::span(until_ms.saturating_sub(time::unix_ms()));
-        let advice =
-            format!("Wrong bytes lead to a ban. When it is repaired: ipfs-kit swarm unban {id}");
+        let advice = format!(
+            "Serving invalid data causes a ban. Once it is fixed, run `ipfs-kit swarm unban {id}`."
+        );
         return finding(
             &kind,
             format!("The {kind} {url} is banned for {left}."),
             Some(advice),
         );
     }
+
     match online.exchange.http().probe(&service).await {
-        Ok(taken) => finding(
+        Ok(latency) => finding(
             &kind,
-            format!("The {kind} {url} answers in {} ms.", taken.as_millis()),
+            format!("The {kind} {url} answers in {} ms.", latency.as_millis()),
             None,
         ),
         Err(failure) => {
             let advice = format!(
-                "The node works without it. If it is gone, set retrieval.{kind}s to others, or to none."
+                "The node works without it. If it is gone for good, set `retrieval.{kind}s` to \
+                 others, or to none."
             );
             finding(
                 &kind,
@@ -147,12 +149,13 @@ fn deny_list(file: &ListFile) -> Finding {
         .as_ref()
         .map(|error| format!("Its last change is not in force: {error}."));
     let advice = unread.or_else(|| Some(format!("Correct {}.", file.faults()?)));
+
     finding(
         "denylist",
         format!(
-            "The deny list {} has {} rule(s).",
+            "The deny list {} has {}.",
             file.path.display(),
-            file.rules()
+            plural(file.rules(), "rule")
         ),
         advice,
     )
@@ -160,11 +163,13 @@ fn deny_list(file: &ListFile) -> Finding {
 
 fn peers(connected: usize, is_public: bool) -> Finding {
     let advice = if is_public {
-        "Check that this machine reaches the internet, and that 'ipfs-kit bootstrap list' names peers that run."
+        "Check that this machine can reach the internet, and that the peers in \
+         `ipfs-kit bootstrap list` are running."
     } else {
-        "Start another node in this network, or connect to one: ipfs-kit connect ADDRESS. For the public IPFS network start \
-         the daemon with --profile public."
+        "Start another node in this network, or run `ipfs-kit connect ADDRESS`. To use the public \
+         IPFS network, start the daemon with `--profile public`."
     };
+
     match connected {
         0 => finding("peers", "No peer is connected.", Some(advice.into())),
         1 => finding("peers", "One peer is connected.", None),
@@ -175,7 +180,7 @@ fn peers(connected: usize, is_public: bool) -> Finding {
 fn dht(servers: usize) -> Finding {
     match servers {
         0 => {
-            let advice = "It fills by itself once a DHT server is connected.";
+            let advice = "The routing table fills automatically once a DHT server is connected.";
             finding(
                 "dht",
                 "No DHT server is known, so content is found at connected peers only.",
@@ -188,7 +193,7 @@ fn dht(servers: usize) -> Finding {
 }
 
 /// The port and the local address that a router has to forward.
-fn to_forward(listen: &[Multiaddr]) -> String {
+fn ports_to_forward(listen: &[Multiaddr]) -> String {
     use libp2p::multiaddr::Protocol;
     let forward = |address: &Multiaddr| {
         let mut ip = None;
@@ -204,6 +209,7 @@ fn to_forward(listen: &[Multiaddr]) -> String {
         }
         Some(format!("{} to {}", port?, ip?))
     };
+
     let mut all: Vec<_> = listen.iter().filter_map(forward).collect();
     all.dedup();
     if all.is_empty() {
@@ -213,54 +219,61 @@ fn to_forward(listen: &[Multiaddr]) -> String {
     }
 }
 
-fn reached(found: &Reachability, listen: &[Multiaddr]) -> Finding {
+fn check_reachability(reachability: &Reachability, listen: &[Multiaddr]) -> Finding {
     let about = "reachability";
-    if !found.is_public {
-        let text = "This node stays in the local network (network.profile is local): only peers there reach it, and the \
-                    members of a cluster that it belongs to.";
+    if !reachability.is_public {
+        let text = "This node stays in the local network (`network.profile` is local): only \
+            local peers and the members of its cluster can reach it.";
         return finding(about, text, None);
     }
-    if let Some(address) = found.reachable.first() {
-        let text = match found.had_unsolicited_inbound {
-            true => format!("Every peer can reach this node, at {address}."),
-            false => format!(
-                "Peers that this node has dialled reach it at {address}. No other has connected yet, so it uses relays too."
-            ),
+
+    if let Some(address) = reachability.reachable.first() {
+        let text = if reachability.had_unsolicited_inbound {
+            format!("Every peer can reach this node, at {address}.")
+        } else {
+            format!(
+                "Peers that this node has dialled reach it at {address}. No other peer has \
+                 connected yet, so it also uses relays."
+            )
         };
         return finding(about, text, None);
     }
-    let forward = to_forward(listen);
-    let advice = match &found.port_mapping {
+
+    let forward = ports_to_forward(listen);
+    let advice = match &reachability.port_mapping {
         PortMapping::Open(address) => format!(
-            "The router has opened {address}, but no peer got through: let a firewall on this machine pass {forward}."
+            "The router has opened {address}, but no peer got through. Make this machine's \
+             firewall allow {forward}."
         ),
         PortMapping::NotPublic => format!(
-            "The router has no public address itself: another router, or the provider's, is before it. Forward {forward} on both, \
-             use IPv6, or ask the provider for a public address."
+            "The router has no public address: it is behind another router, or the provider's NAT. \
+             Forward {forward} on both, use IPv6, or ask the provider for a public address."
         ),
         PortMapping::NoRouter | PortMapping::Unknown => {
             format!("Switch on UPnP on the router, or forward {forward}.")
         }
     };
-    if found.relays.is_empty() {
-        let text = if found.unreachable.is_empty() {
-            "It is not known yet whether others can reach this node: no connected peer has tested it."
+    if reachability.relays.is_empty() {
+        let text = if reachability.unreachable.is_empty() {
+            "It is not known yet whether others can reach this node: no connected peer has tested \
+             it."
         } else {
-            "No other peer can reach this node, and no relay passes on connections yet."
+            "No other peer can reach this node, and it has no relay yet."
         };
         return finding(about, text, Some(advice));
     }
-    let tries = found.punched + found.not_punched;
+
+    let tries = reachability.punched + reachability.not_punched;
     let direct = match tries {
         0 => String::new(),
         _ => format!(
             " {} of {tries} such connections became direct.",
-            found.punched
+            reachability.punched
         ),
     };
     let text = format!(
-        "Others reach this node through {} relay(s) only.{direct}",
-        found.relays.len()
+        "Others reach this node through {} only.{direct}",
+        plural(reachability.relays.len(), "relay")
     );
     finding(
         about,
@@ -283,25 +296,35 @@ mod tests {
         .map(|text| text.parse().unwrap())
         .into();
         let mut found = Reachability::default();
-        assert!(reached(&found, &listen).ok);
+        assert!(check_reachability(&found, &listen).ok);
+
         found.is_public = true;
         found.unreachable = listen.clone();
         found.port_mapping = PortMapping::NoRouter;
         let forward = "TCP port 4001 to 192.168.1.5 and UDP port 4001 to 192.168.1.5";
         assert!(
-            !to_forward(&["/ip4/198.51.100.1/tcp/4001/p2p-circuit".parse().unwrap()])
+            !ports_to_forward(&["/ip4/198.51.100.1/tcp/4001/p2p-circuit".parse().unwrap()])
                 .contains("4001")
         );
         assert_eq!(
-            reached(&found, &listen).advice.unwrap(),
+            check_reachability(&found, &listen).advice.unwrap(),
             format!("Switch on UPnP on the router, or forward {forward}.")
         );
+
         found.port_mapping = PortMapping::NotPublic;
-        assert!(reached(&found, &listen).advice.unwrap().contains("IPv6"));
+        assert!(
+            check_reachability(&found, &listen)
+                .advice
+                .unwrap()
+                .contains("IPv6")
+        );
+
         found.relays.push(crate::base::PeerId::random());
-        (found.punched, found.not_punched) = (3, 1);
-        assert!(reached(&found, &listen).found.contains("3 of 4"));
+        found.punched = 3;
+        found.not_punched = 1;
+        assert!(check_reachability(&found, &listen).found.contains("3 of 4"));
+
         found.reachable = listen.clone();
-        assert!(reached(&found, &listen).ok);
+        assert!(check_reachability(&found, &listen).ok);
     }
 }

@@ -14,7 +14,7 @@ use crate::{
     node::Node,
 };
 
-/// Most CIDs of one request.
+/// The maximum number of CIDs in one request.
 pub(crate) const MAX_CIDS: usize = 256;
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%');
 
@@ -49,7 +49,7 @@ pub(crate) enum EntrySelection {
     Itself,
     /// The entries of a folder
     All,
-    /// Only their names and CIDs, without reading them
+    /// Only the names and CIDs of a folder's entries, without reading their blocks
     Links,
     /// The entry of this name; no line if there is none
     Name(String),
@@ -65,7 +65,7 @@ pub(crate) enum EntryType {
     File,
     Directory,
     Symlink,
-    /// Its block was not read
+    /// The entry's block was not read
     Unknown,
 }
 
@@ -79,7 +79,7 @@ pub(crate) struct EntryReply {
     pub kind: EntryType,
     /// Bytes of a file, a chunk or a target
     pub size: u64,
-    /// Where a symbolic link leads
+    /// Target of a symbolic link
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub target: String,
     /// The recorded permission bits
@@ -110,6 +110,7 @@ impl From<TreeEntry> for EntryReply {
     }
 }
 
+/// Percent-encodes a name, which need not be UTF-8.
 pub(crate) fn escape(name: &[u8]) -> String {
     percent_encode(name, ESCAPED).to_string()
 }

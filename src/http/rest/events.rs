@@ -20,8 +20,7 @@ use crate::{
     node::Node,
 };
 
-/// The largest message of a WebSocket's client, and the buffer for it. Clients have nothing to say
-/// but pings.
+/// The size limit and the buffer for a WebSocket client's messages. Clients only send pings.
 const MAX_RECEIVED_BYTES: usize = 512;
 /// Time limit for sending the frame that closes a WebSocket.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,6 +34,7 @@ pub(super) fn rows() -> Vec<Route> {
             )
             .number("after", "Resume after the event with this id")
     };
+
     vec![
         selected(Route::get(
             "/api/v1/events",
@@ -77,6 +77,7 @@ async fn subscribe(
         .map(str::parse)
         .collect::<Result<_, _>>()
         .map_err(HttpError::usage)?;
+
     let heartbeat = daemon.map_or(DEFAULT_HEARTBEAT, |daemon| {
         daemon.serving.options.heartbeat_interval
     });
@@ -100,10 +101,11 @@ async fn follow(
         Some("lines") => ("application/json", |event| format!("{}\n", event.json)),
         Some(other) => {
             return Err(HttpError::usage(format!(
-                "there is no format '{other}'; use sse or lines"
+                "invalid format `{other}`: expected sse or lines"
             )));
         }
     };
+
     let last_id = headers
         .get("last-event-id")
         .filter(|id| !id.is_empty())
@@ -111,13 +113,16 @@ async fn follow(
             id.to_str()
                 .ok()
                 .and_then(|id| id.parse().ok())
-                .ok_or_else(|| HttpError::usage("Last-Event-ID is no event's id"))
+                .ok_or_else(|| {
+                    HttpError::usage("invalid Last-Event-ID: expected the id of an event")
+                })
         });
     let reader = subscribe(&node, daemon.ok(), &params, last_id.transpose()?).await?;
     let events = stream::unfold(reader, move |mut reader| async move {
         Some((Ok::<_, Infallible>(framed(reader.next().await?)), reader))
     });
-    // The last header keeps nginx from holding events back.
+
+    // `x-accel-buffering` stops nginx from buffering events.
     let headers = [
         ("content-type", media_type),
         ("cache-control", "no-store"),
@@ -139,10 +144,11 @@ async fn websocket(
         .read_buffer_size(MAX_RECEIVED_BYTES)
         .max_frame_size(MAX_RECEIVED_BYTES)
         .max_message_size(MAX_RECEIVED_BYTES);
+
     let reader = subscribe(&node, daemon.ok(), &params, None).await?;
     let tasks = node.tasks().clone();
     Ok(upgrade.on_upgrade(move |socket| async move {
-        // Boxed, or each future that it passes through would have room for a copy.
+        // Boxed, so that the nested futures do not each reserve space for the socket.
         let mut socket = Box::new(socket);
         tasks.clone().spawn_graceful("event websocket", async move {
             let (code, reason) = tokio::select! {
@@ -151,6 +157,7 @@ async fn websocket(
                 () = caller.revoked() => (close_code::POLICY, "the token is no longer valid"),
                 _ = send(&mut socket, reader) => return,
             };
+
             let close = Message::Close(Some(CloseFrame {
                 code,
                 reason: reason.into(),
@@ -160,7 +167,8 @@ async fn websocket(
     }))
 }
 
-/// Sends events until the connection ends. Reading answers the client's pings, and its closing.
+/// Sends events until the connection ends. The socket is also read, to answer ping and close
+/// frames.
 async fn send(socket: &mut WebSocket, mut reader: Reader) -> Option<Infallible> {
     loop {
         tokio::select! {

@@ -26,7 +26,7 @@ use crate::{
 };
 
 /// The interval of progress lines.
-const PROGRESS: Duration = Duration::from_millis(500);
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
 /// Replaces the entries of a job's input for a caller that may not read them: they are names of
 /// files, or lines of one.
 const HIDDEN_ENTRY: &str = "[needs the scope read]";
@@ -36,9 +36,9 @@ const HIDDEN_ENTRY: &str = "[needs the scope read]";
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum JobEvent {
-    /// The job runs.
+    /// The progress of the running job.
     Progress(JobProgress),
-    /// The last line.
+    /// The job's output, in the last line.
     Done(JobOutput),
 }
 
@@ -64,24 +64,25 @@ pub(super) async fn run_as(
     let is_owner =
         OwnerProof::redeem(node.repo().dir(), params.text("owner").unwrap_or_default()).await;
     let jobs = if is_owner {
-        node.jobs()?.for_owner()
+        node.job_service()?.for_owner()
     } else {
-        node.jobs()?.clone()
+        node.job_service()?.clone()
     };
 
     let (progress, latest) = watch::channel(JobProgress::default());
     let (mut done, output) = oneshot::channel();
-    // A task of its own, so that a caller that reads slowly does not hold the job up.
+    // The job runs in a separate task, so that a slow reader does not delay it.
     node.tasks().spawn("job", async move {
         tokio::select! {
-            ended = Node::run_job_on(&jobs, &job, &progress).boxed() => drop(done.send(ended)),
+            result = Node::run_job_on(&jobs, &job, &progress).boxed() => drop(done.send(result)),
             () = done.closed() => {}
         }
     });
+
     let events = stream::unfold(Some((output, latest)), |running| async move {
         let (mut output, latest) = running?;
-        let last = match tokio::time::timeout(PROGRESS, &mut output).await {
-            Ok(Ok(ended)) => ended.map(JobEvent::Done).map_err(HttpError::from),
+        let last = match tokio::time::timeout(PROGRESS_INTERVAL, &mut output).await {
+            Ok(Ok(result)) => result.map(JobEvent::Done).map_err(HttpError::from),
             Ok(Err(_)) => Err(HttpError::new(Kind::Offline, "the node is stopping")),
             Err(_) => {
                 let progress = latest.borrow().clone();
@@ -90,6 +91,7 @@ pub(super) async fn run_as(
         };
         Some((last, None))
     });
+
     let events = events.map_ok(move |mut event| {
         if let JobEvent::Done(output) = &mut event {
             hide_entries(&caller, &mut output.failed);
@@ -111,7 +113,7 @@ pub(super) fn rows() -> Vec<Route> {
         )
         .text(
             "key",
-            "Any text; a later request with the same key on this node names the same job",
+            "Idempotency key: a later request to this node with the same key returns the same job",
         )
         .note("Replies when members have copied the input, or have failed to."),
         Route::get(
@@ -123,7 +125,7 @@ pub(super) fn rows() -> Vec<Route> {
         .or(Tasks)
         .choice("state", JobState::OF_JOBS, "Only those in this state")
         .text("after", "`next` of the previous page")
-        .number("limit", "Jobs of a page, 100 at most"),
+        .number("limit", "Page size, up to 100"),
         of_job(
             Route::get(
                 "/api/v1/jobs/status",
@@ -133,7 +135,10 @@ pub(super) fn rows() -> Vec<Route> {
             )
             .or(Tasks),
         )
-        .number("wait_ms", "How long to wait for its end, 20,000 at most"),
+        .number(
+            "wait_ms",
+            "How long to wait for the job to end, up to 20,000",
+        ),
         of_job(
             Route::get(
                 "/api/v1/jobs/tasks",
@@ -145,7 +150,7 @@ pub(super) fn rows() -> Vec<Route> {
         )
         .choice("state", JobState::NAMES, "Only those in this state")
         .number("after", "`next` of the previous page")
-        .number("limit", "Tasks of a page, 1,000 at most"),
+        .number("limit", "Page size, up to 1,000"),
         of_job(Route::get(
             "/api/v1/jobs/logs",
             Read,
@@ -164,7 +169,7 @@ pub(super) fn rows() -> Vec<Route> {
         of_job(Route::post(
             "/api/v1/jobs/retry",
             Tasks,
-            "Run what is missing of a failed or cancelled job",
+            "Run the remaining tasks of a failed or cancelled job",
             retry,
         ))
         .flag(
@@ -181,7 +186,7 @@ pub(super) fn rows() -> Vec<Route> {
         Route::get(
             "/api/v1/jobs/pythons",
             Read,
-            "List the Pythons of the workers, for a job's libraries",
+            "List the workers' Python versions, for a job's libraries",
             pythons,
         )
         .or(Tasks)
@@ -192,7 +197,7 @@ pub(super) fn rows() -> Vec<Route> {
             "Make a bundle of a program's folder and libraries",
             pack,
         )
-        .note("The node keeps it from garbage collection for an hour."),
+        .note("The bundle is protected from garbage collection for an hour."),
     ]
 }
 
@@ -206,16 +211,16 @@ fn text(params: &Params, name: &str) -> Option<String> {
 }
 
 fn id(params: &Params) -> Result<String, HttpError> {
-    text(params, "id").ok_or_else(|| HttpError::invalid("name the job in the parameter 'id'"))
+    text(params, "id").ok_or_else(|| HttpError::invalid("missing parameter `id`: the job's ID"))
 }
 
 fn state(params: &Params) -> Result<Option<JobState>, HttpError> {
     serde_json::from_value(text(params, "state").into())
-        .map_err(|error| HttpError::invalid(format!("state: {error}")))
+        .map_err(|error| HttpError::invalid(format!("invalid `state`: {error}")))
 }
 
-/// The name of the caller's token, if that may not pin. Its jobs have a quota, and it removes no
-/// others.
+/// The name of the caller's token, if it lacks the scope `write`. Such a token's jobs have a quota,
+/// and it can remove only its own.
 fn limited_token(caller: &Caller) -> Option<String> {
     caller
         .name()
@@ -227,14 +232,14 @@ async fn call<T: serde::de::DeserializeOwned>(
     node: &Node,
     request: Request,
 ) -> Result<T, HttpError> {
-    Ok(node.jobs()?.call(request).await?)
+    Ok(node.job_service()?.call(request).await?)
 }
 
 fn hide_entries(caller: &Caller, failed: &mut [FailedTask]) {
     if !caller.has(Read) {
-        failed
-            .iter_mut()
-            .for_each(|task| task.entries.fill(HIDDEN_ENTRY.into()));
+        for task in failed {
+            task.entries.fill(HIDDEN_ENTRY.into());
+        }
     }
 }
 
@@ -261,22 +266,23 @@ async fn submit(
         uploads.push(node.registry().take_upload(root).await?);
     }
 
-    Ok(shown_to(
-        &caller,
-        node.jobs()?
-            .submit(job, text(&params, "key"), limited_token(&caller))
-            .boxed()
-            .await?,
-    ))
+    let status = node
+        .job_service()?
+        .submit(job, text(&params, "key"), limited_token(&caller))
+        .boxed()
+        .await?;
+    Ok(shown_to(&caller, status))
 }
 
 async fn pythons(State(node): State<Node>, params: Params) -> Reply<WorkerPythons> {
     let is_local = params.flag("this-node")?.unwrap_or(false);
-    Ok(axum::Json(node.jobs()?.pythons(is_local).boxed().await?))
+    Ok(axum::Json(
+        node.job_service()?.pythons(is_local).boxed().await?,
+    ))
 }
 
 async fn pack(State(node): State<Node>, Json(parts): Json<BundleParts>) -> Reply<PackedBundle> {
-    Ok(axum::Json(node.jobs()?.pack(parts).boxed().await?))
+    Ok(axum::Json(node.job_service()?.pack(parts).boxed().await?))
 }
 
 async fn list(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobList> {
@@ -288,9 +294,9 @@ async fn list(State(node): State<Node>, caller: Caller, params: Params) -> Reply
     };
 
     let mut list: JobList = call(&node, request).await?;
-    list.jobs
-        .iter_mut()
-        .for_each(|job| hide_entries(&caller, &mut job.failed));
+    for job in &mut list.jobs {
+        hide_entries(&caller, &mut job.failed);
+    }
     Ok(axum::Json(list))
 }
 
@@ -314,30 +320,25 @@ async fn tasks(State(node): State<Node>, caller: Caller, params: Params) -> Repl
 
     let mut page: JobTasks = call(&node, request).await?;
     if !caller.has(Read) {
-        page.tasks
-            .iter_mut()
-            .for_each(|task| task.first = HIDDEN_ENTRY.into());
+        for task in &mut page.tasks {
+            task.first = HIDDEN_ENTRY.into();
+        }
     }
     Ok(axum::Json(page))
 }
 
 async fn cancel(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobStatus> {
-    Ok(shown_to(
-        &caller,
-        call(&node, Request::Cancel { id: id(&params)? }).await?,
-    ))
+    let request = Request::Cancel { id: id(&params)? };
+    Ok(shown_to(&caller, call(&node, request).await?))
 }
 
 async fn retry(State(node): State<Node>, caller: Caller, params: Params) -> Reply<JobStatus> {
     let id = id(&params)?;
-    let job: JobStatus = call(
-        &node,
-        Request::Status {
-            id: id.clone(),
-            wait_ms: None,
-        },
-    )
-    .await?;
+    let request = Request::Status {
+        id: id.clone(),
+        wait_ms: None,
+    };
+    let job: JobStatus = call(&node, request).await?;
     for stage in &job.stages {
         caller.check_start(&Work::of_stage(&stage.kind))?;
     }
@@ -353,15 +354,11 @@ async fn retry(State(node): State<Node>, caller: Caller, params: Params) -> Repl
 }
 
 async fn remove(State(node): State<Node>, caller: Caller, params: Params) -> Reply<RemovedJob> {
-    call(
-        &node,
-        Request::Remove {
-            id: id(&params)?,
-            token: limited_token(&caller),
-        },
-    )
-    .await
-    .map(axum::Json)
+    let request = Request::Remove {
+        id: id(&params)?,
+        token: limited_token(&caller),
+    };
+    call(&node, request).await.map(axum::Json)
 }
 
 async fn logs(State(node): State<Node>, params: Params) -> Result<Response<Body>, HttpError> {
@@ -369,9 +366,10 @@ async fn logs(State(node): State<Node>, params: Params) -> Result<Response<Body>
         .flag("failed")?
         .unwrap_or(false)
         .then_some(JobState::Failed);
-    let logs = node
-        .jobs()?
-        .logs(id(&params)?, state, params.flag("follow")?.unwrap_or(false));
+    let logs =
+        node.job_service()?
+            .logs(id(&params)?, state, params.flag("follow")?.unwrap_or(false));
+
     let lines = reply::json_lines(logs.map_err(HttpError::from)).boxed();
     reply::stream(
         reply::StreamType::Lines,

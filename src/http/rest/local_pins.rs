@@ -1,4 +1,4 @@
-//! `/api/v1/pins`: this node's own pins by pages, which Kubo's `pin/ls` does not have.
+//! `/api/v1/pins`: this node's own pins with pagination, which Kubo's `pin/ls` lacks.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
@@ -25,7 +25,7 @@ pub(super) fn rows() -> Vec<Route> {
             list,
         )
         .text("after", "`next` of the previous page")
-        .number("limit", "Most pins, from 1 to 1,000; 100 by default"),
+        .number("limit", "Page size, from 1 to 1,000; 100 by default"),
     ]
 }
 
@@ -41,11 +41,11 @@ struct LocalPins {
 /// A pin of this node.
 #[derive(Serialize, JsonSchema)]
 struct LocalPin {
-    /// Its root
+    /// The pin's root
     cid: String,
-    /// Its name, if it has one
+    /// The pin's name, if it has one
     name: Option<String>,
-    /// Whether it also covers the blocks below its root
+    /// Whether the pin also covers the blocks below its root
     recursive: bool,
 }
 
@@ -55,8 +55,11 @@ async fn list(State(node): State<Node>, params: Params) -> Result<Json<LocalPins
         .number::<usize>("limit")?
         .unwrap_or(DEFAULT_LIMIT)
         .clamp(1, MAX_LIMIT);
+
+    // One extra pin shows whether there is a next page.
     let listing = spawn_blocking(move || node.repo().pins().list(after.as_ref(), limit + 1));
     let found = listing.await.map_err(|_| HttpError::stopping())??;
+
     let next = (found.len() > limit).then(|| found[limit - 1].cid.to_string());
     let pins = found.into_iter().take(limit).map(|pin| LocalPin {
         cid: pin.cid.to_string(),

@@ -11,7 +11,10 @@ use super::{
 };
 use crate::{
     base::{HasKind, Kind, PeerId, Role, alongside, id_text},
-    cluster::state::facts::Facts,
+    cluster::{
+        model::{MemberState, view::ShownState},
+        state::facts::Facts,
+    },
     dag::cids,
     http::HttpError,
     net::Privacy,
@@ -22,7 +25,7 @@ use crate::{
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[schemars(rename = "Named{T}")]
 pub struct Named<T> {
-    /// Its setting `node.name`; null until it has told the cluster
+    /// The member's `node.name`; null until it has reported one
     pub name: Option<String>,
     #[serde(flatten)]
     pub member: T,
@@ -43,63 +46,61 @@ pub struct NamedStatus {
     pub applied: u64,
     /// The node that was asked.
     pub me: Named<MeReply>,
-    /// The masters and workers, lost ones too.
+    /// The masters and workers, including lost ones.
     pub members: Vec<Named<MemberReply>>,
-    /// Version of the formats that the masters use; it rises by itself when all of them are
-    /// upgraded
+    /// Version of the formats that the masters use; raised automatically once all are upgraded
     #[serde(default)]
     pub feature_level: u32,
     /// Problems for the operator to look at, such as a lost member or a wrong clock, each with its
     /// remedy
     #[serde(default)]
     pub warnings: Vec<String>,
-    /// Whether there are no such problems
+    /// Whether there are no warnings
     #[serde(default)]
     pub healthy: bool,
-    /// Risks that leave it healthy, such as members that archive to one bucket
+    /// Risks that do not affect `healthy`, such as members that archive to one bucket
     #[serde(default)]
     pub(crate) notes: Vec<String>,
-    /// What only members get: nothing (`open`), the `topics`, or those and all content (`private`)
+    /// What is restricted to members: nothing (`open`), the `topics`, or topics and all content
+    /// (`private`)
     #[serde(default)]
     pub(crate) privacy: Privacy,
 }
 
-/// The members that have told their names.
+/// The members that have reported their names.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 pub struct NamesReply {
     /// Masters, workers, and the leechers of the last two days
     pub members: Vec<MemberName>,
 }
 
-/// What a member says about itself.
+/// A member's name, role and labels, as it reported them.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct MemberName {
-    /// Its peer ID
+    /// The member's peer ID
     pub peer: String,
-    /// Its setting `node.name`
+    /// The member's `node.name`
     pub name: String,
     /// `master`, `worker` or `leecher`
     pub role: Role,
     /// `gateway`, `observer` or `auto`, if that is its setting `role`
     pub preset: Option<String>,
-    /// Its setting `tasks.labels`
+    /// The member's `tasks.labels`
     pub labels: Vec<String>,
 }
 
+/// Returns a function that maps a peer ID to the member's name.
 async fn name_finder(node: &Node) -> Result<impl Fn(&str) -> Option<String> + use<>, HttpError> {
     let facts = node.online()?.cluster.member_facts().await;
     Ok(move |peer: &str| {
-        Some(
-            facts
-                .get(&id_text::decode::<PeerId>(peer).ok()?)?
-                .name
-                .clone(),
-        )
+        let peer = id_text::decode::<PeerId>(peer).ok()?;
+        Some(facts.get(&peer)?.name.clone())
     })
 }
 
 /// The current state of the cluster.
 pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpError> {
+    // The notes are gathered concurrently, but awaited only if there is a leader.
     let notes = bucket_risk::of_members(&node.online()?.cluster)
         .boxed()
         .shared();
@@ -128,6 +129,7 @@ pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpE
         me,
         members,
     } = status;
+
     let members = members
         .into_iter()
         .map(|member| Named {
@@ -139,6 +141,7 @@ pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpE
         name: name(&me.peer),
         member: me,
     };
+
     Ok(Json(NamedStatus {
         cluster,
         leader,
@@ -155,15 +158,19 @@ pub async fn status(State(node): State<Node>) -> Result<Json<NamedStatus>, HttpE
     }))
 }
 
-/// A drain outlasts restarts. Masters may be drained for good, so that they hold no copies.
-fn drain_note(
-    MemberReply {
-        peer, role, state, ..
-    }: &MemberReply,
-) -> Option<String> {
-    (*role == Role::Worker && state == "draining").then(|| {
-        format!("the worker {peer} is drained, and takes no tasks or copies until 'ipfs-kit cluster undrain {peer}'")
-    })
+/// A reminder that a worker is drained, as a drain outlasts restarts. Masters get none: they may be
+/// drained permanently, so that they hold no copies.
+fn drain_note(member: &MemberReply) -> Option<String> {
+    let is_drained = member.shown_state() == Some(ShownState::Logged(MemberState::Draining));
+    if member.role != Role::Worker || !is_drained {
+        return None;
+    }
+
+    let peer = &member.peer;
+    Some(format!(
+        "the worker {peer} is drained, and takes no tasks or copies until \
+         `ipfs-kit cluster undrain {peer}`"
+    ))
 }
 
 /// The masters and workers of the cluster.
@@ -185,22 +192,14 @@ pub async fn peers(State(node): State<Node>) -> Result<Json<Vec<Named<MemberRepl
 pub async fn names(State(node): State<Node>) -> Result<Json<NamesReply>, HttpError> {
     let cluster = &node.online()?.cluster;
     cluster.check_member()?;
-    let member = |(
-        peer,
-        Facts {
-            name,
-            role,
-            preset,
-            labels,
-            ..
-        },
-    ): (PeerId, Facts)| {
+
+    let member = |(peer, facts): (PeerId, Facts)| {
         Some(MemberName {
             peer: peer.to_string(),
-            name,
-            role: role?,
-            preset,
-            labels,
+            name: facts.name,
+            role: facts.role?,
+            preset: facts.preset,
+            labels: facts.labels,
         })
     };
     Ok(Json(NamesReply {
@@ -215,13 +214,13 @@ pub async fn names(State(node): State<Node>) -> Result<Json<NamesReply>, HttpErr
 
 /// The peer ID of the member that is called `text`; any other text stays as it is.
 pub async fn id_of(node: &Node, text: &str) -> Result<String, HttpError> {
-    let online = node
-        .online()
-        .ok()
-        .filter(|_| Facts::is_name(text) && cids::peer_named(text).is_none());
-    let Some(online) = online else {
+    let Ok(online) = node.online() else {
         return Ok(text.into());
     };
+    if !Facts::is_name(text) || cids::peer_named(text).is_some() {
+        return Ok(text.into());
+    }
+
     match online.cluster.resolve_member(text).await {
         Ok(peer) => Ok(peer.to_string()),
         Err(error) if matches!(error.kind(), Kind::NotFound | Kind::Invalid) => Ok(text.into()),

@@ -1,4 +1,4 @@
-//! `/api/v1/cluster/…`: removes, drains and changes members, passes the leadership on, and makes
+//! `/api/v1/cluster/…`: removes, drains and changes members, transfers leadership, and makes
 //! backups.
 
 use axum::{body::Body, extract::State, response::Response};
@@ -27,7 +27,7 @@ use crate::{
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MemberRequest {
-    /// Its name, peer id or node id.
+    /// The member's name, peer id or node id.
     pub member: String,
 }
 
@@ -37,7 +37,7 @@ pub struct MemberRequest {
 pub struct RemoveRequest {
     /// The member's name, peer id or node id.
     pub member: String,
-    /// Whether it may have the only copy of a pin.
+    /// Remove the member even if it has the only copy of a pin.
     #[serde(default)]
     pub force: bool,
 }
@@ -48,7 +48,7 @@ pub struct RemoveRequest {
 pub struct RoleRequest {
     /// The member's name, peer id or node id.
     pub member: String,
-    /// Its new role.
+    /// The new role.
     pub role: Role,
 }
 
@@ -64,8 +64,8 @@ pub struct LeaderRequest {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct LeaveRequest {
-    /// Whether it may be the only master, which ends the cluster, have the only copy of a pin, or
-    /// be a worker without a leader.
+    /// Leave even as the only master (which ends the cluster), with the only copy of a pin, or as a
+    /// worker without a leader.
     pub force: bool,
 }
 
@@ -73,9 +73,9 @@ pub struct LeaveRequest {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ChangedMember {
-    /// Its peer ID
+    /// The member's peer ID
     pub peer: String,
-    /// Its node ID in the cluster; null for a removed leecher
+    /// The member's node ID in the cluster; null for a removed leecher
     pub node: Option<String>,
     /// `master`, `worker` or `leecher`
     #[schemars(with = "String")]
@@ -107,8 +107,12 @@ pub struct LeaveReply {
     pub warning: Option<String>,
 }
 
-const UNCONFIRMED: &str = "no master has confirmed this; if the cluster still exists, it lists this node as lost until \
-                           'ipfs-kit cluster remove'. This node's copies are now its own pins, named 'cluster'";
+const UNCONFIRMED: &str = "no master has confirmed the departure; if the cluster still exists, it \
+    lists this node as lost until `ipfs-kit cluster remove`. This node's copies are now its own \
+    pins, named 'cluster'";
+
+/// The size of the chunks in which a backup is sent.
+const BACKUP_CHUNK_BYTES: usize = 256 * 1024;
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
@@ -140,10 +144,12 @@ pub async fn remove(
         ..request
     };
     let warning = cluster.removal_warning(Some(&request.member)).await;
+
     match (
         cluster.remove(&request.member, request.force).await,
         id_text::decode(&request.member),
     ) {
+        // Leechers are not in the member table.
         (Err(unknown), Ok(peer)) if unknown.kind() == Kind::NotFound => {
             cluster.remove_leecher(peer, request.force).await?;
             let state = MemberState::Removed.to_string();
@@ -191,7 +197,7 @@ pub async fn set_role(
     )
 }
 
-/// Passes the leadership on.
+/// Transfers leadership to another master.
 pub async fn transfer_leader(
     State(node): State<Node>,
     Json(request): Json<LeaderRequest>,
@@ -222,10 +228,9 @@ pub async fn leave(
         cluster.depart(request.force).await?
     };
 
-    let warning = departure
-        .is_unconfirmed
-        .then(|| UNCONFIRMED.to_owned())
-        .or(warning);
+    if departure.is_unconfirmed {
+        warning = Some(UNCONFIRMED.to_owned());
+    }
     Ok(axum::Json(LeaveReply {
         cluster: departure.cluster.to_string(),
         warning,
@@ -237,11 +242,13 @@ pub async fn backup(State(node): State<Node>, params: Params) -> Result<Response
     let cluster = &node.online()?.cluster;
     let folder = node.repo().scratch()?;
     let file = folder.join(format!("backup-{:016x}", random::u64()));
+
     let written = cluster.backup(&file).await;
     let opened = File::open(&file).await;
-    // Once it is open it needs no name.
+    // The open file stays readable after it is unlinked.
     let _ = std::fs::remove_file(&file);
     written?;
-    let bytes = ReaderStream::with_capacity(opened?, 256 * 1024).map_err(HttpError::from);
+
+    let bytes = ReaderStream::with_capacity(opened?, BACKUP_CHUNK_BYTES).map_err(HttpError::from);
     reply::stream(StreamType::Bytes, params.trailers, bytes).await
 }

@@ -11,7 +11,7 @@ use jiff::Timestamp;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Json;
+use super::{Json, invalid_cursor};
 use crate::{
     base::{Cid, Kind, cid, heavy, time},
     content::EntryKind,
@@ -22,16 +22,17 @@ use crate::{
     store::PinKind,
 };
 
-/// Most providers of a search for copies, and its time limit unless the request has one.
+/// The maximum number of providers in a search for copies.
 const MAX_PROVIDERS: usize = 20;
-const SEARCH: Duration = Duration::from_secs(5);
+/// The default time limit of a search for copies.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A record about a CID.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
 pub struct MetaRecord {
-    /// CID that it is about
+    /// CID that the record describes
     pub cid: String,
     /// Name of the file or folder
     pub name: Option<String>,
@@ -48,16 +49,16 @@ pub struct MetaRecord {
     pub size: Option<u64>,
     /// Tags
     pub tags: BTreeSet<String>,
-    /// CIDs that it was made from
+    /// CIDs that the content was derived from
     pub derived_from: Vec<String>,
-    /// Where copies were when it was written: peer IDs or URLs
+    /// Locations of copies when the record was written: peer IDs or URLs
     pub locations: BTreeSet<String>,
-    /// Other properties by name: texts, whole numbers, true and false
+    /// Other properties by name: strings, integers and booleans
     #[schemars(with = "serde_json::Value")]
     pub properties: BTreeMap<String, Property>,
-    /// Peer ID of its author; ignored in a request
+    /// Peer ID of the record's author; ignored in a request
     pub author: Option<String>,
-    /// When it was written, as `2026-12-31T10:00:00Z`; ignored in a request
+    /// When the record was written, as `2026-12-31T10:00:00Z`; ignored in a request
     pub time: Option<String>,
 }
 
@@ -75,7 +76,7 @@ pub struct MetaRecords {
 pub struct MetaPage {
     /// The records.
     pub records: Vec<MetaRecord>,
-    /// For the next page; none at the end.
+    /// The cursor of the next page; null on the last.
     pub next: Option<String>,
 }
 
@@ -102,7 +103,7 @@ pub struct MetaStats {
     pub records: u64,
     /// Records that their authors removed
     pub removed: u64,
-    /// Equal on nodes with the same records
+    /// Hash of all records; equal on nodes with the same records
     pub digest: String,
 }
 
@@ -110,7 +111,7 @@ pub struct MetaStats {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct MetaImported {
-    /// How many records were taken over
+    /// Number of imported records
     pub imported: u64,
 }
 
@@ -138,7 +139,7 @@ pub struct MetaLocations {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct MetaLocation {
-    /// Its peer ID, the name of a service, or the address that a record names
+    /// A peer ID, the name of a service, or an address from a record
     pub peer: String,
     /// `here` for this node, `s3` for its tier, `cluster` for a member that pins it, `remote` for a
     /// pinning service, `provider` for a node that says in the DHT that it has it, `record` if only
@@ -159,51 +160,95 @@ type Reply<T> = Result<axum::Json<T>, HttpError>;
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/api/v1/meta", Scope::Read, "Show the records of all nodes about a CID", get)
-            .arg("The CID")
-            .note("As `meta get`."),
-        Route::post("/api/v1/meta", Scope::Write, "Store records in place of this node's earlier ones", put)
-            .note("A record has the keys of `meta put`; only `cid` is needed. Replies with the records as stored."),
-        Route::post("/api/v1/meta/import", Scope::Write, "Store records and reply with their number only", import),
-        Route::post("/api/v1/meta/rm", Scope::Write, "Remove this node's records about CIDs", remove),
-        Route::get("/api/v1/meta/query", Scope::Read, "Search the records", query)
-            .text("q", "Conditions, as those of `meta query`")
-            .text("order", "Order of the records, as in `meta query`")
-            .number("limit", "Most records"),
-        Route::get("/api/v1/meta/all", Scope::Read, "List all records in the order of storage", page)
-            .text("after", "`next` of the previous page")
-            .note("The last page has no `next`."),
-        Route::get("/api/v1/meta/stats", Scope::Read, "Count the records", stats).note("As `meta stats`."),
-        Route::post("/api/v1/meta/sync", Scope::Write, "Compare the records with other members now", sync)
-            .note("Replies with the number of members that were reached, and of new records."),
-        Route::get("/api/v1/meta/locations", Scope::Read, "Find the nodes that have copies", locations)
-            .arg("The CID")
-            .duration("timeout", "Time limit of the search; 5 s by default")
-            .note("As `meta locations`."),
+        Route::get(
+            "/api/v1/meta",
+            Scope::Read,
+            "Show the records of all nodes about a CID",
+            get,
+        )
+        .arg("The CID")
+        .note("As `meta get`."),
+        Route::post(
+            "/api/v1/meta",
+            Scope::Write,
+            "Store records in place of this node's earlier ones",
+            put,
+        )
+        .note(
+            "A record has the keys of `meta put`; only `cid` is required. Replies with the records \
+             as stored.",
+        ),
+        Route::post(
+            "/api/v1/meta/import",
+            Scope::Write,
+            "Store records and reply with their number only",
+            import,
+        ),
+        Route::post(
+            "/api/v1/meta/rm",
+            Scope::Write,
+            "Remove this node's records about CIDs",
+            remove,
+        ),
+        Route::get(
+            "/api/v1/meta/query",
+            Scope::Read,
+            "Search the records",
+            query,
+        )
+        .text("q", "Conditions, as those of `meta query`")
+        .text("order", "Order of the records, as in `meta query`")
+        .number("limit", "Maximum number of records"),
+        Route::get(
+            "/api/v1/meta/all",
+            Scope::Read,
+            "List all records in the order of storage",
+            page,
+        )
+        .text("after", "`next` of the previous page")
+        .note("The last page has no `next`."),
+        Route::get(
+            "/api/v1/meta/stats",
+            Scope::Read,
+            "Count the records",
+            stats,
+        )
+        .note("As `meta stats`."),
+        Route::post(
+            "/api/v1/meta/sync",
+            Scope::Write,
+            "Compare the records with other members now",
+            sync,
+        )
+        .note("Replies with the number of members that were reached, and of new records."),
+        Route::get(
+            "/api/v1/meta/locations",
+            Scope::Read,
+            "Find the nodes that have copies",
+            locations,
+        )
+        .arg("The CID")
+        .duration("timeout", "Time limit of the search; 5 s by default")
+        .note("As `meta locations`."),
     ]
 }
 
 impl From<Entry> for MetaRecord {
     fn from(entry: Entry) -> Self {
-        MetaRecord::by(entry.author.to_string(), entry)
+        MetaRecord::with_author(entry.author.to_string(), entry)
     }
 }
 
 impl MetaRecord {
-    fn by(
-        author: String,
-        Entry {
-            cid, stamp, record, ..
-        }: Entry,
-    ) -> Self {
-        let time = i64::try_from(stamp.ms)
+    fn with_author(author: String, entry: Entry) -> Self {
+        let time = i64::try_from(entry.stamp.ms)
             .ok()
             .and_then(|ms| Timestamp::from_millisecond(ms).ok());
         let time = time.map(|time| time.to_string());
         MetaRecord {
             author: Some(author),
             time,
-            ..MetaRecord::of(cid, record.unwrap_or_default())
+            ..MetaRecord::of(entry.cid, entry.record.unwrap_or_default())
         }
     }
 
@@ -221,6 +266,7 @@ impl MetaRecord {
             locations,
             properties,
         } = record;
+
         MetaRecord {
             cid: cid.to_string(),
             name,
@@ -238,6 +284,7 @@ impl MetaRecord {
         }
     }
 
+    /// Converts to the stored form. Fails on an invalid CID.
     pub(crate) fn read(self) -> Result<(Cid, Record), HttpError> {
         let MetaRecord {
             name,
@@ -256,6 +303,7 @@ impl MetaRecord {
             .iter()
             .map(|text| cid::parse(text))
             .collect::<Result<_, _>>()?;
+
         let record = Record {
             name,
             title,
@@ -272,42 +320,43 @@ impl MetaRecord {
     }
 }
 
-fn all(entries: Vec<Entry>) -> Vec<MetaRecord> {
-    // Base58 is slow, and authors are few.
+fn to_replies(entries: Vec<Entry>) -> Vec<MetaRecord> {
+    // Encode each author once: Base58 is slow, and authors are few.
     let mut authors = BTreeMap::new();
     let record = |entry: Entry| {
-        MetaRecord::by(
-            authors
-                .entry(entry.author)
-                .or_insert_with_key(ToString::to_string)
-                .clone(),
-            entry,
-        )
+        let author = authors
+            .entry(entry.author)
+            .or_insert_with_key(ToString::to_string);
+        MetaRecord::with_author(author.clone(), entry)
     };
     entries.into_iter().map(record).collect()
 }
 
-/// Adds type, size and location as far as this node has the content and the record does not say
-/// them.
-async fn complete(node: &Node, cid: Cid, record: &mut Record) {
-    let pinned = || matches!(node.content().repo().pins().get(&cid), Ok(Some(pin)) if pin.kind == PinKind::Recursive);
+/// Fills in a missing type, size and location, if this node has the content.
+async fn fill_missing_fields(node: &Node, cid: Cid, record: &mut Record) {
+    let pinned = || {
+        let pin = node.content().repo().pins().get(&cid);
+        matches!(pin, Ok(Some(pin)) if pin.kind == PinKind::Recursive)
+    };
     if record.locations.is_empty() && pinned() {
         record.locations.insert(node.peer_id().to_string());
     }
     if record.media_type.is_some() && record.size.is_some() {
         return;
     }
+
     let content = node.content().offline();
     let path = DagPath::from(cid);
     let Ok(stat) = content.stat(&path).await else {
         return;
     };
+
     match stat.kind {
-        EntryKind::Directory => drop(
+        EntryKind::Directory => {
             record
                 .media_type
-                .get_or_insert_with(|| "inode/directory".into()),
-        ),
+                .get_or_insert_with(|| "inode/directory".into());
+        }
         EntryKind::File => {
             record.size.get_or_insert(stat.size);
             if record.media_type.is_some() {
@@ -326,9 +375,10 @@ async fn store(node: &Node, request: MetaRecords) -> Result<Vec<Entry>, HttpErro
     let mut records = Vec::with_capacity(request.records.len());
     for record in request.records {
         let (cid, mut record) = record.read()?;
-        complete(node, cid, &mut record).await;
+        fill_missing_fields(node, cid, &mut record).await;
         records.push((cid, Some(record)));
     }
+
     node.registry().shield_from(&mut records).await?;
     Ok(node.metadata().put(records).await?)
 }
@@ -336,7 +386,7 @@ async fn store(node: &Node, request: MetaRecords) -> Result<Vec<Entry>, HttpErro
 /// Stores records, replacing this node's earlier ones about their CIDs.
 pub async fn put(State(node): State<Node>, Json(request): Json<MetaRecords>) -> Reply<MetaRecords> {
     Ok(axum::Json(MetaRecords {
-        records: all(store(&node, request).await?),
+        records: to_replies(store(&node, request).await?),
     }))
 }
 
@@ -358,20 +408,17 @@ pub async fn remove(
     let mut removed = Vec::with_capacity(request.cids.len());
     for text in &request.cids {
         let cid = cid::parse(text)?;
-        if !node
-            .metadata()
-            .get(cid)
-            .await?
-            .iter()
-            .any(|entry| entry.author == node.peer_id())
-        {
-            let why = format!(
-                "this node has no record of its own about {cid}; only its author can remove a record"
+        let entries = node.metadata().get(cid).await?;
+        if !entries.iter().any(|entry| entry.author == node.peer_id()) {
+            let message = format!(
+                "this node has no record of its own about {cid}; only its author can remove a \
+                 record"
             );
-            return Err(HttpError::new(Kind::NotFound, why));
+            return Err(HttpError::new(Kind::NotFound, message));
         }
         removed.push((cid, None));
     }
+
     node.registry().shield_from(&mut removed).await?;
     node.metadata().put(removed).await?;
     Ok(axum::Json(request))
@@ -380,7 +427,7 @@ pub async fn remove(
 /// The records of all authors about a CID.
 pub async fn get(State(node): State<Node>, params: Params) -> Reply<MetaRecords> {
     Ok(axum::Json(MetaRecords {
-        records: all(node.metadata().get(params.cid()?).await?),
+        records: to_replies(node.metadata().get(params.cid()?).await?),
     }))
 }
 
@@ -392,21 +439,23 @@ pub async fn query(State(node): State<Node>, params: Params) -> Reply<MetaFound>
         query.order = found.map(|(_, order)| *order).ok_or_else(|| {
             let names: Vec<_> = Order::ALL.iter().map(|(name, _)| *name).collect();
             HttpError::invalid(format!(
-                "there is no order '{name}'; use {}",
+                "invalid order `{name}`: expected one of {}",
                 names.join(", ")
             ))
         })?;
     }
     query.limit = params.number("limit")?.unwrap_or(query.limit);
+
     let found = node.metadata().find(query.clone()).await?;
     let hints = if found.entries.is_empty() {
         node.metadata().hints(query).await?
     } else {
         Vec::new()
     };
+
     heavy::step(size_of_val(found.entries.as_slice())).await;
     Ok(axum::Json(MetaFound {
-        records: all(found.entries),
+        records: to_replies(found.entries),
         index: found.index,
         compared: found.compared,
         hints,
@@ -418,12 +467,11 @@ pub async fn page(State(node): State<Node>, params: Params) -> Reply<MetaPage> {
     let after = params
         .text("after")
         .map(|text| data_encoding::HEXLOWER.decode(text.as_bytes()));
-    let after = after
-        .transpose()
-        .map_err(|_| HttpError::invalid("'after' is no 'next' of an earlier page"))?;
+    let after = after.transpose().map_err(|_| invalid_cursor())?;
+
     let (entries, next) = node.metadata().page(after).await?;
     Ok(axum::Json(MetaPage {
-        records: all(entries),
+        records: to_replies(entries),
         next: next.map(|key| data_encoding::HEXLOWER.encode(&key)),
     }))
 }
@@ -443,8 +491,9 @@ pub async fn stats(State(node): State<Node>) -> Reply<MetaStats> {
 pub async fn sync(State(node): State<Node>) -> Reply<MetaSynced> {
     let (members, new) = node.metadata().sync().await?;
     if members == 0 && !node.online()?.cluster.is_only_member() {
-        let why = "no other member was reached, so no records were compared; 'ipfs-kit swarm peers' shows the connections";
-        return Err(HttpError::new(Kind::Offline, why));
+        let message = "no other member was reached, so no records were compared; \
+            `ipfs-kit swarm peers` shows the connections";
+        return Err(HttpError::new(Kind::Offline, message));
     }
     Ok(axum::Json(MetaSynced { members, new }))
 }
@@ -463,26 +512,26 @@ pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLo
             });
         }
     };
+
     if node.content().offline().holds(&cid).await? {
         add(node.peer_id().to_string(), "here");
-        node.tiering()
-            .locations(cid)
-            .await
-            .into_iter()
-            .for_each(|url| add(url, "s3"));
+        for url in node.tiering().locations(cid).await {
+            add(url, "s3");
+        }
     }
-    // Without a cluster, or a leader, the providers are left.
+
+    // Without a cluster or a leader, the other sources still apply.
     if let Ok(Some(status)) = online.cluster.pin_status(cid).await {
-        let pinned = status
-            .replicas
-            .into_iter()
-            .filter(|copy| copy.state == "pinned");
-        pinned.for_each(|copy| add(copy.peer.to_string(), "cluster"));
+        for copy in status.replicas.iter().filter(|copy| copy.is_pinned()) {
+            add(copy.peer.to_string(), "cluster");
+        }
     }
+
     let services = Box::pin(crate::pinning::remote::holders(node.repo().dir(), cid)).await;
-    services
-        .into_iter()
-        .for_each(|service| add(service, "remote"));
+    for service in services {
+        add(service, "remote");
+    }
+
     let mut providers = online
         .net
         .dht()
@@ -493,8 +542,9 @@ pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLo
             add(record.peer.to_string(), "provider");
         }
     };
-    // The providers found until then are the answer.
-    let _ = tokio::time::timeout(params.timeout()?.unwrap_or(SEARCH), searching).await;
+    // A timeout is not an error: the providers found so far are reported.
+    let _ = tokio::time::timeout(params.timeout()?.unwrap_or(SEARCH_TIMEOUT), searching).await;
+
     let records = node
         .metadata()
         .get(cid)
@@ -503,10 +553,12 @@ pub async fn locations(State(node): State<Node>, params: Params) -> Reply<MetaLo
         .filter_map(|entry| entry.record);
     // This node knows better than a record whether it has a copy.
     let me = node.peer_id().to_string();
-    records
-        .flat_map(|record| record.locations)
-        .filter(|at| *at != me)
-        .for_each(|at| add(at, "record"));
+    for location in records.flat_map(|record| record.locations) {
+        if location != me {
+            add(location, "record");
+        }
+    }
+
     Ok(axum::Json(MetaLocations {
         cid: cid.to_string(),
         locations,

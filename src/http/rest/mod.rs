@@ -64,6 +64,11 @@ pub fn operations() -> Router<Node> {
     route::unguarded("", |path| ["/health", "/metrics"].contains(&path))
 }
 
+/// The error for an `after` parameter that is not a cursor.
+fn invalid_cursor() -> HttpError {
+    HttpError::invalid("invalid `after`: expected the `next` of an earlier page")
+}
+
 /// A JSON body, with [`HttpError`] for one that cannot be read. Only `application/json` is
 /// accepted, which a form on a web page cannot send.
 pub struct Json<T>(pub T);
@@ -72,8 +77,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Json<T> {
     type Rejection = HttpError;
 
     async fn from_request(request: Request, state: &S) -> Result<Self, HttpError> {
-        /// What handlers do with a body, such as compiling its patterns, takes so many times as
-        /// long as decoding it.
+        /// The cost of handling a body, such as compiling its patterns, relative to decoding it.
         const HANDLING_FACTOR: usize = 8;
 
         let (head, body) = request.into_parts();

@@ -15,7 +15,7 @@ use crate::{
 pub(crate) struct OkToStopRequest {
     /// Names, peer IDs or node IDs of 1 to 256 masters and workers
     pub members: Vec<String>,
-    /// Whether their disks will be lost too
+    /// Whether the members' disks will be lost too
     #[serde(default)]
     pub destroy: bool,
 }
@@ -24,7 +24,7 @@ pub(crate) struct OkToStopRequest {
 pub(crate) struct OkToStopReply {
     /// Whether the cluster can do without all of the members at once
     pub ok: bool,
-    /// Why it cannot
+    /// Why the members cannot be stopped
     pub reasons: Vec<String>,
 }
 
@@ -35,7 +35,7 @@ pub(super) fn row() -> Route {
         "Check that members can be stopped",
         check,
     )
-    .note("Changes nothing. The status is 200 also if `ok` is false.")
+    .note("Changes nothing. The status is 200 even if `ok` is false.")
 }
 
 async fn check(

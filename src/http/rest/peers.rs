@@ -24,11 +24,11 @@ const MAX_BAN_SECONDS: u64 = 100 * 365 * 24 * 3600;
 /// The reputation of a peer.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct PeerScore {
-    /// Its ID.
+    /// The peer's ID.
     pub id: String,
     /// The score in [0, 1]; 0.5 for an unknown peer, 0 while banned.
     pub score: f64,
-    /// Its reasons, in words.
+    /// The reasons for the score.
     pub reasons: Vec<String>,
 }
 
@@ -37,7 +37,8 @@ pub async fn scores(State(node): State<Node>) -> Result<Reply<Vec<PeerScore>>, H
     let now = time::unix_ms();
     let http = node.online()?.exchange.http();
     let scores = node.online()?.routing.scores().into_iter();
-    let one = |(peer, score): (PeerId, crate::routing::Score)| PeerScore {
+
+    let to_reply = |(peer, score): (PeerId, crate::routing::Score)| PeerScore {
         id: peer.to_string(),
         score: (score.value * 1000.0).round() / 1000.0,
         reasons: http
@@ -46,7 +47,7 @@ pub async fn scores(State(node): State<Node>) -> Result<Reply<Vec<PeerScore>>, H
             .chain(score.reasons(now))
             .collect(),
     };
-    Ok(Reply(scores.map(one).collect()))
+    Ok(Reply(scores.map(to_reply).collect()))
 }
 
 /// The swarm's resource usage and limits.
@@ -63,41 +64,41 @@ pub struct ResourcesReply {
 pub struct ResourceReply {
     /// `connections`, `inbound-streams`, `outbound-streams` or `known-peers`
     pub name: String,
-    /// How many there are
+    /// Number in use
     pub used: u64,
-    /// The most that there may be; null when only each connection has a limit
+    /// The limit; null when only each connection has one
     pub limit: Option<u64>,
 }
 
-/// Lists what the swarm uses of its limits.
+/// Lists the swarm's resource usage and limits.
 pub async fn resources(State(node): State<Node>) -> Result<Reply<ResourcesReply>, HttpError> {
     let resources = node.online()?.net.resources().into_iter();
-    let one = |Resource { name, used, limit }| ResourceReply {
+    let to_reply = |Resource { name, used, limit }| ResourceReply {
         name: name.into(),
         used,
         limit,
     };
     Ok(Reply(ResourcesReply {
-        resources: resources.map(one).collect(),
+        resources: resources.map(to_reply).collect(),
     }))
 }
 
-/// A peer to ban, or not any more.
+/// A peer to ban or unban.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct BanRequest {
-    /// Its ID.
+    /// The peer's ID.
     pub peer: String,
-    /// How long; a day unless given.
+    /// Duration of the ban; a day by default.
     #[serde(default)]
     pub seconds: Option<u64>,
 }
 
-/// The reply to it.
+/// The result of a ban or unban.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 pub struct BanReply {
     /// The peer's ID.
     pub id: String,
-    /// Whether it is banned now.
+    /// Whether the peer is now banned.
     pub banned: bool,
 }
 
@@ -108,9 +109,7 @@ fn peer(text: &str) -> Result<PeerId, HttpError> {
 fn not_saved(error: StoreError) -> HttpError {
     HttpError::new(
         error.kind(),
-        format!(
-            "the change holds only until the daemon stops, because it cannot be saved: {error}"
-        ),
+        format!("failed to save the change, so it lasts only until the daemon stops: {error}"),
     )
 }
 
@@ -121,8 +120,9 @@ pub async fn ban(
 ) -> Result<Reply<BanReply>, HttpError> {
     let peer = peer(&super::member_names::id_of(&node, &request.peer).await?)?;
     if peer == node.peer_id() {
-        return Err(HttpError::invalid("this is the node's own ID"));
+        return Err(HttpError::invalid("cannot ban the node's own ID"));
     }
+
     let seconds = request.seconds.unwrap_or(BAN_SECONDS).min(MAX_BAN_SECONDS);
     let routing = &node.online()?.routing;
     routing.ban(peer, Duration::from_secs(seconds));

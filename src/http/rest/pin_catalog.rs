@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     Json,
     cluster_pins::{self, ClusterPinsReply, PinsRequest},
+    invalid_cursor,
 };
 use crate::{
     base::{Cid, Kind, cid, time},
@@ -24,7 +25,7 @@ use crate::{
             USER,
         },
         holds::ExpiringPin,
-        replication::Pool,
+        replication::{PinState, Pool},
     },
     config::duration,
     http::{HttpError, params::Params},
@@ -32,8 +33,8 @@ use crate::{
     node::Node,
 };
 
-/// The longest life of a pin that expires: its time must be a number that JavaScript can hold.
-const MAX_LIFE: Duration = Duration::from_secs(100 * 365 * 86_400);
+/// The longest lifetime of an expiring pin: its expiry must fit in a JavaScript number.
+const MAX_PIN_TTL: Duration = Duration::from_secs(100 * 365 * 86_400);
 
 type Reply<T> = Result<axum::Json<T>, HttpError>;
 
@@ -42,13 +43,13 @@ type Reply<T> = Result<axum::Json<T>, HttpError>;
 pub(super) struct AddRequest {
     #[serde(flatten)]
     pins: PinsRequest,
-    /// Their name. An existing pin keeps its own unless one is given; an empty one removes it.
+    /// The pins' name. An existing pin keeps its own unless one is given; an empty one removes it.
     name: Option<String>,
     /// Labels to set; an empty value removes one.
     labels: Option<Labels>,
-    /// Remove them after this time, such as `30d`; without it they stay.
+    /// Remove the pins after this time, such as `30d`; by default they never expire.
     expire_in: Option<String>,
-    /// Pin for this owner, apart from users and other owners.
+    /// Pin for this owner, independently of users and other owners.
     owner: Option<String>,
     /// `cids` are `/ipns/` paths, and the pins move with their names.
     follow: Option<bool>,
@@ -72,7 +73,7 @@ pub(super) struct RemoveRequest {
 pub(super) struct UpdateRequest {
     /// The pinned root.
     from: String,
-    /// The root that takes its place.
+    /// The new root.
     to: String,
     /// The pin's owner, if it has one.
     owner: Option<String>,
@@ -100,17 +101,16 @@ pub(crate) struct ImportedPin {
 }
 
 impl ImportedPin {
+    /// Validates the pin. The pool is `None` unless `copies` is given.
     pub fn checked(&self) -> Result<(Option<Pool>, Entry), HttpError> {
-        let name = self.name.clone();
-        let labels = self.labels.clone();
-        let expires_ms = self.expires_ms;
         let entry = Entry {
-            name,
-            labels,
-            expires_ms,
+            name: self.name.clone(),
+            labels: self.labels.clone(),
+            expires_ms: self.expires_ms,
             ..Entry::new(USER, cid::parse(&self.cid)?)
         };
         entry.check().map_err(HttpError::invalid)?;
+
         let pool = PinsRequest {
             cids: Vec::new(),
             copies: self.copies,
@@ -128,17 +128,17 @@ impl ImportedPin {
 pub(crate) struct EntryReply {
     /// CID that is pinned
     pub cid: String,
-    /// Its name
+    /// The pin's name
     pub name: Option<String>,
-    /// Its labels
+    /// The pin's labels
     pub labels: Labels,
-    /// When it was made, in milliseconds since 1970
+    /// Creation time, in milliseconds since 1970
     pub created_ms: Option<u64>,
-    /// When it expires
+    /// Expiry time, in milliseconds since 1970
     pub expires_ms: Option<u64>,
-    /// The `/ipns/` path that it follows
+    /// The `/ipns/` path that the pin follows
     pub follows: Option<String>,
-    /// The job, token or other owner that has it, if no user does
+    /// The job, token or other owner of the pin; null for a user's pin
     pub owner: Option<String>,
     /// The root before an update: it stays until this one is copied, and is pinned again if this
     /// pin is removed first
@@ -162,6 +162,7 @@ impl From<Entry> for EntryReply {
             FOLLOWED => (Some(id.key), None),
             _ => (None, Some(id.owner)),
         };
+
         EntryReply {
             cid: cid.to_string(),
             name,
@@ -180,32 +181,32 @@ impl From<Entry> for EntryReply {
 pub(crate) struct ClusterPin {
     #[serde(flatten)]
     pub entry: EntryReply,
-    /// Its complete copies
+    /// Number of complete copies
     pub complete: Option<usize>,
-    /// The number of copies that the cluster keeps of it
+    /// Target number of copies
     pub target: Option<u32>,
     /// `pinned`, `under-replicated` or `unavailable`
     pub state: Option<String>,
 }
 
 impl From<ListedPin> for ClusterPin {
-    fn from(
-        ListedPin {
+    fn from(pin: ListedPin) -> Self {
+        let ListedPin {
             entry,
             complete,
             target,
-        }: ListedPin,
-    ) -> Self {
+        } = pin;
         let state = match complete {
-            0 => "unavailable",
-            _ if complete < target as usize => "under-replicated",
-            _ => "pinned",
+            0 => PinState::Unavailable,
+            _ if complete < target as usize => PinState::UnderReplicated,
+            _ => PinState::Pinned,
         };
+
         ClusterPin {
             entry: entry.into(),
             complete: Some(complete),
             target: Some(target),
-            state: Some(state.into()),
+            state: Some(state.name().into()),
         }
     }
 }
@@ -223,23 +224,25 @@ fn changed(cids: Vec<String>) -> Reply<ClusterPinsReply> {
     Ok(axum::Json(ClusterPinsReply::new(cids, None)))
 }
 
-/// A version without its hold would stay listed and lose its files.
+/// Rejects the owners of dataset and model versions: an unpinned version would stay listed but lose
+/// its files.
 fn refuse_versions(owner: &Owner) -> Result<(), HttpError> {
     let Owner::Versions(name) = owner else {
         return Ok(());
     };
     let command = name.replacen(':', " rm ", 1);
     Err(HttpError::invalid(format!(
-        "the pins of '{owner}' belong to versions; remove one with 'ipfs-kit {command}@VERSION'"
+        "the pins of '{owner}' belong to versions; remove one with `ipfs-kit {command}@VERSION`"
     )))
 }
 
+/// Validates the owner in a request; the default is the user.
 fn owner(given: Option<&str>) -> Result<&str, HttpError> {
     refuse_versions(&Owner::parse(given.unwrap_or(USER)))?;
     match given {
         Some(owner) if [USER, FOLLOWED].contains(&owner) || owner.starts_with(REQUESTS) => {
             Err(HttpError::invalid(format!(
-                "an owner is not empty, not '{FOLLOWED}', and does not begin with '{REQUESTS}'"
+                "invalid owner: it must not be empty, be '{FOLLOWED}', or begin with '{REQUESTS}'"
             )))
         }
         _ => Ok(given.unwrap_or(USER)),
@@ -270,26 +273,32 @@ pub(super) async fn add(
     let owner = owner(given.as_deref())?;
     let labels = labels.unwrap_or_default();
     let follow = follow == Some(true);
+
     if name.is_none() && labels.is_empty() && expire_in.is_none() && owner == USER && !follow {
         return cluster_pins::add(State(node), Json(pins)).await;
     }
     if follow && owner != USER {
-        return Err(HttpError::invalid("a pin that follows a name has no owner"));
-    }
-    let cluster = &node.online()?.cluster;
-    let life = expire_in.as_deref().map(duration::parse).transpose()?;
-    if life.is_some_and(|life| life.is_zero() || life > MAX_LIFE) {
         return Err(HttpError::invalid(
-            "a pin expires in more than 0 seconds and at most 100 years",
+            "a pin that follows a name cannot have an owner",
+        ));
+    }
+
+    let cluster = &node.online()?.cluster;
+    let ttl = expire_in.as_deref().map(duration::parse).transpose()?;
+    if ttl.is_some_and(|ttl| ttl.is_zero() || ttl > MAX_PIN_TTL) {
+        return Err(HttpError::invalid(
+            "invalid expiry: expected more than 0 seconds and at most 100 years",
         ));
     }
     let pool = pins.pool()?;
-    let expires_ms = life.map(|life| cluster.time_in(life));
+    let expires_ms = ttl.map(|ttl| cluster.time_in(ttl));
+
     let mut entries = Vec::new();
     for text in &pins.cids {
-        let entry = match follow {
-            true => Box::pin(node.pinning()?.following(text)).await?,
-            false => Entry::new(owner, cid::parse(text)?),
+        let entry = if follow {
+            Box::pin(node.pinning()?.following(text)).await?
+        } else {
+            Entry::new(owner, cid::parse(text)?)
         };
         entries.push(Entry {
             name: name.clone(),
@@ -305,7 +314,7 @@ pub(super) async fn add(
     };
 
     let ids = Vec::from_iter(entries.iter().map(|entry| entry.id.clone()));
-    let expiring = if life.is_none() {
+    let expiring = if ttl.is_none() {
         cluster.expiring_pins(&ids).await?
     } else {
         Vec::new()
@@ -339,12 +348,12 @@ async fn ended_expiries(
         expiring.retain(|pin| !remaining.contains(&pin.id));
     }
 
-    let note = |ExpiringPin {
-                    cid, expires_ms, ..
-                }| {
+    let note = |pin: ExpiringPin| {
         format!(
-            "the pin of {cid} was to expire at {} and now stays; --expire-in sets an expiry again",
-            time::utc(expires_ms)
+            "the pin of {} was to expire at {} and is now permanent; pass `--expire-in` to set \
+             an expiry again",
+            pin.cid,
+            time::utc(pin.expires_ms)
         )
     };
     Ok(expiring.into_iter().map(note).collect())
@@ -365,11 +374,13 @@ pub(super) async fn remove(
         .into_iter()
         .map(|text| cid::parse(text))
         .collect::<Result<_, _>>()?;
-    if request.owner.as_deref() == Some(USER)
-        || all && (request.owner.is_none() || !request.pins.cids.is_empty())
-    {
+
+    if request.owner.as_deref() == Some(USER) {
+        return Err(HttpError::invalid("invalid owner: it must not be empty"));
+    }
+    if all && (request.owner.is_none() || !request.pins.cids.is_empty()) {
         return Err(HttpError::invalid(
-            "an owner is not empty; 'all' needs one, and takes no CIDs",
+            "`all` requires an owner, and takes no CIDs",
         ));
     }
 
@@ -379,11 +390,12 @@ pub(super) async fn remove(
         && (all || !paths.is_empty() || matches!(owner, Owner::Followed | Owner::Requests(_)))
     {
         return Err(HttpError::invalid(
-            "'name' chooses among the pins of a CID; it cannot be used with 'all', followed names or pin requests",
+            "`name` chooses among the pins of a CID; it cannot be used with `all`, followed names \
+             or pin requests",
         ));
     }
 
-    // `ls` takes such an owner for a pattern. Here it would remove nothing, and seem to succeed.
+    // `ls` treats such an owner as a pattern. Here it would remove nothing, yet seem to succeed.
     if all
         && let Owner::Named(pattern) | Owner::Requests(pattern) = &owner
         && pattern.ends_with('*')
@@ -392,18 +404,14 @@ pub(super) async fn remove(
             owner: Some(format!("{owner}*")),
             ..Filter::default()
         };
-        if cluster
-            .list_pins(PinQuery {
-                filter,
-                limit: Some(1),
-                ..PinQuery::default()
-            })
-            .await?
-            .pins
-            .is_empty()
-        {
+        let query = PinQuery {
+            filter,
+            limit: Some(1),
+            ..PinQuery::default()
+        };
+        if cluster.list_pins(query).await?.pins.is_empty() {
             return Err(HttpError::invalid(format!(
-                "no pin has the owner '{owner}'; a removal takes no pattern"
+                "no pin has the owner '{owner}'; patterns cannot be used to remove pins"
             )));
         }
     }
@@ -418,6 +426,7 @@ pub(super) async fn remove(
         }
         cluster.change_catalog(Change::Remove(vec![id])).await?;
     }
+
     match &request.name {
         Some(name) => cluster.release_named(&owner, roots, name).await?,
         None if owner == Owner::User => cluster.pin_remove(roots).await?,
@@ -437,6 +446,7 @@ pub(super) async fn update(
     let owner = owner(request.owner.as_deref())?.into();
     let from = cid::parse(&request.from)?;
     let to = cid::parse(&request.to)?;
+
     node.online()?
         .cluster
         .change_catalog(Change::Update {
@@ -458,6 +468,7 @@ pub(super) async fn import(
         let (pool, entry) = pin.checked()?;
         pools.entry(pool).or_default().push(entry);
     }
+
     for (pool, entries) in pools {
         node.online()?.cluster.put_entries(entries, pool).await?;
     }
@@ -481,24 +492,22 @@ pub(super) async fn list(State(node): State<Node>, params: Params) -> Reply<Clus
         owner: params.text("owner").map(str::to_owned),
         expires_before_ms: within.map(|span| cluster.time_in(span)),
     };
+
     let is_filtered = filter != Filter::default();
     if is_filtered || limit.is_some() || params.flag("details")? == Some(true) {
         let after = params
             .text("after")
             .map(|text| HEXLOWER.decode(text.as_bytes()))
             .transpose();
-        let after = after
-            .map_err(|_| HttpError::invalid("'after' is no 'next' of an earlier page"))?
-            .map(Into::into);
-        match cluster
-            .list_pins(PinQuery {
-                filter,
-                state: cluster_pins::state(&params)?,
-                after,
-                limit,
-            })
-            .await
-        {
+        let after = after.map_err(|_| invalid_cursor())?.map(Into::into);
+        let query = PinQuery {
+            filter,
+            state: cluster_pins::state(&params)?,
+            after,
+            limit,
+        };
+
+        match cluster.list_pins(query).await {
             Ok(list) => {
                 let pins = Vec::from_iter(list.pins.into_iter().map(ClusterPin::from));
                 let cids = pins.iter().map(|pin| pin.entry.cid.clone()).collect();
@@ -509,10 +518,12 @@ pub(super) async fn list(State(node): State<Node>, params: Params) -> Reply<Clus
                     pins: Some(pins),
                 }));
             }
+            // A leader of an earlier release can still list the plain roots.
             Err(ClusterError::Outdated { .. }) if !is_filtered => {}
             Err(error) => return Err(error.into()),
         }
     }
+
     Ok(axum::Json(ClusterPinPage {
         roots: cluster_pins::list(State(node), params).await?.0,
         pins: None,

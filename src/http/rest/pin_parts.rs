@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{base::Cid, cluster::parts::PartsSummary, content::Content};
 
-/// The wait for each block with names. It may be lost itself.
+/// The time limit for each directory block, which may itself be lost.
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_PATHS: usize = 1_000;
 
@@ -32,7 +32,7 @@ pub(crate) struct PartsReply {
 pub(crate) struct PathAtRisk {
     /// Path below the root; `/` is the root itself
     pub path: String,
-    /// Complete copies of its weakest part, on members that can be reached
+    /// Complete copies of the path's least replicated part, on reachable members
     pub copies: usize,
 }
 
@@ -61,7 +61,7 @@ impl PartsReply {
             .map(|part| content.paths_in_part(root, &part.route, &part.holders));
         let found = join_all(lookups).await;
 
-        // The weakest parts come first.
+        // The least replicated parts come first, so each path keeps its lowest count.
         let mut copies_by_path = BTreeMap::new();
         for (part, paths) in summary.at_risk.iter().zip(found) {
             for path in paths {

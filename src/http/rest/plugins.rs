@@ -1,5 +1,5 @@
-//! `/api/v1/plugins`: lists, starts, stops and calls the daemon's plugins. Only the settings file
-//! says what they run.
+//! `/api/v1/plugins`: lists, starts, stops and calls the daemon's plugins. Their commands can only
+//! be set in the settings file.
 
 use axum::extract::State;
 use schemars::JsonSchema;
@@ -54,7 +54,7 @@ pub(crate) struct PluginName {
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct PluginResult {
-    /// What the method returned
+    /// The method's return value
     pub result: Value,
 }
 
@@ -97,12 +97,13 @@ async fn call(
         .iter()
         .find(|scope| scope.parse().is_ok_and(|scope| !caller.has(scope)))
     {
-        let why = format!(
+        let message = format!(
             "the plugin {} has the scope {scope}, so its callers need it too",
             request.name
         );
-        return Err(HttpError::new(Kind::Denied, why));
+        return Err(HttpError::new(Kind::Denied, message));
     }
+
     Ok(axum::Json(PluginResult {
         result: plugins(&node).call(request).await?,
     }))

@@ -1,4 +1,4 @@
-//! Founds a private cluster, and says for `doctor` who can read this node's content.
+//! Creates a private cluster, and reports to `doctor` who can read this node's content.
 
 use axum::extract::State;
 use schemars::JsonSchema;
@@ -35,6 +35,7 @@ pub(super) async fn init(
         node.online()?.cluster.check_may_init()?;
         node.online()?.cluster.raise_privacy(Privacy::Private)?;
     }
+
     cluster::init(State(node), Json(request)).await
 }
 
@@ -42,23 +43,25 @@ pub(super) fn findings(cluster: &Cluster) -> Vec<Finding> {
     let (found, advice) = match (cluster.privacy(), cluster.membership().is_some()) {
         (Privacy::Open | Privacy::Topics, false) => return Vec::new(),
         (Privacy::Private, false) => (
-            "This node is private and in no cluster, so it serves no peer. To publish what it stores, restart it with \
-             the setting cluster.private: false.",
+            "This node is private and in no cluster, so it serves no peer. To publish its content, \
+             restart it with the setting `cluster.private: false`.",
             None,
         ),
         (Privacy::Private, true) => (
-            "This node gives content and the cluster's topics to members only.",
+            "This node serves content and the cluster's topics to members only.",
             None,
         ),
         (Privacy::Topics, true) => (
-            "Only members hear the cluster's topics. Any peer that knows a CID can read its content.",
+            "Only members receive the cluster's topics. Any peer that knows a CID can read its \
+             content.",
             cluster
                 .outdated_members()
                 .first()
-                .map(|peer| format!("Upgrade {peer}, which passes the topics on.")),
+                .map(|peer| format!("Upgrade {peer}, which forwards the topics to other peers.")),
         ),
         (Privacy::Open, true) => (
-            "Any connected peer can hear the cluster's file names, CIDs and task parameters, and read the content.",
+            "Any connected peer can see the cluster's file names, CIDs and task parameters, and \
+             read the content.",
             Some(
                 "On a master, run: ipfs-kit cluster config propose cluster.private_topics true"
                     .into(),
@@ -68,7 +71,8 @@ pub(super) fn findings(cluster: &Cluster) -> Vec<Finding> {
 
     let mut findings = vec![finding("privacy", found, advice)];
     if cluster.awaits_roster() {
-        let found = "No leader has named the members since this node started, so it takes all but masters for outsiders.";
+        let found = "No leader has sent the member list since this node started, so it treats all \
+            peers except masters as outsiders.";
         findings.push(finding(
             "privacy",
             found,

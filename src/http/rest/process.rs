@@ -18,21 +18,21 @@ use super::{
 use crate::{
     http::{
         HttpError, Route, Scope,
-        serving::{Daemon, RequestStatistics, WorkerStatus},
+        serving::{AcceptorStatus, Daemon, RequestStatistics},
     },
     node::Node,
 };
 
-/// The process that has answered.
+/// The daemon's process.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Process {
-    /// Its process ID
+    /// The process ID
     pub pid: u32,
-    /// Number of the worker that has accepted this connection
+    /// Index of the acceptor that took this connection
     pub worker_id: usize,
-    /// How many workers accept connections
+    /// Number of acceptors (the setting `api.workers`)
     pub workers: usize,
-    /// Whether there are several; all run in this process
+    /// Whether there are several acceptors; all run in this process
     pub multiprocess_mode: bool,
 }
 
@@ -57,17 +57,17 @@ pub(crate) struct DaemonStatus {
     pub peers: usize,
     /// Stored blocks
     pub blocks: u64,
-    /// Their bytes
+    /// Total size of the stored blocks in bytes
     pub block_bytes: u64,
     pub requests: RequestStatistics,
-    pub workers: Vec<WorkerStatus>,
+    pub workers: Vec<AcceptorStatus>,
 }
 
-/// The workers of the API.
+/// The API's acceptors.
 #[derive(Debug, Serialize, JsonSchema)]
 struct Workers {
     process: Process,
-    workers: Vec<WorkerStatus>,
+    workers: Vec<AcceptorStatus>,
 }
 
 /// The daemon's load.
@@ -75,9 +75,9 @@ struct Workers {
 struct Performance {
     /// Seconds since the daemon's start
     uptime: u64,
-    /// Processor time since then
+    /// Processor time since the daemon's start
     cpu_seconds: f64,
-    /// Resident memory; null where the system does not tell
+    /// Resident memory; null where the system does not report it
     memory_bytes: Option<u64>,
     requests: RequestStatistics,
     workers: Concurrency,
@@ -85,7 +85,7 @@ struct Performance {
     pools: BTreeMap<&'static str, PoolStatus>,
 }
 
-/// What runs in the process.
+/// The threads and tasks of the process.
 #[derive(Debug, Serialize, JsonSchema)]
 struct Concurrency {
     /// Acceptors of the API
@@ -94,7 +94,7 @@ struct Concurrency {
     active_requests: usize,
     /// Threads that all services share
     runtime_threads: usize,
-    /// Asynchronous tasks on them
+    /// Asynchronous tasks on those threads
     runtime_tasks: usize,
 }
 
@@ -110,8 +110,8 @@ pub(super) fn rows() -> Vec<Route> {
         Route::get(
             "/workers",
             Scope::Read,
-            "List the workers of the API",
-            workers,
+            "List the API's acceptors",
+            acceptors,
         ),
         Route::get(
             "/performance",
@@ -136,9 +136,8 @@ pub(super) fn rows() -> Vec<Route> {
 }
 
 fn process(daemon: Option<&Daemon>) -> Process {
-    let (worker_id, workers) = daemon.map_or((0, 1), |daemon| {
-        (daemon.worker, daemon.serving.worker_count())
-    });
+    let worker_id = daemon.map_or(0, |daemon| daemon.acceptor);
+    let workers = daemon.map_or(1, |daemon| daemon.serving.acceptor_count());
     Process {
         pid: std::process::id(),
         worker_id,
@@ -161,6 +160,7 @@ async fn status(node: State<Node>, daemon: Daemon) -> Result<Json<DaemonStatus>,
     let online = node.online()?;
     let stored = node.repo().blocks().stat();
     let serving = daemon.serving.clone();
+
     Ok(Json(DaemonStatus {
         health: health(node.clone(), Ok(daemon)).await.0,
         uptime: serving.uptime().as_secs(),
@@ -172,14 +172,14 @@ async fn status(node: State<Node>, daemon: Daemon) -> Result<Json<DaemonStatus>,
         blocks: stored.blocks,
         block_bytes: stored.bytes,
         requests: serving.statistics(),
-        workers: serving.workers(),
+        workers: serving.acceptors(),
     }))
 }
 
-async fn workers(daemon: Daemon) -> Json<Workers> {
+async fn acceptors(daemon: Daemon) -> Json<Workers> {
     Json(Workers {
         process: process(Some(&daemon)),
-        workers: daemon.serving.workers(),
+        workers: daemon.serving.acceptors(),
     })
 }
 
@@ -191,7 +191,7 @@ async fn performance(Daemon { serving, .. }: Daemon) -> Json<Performance> {
         memory_bytes: crate::base::platform::resident_bytes(),
         requests: serving.statistics(),
         workers: Concurrency {
-            api_workers: serving.worker_count(),
+            api_workers: serving.acceptor_count(),
             active_requests: serving.in_flight(),
             runtime_threads: runtime.num_workers(),
             runtime_tasks: runtime.num_alive_tasks(),
@@ -208,6 +208,7 @@ pub(in crate::http) fn cpu_seconds() -> f64 {
 async fn shutdown(daemon: Daemon) -> Response {
     daemon.serving.readiness.stopping();
     daemon.serving.shutdown.cancel();
-    // Kubo's clients need the type even of an empty reply.
+
+    // Kubo's clients need a content type even on an empty reply.
     [(header::CONTENT_TYPE, "application/json")].into_response()
 }

@@ -18,19 +18,60 @@ pub(super) fn rows() -> Vec<Route> {
             .choice("kind", Collection::NAMES, "Datasets or models")
             .required()
     };
+
     vec![
-        of_kind(Route::get("/api/v1/registry", Scope::Read, "List the latest version of each name", list)),
-        of_kind(Route::get("/api/v1/registry/version", Scope::Read, "Show one version", get))
-            .arg("`NAME`, `NAME@NUMBER`, `NAME@ALIAS` or `NAME@ID`"),
-        of_kind(Route::get("/api/v1/registry/log", Scope::Read, "List the versions and aliases of a name", log))
-            .arg("The name"),
-        Route::post("/api/v1/registry/push", Scope::Write, "Make content the next version of a name", push)
-            .note("Fetches and holds it, and waits for its copies. A push that equals the latest version replies with that version."),
-        Route::post("/api/v1/registry/tag", Scope::Write, "Move or remove an alias", tag),
-        Route::post("/api/v1/registry/rm", Scope::Write, "Remove versions and release their files", remove),
-        of_kind(Route::get("/api/v1/registry/diff", Scope::Read, "Compare two versions", diff))
-            .text("from", "The first version").required()
-            .text("to", "The second version").required(),
+        of_kind(Route::get(
+            "/api/v1/registry",
+            Scope::Read,
+            "List the latest version of each name",
+            list,
+        )),
+        of_kind(Route::get(
+            "/api/v1/registry/version",
+            Scope::Read,
+            "Show one version",
+            get,
+        ))
+        .arg("`NAME`, `NAME@NUMBER`, `NAME@ALIAS` or `NAME@ID`"),
+        of_kind(Route::get(
+            "/api/v1/registry/log",
+            Scope::Read,
+            "List the versions and aliases of a name",
+            log,
+        ))
+        .arg("The name"),
+        Route::post(
+            "/api/v1/registry/push",
+            Scope::Write,
+            "Make content the next version of a name",
+            push,
+        )
+        .note(
+            "Fetches and holds the content, and waits for its copies. A push that equals the \
+             latest version replies with that version.",
+        ),
+        Route::post(
+            "/api/v1/registry/tag",
+            Scope::Write,
+            "Move or remove an alias",
+            tag,
+        ),
+        Route::post(
+            "/api/v1/registry/rm",
+            Scope::Write,
+            "Remove versions and release their files",
+            remove,
+        ),
+        of_kind(Route::get(
+            "/api/v1/registry/diff",
+            Scope::Read,
+            "Compare two versions",
+            diff,
+        ))
+        .text("from", "The first version")
+        .required()
+        .text("to", "The second version")
+        .required(),
     ]
 }
 
@@ -39,7 +80,7 @@ pub(super) fn rows() -> Vec<Route> {
 #[serde(deny_unknown_fields)]
 pub(crate) struct RegistryPush {
     pub kind: Collection,
-    /// CID or path of its folder or file
+    /// CID or path of the version's folder or file
     pub content: String,
     pub version: Draft,
     /// Commit the version before the cluster has its copies
@@ -92,11 +133,8 @@ async fn list(State(node): State<Node>, params: Params) -> Reply<List> {
 
 async fn get(State(node): State<Node>, params: Params) -> Reply<Version> {
     let kind = kind(&params)?;
-    Ok(axum::Json(
-        node.registry()
-            .get(kind, &Reference::parse_in(kind, params.arg("name")?)?)
-            .await?,
-    ))
+    let reference = Reference::parse_in(kind, params.arg("name")?)?;
+    Ok(axum::Json(node.registry().get(kind, &reference).await?))
 }
 
 async fn log(State(node): State<Node>, params: Params) -> Reply<Log> {
@@ -117,7 +155,7 @@ async fn diff(State(node): State<Node>, params: Params) -> Reply<Diff> {
 }
 
 async fn push(State(node): State<Node>, Json(request): Json<RegistryPush>) -> Reply<Version> {
-    let path = Box::pin(node.names().resolve_path(&request.content)).await?;
+    let path = Box::pin(node.name_service().resolve_path(&request.content)).await?;
     let root = node.registry().content_for_push()?.node_stat(&path).await?;
     if !matches!(root.kind, EntryKind::File | EntryKind::Directory) {
         return Err(HttpError::invalid(format!(
@@ -125,6 +163,7 @@ async fn push(State(node): State<Node>, Json(request): Json<RegistryPush>) -> Re
             root.cid
         )));
     }
+
     Ok(axum::Json(
         Box::pin(
             node.registry()

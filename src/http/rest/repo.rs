@@ -43,7 +43,7 @@ pub enum ImportFrom {
 pub struct ImportRequest {
     /// The source.
     pub from: ImportFrom,
-    /// The new directory for the imported files tree; absent, it becomes the root.
+    /// The new directory for the imported files tree; by default the tree replaces the root.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub files_to: Option<String>,
     /// Leaves the files tree out.
@@ -83,20 +83,22 @@ pub async fn import(
         without_files,
         keys_taken,
     } = request;
+
     let files = match files_to {
         _ if without_files => FilesImport::No,
         Some(path) => {
             let path = FilesPath::parse(&path)?;
             if path.is_root() {
                 return Err(HttpError::invalid(
-                    "name a directory below / for the imported files tree, or leave it out",
+                    "invalid destination for the files tree: name a directory below /, or omit it",
                 ));
             }
             FilesImport::Into(path)
         }
         None => FilesImport::AsRoot,
     };
-    let origin: Arc<dyn ImportSource> = match from {
+
+    let source: Arc<dyn ImportSource> = match from {
         ImportFrom::Export(dir) => {
             let export = ExportFolder::open(&absolute(dir)?)?.keys_taken(keys_taken);
             let lines = node
@@ -115,20 +117,22 @@ pub async fn import(
         ImportFrom::KuboApi(url) => {
             let kubo = KuboApi::connect(&url)?;
             let found = kubo.id().await?;
-            // Kubo has the same identity as this node when that was imported from it.
+            // The peer ID alone does not tell: this node's identity may have been imported from
+            // Kubo.
             if found.id == node.peer_id().to_string()
                 && found.agent_version == config::agent_version()
             {
                 return Err(HttpError::invalid(format!(
-                    "{url} is this node's own API; name the address of Kubo's"
+                    "{url} is this node's own API; pass the address of Kubo's API"
                 )));
             }
             Arc::new(kubo)
         }
     };
+
     let events = node
         .content()
-        .import_repo(origin, files)
+        .import_repo(source, files)
         .map(|event| event.map_err(HttpError::from));
     reply::lines(params.trailers, events).await
 }

@@ -33,18 +33,18 @@ pub(super) fn rows() -> Vec<Route> {
         Route::post("/api/v1/samples/read", Scope::Read, "Read many files", read)
             .duration("timeout", "Time limit for each missing block")
             .bytes("text/plain")
-            .note("The reply has their bytes one after another; the list has their sizes."),
+            .note("The reply concatenates the files; split it by the sizes in the listing."),
     ]
 }
 
-/// Some files, as columns of equal length.
+/// A page of files, as columns of equal length.
 #[derive(Serialize, JsonSchema)]
 struct SamplePage {
-    /// Their CIDs
+    /// The files' CIDs
     cids: Vec<String>,
-    /// Their bytes
+    /// The files' sizes in bytes
     sizes: Vec<u64>,
-    /// Their paths below the folder
+    /// The files' paths below the folder
     paths: Vec<String>,
     /// Not a column: the paths of symbolic links and other entries that are not files
     left_out: Vec<String>,
@@ -54,9 +54,9 @@ struct SamplePage {
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct SampleRequest {
-    /// CID of their folder, whose providers are asked for missing blocks
+    /// CID of the folder, whose providers are asked for missing blocks
     root: String,
-    /// Their CIDs
+    /// The files' CIDs
     cids: Vec<String>,
 }
 
@@ -70,6 +70,7 @@ async fn list(State(node): State<Node>, params: Params) -> Result<Response, Http
             root.cid
         )));
     }
+
     let line = |entries: Vec<LsEntry>| {
         let (files, others): (Vec<_>, Vec<_>) = entries
             .into_iter()
@@ -98,6 +99,7 @@ async fn read(
         .iter()
         .map(|text| cid::parse(text))
         .collect::<Result<_, _>>()?;
+
     let bytes = rpc::content(&node, &params)?.cat_many(cid::parse(&request.root)?, files);
     reply::stream(
         StreamType::Bytes,

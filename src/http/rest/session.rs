@@ -1,5 +1,5 @@
-//! `/api/v1/session`: what a client needs to know before it offers anything: its permissions, and
-//! the node's services.
+//! `/api/v1/session`: the caller's permissions and the node's services, from which a client decides
+//! what to offer.
 
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
@@ -26,11 +26,11 @@ pub(super) fn rows() -> Vec<Route> {
 /// The caller of a request.
 #[derive(Serialize, JsonSchema)]
 struct Session {
-    /// Name of its token; null if it has sent none
+    /// Name of the caller's token; null without one
     token: Option<String>,
-    /// Its permissions, with those that `admin` includes
+    /// The caller's permissions, including those that `admin` implies
     scopes: Vec<Scope>,
-    /// When its token expires, in milliseconds since 1970; null for never
+    /// When the token expires, in milliseconds since 1970; null for never
     expires_ms: Option<u64>,
     /// This node's role: `master`, `worker` or `leecher`; null outside a cluster
     role: Option<String>,
@@ -50,6 +50,7 @@ async fn session(State(node): State<Node>, caller: Caller) -> Json<Session> {
     let has = |scope: &Scope| {
         grant.is_none_or(|own| own.scopes.contains(scope) || own.scopes.contains(&Scope::Admin))
     };
+
     Json(Session {
         token: grant.map(|grant| grant.name.clone()),
         scopes: Scope::ALL.into_iter().filter(has).collect(),

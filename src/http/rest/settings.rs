@@ -38,14 +38,14 @@ struct DaemonSettings {
 /// A setting of a daemon.
 #[derive(Serialize, JsonSchema)]
 struct DaemonSetting {
-    /// Its name
+    /// The setting's name
     key: &'static str,
-    /// Its value, as `config get` prints it
+    /// The setting's value, as `config get` prints it
     value: String,
     /// `default`, a file and line, an environment variable, an option or a revision of the
     /// cluster's settings
     origin: String,
-    /// Its description
+    /// The setting's description
     about: &'static str,
     /// Unit of its value in `cluster/config`: `bytes`, `ms`, `flag` or `number`; null if a cluster
     /// cannot set it
@@ -53,9 +53,10 @@ struct DaemonSetting {
 }
 
 fn unit(key: &Key) -> Option<&'static str> {
-    cluster_keys()
-        .iter()
-        .find(|shared| shared.name == key.name)?;
+    if !cluster_keys().iter().any(|shared| shared.name == key.name) {
+        return None;
+    }
+
     Some(match key.shape.value(0)? {
         Value::Bytes(_) => "bytes",
         Value::Time(_) => "ms",
@@ -68,6 +69,7 @@ async fn list(State(node): State<Node>, daemon: Daemon) -> Result<Json<DaemonSet
     let settings = &daemon.serving.settings;
     // Options such as `--api` change the configuration after it was made from the settings.
     let before_options = settings.config(node.repo().dir())?;
+
     let setting = |key: &Key| {
         let value = settings.value(key, node.config());
         let is_overridden = value != settings.value(key, &before_options);
@@ -84,6 +86,7 @@ async fn list(State(node): State<Node>, daemon: Daemon) -> Result<Json<DaemonSet
             unit: unit(key),
         }
     };
+
     let file = settings
         .file
         .as_ref()

@@ -16,8 +16,8 @@ use crate::{
 };
 
 const HOUR_SECONDS: u64 = 3600;
-const DEFAULT_SECONDS: u64 = 24 * HOUR_SECONDS;
-const MAX_SECONDS: u64 = 30 * DEFAULT_SECONDS;
+const DEFAULT_TTL_SECONDS: u64 = 24 * HOUR_SECONDS;
+const MAX_TTL_SECONDS: u64 = 30 * DEFAULT_TTL_SECONDS;
 
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
@@ -46,13 +46,14 @@ pub(crate) struct ShareRequest {
 /// A link to content.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct SharedLink {
-    /// CID of what the link opens, with everything below it
+    /// CID of the shared content; the link covers everything below it
     pub cid: String,
-    /// Its path, at the gateway of any member
+    /// The link's path, valid at the gateway of any member
     pub path: String,
-    /// Its URL at this node's gateway, as programs on that machine reach it; null without a gateway
+    /// The link's URL at this node's gateway, as programs on that machine reach it; null without a
+    /// gateway
     pub url: Option<String>,
-    /// When it expires, in milliseconds since 1970; null if the content is public
+    /// When the link expires, in milliseconds since 1970; null if the content is public
     pub expires_ms: Option<u64>,
 }
 
@@ -66,13 +67,13 @@ async fn share(
         (true, ttl) => Some(expiry(&caller, ttl)?),
         (false, None) => None,
         (false, Some(_)) => {
-            let why = "this node's content is public, so a link cannot expire; leave out the lifetime, or see the \
-                       cluster's setting cluster.private";
-            return Err(HttpError::new(Kind::Conflict, why));
+            let message = "this node's content is public, so a link cannot expire; omit the \
+                lifetime, or see the cluster setting `cluster.private`";
+            return Err(HttpError::new(Kind::Conflict, message));
         }
     };
 
-    // Reading the block shows that the link leads somewhere.
+    // Reading the block verifies that the content exists.
     let shared: DagPath = request.path.parse()?;
     let stat = rpc::content(&node, &params)?.node_stat(&shared).await?;
     let cid = stat.cid;
@@ -98,18 +99,17 @@ async fn share(
     }))
 }
 
-/// A link outlasts the revocation of the caller's token, but not its expiry.
+/// The expiry of a new link, in Unix milliseconds. A link outlasts the revocation of the caller's
+/// token, but not its expiry.
 fn expiry(caller: &Caller, ttl: Option<NonZeroU64>) -> Result<u64, HttpError> {
     let may_write = caller.has(Scope::Write);
-    let seconds = ttl.map_or(
-        if may_write {
-            DEFAULT_SECONDS
-        } else {
-            HOUR_SECONDS
-        },
-        NonZeroU64::get,
-    );
-    if seconds > MAX_SECONDS {
+    let seconds = match ttl {
+        Some(ttl) => ttl.get(),
+        None if may_write => DEFAULT_TTL_SECONDS,
+        None => HOUR_SECONDS,
+    };
+
+    if seconds > MAX_TTL_SECONDS {
         return Err(HttpError::invalid("a link lasts 30 days at most"));
     }
     if seconds > HOUR_SECONDS && !may_write {
@@ -119,9 +119,9 @@ fn expiry(caller: &Caller, ttl: Option<NonZeroU64>) -> Result<u64, HttpError> {
         ));
     }
 
-    let of_token = caller
+    let token_expiry = caller
         .grant()
         .and_then(|grant| grant.expires_ms)
         .unwrap_or(u64::MAX);
-    Ok(of_token.min(time::unix_ms() + seconds * 1000))
+    Ok(token_expiry.min(time::unix_ms() + seconds * 1000))
 }

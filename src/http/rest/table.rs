@@ -49,51 +49,142 @@ pub(in crate::http) const GROUPS: &[Group] = &[
 
 fn node() -> Vec<Route> {
     vec![
-        Route::get("/api/v1/stat", Read, "Show the type and size of a block", content::stat)
-            .arg("A CID or path")
-            .text("cid-base", "Multibase of the CID in the reply")
-            .flag("offline", "Use only blocks in the repo")
-            .duration("timeout", "Time limit for each missing block")
-            .note("As `stat`."),
-        Route::get("/api/v1/waits", Read, "List the blocks that the node waits for", waits::waits)
-            .text(waits::REQUEST, "Only the waits of requests with this name")
-            .note("The longest wait first, 100 at most; `peers` counts the connected peers."),
-        Route::get("/api/v1/doctor", Read, "Check how well the node is connected", doctor::doctor).note("As `doctor`."),
-        Route::get("/api/v1/swarm/resources", Read, "Show connections, streams and their limits", peers::resources)
-            .note("As `swarm resources`."),
-        Route::get("/api/v1/peers/scores", Read, "List all observed peers, the best first", peers::scores),
+        Route::get(
+            "/api/v1/stat",
+            Read,
+            "Show the type and size of a block",
+            content::stat,
+        )
+        .arg("A CID or path")
+        .text("cid-base", "Multibase of the CID in the reply")
+        .flag("offline", "Use only blocks in the repo")
+        .duration("timeout", "Time limit for each missing block")
+        .note("As `stat`."),
+        Route::get(
+            "/api/v1/waits",
+            Read,
+            "List the blocks that the node waits for",
+            waits::waits,
+        )
+        .text(waits::REQUEST, "Only the waits of requests with this name")
+        .note("The longest wait first, 100 at most; `peers` counts the connected peers."),
+        Route::get(
+            "/api/v1/doctor",
+            Read,
+            "Check how well the node is connected",
+            doctor::doctor,
+        )
+        .note("As `doctor`."),
+        Route::get(
+            "/api/v1/swarm/resources",
+            Read,
+            "Show connections, streams and their limits",
+            peers::resources,
+        )
+        .note("As `swarm resources`."),
+        Route::get(
+            "/api/v1/peers/scores",
+            Read,
+            "List all observed peers, the best first",
+            peers::scores,
+        ),
         Route::post("/api/v1/peers/ban", Admin, "Ban a peer", peers::ban),
-        Route::post("/api/v1/peers/unban", Admin, "End a ban", peers::unban).note("`seconds` is ignored."),
-        Route::post("/api/v1/repo/export", Admin, "Export the repo", repo::export)
-            .note("Every block, the pins and the root of the files tree, as frames.")
-            .bytes("text/plain"),
-        Route::post("/api/v1/repo/export/state", Admin, "Export the repo's other data", repo::export_state)
-            .note("Metadata, datasets, models, pin requests and names: the file `state.bin` of an export.")
-            .bytes("text/plain"),
-        Route::post("/api/v1/repo/import", Admin, "Import another repo", repo::import)
-            .note(r#"`from` is `{"export": FOLDER}`, `{"kubo_folder": FOLDER}` or `{"kubo_api": URL}`."#)
-            .lines::<ImportEvent>(),
+        Route::post("/api/v1/peers/unban", Admin, "End a ban", peers::unban)
+            .note("`seconds` is ignored."),
+        Route::post(
+            "/api/v1/repo/export",
+            Admin,
+            "Export the repo",
+            repo::export,
+        )
+        .note("Every block, the pins and the root of the files tree, as frames.")
+        .bytes("text/plain"),
+        Route::post(
+            "/api/v1/repo/export/state",
+            Admin,
+            "Export the repo's other data",
+            repo::export_state,
+        )
+        .note(
+            "Metadata, datasets, models, pin requests and names: the file `state.bin` of an \
+             export.",
+        )
+        .bytes("text/plain"),
+        Route::post(
+            "/api/v1/repo/import",
+            Admin,
+            "Import another repo",
+            repo::import,
+        )
+        .note(
+            r#"`from` is `{"export": FOLDER}`, `{"kubo_folder": FOLDER}` or `{"kubo_api": URL}`."#,
+        )
+        .lines::<ImportEvent>(),
     ]
 }
 
 fn cluster() -> Vec<Route> {
     vec![
-        Route::post("/api/v1/cluster/init", Admin, "Create a cluster with this node as its master", privacy::init),
-        Route::get("/api/v1/cluster/status", Read, "Show the cluster", super::member_names::status)
-            .note("As `cluster status`."),
-        Route::get("/api/v1/cluster/names", Read, "List the members' names and labels", super::member_names::names),
-        Route::get("/api/v1/cluster/peers", Read, "List masters and workers", super::member_names::peers)
-            .note("As `members` of `cluster status`."),
-        Route::get("/api/v1/cluster/resources", Read, "Show load, memory and disk space", cluster::resources)
-            .note("Of masters and workers, as `cluster resources`."),
-        Route::get("/api/v1/cluster/alerts", Read, "List open alerts", cluster::alerts).note("As `cluster alerts`."),
-        Route::get("/api/v1/cluster/alerts/events", Read, "Follow alerts", cluster::alert_events)
-            .note("`opened` (at first for all open ones) and `closed` have an alert, `no-leader` among them.")
-            .note("`checked` follows each check, about once a second; its `open` counts the alerts.")
-            .lines::<Value>()
-            .endless(),
-        Route::get("/api/v1/cluster/backup", Admin, "Download a backup, with the cluster's key", members::backup)
-            .bytes("text/plain"),
+        Route::post(
+            "/api/v1/cluster/init",
+            Admin,
+            "Create a cluster with this node as its master",
+            privacy::init,
+        ),
+        Route::get(
+            "/api/v1/cluster/status",
+            Read,
+            "Show the cluster",
+            super::member_names::status,
+        )
+        .note("As `cluster status`."),
+        Route::get(
+            "/api/v1/cluster/names",
+            Read,
+            "List the members' names and labels",
+            super::member_names::names,
+        ),
+        Route::get(
+            "/api/v1/cluster/peers",
+            Read,
+            "List masters and workers",
+            super::member_names::peers,
+        )
+        .note("As `members` of `cluster status`."),
+        Route::get(
+            "/api/v1/cluster/resources",
+            Read,
+            "Show load, memory and disk space",
+            cluster::resources,
+        )
+        .note("Of masters and workers, as `cluster resources`."),
+        Route::get(
+            "/api/v1/cluster/alerts",
+            Read,
+            "List open alerts",
+            cluster::alerts,
+        )
+        .note("As `cluster alerts`."),
+        Route::get(
+            "/api/v1/cluster/alerts/events",
+            Read,
+            "Follow alerts",
+            cluster::alert_events,
+        )
+        .note(
+            "`opened` and `closed` carry an alert, which may be `no-leader`. The stream starts \
+             with `opened` for all open alerts.",
+        )
+        .note("`checked` follows each check, about once a second; its `open` counts the alerts.")
+        .lines::<Value>()
+        .endless(),
+        Route::get(
+            "/api/v1/cluster/backup",
+            Admin,
+            "Download a backup, with the cluster's key",
+            members::backup,
+        )
+        .bytes("text/plain"),
     ]
 }
 
@@ -128,7 +219,7 @@ fn members() -> Vec<Route> {
         Route::post(
             "/api/v1/cluster/undrain",
             Admin,
-            "End the draining of a member",
+            "Stop draining a member",
             members::undrain,
         ),
         Route::post(
@@ -162,74 +253,204 @@ fn members() -> Vec<Route> {
 
 fn cluster_settings() -> Vec<Route> {
     vec![
-        Route::get("/api/v1/cluster/config", Admin, "Show the cluster's settings", cluster_config::settings)
-            .note("As `cluster config show`.")
-            .unaudited(),
-        Route::post("/api/v1/cluster/config", Admin, "Change a setting", cluster_config::set)
-            .note(r#"`value` is a text as on the command line, such as `"30m"`."#)
-            .note("Replies give durations of members' settings in milliseconds; append `ms` to send them back."),
-        Route::get("/api/v1/cluster/config/history", Admin, "List the latest changes", cluster_config::history)
-            .note("As `cluster config history`.")
-            .unaudited(),
-        Route::post("/api/v1/cluster/config/rollback", Admin, "Restore a revision", cluster_config::rollback),
-        Route::post("/api/v1/cluster/config/propose", Admin, "Propose a value", cluster_config::propose)
-            .note("As `cluster config propose`."),
-        Route::post("/api/v1/cluster/config/vote", Admin, "Vote on a proposal", cluster_config::vote),
+        Route::get(
+            "/api/v1/cluster/config",
+            Admin,
+            "Show the cluster's settings",
+            cluster_config::settings,
+        )
+        .note("As `cluster config show`.")
+        .unaudited(),
+        Route::post(
+            "/api/v1/cluster/config",
+            Admin,
+            "Change a setting",
+            cluster_config::set,
+        )
+        .note(r#"`value` is a text as on the command line, such as `"30m"`."#)
+        .note(
+            "Replies give durations of members' settings in milliseconds; append `ms` to send \
+             them back.",
+        ),
+        Route::get(
+            "/api/v1/cluster/config/history",
+            Admin,
+            "List the latest changes",
+            cluster_config::history,
+        )
+        .note("As `cluster config history`.")
+        .unaudited(),
+        Route::post(
+            "/api/v1/cluster/config/rollback",
+            Admin,
+            "Restore a revision",
+            cluster_config::rollback,
+        ),
+        Route::post(
+            "/api/v1/cluster/config/propose",
+            Admin,
+            "Propose a value",
+            cluster_config::propose,
+        )
+        .note("As `cluster config propose`."),
+        Route::post(
+            "/api/v1/cluster/config/vote",
+            Admin,
+            "Vote on a proposal",
+            cluster_config::vote,
+        ),
     ]
 }
 
 fn tasks() -> Vec<Route> {
     // A token that submits tasks can follow them.
     let of_task = |route: Route| route.or(Tasks).text("id", "The task's ID").required();
+
     vec![
         Route::post("/api/v1/tasks", Tasks, "Submit a task", task_scopes::submit)
-            .note("Replies once a master has accepted it; with `wait_ms` at its end, or as it is by then.")
-            .note("`timeout_ms` is a minute by default, and also sets the deadline, which is 1 to 24 hours.")
+            .note(
+                "Replies once a master has accepted the task; with `wait_ms`, when it ends or \
+                 that time has passed.",
+            )
+            .note(
+                "`timeout_ms` is a minute by default, and also sets the deadline, which is 1 to \
+                 24 hours.",
+            )
             .note("Most kinds need the scope `read` too, and `pin` needs `write`.")
             .note("`priority` is 0 to 255.")
-            .note("With `direct`, a kind that no member runs gives an error that names the known kinds."),
-        Route::post("/api/v1/tasks/batch", Tasks, "Submit up to 1,000 tasks", task_batches::submit)
-            .note("Each is accepted or refused on its own, so check `accepted`. They run in any order.")
-            .note("A malformed CID, or a task for which the token lacks a scope, fails the request and submits none."),
-        Route::post("/api/v1/tasks/run", Tasks, "Run a task on this node, without a cluster", task_scopes::run)
-            .note("Uses `kind`, `input` and `params` only. Replies at its end; the result is kept for ten minutes."),
-        Route::post("/api/v1/jobs", Tasks, "Run a job, which ends with the request", jobs::run_as)
-            .text("owner", "32 hex digits; a file `owner-DIGITS` in the repo lets one job run programs on this node")
-            .note("`progress` comes twice a second: `stage` from 1, its input `over`, `tasks`, `ended`,")
-            .note("`seconds_left`, and `waiting` (why a task waits, or null). `done` has the keys of `job run`.")
-            .lines::<jobs::JobEvent>(),
+            .note(
+                "With `direct`, a kind that no member runs gives an error that lists the known \
+                 kinds.",
+            ),
+        Route::post(
+            "/api/v1/tasks/batch",
+            Tasks,
+            "Submit up to 1,000 tasks",
+            task_batches::submit,
+        )
+        .note(
+            "Each is accepted or refused on its own, so check `accepted`. They run in any \
+             order.",
+        )
+        .note(
+            "A malformed CID, or a task for which the token lacks a scope, fails the request \
+             and submits none.",
+        ),
+        Route::post(
+            "/api/v1/tasks/run",
+            Tasks,
+            "Run a task on this node, without a cluster",
+            task_scopes::run,
+        )
+        .note(
+            "Uses `kind`, `input` and `params` only. Replies when the task ends; the result \
+             is kept for ten minutes.",
+        ),
+        Route::post(
+            "/api/v1/jobs",
+            Tasks,
+            "Run a job, which ends with the request",
+            jobs::run_as,
+        )
+        .text(
+            "owner",
+            "32 hex digits; a file `owner-DIGITS` in the repo lets one job run programs on \
+             this node",
+        )
+        .note(
+            "`progress` comes twice a second: `stage` from 1, its input `over`, `tasks`, \
+             `ended`, `seconds_left`, and `waiting` (why a task waits, or null).",
+        )
+        .note("`done` has the keys of `job run`.")
+        .lines::<jobs::JobEvent>(),
         Route::get("/api/v1/tasks", Read, "List tasks", tasks::page)
             .or(Tasks)
-            .text("state", "A state, or `all`; by default those that have not ended. `running` includes `assigned`")
+            .text(
+                "state",
+                "A state, or `all`; by default those that have not ended. `running` includes \
+                 `assigned`",
+            )
             .text("after", "`next` of the previous page")
-            .note("A page has tasks of one state, in the order of acceptance. The last is empty and has no `next`."),
-        of_task(Route::get("/api/v1/tasks/status", Read, "Show a task as the masters have it", tasks::status))
-            .number("after", "A `changed_index`")
-            .number("wait_ms", "How long to wait for a change since `after`")
-            .note("Without a leader the state may be an older one. `waiting` says why the task is not done."),
-        of_task(Route::get("/api/v1/tasks/wait", Read, "Wait for a task's end", tasks::wait))
-            .duration("timeout", "Time limit; a minute by default")
-            .note("`kind`, `input` and `attempts` are null."),
-        of_task(Route::get("/api/v1/tasks/result", Read, "Read a task's result, if a file", task_scopes::result))
-            .duration("timeout", "Time limit; a minute by default")
-            .bytes("text/plain"),
-        of_task(Route::get("/api/v1/tasks/output", Read, "Read the last attempt's log", task_scopes::output))
-            .number("offset", "`next` of the previous reply")
-            .text("attempt", "`attempt` of the previous reply")
-            .number("wait_ms", "How long to wait for more")
-            .note("After a gap, the reply's `offset` is greater than the request's. `printed` counts all bytes."),
-        of_task(Route::get("/api/v1/tasks/explain", Read, "Explain why a task runs where it does", tasks::explain))
-            .note("As `task explain`."),
-        Route::post("/api/v1/tasks/cancel", Tasks, "Cancel a task", tasks::cancel),
-        Route::post("/api/v1/tasks/retry", Tasks, "Submit the work of an ended task as a new task", task_scopes::retry)
-            .duration("timeout", "A longer deadline than it had"),
+            .note(
+                "A page has tasks of one state, in the order of acceptance. The last is empty \
+                 and has no `next`.",
+            ),
+        of_task(Route::get(
+            "/api/v1/tasks/status",
+            Read,
+            "Show a task as the masters have it",
+            tasks::status,
+        ))
+        .number("after", "A `changed_index`")
+        .number("wait_ms", "How long to wait for a change since `after`")
+        .note(
+            "Without a leader the state may be stale. `waiting` says why the task is not \
+             done.",
+        ),
+        of_task(Route::get(
+            "/api/v1/tasks/wait",
+            Read,
+            "Wait for a task's end",
+            tasks::wait,
+        ))
+        .duration("timeout", "Time limit; a minute by default")
+        .note("`kind`, `input` and `attempts` are null."),
+        of_task(Route::get(
+            "/api/v1/tasks/result",
+            Read,
+            "Read a task's result, if a file",
+            task_scopes::result,
+        ))
+        .duration("timeout", "Time limit; a minute by default")
+        .bytes("text/plain"),
+        of_task(Route::get(
+            "/api/v1/tasks/output",
+            Read,
+            "Read the last attempt's log",
+            task_scopes::output,
+        ))
+        .number("offset", "`next` of the previous reply")
+        .text("attempt", "`attempt` of the previous reply")
+        .number("wait_ms", "How long to wait for more")
+        .note(
+            "After a gap, the reply's `offset` is greater than the request's. `printed` \
+             counts all bytes.",
+        ),
+        of_task(Route::get(
+            "/api/v1/tasks/explain",
+            Read,
+            "Explain why a task runs where it does",
+            tasks::explain,
+        ))
+        .note("As `task explain`."),
+        Route::post(
+            "/api/v1/tasks/cancel",
+            Tasks,
+            "Cancel a task",
+            tasks::cancel,
+        ),
+        Route::post(
+            "/api/v1/tasks/retry",
+            Tasks,
+            "Submit the work of an ended task as a new task",
+            task_scopes::retry,
+        )
+        .duration("timeout", "A longer deadline than the original task's"),
     ]
 }
 
 fn monitoring() -> Vec<Route> {
     vec![
-        Route::get("/health", Read, "Check that the node serves", super::process::health)
-            .note(r#"A caller without this scope, or without a token, gets 200 and `{"status":"ok"}` only."#)
-            .liveness(),
+        Route::get(
+            "/health",
+            Read,
+            "Check that the node serves",
+            super::process::health,
+        )
+        .note(
+            "A caller without this scope, or without a token, gets 200 and \
+             `{\"status\":\"ok\"}` only.",
+        )
+        .liveness(),
     ]
 }

@@ -20,7 +20,7 @@ use crate::{
     node::Node,
 };
 
-/// The most tasks of one request.
+/// The maximum number of tasks in one request.
 pub(crate) const MAX_TASKS: usize = 1_000;
 
 /// Tasks to submit together.
@@ -29,12 +29,12 @@ pub(crate) const MAX_TASKS: usize = 1_000;
 pub(crate) struct BatchOrder {
     /// 1 to 1,000 tasks.
     pub tasks: Vec<BatchTask>,
-    /// Sends them to a master instead of publishing them.
+    /// Sends the tasks to a master instead of publishing them.
     pub direct: bool,
-    /// Time limit for their acceptance, in milliseconds; it also sets their deadline, which is 1 to
+    /// Time limit for accepting the tasks, in milliseconds; also sets their deadline, which is 1 to
     /// 24 hours.
     pub timeout_ms: Option<u64>,
-    /// How long the reply waits for their ends, in milliseconds, at most 20,000.
+    /// How long the reply waits for the tasks to end, in milliseconds, at most 20,000.
     pub wait_ms: Option<u64>,
     /// Adds each task's receipt to the reply.
     pub receipts: bool,
@@ -52,18 +52,18 @@ pub(crate) struct BatchTask {
     /// Parameters of the task.
     #[serde(default)]
     pub params: BTreeMap<String, String>,
-    /// Each step brings the task ten turns forward in the queue.
+    /// Each priority level moves the task ten turns forward in the queue.
     #[serde(default)]
     pub priority: u8,
 }
 
-/// What became of the tasks of a batch.
+/// The result of submitting a batch.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct BatchReply {
     /// How many tasks were accepted
     pub accepted: usize,
-    /// The tasks in the given order; the `state` of the others is `refused`, or `unknown` if no
-    /// master has answered
+    /// The tasks in the given order. One that was not accepted has the `state` `refused`, or
+    /// `unknown` if no master has answered
     pub tasks: Vec<BatchEntry>,
 }
 
@@ -73,12 +73,22 @@ pub(crate) struct BatchEntry {
     /// The task.
     #[serde(flatten)]
     pub task: TaskReply,
-    /// The kind of its `error`, such as `denied` or `busy`; null if it was accepted
+    /// The kind of `error`, such as `denied` or `busy`; null if the task was accepted
     #[schemars(with = "Option<String>")]
     pub error_kind: Option<Kind>,
-    /// Its latest receipt, which can be verified without the rest of the batch, as CBOR in base64;
-    /// only on request
+    /// The task's latest receipt, which can be verified without the rest of the batch, as CBOR in
+    /// base64; only on request
     pub receipt: Option<String>,
+}
+
+/// The `state` of a batch entry for which no master has answered.
+const UNKNOWN_STATE: &str = "unknown";
+
+impl BatchEntry {
+    /// Whether no master has answered, so that the task may or may not have been accepted.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        self.task.state == UNKNOWN_STATE
+    }
 }
 
 pub(super) async fn submit(
@@ -89,16 +99,16 @@ pub(super) async fn submit(
     let count = order.tasks.len();
     if !(1..=MAX_TASKS).contains(&count) {
         return Err(HttpError::invalid(format!(
-            "a batch has 1 to {MAX_TASKS} tasks, not {count}"
+            "invalid batch: expected 1 to {MAX_TASKS} tasks, got {count}"
         )));
     }
 
     let mut new = Vec::with_capacity(count);
     for (at, task) in order.tasks.iter().enumerate() {
-        let named = |error: HttpError| {
+        let with_position = |error: HttpError| {
             HttpError::new(error.kind, format!("task {} of the batch: {error}", at + 1))
         };
-        new.push(checked(&caller, task).map_err(named)?);
+        new.push(validate(&caller, task).map_err(with_position)?);
     }
 
     let options = BatchOptions {
@@ -129,7 +139,7 @@ pub(super) async fn submit(
     Ok(axum::Json(reply))
 }
 
-fn checked(caller: &Caller, task: &BatchTask) -> Result<NewTask, HttpError> {
+fn validate(caller: &Caller, task: &BatchTask) -> Result<NewTask, HttpError> {
     caller.check_start(&Work::of_task(
         &task.kind,
         task.input.is_some(),
@@ -166,8 +176,9 @@ fn failed_entry(id: TaskId, error: &ClusterError) -> BatchEntry {
             kind: Kind::Invalid | Kind::Denied | Kind::Conflict | Kind::Busy,
             ..
         } => "refused",
-        _ => "unknown",
+        _ => UNKNOWN_STATE,
     };
+
     let task = TaskReply {
         id: id.to_string(),
         state: state.into(),

@@ -20,7 +20,7 @@ pub(super) async fn submit(
     caller: Caller,
     order: Json<TaskOrder>,
 ) -> Reply<TaskReply> {
-    caller.check_start(&ordered(&order.0))?;
+    caller.check_start(&work_of_order(&order.0))?;
     tasks::submit(node, order).await
 }
 
@@ -29,7 +29,7 @@ pub(super) async fn run(
     caller: Caller,
     order: Json<TaskOrder>,
 ) -> Reply<TaskReply> {
-    caller.check_start(&ordered(&order.0))?;
+    caller.check_start(&work_of_order(&order.0))?;
     tasks::run(node, order).await
 }
 
@@ -44,7 +44,7 @@ pub(super) async fn retry(
         .cluster
         .task(tasks::parse_id(&request.0.id)?)
         .await?;
-    caller.check_start(&specified(&task.spec))?;
+    caller.check_start(&work_of_spec(&task.spec))?;
     tasks::retry(node, params, request).await
 }
 
@@ -67,19 +67,19 @@ pub(super) async fn output(
 }
 
 async fn check_results(node: &Node, caller: &Caller, params: &Params) -> Result<(), HttpError> {
-    // Saves a call to a master.
+    // The scope `read` covers every task, which saves a call to a master.
     if caller.has(Scope::Read) {
         return Ok(());
     }
 
     let task = node.online()?.cluster.task(tasks::id(params)?).await?;
-    caller.check_results(&specified(&task.spec))
+    caller.check_results(&work_of_spec(&task.spec))
 }
 
-fn ordered(order: &TaskOrder) -> Work<'_> {
+fn work_of_order(order: &TaskOrder) -> Work<'_> {
     Work::of_task(&order.kind, order.input.is_some(), &order.params)
 }
 
-fn specified(spec: &TaskSpec) -> Work<'_> {
+fn work_of_spec(spec: &TaskSpec) -> Work<'_> {
     Work::of_task(&spec.kind, spec.input.is_some(), &spec.params)
 }

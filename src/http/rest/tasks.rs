@@ -7,7 +7,7 @@ use futures::TryStreamExt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::Json;
+use super::{Json, invalid_cursor};
 use crate::{
     base::{HasKind, Kind, Role, cid},
     cluster::{
@@ -47,8 +47,7 @@ pub struct TaskRequest {
     pub timeout_ms: Option<u64>,
 }
 
-/// The request body of `POST /api/v1/tasks` with everything that it may say; [`TaskRequest`] is a
-/// part of it.
+/// The request body of `POST /api/v1/tasks` with all its fields; a superset of [`TaskRequest`].
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 #[non_exhaustive]
@@ -63,8 +62,8 @@ pub struct TaskOrder {
     pub direct: bool,
     /// Time limit for the receipt, in milliseconds.
     pub timeout_ms: Option<u64>,
-    /// Each step brings the task ten turns forward in the queue. Older nodes know only 0, which is
-    /// left out.
+    /// Each priority level moves the task ten turns forward in the queue. Older nodes know only 0,
+    /// which is omitted.
     #[serde(skip_serializing_if = "is_zero")]
     pub priority: u8,
     /// How long the reply waits for the task's end, in milliseconds, at most 20,000. Implies
@@ -89,23 +88,23 @@ pub struct TaskReply {
     pub kind: Option<String>,
     /// CID of the input
     pub input: Option<String>,
-    /// Peer ID of the worker that runs it or ran it last
+    /// Peer ID of the task's current or last worker
     pub worker: Option<String>,
     /// CID of the result
     pub result: Option<String>,
-    /// Why it failed
+    /// Why the task failed
     pub error: Option<String>,
-    /// How often it was assigned to a worker
+    /// How many times the task was assigned to a worker
     pub attempts: Option<u32>,
     /// Fencing token of the last attempt, `EPOCH.INDEX`; that of a later attempt is greater
     pub fence: Option<String>,
-    /// Raft log index at which it was accepted
+    /// Raft log index at which the task was accepted
     pub accepted_index: Option<u64>,
-    /// Peer ID of the master that signed the receipt of its acceptance
+    /// Peer ID of the master that signed the acceptance receipt
     pub accepted_by: Option<String>,
-    /// Raft log index of its outcome
+    /// Raft log index of the task's outcome
     pub outcome_index: Option<u64>,
-    /// Peer ID of the master that signed the receipt of its outcome
+    /// Peer ID of the master that signed the outcome receipt
     pub outcome_by: Option<String>,
 }
 
@@ -119,22 +118,22 @@ pub struct TaskReport {
     /// Why the task is not done yet, and which command helps; only `task status` asks for it
     #[serde(default)]
     pub waiting: Option<String>,
-    /// Raft log index of its last change; null while only its receipt is known
+    /// Raft log index of the task's last change; null while only its receipt is known
     #[serde(default)]
     pub changed_index: Option<u64>,
-    /// When it changed last, in milliseconds since 1970
+    /// Time of the last change, in milliseconds since 1970
     #[serde(default)]
     pub changed_ms: Option<u64>,
-    /// When it was accepted, in milliseconds since 1970
+    /// Time of acceptance, in milliseconds since 1970
     #[serde(default)]
     pub accepted_ms: Option<u64>,
-    /// When it ends as timed out unless it is done, in milliseconds since 1970
+    /// Deadline after which the task times out, in milliseconds since 1970
     #[serde(default)]
     pub expires_ms: Option<u64>,
-    /// Peer ID of the node that submitted it; null while only its receipt is known
+    /// Peer ID of the node that submitted the task; null while only its receipt is known
     #[serde(default)]
     pub author: Option<String>,
-    /// What it needs of a worker, such as `gpu` or `cores=4`
+    /// The task's requirements for a worker, such as `gpu` or `cores=4`
     #[serde(default)]
     pub needs: Vec<String>,
 }
@@ -150,22 +149,15 @@ impl From<TaskReply> for TaskReport {
 
 impl From<TaskRecord> for TaskReport {
     fn from(record: TaskRecord) -> Self {
-        let changed_index = Some(record.changed_index);
-        let changed_ms = Some(record.changed_ms);
-        let accepted_ms = Some(record.accepted_ms);
-        let expires_ms = Some(record.spec.not_after_ms);
-        let needs = handlers::own_needs(&record.spec.params);
-        let author = Some(record.spec.author.to_string());
-        let task = record_reply(record);
         TaskReport {
-            task,
             waiting: None,
-            changed_index,
-            changed_ms,
-            accepted_ms,
-            expires_ms,
-            author,
-            needs,
+            changed_index: Some(record.changed_index),
+            changed_ms: Some(record.changed_ms),
+            accepted_ms: Some(record.accepted_ms),
+            expires_ms: Some(record.spec.not_after_ms),
+            author: Some(record.spec.author.to_string()),
+            needs: handlers::own_needs(&record.spec.params),
+            task: record_reply(record),
         }
     }
 }
@@ -184,7 +176,7 @@ pub struct TaskIdRequest {
 pub struct TasksReply {
     /// The tasks.
     pub tasks: Vec<TaskReply>,
-    /// For the next page; none at the end.
+    /// The cursor of the next page; null on the last.
     pub next: Option<String>,
 }
 
@@ -193,25 +185,25 @@ pub struct TasksReply {
 pub(crate) struct TaskPage {
     /// The tasks.
     tasks: Vec<TaskReport>,
-    /// For the next page; none at the end.
+    /// The cursor of the next page; null on the last.
     next: Option<String>,
 }
 
-/// A part of what the last attempt at a task has printed.
+/// A chunk of the output of a task's last attempt.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct OutputReply {
     /// The attempt's fencing token; none before the first attempt.
     pub attempt: Option<String>,
-    /// Peer id of the worker that runs or ran it.
+    /// Peer id of the attempt's worker.
     pub worker: Option<String>,
-    /// The text; bytes that are no UTF-8 are replaced.
+    /// The text; invalid UTF-8 is replaced.
     pub text: String,
     /// The offset of the text: greater than the requested one when the bytes between are no longer
     /// kept.
     #[serde(default)]
     pub offset: u64,
-    /// The offset of what follows.
+    /// The offset to request next.
     pub next: u64,
     /// How many bytes the attempt has printed by now.
     pub printed: u64,
@@ -219,19 +211,19 @@ pub struct OutputReply {
     pub running: bool,
 }
 
-/// Why a task runs where it does, or why nowhere.
+/// Why a task runs on its worker, or why it is not running.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct ExplainReply {
     /// Task ID
     pub id: String,
-    /// Its state, as in `task status`
+    /// The task's state, as in `task status`
     pub state: String,
-    /// Why it runs where it does, or why nowhere
+    /// Why the task runs on its worker, or why it is not running
     pub reason: String,
-    /// For a pending task, all members, with what speaks for and against each
+    /// For a pending task: all members, and whether each can take it
     pub members: Vec<FitReply>,
-    /// Its failed attempts, the oldest first
+    /// The failed attempts, oldest first
     #[serde(default)]
     pub failures: Vec<FailureReply>,
 }
@@ -240,13 +232,13 @@ pub struct ExplainReply {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct FailureReply {
-    /// Peer ID of the member that ran it
+    /// Peer ID of the member that ran the attempt
     pub worker: String,
-    /// When it was assigned, in milliseconds since 1970
+    /// When the attempt was assigned, in milliseconds since 1970
     pub assigned_ms: u64,
-    /// When it ended
+    /// When the attempt ended, in milliseconds since 1970
     pub ended_ms: u64,
-    /// Why it failed
+    /// Why the attempt failed
     pub error: String,
 }
 
@@ -259,7 +251,7 @@ pub struct FitReply {
     /// `master` or `worker`
     #[schemars(with = "String")]
     pub role: Role,
-    /// Whether it can take the task, or why not
+    /// Whether the member can take the task, or why not
     pub note: String,
 }
 
@@ -269,8 +261,9 @@ type Reply = Result<axum::Json<TaskReply>, HttpError>;
 /// ended.
 pub async fn submit(State(node): State<Node>, Json(request): Json<TaskOrder>) -> Reply {
     if request.kind.is_empty() {
-        return Err(HttpError::invalid("the request names no kind of task"));
+        return Err(HttpError::invalid("missing field `kind`: the kind of task"));
     }
+
     let input = request.input.as_deref().map(cid::parse).transpose()?;
     let via = if request.direct {
         Via::Direct
@@ -280,6 +273,7 @@ pub async fn submit(State(node): State<Node>, Json(request): Json<TaskOrder>) ->
     let limit = request
         .timeout_ms
         .map_or(RECEIPT_TIMEOUT, Duration::from_millis);
+
     let cluster = &node.online()?.cluster;
     if let Some(wait) = request.wait_ms.map(Duration::from_millis) {
         let record = cluster.submit_and_wait(
@@ -323,27 +317,26 @@ pub async fn run(State(node): State<Node>, Json(request): Json<TaskOrder>) -> Re
     } = request;
     let parsed = input.as_deref().map(cid::parse).transpose()?;
     node.online()?;
-    let done = node.run_task(kind.clone(), parsed, params).await;
-    let (state, result, error) = match done {
-        Ok(done) => (
-            TaskState::Completed,
-            done.cid.map(|cid| cid.to_string()),
-            None,
-        ),
-        Err(error) => (TaskState::Failed, None, Some(error.to_string())),
-    };
-    let worker = Some(node.peer_id().to_string());
-    let state = state.to_string();
-    let kind = Some(kind);
-    Ok(axum::Json(TaskReply {
-        state,
-        kind,
+
+    let outcome = node.run_task(kind.clone(), parsed, params).await;
+
+    let mut reply = TaskReply {
+        kind: Some(kind),
         input,
-        worker,
-        result,
-        error,
+        worker: Some(node.peer_id().to_string()),
         ..TaskReply::default()
-    }))
+    };
+    match outcome {
+        Ok(output) => {
+            reply.state = TaskState::Completed.to_string();
+            reply.result = output.cid.map(|cid| cid.to_string());
+        }
+        Err(error) => {
+            reply.state = TaskState::Failed.to_string();
+            reply.error = Some(error.to_string());
+        }
+    }
+    Ok(axum::Json(reply))
 }
 
 /// Waits for a task's outcome receipt.
@@ -351,6 +344,7 @@ pub async fn wait(State(node): State<Node>, params: Params) -> Reply {
     let id = id(&params)?;
     let limit = params.timeout()?.unwrap_or(RECEIPT_TIMEOUT);
     let cluster = &node.online()?.cluster;
+
     match cluster.wait_outcome(id, limit).await {
         Ok(receipt) => Ok(axum::Json(receipt_reply(&receipt))),
         Err(error) => {
@@ -376,10 +370,11 @@ pub async fn status(
         None => cluster.task(id).await?,
         Some(after) => {
             cluster
-                .task_change(id, after, event_limit(&params)?)
+                .task_change(id, after, wait_timeout(&params)?)
                 .await?
         }
     };
+
     hint_result(&node, &record);
     let waiting = if record.state.is_final() {
         None
@@ -416,46 +411,22 @@ pub(crate) async fn page(
     State(node): State<Node>,
     params: Params,
 ) -> Result<axum::Json<TaskPage>, HttpError> {
-    let named = |text: &str| {
-        TaskState::ALL
-            .into_iter()
-            .find(|state| state.as_str() == text)
-    };
-    let mut states: Vec<TaskState> = match params.text("state") {
-        None => TaskState::ALL
-            .into_iter()
-            .filter(|state| !state.is_final())
-            .collect(),
-        Some("all") => TaskState::ALL.to_vec(),
-        // A task stays assigned while it runs.
-        Some("running") => vec![TaskState::Assigned, TaskState::Running],
-        Some(text) => {
-            let unknown =
-                || HttpError::invalid(format!("'{text}' is no state of a task, nor is it 'all'"));
-            vec![named(text).ok_or_else(unknown)?]
-        }
-    };
+    let mut states = states_to_list(params.text("state"))?;
     let mut after = None;
-    if let Some(text) = params.text("after") {
-        let wrong = || HttpError::invalid("'after' is no 'next' of an earlier page");
-        let [state, accepted, task] = text.split('/').collect::<Vec<_>>()[..] else {
-            return Err(wrong());
+
+    // A cursor is `STATE/ACCEPTED_INDEX/TASK`. The states before its own are already listed.
+    if let Some(cursor) = params.text("after") {
+        let [state, accepted_index, task] = cursor.split('/').collect::<Vec<_>>()[..] else {
+            return Err(invalid_cursor());
         };
-        let state = named(state).ok_or_else(wrong)?;
-        states.drain(
-            ..states
-                .iter()
-                .position(|other| *other == state)
-                .ok_or_else(wrong)?,
-        );
-        after = Some(
-            accepted
-                .parse()
-                .ok()
-                .zip(task.parse().ok())
-                .ok_or_else(wrong)?,
-        );
+        let position = states.iter().position(|other| other.as_str() == state);
+        states.drain(..position.ok_or_else(invalid_cursor)?);
+
+        let accepted_index = accepted_index.parse().map_err(|_| invalid_cursor())?;
+        let task = task.parse().map_err(|_| invalid_cursor())?;
+        after = Some((accepted_index, task));
     }
+
     for state in states {
         let page = node.online()?.cluster.tasks(state, after.take()).await?;
         if let Some(last) = page.last() {
@@ -466,10 +437,28 @@ pub(crate) async fn page(
             }));
         }
     }
+
     Ok(axum::Json(TaskPage {
         tasks: Vec::new(),
         next: None,
     }))
+}
+
+/// The states that the parameter `state` selects, in the order in which they are listed.
+fn states_to_list(filter: Option<&str>) -> Result<Vec<TaskState>, HttpError> {
+    let mut all = TaskState::ALL.into_iter();
+    match filter {
+        None => Ok(all.filter(|state| !state.is_final()).collect()),
+        Some("all") => Ok(all.collect()),
+        // A task stays assigned while it runs.
+        Some("running") => Ok(vec![TaskState::Assigned, TaskState::Running]),
+        Some(text) => match all.find(|state| state.as_str() == text) {
+            Some(state) => Ok(vec![state]),
+            None => Err(HttpError::invalid(format!(
+                "invalid state `{text}`: expected a task state or `all`"
+            ))),
+        },
+    }
 }
 
 /// Cancels a task.
@@ -477,13 +466,9 @@ pub async fn cancel(
     State(node): State<Node>,
     Json(request): Json<TaskIdRequest>,
 ) -> Result<axum::Json<TaskReport>, HttpError> {
-    Ok(axum::Json(
-        node.online()?
-            .cluster
-            .cancel_task(parse_id(&request.id)?)
-            .await?
-            .into(),
-    ))
+    let cluster = &node.online()?.cluster;
+    let record = cluster.cancel_task(parse_id(&request.id)?).await?;
+    Ok(axum::Json(record.into()))
 }
 
 /// Submits the work of an ended task again.
@@ -504,7 +489,7 @@ pub async fn retry(
     Ok(axum::Json(receipt_reply(&submitted.accepted).into()))
 }
 
-/// Why a task runs where it does, or why nowhere.
+/// Explains why a task runs on its worker, or why it is not running.
 pub async fn explain(
     State(node): State<Node>,
     params: Params,
@@ -516,24 +501,21 @@ pub async fn explain(
         members,
         failures,
     } = node.online()?.cluster.explain_task(id).await?;
+
     let fit = |fit: MemberFit| FitReply {
         peer: fit.peer.to_string(),
         role: fit.role,
         note: fit.note,
     };
     let members = members.into_iter().map(fit).collect();
-    let failure = |FailedAttempt {
-                       worker,
-                       assigned_ms,
-                       ended_ms,
-                       error,
-                   }| FailureReply {
-        worker: worker.to_string(),
-        assigned_ms,
-        ended_ms,
-        error,
+    let failure = |attempt: FailedAttempt| FailureReply {
+        worker: attempt.worker.to_string(),
+        assigned_ms: attempt.assigned_ms,
+        ended_ms: attempt.ended_ms,
+        error: attempt.error,
     };
     let failures = failures.into_iter().map(failure).collect();
+
     Ok(axum::Json(ExplainReply {
         id: id.to_string(),
         state: state.to_string(),
@@ -550,7 +532,8 @@ pub async fn output(
 ) -> Result<axum::Json<OutputReply>, HttpError> {
     let id = id(&params)?;
     let offset = params.number("offset")?.unwrap_or(0);
-    let wrong = || HttpError::invalid("'attempt' is no attempt of an earlier answer");
+    let invalid =
+        || HttpError::invalid("invalid `attempt`: expected the `attempt` of an earlier reply");
     let read_fence = |text: &str| {
         let (epoch, index) = text.split_once('.')?;
         Some(Fence {
@@ -560,11 +543,12 @@ pub async fn output(
     };
     let attempt = params
         .text("attempt")
-        .map(|text| read_fence(text).ok_or_else(wrong))
+        .map(|text| read_fence(text).ok_or_else(invalid))
         .transpose()?;
+
     let cluster = &node.online()?.cluster;
-    let wait = event_limit(&params)?;
-    let runner = &node.jobs()?.runner;
+    let wait = wait_timeout(&params)?;
+    let runner = &node.job_service()?.runner;
     let output = match runner.output_here(id, attempt, offset).await {
         Some(output) => output,
         None => cluster.task_output(id, attempt, offset, wait).await?,
@@ -578,20 +562,22 @@ pub async fn output(
         printed,
         running,
     } = output;
-    // The rest of the last character may follow.
+
+    // Hold back an incomplete UTF-8 sequence at the end if its remaining bytes may follow.
     let end = offset + data.len() as u64;
     let followed = running && !wait.is_zero();
-    let cut = data
+    let incomplete = data
         .utf8_chunks()
         .last()
         .map_or(0, |last| last.invalid().len());
-    if cut < data.len() && (end < printed || followed) {
-        data.truncate(data.len() - cut);
-    } else if cut > 0 && followed && end >= printed {
-        // Only to wait for it: the next request gets the whole character.
+    if incomplete < data.len() && (end < printed || followed) {
+        data.truncate(data.len() - incomplete);
+    } else if incomplete > 0 && followed && end >= printed {
+        // This call only waits for those bytes: the next request gets the whole character.
         cluster.task_output(id, fence, end, wait).await?;
         data.clear();
     }
+
     Ok(axum::Json(OutputReply {
         attempt: fence.map(|fence| fence.to_string()),
         worker: worker.map(|worker| worker.to_string()),
@@ -603,8 +589,8 @@ pub async fn output(
     }))
 }
 
-/// How long the answer may wait for an event.
-fn event_limit(params: &Params) -> Result<Duration, HttpError> {
+/// How long the reply may wait for a change (`wait_ms`).
+fn wait_timeout(params: &Params) -> Result<Duration, HttpError> {
     Ok(Duration::from_millis(
         params.number("wait_ms")?.unwrap_or(0),
     ))
@@ -623,6 +609,7 @@ pub async fn result(State(node): State<Node>, params: Params) -> Result<Response
         .result
         .filter(|_| task.state == TaskState::Completed)
         .ok_or_else(missing)?;
+
     hint_result(&node, &task);
     let content = node
         .content()
@@ -635,7 +622,7 @@ pub(super) fn id(params: &Params) -> Result<TaskId, HttpError> {
     parse_id(
         params
             .text("id")
-            .ok_or_else(|| HttpError::invalid("the task's id is required"))?,
+            .ok_or_else(|| HttpError::invalid("missing parameter `id`: the task's ID"))?,
     )
 }
 
@@ -670,13 +657,13 @@ pub(super) fn accepted_reply(accepted: Accepted) -> TaskReply {
 }
 
 fn receipt_reply(receipt: &Receipt) -> TaskReply {
-    let by = Some(receipt.certificate.peer.to_string());
+    let signer = Some(receipt.certificate.peer.to_string());
     match &receipt.body {
         ReceiptBody::Accepted { task, log_index } => TaskReply {
             id: task.to_string(),
             state: TaskState::Pending.to_string(),
             accepted_index: Some(*log_index),
-            accepted_by: by,
+            accepted_by: signer,
             ..TaskReply::default()
         },
         ReceiptBody::Outcome {
@@ -693,7 +680,7 @@ fn receipt_reply(receipt: &Receipt) -> TaskReply {
             result: result.map(|c| c.to_string()),
             error: error.clone(),
             outcome_index: Some(*log_index),
-            outcome_by: by,
+            outcome_by: signer,
             ..TaskReply::default()
         },
     }

@@ -90,7 +90,7 @@ pub(crate) struct TierList {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct RemoveTier {
-    /// Its name
+    /// The tier's name
     pub name: String,
 }
 
@@ -99,11 +99,11 @@ pub(crate) struct RemoveTier {
 pub(crate) struct TierStatus {
     /// Blocks on the disk
     pub local_blocks: u64,
-    /// Their bytes
+    /// Total size of the blocks on the disk in bytes
     pub local_bytes: u64,
     /// Blocks in tiers
     pub archived_blocks: u64,
-    /// Their bytes
+    /// Total size of the blocks in tiers in bytes
     pub archived_bytes: u64,
     /// Blocks in missing or damaged packs
     #[serde(default)]
@@ -121,7 +121,7 @@ pub(crate) struct TierStatus {
 #[derive(Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MoveContent {
-    /// Its roots
+    /// The roots to move
     #[serde(default)]
     pub cids: Vec<String>,
     /// In place of `cids`: all pins, the copies of cluster pins, and the files tree
@@ -134,9 +134,9 @@ pub(crate) struct MoveContent {
 /// The blocks that were moved or removed.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct BlockTotal {
-    /// Their number
+    /// Number of blocks
     pub blocks: u64,
-    /// Their bytes
+    /// Total size of the blocks in bytes
     pub bytes: u64,
 }
 
@@ -157,7 +157,7 @@ pub(crate) struct TierRecovery {
     pub folder: String,
     /// Blocks that this node lacked
     pub blocks: u64,
-    /// Their bytes
+    /// Total size of those blocks in bytes
     pub bytes: u64,
     /// Pins of the folder that this node has now
     pub pins: u64,
@@ -165,7 +165,7 @@ pub(crate) struct TierRecovery {
     pub incomplete: Vec<String>,
     /// Why objects were skipped
     pub damaged: Vec<String>,
-    /// What the incomplete pins lack
+    /// The missing content of each incomplete pin
     #[serde(default)]
     pub missing: Vec<Incomplete>,
     /// Blocks of the folder that no pin leads to; garbage collection removes them
@@ -193,15 +193,15 @@ pub(crate) struct TierCheck {
     pub packs: u64,
     /// Packs whose blocks were hashed
     pub read_packs: u64,
-    /// Their bytes
+    /// Total size of the hashed packs in bytes
     pub read_bytes: u64,
     /// S3 requests of the node during the check
     pub requests: u64,
     /// The packs whose blocks count as absent
     pub damaged: Vec<DamagedPack>,
-    /// The kept content that has blocks in them
+    /// The retained content that has blocks in damaged packs
     pub affected: Vec<Incomplete>,
-    /// What the check has repaired
+    /// The repairs that the check made
     pub repaired: Vec<String>,
     /// Why a tier could not be checked or repaired
     pub problems: Vec<String>,
@@ -221,13 +221,13 @@ pub(crate) struct CacheStats {
 pub(crate) struct CacheTier {
     /// `memory`, `disk` (the repo), `cache` (the disk cache), `s3` or `network`
     pub tier: String,
-    /// Blocks read from it
+    /// Blocks read from this source
     pub hits: u64,
-    /// Blocks in it
+    /// Blocks stored in this source
     pub blocks: u64,
-    /// Their bytes
+    /// Total size of the stored blocks in bytes
     pub bytes: u64,
-    /// Its limit in bytes; null for none
+    /// Capacity in bytes; null for no limit
     pub capacity: Option<u64>,
 }
 
@@ -236,12 +236,12 @@ type Reply<T> = Result<axum::Json<T>, HttpError>;
 impl MoveContent {
     fn roots(&self) -> Result<Vec<Cid>, HttpError> {
         if self.all != self.cids.is_empty() {
-            return Err(HttpError::invalid("give either 'cids' or 'all'"));
+            return Err(HttpError::invalid("expected either `cids` or `all`"));
         }
 
         let parse = |text: &String| match text.strip_prefix("/ipfs/").unwrap_or(text) {
             path if path.contains('/') => Err(HttpError::invalid(
-                "give a CID without a path; 'ipfs-kit resolve' finds it",
+                "expected a CID without a path; run `ipfs-kit resolve` to get it",
             )),
             root => Ok(cid::parse(root)?),
         };
@@ -333,7 +333,7 @@ async fn recover(
 async fn check(State(node): State<Node>, Json(request): Json<CheckTiers>) -> Reply<TierCheck> {
     if !(0.0..=100.0).contains(&request.read_data) {
         return Err(HttpError::invalid(
-            "'read_data' is a percentage from 0 to 100",
+            "invalid `read_data`: expected a percentage from 0 to 100",
         ));
     }
 
@@ -368,10 +368,11 @@ async fn clear(State(node): State<Node>) -> Reply<BlockTotal> {
     let Some(cache) = node.repo().blocks().disk_cache() else {
         return total(Amount::default());
     };
+
     // Blocks of the files tree that were read by their CID may be in the cache only.
     let _files = node.content().hold(node.content().files().root()?).await?;
 
-    // So may pinned blocks that a tier has lost.
+    // Pinned blocks that a tier has lost may also be in the cache only.
     node.repo().blocks().check_archive().await;
     node.repo().blocks().repair_from_cache().await?;
 
@@ -390,6 +391,7 @@ async fn measure(node: &Node) -> CacheStats {
     let disk = store.stat();
     let archived = store.archived();
     let hits = store.hits();
+
     let row = |tier: &str, hits, blocks, bytes, capacity| CacheTier {
         tier: tier.into(),
         hits,
@@ -422,6 +424,7 @@ async fn measure(node: &Node) -> CacheStats {
         row("s3", hits.archive, archived.blocks, archived.bytes, None),
         row("network", hits.network, 0, 0, None),
     ];
+
     CacheStats {
         tiers,
         evictions: cache.evictions,
@@ -432,18 +435,16 @@ async fn measure(node: &Node) -> CacheStats {
 pub(super) async fn metrics(node: &Node) -> String {
     let stats = measure(node).await;
     let tiers = &node.tiering().tiers;
+
     let mut text = String::new();
     let mut family = |name: &str, help: &str, kind: &str, samples: Vec<(String, u64)>| {
         let _ = writeln!(
             text,
             "# HELP ipfs_kit_{name} {help}\n# TYPE ipfs_kit_{name} {kind}"
         );
+        let suffix = if kind == "counter" { "_total" } else { "" };
         for (labels, value) in samples {
-            let _ = writeln!(
-                text,
-                "ipfs_kit_{name}{}{labels} {value}",
-                if kind == "counter" { "_total" } else { "" }
-            );
+            let _ = writeln!(text, "ipfs_kit_{name}{suffix}{labels} {value}");
         }
     };
     let by_tier = |value: fn(&CacheTier) -> u64| {
@@ -453,6 +454,7 @@ pub(super) async fn metrics(node: &Node) -> String {
             .map(|row| (format!("{{tier=\"{}\"}}", row.tier), value(row)))
             .collect()
     };
+
     family(
         "tier_hits",
         "Blocks read, by their source.",
@@ -477,6 +479,7 @@ pub(super) async fn metrics(node: &Node) -> String {
         "counter",
         vec![(String::new(), tiers.requests())],
     );
+
     let open = tiers.alerts();
     let count = |name| {
         (
@@ -495,15 +498,11 @@ pub(super) async fn metrics(node: &Node) -> String {
 
 /// The part of `doctor` about tiers.
 pub(super) fn findings(node: &Node) -> Vec<Finding> {
-    let finding = |TierAlert {
-                       name,
-                       tier,
-                       message,
-                   }| Finding {
+    let finding = |alert: TierAlert| Finding {
         about: "tier".into(),
         ok: false,
-        found: format!("The tier {tier} has the alert {name}."),
-        advice: Some(message),
+        found: format!("The tier {} has the alert {}.", alert.tier, alert.name),
+        advice: Some(alert.message),
     };
     node.tiering()
         .tiers

@@ -53,25 +53,25 @@ pub(super) fn rows() -> Vec<Route> {
     ]
 }
 
-/// What an upload is for.
+/// The size and destination of an upload.
 #[derive(Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct UploadRequest {
     /// Size of the content
     pub bytes: u64,
-    /// Name of its root, for `to-files`
+    /// Name of the content's root, for `to-files`
     pub name: String,
     /// CID of an earlier upload of the same files
     pub base: Option<String>,
-    /// `dataset:NAME` or `model:NAME`, if it will be pushed
+    /// `dataset:NAME` or `model:NAME`, if the content will be pushed
     pub version_of: Option<String>,
-    /// Whether it may go to the cluster without staying on this node
+    /// Whether the content may go to the cluster without staying on this node
     pub cluster: bool,
-    /// Number of copies there
+    /// Number of copies in the cluster
     pub copies: Option<u8>,
-    /// Their minimum
+    /// Minimum number of copies
     pub min_copies: Option<u8>,
-    /// Their maximum
+    /// Maximum number of copies
     pub max_copies: Option<u8>,
 }
 
@@ -90,7 +90,7 @@ impl UploadRequest {
         };
         let (kind, name) = text
             .split_once(':')
-            .ok_or_else(|| HttpError::invalid("write 'version_of' as KIND:NAME"))?;
+            .ok_or_else(|| HttpError::invalid("invalid `version_of`: expected KIND:NAME"))?;
         Ok(Some((kind.parse()?, name.into())))
     }
 }
@@ -100,7 +100,7 @@ pub(crate) struct UploadTerms {
     pub import: ImportTerms,
     /// Whether the node is a master or a worker
     pub member: bool,
-    /// If the content would pass through in parts: the most bytes that the cluster can keep
+    /// Bytes that the cluster can still store, if the content would be streamed to it in parts
     pub room: Option<u64>,
 }
 
@@ -119,8 +119,8 @@ pub(crate) struct ImportTerms {
     max_directory_links: usize,
     hamt_fanout: usize,
     hamt_threshold_bytes: u64,
-    /// Whether that counts a directory's block, or only its names and CIDs; null if the size does
-    /// not count
+    /// Whether the threshold counts a directory's whole block, or only its names and CIDs; null if
+    /// the size is ignored
     hamt_counts_block: Option<bool>,
     mode: Option<u32>,
     mtime: Option<i64>,
@@ -227,7 +227,7 @@ async fn begin(
     let to_files = add::to_files(&params, &options)?;
     if options.only_hash || (request.cluster && to_files.is_some()) {
         return Err(HttpError::invalid(
-            "an upload cannot have only-hash, nor to-files together with 'cluster'",
+            "an upload supports neither `only-hash`, nor `to-files` together with `cluster`",
         ));
     }
 
@@ -270,6 +270,7 @@ async fn blocks(State(node): State<Node>, params: Params, request: Request) -> R
     reply(id.into(), node.uploads().supply(id, car).await)
 }
 
+/// The receiving side of an upload, which runs in the background across its requests.
 struct UploadTask {
     node: Node,
     upload: Upload,
@@ -309,6 +310,7 @@ impl UploadTask {
             .await;
             copied.map_err(|error| UploadError::new(error.kind, error.message))?;
         }
+
         Ok(Step::Done {
             lease_owner: None,
             warnings: Vec::new(),

@@ -17,8 +17,16 @@ use crate::{
 /// This file's rows of the route table.
 pub(super) fn rows() -> Vec<Route> {
     vec![
-        Route::get("/api/v1/cluster/usage", Scope::Read, "Show the bytes kept by owner and by member", usage)
-            .note("As `cluster usage`. The holders measure every root, so it takes longer with more pins."),
+        Route::get(
+            "/api/v1/cluster/usage",
+            Scope::Read,
+            "Show the bytes kept by owner and by member",
+            usage,
+        )
+        .note(
+            "As `cluster usage`. The holders measure every root, so it takes longer with \
+             more pins.",
+        ),
     ]
 }
 
@@ -37,11 +45,11 @@ pub(crate) struct UsageReply {
 pub(crate) struct OwnerUsage {
     #[serde(flatten)]
     pub owner: OwnerReply,
-    /// The roots that it holds
+    /// Number of roots that the owner holds
     pub roots: u64,
-    /// Their bytes
+    /// Total size of those roots in bytes
     pub bytes: u64,
-    /// The bytes of all their complete copies
+    /// Total size of all complete copies of those roots in bytes
     pub copied_bytes: u64,
 }
 
@@ -52,13 +60,13 @@ pub(crate) struct MemberUsage {
     /// `alive`, `suspect`, `lost` or `draining`; the copies of a member that is away are not
     /// counted
     pub state: String,
-    /// Its complete copies of pins and of their parts
+    /// Number of complete copies of pins and their parts on the member
     pub roots: u64,
-    /// Their bytes
+    /// Total size of those copies in bytes
     pub bytes: u64,
-    /// The bytes that it has left, by its last report
+    /// The member's free bytes, as last reported
     pub disk_free: Option<u64>,
-    /// The smaller of its `storage.max` and its disk
+    /// The smaller of the member's `storage.max` and its disk
     pub disk_total: Option<u64>,
 }
 
@@ -90,15 +98,16 @@ async fn usage(State(node): State<Node>) -> Result<Json<UsageReply>, HttpError> 
     loop {
         let (roots, next) = cluster.usage(after).await?;
         for root in &roots {
-            let owners = root
+            let mut owners: Vec<_> = root
                 .owners
                 .iter()
-                .map(|owner| OwnerReply::from(Owner::parse(owner)));
-            for owner in owners.chain(
-                root.owners
-                    .is_empty()
-                    .then(|| OwnerReply::task_result(None)),
-            ) {
+                .map(|owner| OwnerReply::from(Owner::parse(owner)))
+                .collect();
+            if owners.is_empty() {
+                owners.push(OwnerReply::task_result(None));
+            }
+
+            for owner in owners {
                 let sum = by_owner.entry(owner).or_default();
                 sum.add(root);
                 sum.roots -= u64::from(root.is_part);
@@ -115,20 +124,12 @@ async fn usage(State(node): State<Node>) -> Result<Json<UsageReply>, HttpError> 
         }
     }
 
-    for (
-        owner,
-        Sum {
-            roots,
-            bytes,
-            copied_bytes,
-        },
-    ) in by_owner
-    {
+    for (owner, sum) in by_owner {
         reply.owners.push(OwnerUsage {
             owner,
-            roots,
-            bytes,
-            copied_bytes,
+            roots: sum.roots,
+            bytes: sum.bytes,
+            copied_bytes: sum.copied_bytes,
         });
     }
     reply.owners.sort_by_key(|owner| Reverse(owner.bytes));

@@ -10,7 +10,7 @@ use crate::{http::params::Params, node::Node};
 pub const REQUEST: &str = "request-id";
 /// Longest name of a request, in bytes.
 const MAX_REQUEST_BYTES: usize = 64;
-/// Most waits in one reply.
+/// The maximum number of waits in one reply.
 const MAX_WAITS: usize = 100;
 
 /// The name of a request; one that is too long is ignored.
@@ -40,13 +40,13 @@ pub struct WaitReply {
     pub cid: String,
     /// Duration of that wait in milliseconds.
     pub waited_ms: u64,
-    /// Number of blocks that it waits for.
+    /// Number of blocks that the walk is waiting for.
     pub blocks: usize,
-    /// Bytes of that block that have arrived so far.
+    /// Bytes of the block `cid` that have arrived so far.
     pub coming: u64,
     /// Peers that got requests for blocks of the DAG.
     pub asked: usize,
-    /// Peers of those that replied that they do not have a block.
+    /// How many of those peers replied that they do not have a block.
     pub refused: usize,
     /// Providers that were found.
     pub providers: usize,
@@ -58,6 +58,7 @@ pub async fn waits(State(node): State<Node>, params: Params) -> Json<WaitsReply>
     let Ok(online) = node.online() else {
         return Json(WaitsReply::default());
     };
+
     let waits = online
         .exchange
         .waits(request(&params), MAX_WAITS)

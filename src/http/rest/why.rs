@@ -15,15 +15,16 @@ use crate::{
         Cluster,
         catalog::{Owner, PinDetails},
         holds::ClusterHolds,
+        replication::ReplicaState,
     },
     http::{HttpError, Route, Scope, params::Params},
     node::Node,
     store::pins::{OwnerKind, same_root},
 };
 
-/// The most holds of this node that are listed.
+/// The maximum number of this node's holds that are listed.
 const MAX_LOCAL_HOLDS: usize = 1_000;
-/// The roots whose buckets are looked up at once.
+/// The number of roots whose buckets are looked up concurrently.
 const CONCURRENT_ROOTS: usize = 16;
 
 /// This file's rows of the route table.
@@ -36,12 +37,12 @@ pub(super) fn rows() -> Vec<Route> {
     ]
 }
 
-/// What keeps a CID.
+/// The holds that keep a CID.
 #[derive(Default, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct WhyReply {
     /// The CID
     pub cid: String,
-    /// Whether this node stores its block
+    /// Whether this node stores the CID's block
     pub stored: bool,
     /// The holds of this node
     pub node: Vec<NodeHold>,
@@ -56,8 +57,8 @@ pub(crate) struct OwnerReply {
     /// The kind of owner, such as `pin`, `pinning_request`, `followed_name`, `version`, `job`,
     /// `task_result` or `files_tree`
     pub kind: String,
-    /// Which one: the value of `--owner`, a token, a dataset or model, a job or a task; of a node's
-    /// own pin, its name
+    /// The owner's name: the value of `--owner`, a token, a dataset or model, a job or a task; for
+    /// a node's own pin, the pin's name
     pub owner: Option<String>,
 }
 
@@ -100,11 +101,11 @@ pub(crate) struct NodeHold {
 pub(crate) struct HeldRoot {
     /// The held root that contains the CID; null if the CID itself is held
     pub inside: Option<String>,
-    /// Its holds
+    /// The holds on this root
     pub holds: Vec<ClusterHold>,
     /// The number of copies that the cluster keeps: the largest of its holds
     pub target: u32,
-    /// The members that have it or are to have it; with `parts`, those of the weakest part
+    /// The current and assigned holders; with `parts`, those of the least replicated part
     pub copies: Vec<CopyReply>,
     /// The number of parts in which the CID is kept; null if members keep it whole
     pub parts: Option<u64>,
@@ -116,16 +117,17 @@ pub(crate) struct HeldRoot {
 pub(crate) struct ClusterHold {
     #[serde(flatten)]
     pub owner: OwnerReply,
-    /// Its name
+    /// The hold's name
     pub name: Option<String>,
-    /// When it expires, in milliseconds since 1970
+    /// When the hold expires, in milliseconds since 1970
     pub expires_ms: Option<u64>,
-    /// The number of copies that it asks for, if it has one of its own
+    /// The number of copies that the hold requests, if it sets one
     pub copies: Option<u8>,
-    /// The root that replaces it; the hold ends when that is copied
+    /// The root that replaces this one; the hold ends when that is copied
     pub replaced_by: Option<String>,
 }
 
+/// `root` as text, unless it is `cid` itself.
 fn inside(cid: &Cid, root: &Cid) -> Option<String> {
     (!same_root(cid, root)).then(|| root.to_string())
 }
@@ -134,7 +136,7 @@ async fn why(State(node): State<Node>, params: Params) -> Result<Json<WhyReply>,
     let cid = cid::parse(
         params
             .text("cid")
-            .ok_or_else(|| HttpError::invalid("'cid' is required"))?,
+            .ok_or_else(|| HttpError::invalid("missing parameter `cid`"))?,
     )?;
     let stored = node.repo().blocks().has(&cid).await?;
     let mut reply = WhyReply {
@@ -193,7 +195,7 @@ impl WhyReply {
             let owner = OwnerReply::task_result(Some(result.task.to_string()));
             let copy = |peer: String| CopyReply {
                 peer,
-                state: "pinned".into(),
+                state: ReplicaState::Pinned.name().into(),
                 reason: None,
                 zone: None,
                 buckets: None,
