@@ -28,11 +28,14 @@ use crate::{
 pub(crate) enum ApiError {
     #[error(transparent)]
     Tokens(#[from] TokenError),
-    #[error("{0}; see the settings api.certificate and api.certificate_key")]
+    #[error("{0}; see the settings `api.certificate` and `api.certificate_key`")]
     Tls(#[from] WebError),
-    #[error("api.certificate_key is set, but api.certificate is not")]
+    #[error("`api.certificate_key` is set, but `api.certificate` is not")]
     NoCertificate,
-    #[error("the API cannot listen on {}: {error}; choose another path with the setting api.socket", path.display())]
+    #[error(
+        "the API cannot listen on {}: {error}; choose another path with the setting `api.socket`",
+        path.display()
+    )]
     Socket { path: PathBuf, error: io::Error },
 }
 
@@ -63,6 +66,7 @@ impl Api {
         bound: SocketAddr,
     ) -> Result<Api, ApiError> {
         options.requires_token |= !bound.ip().is_loopback();
+
         let tls = match (&options.certificate, &options.certificate_key) {
             (Some(certificate), key) => {
                 Some(Tls::load(certificate, key.as_ref().unwrap_or(certificate))?)
@@ -70,10 +74,13 @@ impl Api {
             (None, None) => None,
             (None, Some(_)) => return Err(ApiError::NoCertificate),
         };
-        // Local commands have no token, and do not know the name in the certificate.
+
+        // Local commands use the socket: they have no token, and do not know the certificate's
+        // name.
         let for_commands =
             (options.requires_token || tls.is_some()).then(|| repo::api_socket(node.repo().dir()));
         let socket = options.socket.clone().or(for_commands);
+
         Ok(Api {
             node: node.clone(),
             access: Arc::new(Access::open(node, options)?),
@@ -88,7 +95,7 @@ impl Api {
         route::guarded(self.node.clone(), self.access.clone())
     }
 
-    /// The access rules, whose tokens count at a private gateway too.
+    /// The access rules, which a private gateway shares.
     pub fn access(&self) -> Arc<Access> {
         self.access.clone()
     }
@@ -108,27 +115,33 @@ impl Api {
         }
     }
 
-    /// Advice for the operator at the start.
+    /// Advice to print for the operator at startup.
     pub fn notices(&self) -> Vec<String> {
-        let no_token = "note: the API requires a token; create one with 'ipfs-kit auth create NAME --scope read,write'";
-        let no_tls = "note: the API listens beyond loopback without TLS, so tokens and content cross the network \
-                      unencrypted; set api.certificate and api.certificate_key";
-        let is_exposed = self.tls.is_none() && !self.bound.ip().is_loopback();
-        let notices = [
-            self.access.admits_no_one().then_some(no_token),
-            is_exposed.then_some(no_tls),
-        ];
-        notices.into_iter().flatten().map(str::to_owned).collect()
+        let mut notices = Vec::new();
+        if self.access.admits_no_one() {
+            notices.push(String::from(
+                "note: the API requires a token; create one with \
+                 `ipfs-kit auth create NAME --scope read,write`",
+            ));
+        }
+        if self.tls.is_none() && !self.bound.ip().is_loopback() {
+            notices.push(String::from(
+                "note: the API listens beyond loopback without TLS, so tokens and content cross \
+                 the network unencrypted; set `api.certificate` and `api.certificate_key`",
+            ));
+        }
+        notices
     }
 
     /// Binds the Unix socket, if there is to be one. Its file is removed when the node stops.
     pub async fn bind_socket(&self) -> Result<Option<UnixListener>, ApiError> {
         let in_repo = repo::api_socket(self.node.repo().dir());
-        // This process holds the repo's lock, so the file is that of a killed daemon.
+        // This process holds the repo's lock, so an existing file was left by a killed daemon.
         let _ = fs::remove_file(&in_repo);
         let Some(path) = self.socket.clone() else {
             return Ok(None);
         };
+
         let failed = |path: &Path, error| ApiError::Socket {
             path: path.to_owned(),
             error,
@@ -136,16 +149,20 @@ impl Api {
         let listener = socket::bind(&path)
             .await
             .map_err(|error| failed(&path, error))?;
+
+        // Local commands look for the socket in the repo.
         if !in_repo.exists() {
             let linked = path
                 .canonicalize()
                 .and_then(|target| std::os::unix::fs::symlink(target, &in_repo));
             linked.map_err(|error| failed(&in_repo, error))?;
         }
+
         let tasks = self.node.tasks().clone();
         self.node.tasks().spawn_graceful("API socket", async move {
             tasks.stopped().await;
-            let _ = (fs::remove_file(in_repo), fs::remove_file(path));
+            let _ = fs::remove_file(in_repo);
+            let _ = fs::remove_file(path);
         });
         Ok(Some(listener))
     }

@@ -57,24 +57,23 @@ impl HttpError {
         HttpError::new(Kind::Invalid, message)
     }
 
-    /// The error for an argument that is no peer ID. It does not repeat an overlong one.
+    /// The error for an invalid peer ID. An overlong argument is not echoed.
     pub(super) fn no_peer_id(text: &str) -> Self {
-        HttpError::invalid(match <PeerId as IdText>::MAX_TEXT_BYTES {
-            limit if text.len() > limit => {
-                format!(
-                    "a text of {} bytes is no peer ID, which has {limit} at most",
-                    text.len()
-                )
-            }
-            _ => format!("'{text}' is no peer ID"),
-        })
+        let limit = <PeerId as IdText>::MAX_TEXT_BYTES;
+        if text.len() > limit {
+            return HttpError::invalid(format!(
+                "invalid peer ID of {} bytes: expected at most {limit}",
+                text.len()
+            ));
+        }
+        HttpError::invalid(format!("invalid peer ID `{text}`"))
     }
 
     /// The error of requests that a stopping daemon aborts.
     pub fn stopping() -> Self {
         HttpError::new(
             Kind::Offline,
-            "the daemon is stopping, so this was not finished; ask again when it runs",
+            "the daemon is stopping and aborted the request; try again after it restarts",
         )
     }
 
@@ -86,15 +85,15 @@ impl HttpError {
         }
     }
 
-    /// With the words by which Kubo's clients recognise a timeout.
+    /// Appends the words by which Kubo's clients recognise a timeout.
     pub(super) fn for_kubo(&self) -> HttpError {
-        let words = if self.kind == Kind::Timeout {
+        let suffix = if self.kind == Kind::Timeout {
             " (context deadline exceeded)"
         } else {
             ""
         };
         HttpError {
-            message: format!("{}{words}", self.message),
+            message: format!("{}{suffix}", self.message),
             ..*self
         }
     }
@@ -135,8 +134,8 @@ impl IntoResponse for HttpError {
 }
 
 /// Adapts responses under `/api/v0` to Kubo: status 400 is for malformed requests only, and other
-/// invalid arguments give
-/// 500. Empty responses have the type JSON: Kubo's command line rejects those without a type.
+/// invalid arguments give status 500. Empty responses get the JSON content type, because Kubo's
+/// command line rejects responses without one.
 pub async fn as_kubo(mut response: Response) -> Response {
     if !response.headers().contains_key(header::CONTENT_TYPE) {
         response.headers_mut().insert(
@@ -144,6 +143,7 @@ pub async fn as_kubo(mut response: Response) -> Response {
             HeaderValue::from_static("application/json"),
         );
     }
+
     match response.extensions().get::<HttpError>() {
         Some(error) if error.kind == Kind::Timeout => error.for_kubo().into_response(),
         Some(error) if error.kind == Kind::Invalid && !error.usage => (
@@ -170,6 +170,7 @@ pub(super) fn as_v2(mut response: Response) -> Response {
         Some(Kind::Timeout) => StatusCode::GATEWAY_TIMEOUT,
         Some(Kind::Invalid | Kind::Denied | Kind::Corrupt | Kind::Bug) | None => return response,
     };
+
     if status == StatusCode::TOO_MANY_REQUESTS {
         response
             .headers_mut()
@@ -185,22 +186,21 @@ pub async fn no_such_route(uri: Uri) -> Response {
         .unwrap_or_default();
     let error = HttpError::new(
         Kind::NotFound,
-        format!("404 - nothing answers at {}{advice}", uri.path()),
+        format!("404 - no such route: {}{advice}", uri.path()),
     );
     (StatusCode::NOT_FOUND, Json(error.body(0))).into_response()
 }
 
 /// The response for a wrong method.
 pub async fn wrong_method(uri: Uri) -> Response {
-    let method = if uri.path().starts_with("/api/v0/") {
-        "POST"
+    let path = uri.path();
+    let advice = if path.starts_with("/api/v0/") {
+        format!("use POST for {path}")
     } else {
-        "the other of GET and POST"
+        format!("see /docs for the methods of {path}")
     };
-    let error = HttpError::invalid(format!(
-        "405 - Method Not Allowed: ask {} by {method}",
-        uri.path()
-    ));
+
+    let error = HttpError::invalid(format!("405 - Method Not Allowed: {advice}"));
     (StatusCode::METHOD_NOT_ALLOWED, Json(error.body(1))).into_response()
 }
 
@@ -219,6 +219,7 @@ mod tests {
             Kind::Corrupt,
         ];
         let response = |kind| HttpError::new(kind, "why").into_response();
+
         assert_eq!(kinds.map(|kind| response(kind).status().as_u16()), [500; 6]);
         assert_eq!(
             kinds.map(|kind| as_v2(response(kind)).status().as_u16()),

@@ -21,22 +21,24 @@ pub async fn check(request: Request, next: Next) -> Response {
     HttpError::new(Kind::Denied, format!("403 - Forbidden: {why}")).into_response()
 }
 
-/// What is allowed beyond loopback names and the API's own pages.
+/// The hosts and origins that are allowed besides loopback names and the API's own pages.
 #[derive(Default)]
 pub(crate) struct Trust<'a> {
     pub any_host: bool,
     pub origins: &'a [String],
 }
 
+/// Whether the request has exactly one `Origin`, and `origins` lists it.
 pub(super) fn has_listed_origin(headers: &HeaderMap, origins: &[String]) -> bool {
-    let mut named = headers.get_all(header::ORIGIN).iter();
-    named
+    let mut values = headers.get_all(header::ORIGIN).iter();
+    values
         .next()
         .is_some_and(|origin| origins.iter().any(|listed| origin == listed))
-        && named.next().is_none()
+        && values.next().is_none()
 }
 
-/// For GET under `/api/v0`: an image or a link can send it without naming its page.
+/// Rejects every browser. Needed for GET under `/api/v0`, which an image or a link can send without
+/// revealing its origin.
 pub(super) fn refuse_browsers(headers: &HeaderMap) -> Result<(), &'static str> {
     let is_browser = ["origin", "referer", "sec-fetch-site"]
         .iter()
@@ -45,48 +47,53 @@ pub(super) fn refuse_browsers(headers: &HeaderMap) -> Result<(), &'static str> {
             .get(header::USER_AGENT)
             .is_some_and(|agent| agent.as_bytes().starts_with(b"Mozilla"));
     if is_browser {
-        Err("a browser has to call /api/v0 by POST")
+        Err("browsers must use POST for /api/v0")
     } else {
         Ok(())
     }
 }
 
+/// Checks a request's host and origin. The error is the reason for refusing it.
 pub(crate) fn verdict(
     headers: &HeaderMap,
     uri: &Uri,
     trust: &Trust<'_>,
 ) -> Result<(), &'static str> {
-    let named = headers
+    let host_header = headers
         .get(header::HOST)
         .map(|h| h.to_str().unwrap_or_default());
-    let host = named
+    let host = host_header
         .or_else(|| uri.authority().map(|a| a.as_str()))
-        .ok_or("the request names no Host")?;
-    let (name, port) = split(host);
+        .ok_or("the request has no Host header")?;
+    let (name, port) = split_port(host);
     if !(trust.any_host || is_loopback(name)) || headers.get_all(header::HOST).iter().count() > 1 {
         return Err(
-            "the Host is not this machine's loopback; call the API as 127.0.0.1 or localhost",
+            "the Host header is not a loopback name; call the API as 127.0.0.1 or localhost",
         );
     }
+
     if has_listed_origin(headers, trust.origins) {
         return Ok(());
     }
+
     for header in [header::ORIGIN, header::REFERER] {
         for value in headers.get_all(&header) {
             let page = value.to_str().ok().and_then(page_host);
-            let own = page.is_some_and(|page| {
-                let (page_name, page_port) = split(page);
+            let is_same_origin = page.is_some_and(|page| {
+                let (page_name, page_port) = split_port(page);
                 page_port == port
                     && (page_name.eq_ignore_ascii_case(name)
                         || is_loopback(page_name) && is_loopback(name))
             });
-            if !own {
+            if !is_same_origin {
                 return Err(
-                    "the request comes from a web page of another origin; see the setting api.cors_origins",
+                    "the request comes from a web page of another origin; see the setting \
+                     `api.cors_origins`",
                 );
             }
         }
     }
+
     match headers.get("sec-fetch-site").map(|v| v.as_bytes()) {
         None | Some(b"none" | b"same-origin") => Ok(()),
         Some(_) => Err("the request comes from a web page of another site"),
@@ -102,7 +109,7 @@ fn page_host(url: &str) -> Option<&str> {
     (!host.contains('@')).then_some(host)
 }
 
-fn split(host: &str) -> (&str, Option<&str>) {
+fn split_port(host: &str) -> (&str, Option<&str>) {
     match host.rsplit_once(':') {
         Some((name, port)) if !port.is_empty() && port.bytes().all(|b| b.is_ascii_digit()) => {
             (name, Some(port))
@@ -145,6 +152,7 @@ mod tests {
         ] {
             assert!(ask(&[("host", host)]), "{host}");
         }
+
         assert!(ask(&[
             ("host", "localhost:5001"),
             ("origin", "http://127.0.0.1:5001")
@@ -174,6 +182,7 @@ mod tests {
             ("host", "localhost:5001"),
             ("host", "evil.example")
         ]));
+
         let own = ("host", "localhost:5001");
         for origin in [
             "https://evil.example",
@@ -187,6 +196,7 @@ mod tests {
             assert!(!ask(&[own, ("origin", origin)]), "{origin}");
             assert!(!ask(&[own, ("referer", origin)]), "{origin}");
         }
+
         assert!(!ask(&[own, ("sec-fetch-site", "cross-site")]));
         assert!(!ask(&[
             own,

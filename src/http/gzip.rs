@@ -11,11 +11,11 @@ use crate::base::Kind;
 
 /// The default compression level, that of `gzip`.
 pub const DEFAULT_LEVEL: u32 = 6;
-/// The most pieces compressed in one blocking call.
+/// The maximum number of chunks compressed in one blocking call.
 const MAX_BATCH: usize = 64;
 
-/// Compresses a stream at a level from 1 (fast) to 9 (small), on blocking threads. Memory is
-/// bounded by the ready pieces.
+/// Compresses a stream at a level from 1 (fast) to 9 (small), on blocking threads. Only chunks that
+/// are already available are buffered.
 pub fn pack<S>(level: u32, items: S) -> impl Stream<Item = Result<Bytes, HttpError>> + Send
 where
     S: Stream<Item = Result<Bytes, HttpError>> + Send + Unpin + 'static,
@@ -27,22 +27,25 @@ where
             let Some((mut items, mut encoder)) = state else {
                 return Ok(None);
             };
+
             loop {
-                let Some(pieces) = items.next().await else {
+                let Some(chunks) = items.next().await else {
                     let rest = run_blocking(move || encoder.finish()).await?;
                     return Ok(Some((Bytes::from(rest), None)));
                 };
-                let pieces = pieces
+
+                let chunks = chunks
                     .into_iter()
                     .collect::<Result<Vec<Bytes>, HttpError>>()?;
-                let (out, more) = run_blocking(move || {
-                    for piece in pieces {
-                        encoder.write_all(&piece)?;
+                let (out, returned_encoder) = run_blocking(move || {
+                    for chunk in chunks {
+                        encoder.write_all(&chunk)?;
                     }
                     Ok((std::mem::take(encoder.get_mut()), encoder))
                 })
                 .await?;
-                encoder = more;
+                encoder = returned_encoder;
+
                 if !out.is_empty() {
                     return Ok(Some((Bytes::from(out), Some((items, encoder)))));
                 }
@@ -56,7 +59,10 @@ async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, HttpError> {
     let bug = |error: &dyn std::error::Error| {
-        HttpError::new(Kind::Bug, format!("compressing failed: {error}"))
+        HttpError::new(
+            Kind::Bug,
+            format!("failed to compress the response: {error}"),
+        )
     };
     crate::base::spawn_blocking(work)
         .await
@@ -79,6 +85,7 @@ mod tests {
                 .map(|i| Bytes::from(format!("piece {i} ").repeat(i)))
                 .collect();
             let items = stream::iter(pieces.clone().into_iter().map(Ok));
+
             let packed: Vec<Bytes> = pack(level, items).try_collect().await.unwrap();
             let mut out = Vec::new();
             flate2::read::GzDecoder::new(&packed.concat()[..])
@@ -86,6 +93,7 @@ mod tests {
                 .unwrap();
             assert!(out == pieces.concat());
         }
+
         let broken = [
             Ok(Bytes::from_static(b"x")),
             Err(HttpError::invalid("no more")),

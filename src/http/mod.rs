@@ -10,18 +10,24 @@ pub(crate) mod access;
 mod api;
 pub mod client;
 mod compat;
+#[doc(hidden)]
 pub mod error;
+#[doc(hidden)]
 pub mod guard;
 mod gzip;
 pub(crate) mod log;
 pub mod model;
 pub(crate) mod monitor;
 mod openapi;
+#[doc(hidden)]
 pub mod params;
 mod pinning;
+#[doc(hidden)]
 pub mod reply;
+#[doc(hidden)]
 pub mod rest;
 pub(crate) mod route;
+#[doc(hidden)]
 pub mod rpc;
 pub(crate) mod serving;
 mod socket;
@@ -46,10 +52,10 @@ pub(crate) use route::Route;
 
 use crate::{base::Tasks, node::Node, web};
 
-/// The most that a connection buffers in each direction.
+/// The size of a connection's buffer in each direction.
 const BUFFER_BYTES: usize = 400 * 1024;
 
-/// How long pending requests may run on after the daemon was told to stop.
+/// How long pending requests may continue once shutdown has begun.
 const SHUTDOWN_GRACE: Duration = Duration::from_millis(150);
 
 /// All routes of a node, behind the origin check. They require tokens if the node's
@@ -72,7 +78,7 @@ pub fn serve(listener: TcpListener, router: Router, tasks: &Tasks) {
 
 /// A listener with the API's limits.
 pub(crate) fn server(listener: web::Listener, tls: Option<web::Tls>) -> web::Server {
-    // The reader of `cat` may be a pager.
+    // No stall timeout: the reader of `cat` may be a pager.
     web::Server::new(
         listener,
         web::ServerOptions {
@@ -84,6 +90,7 @@ pub(crate) fn server(listener: web::Listener, tls: Option<web::Tls>) -> web::Ser
     )
 }
 
+/// Adapts `router` to the web server. Pending requests fail shortly after `tasks` stop.
 pub(crate) fn handler(router: Router, tasks: &Tasks) -> web::Handler {
     let router: Router = router.with_state(());
     let group = tasks.clone();

@@ -14,17 +14,20 @@ use serde::{Deserialize, Serialize};
 
 pub use super::rest::{
     cluster::{
-        AlertsReply, ClusterReply, ClusterResources, InitRequest, ListedToken, MeReply,
+        AlertReply, AlertsReply, ClusterReply, ClusterResources, InitRequest, ListedToken, MeReply,
         MemberReply, MemberResourcesReply, StatusReply, TokenReply, TokenRequest, TokensReply,
     },
-    cluster_config::{HistoryReply, ProposalReply, RollbackReply, SettingReply, SettingsReply},
+    cluster_config::{
+        ChangeReply, ChangedSetting, HistoryReply, ProposalReply, RollbackReply, SettingReply,
+        SettingsReply,
+    },
     cluster_pins::{ClusterPinsReply, CopyReply, ReplicasReply},
     content::NodeStatReply,
     jobs::JobEvent,
     members::{ChangedMember, LeaderReply, LeaveReply},
     metadata::{
-        MetaFound, MetaImported, MetaLocations, MetaPage, MetaRecord, MetaRecords, MetaStats,
-        MetaSynced,
+        MetaFound, MetaImported, MetaLocation, MetaLocations, MetaPage, MetaRecord, MetaRecords,
+        MetaStats, MetaSynced,
     },
     operations::HealthReply,
     tasks::{
@@ -34,7 +37,7 @@ pub use super::rest::{
 };
 pub use ls::{LsLink, LsObject, LsReply};
 
-/// `id`.
+/// The reply of `id`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct IdReply {
@@ -43,12 +46,12 @@ pub struct IdReply {
     pub id: String,
     /// The public key as protobuf in base64; empty when unknown.
     pub public_key: String,
-    /// The addresses on which it listens, with `/p2p/…`.
+    /// The peer's listen addresses, with `/p2p/…`.
     #[serde(deserialize_with = "list_or_null")]
     pub addresses: Vec<String>,
-    /// Its agent version.
+    /// The peer's agent version.
     pub agent_version: String,
-    /// The protocols that it supports.
+    /// The protocols that the peer supports.
     #[serde(deserialize_with = "list_or_null")]
     pub protocols: Vec<String>,
 }
@@ -62,9 +65,9 @@ fn list_or_null<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<String>
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct SwarmPeer {
-    /// Its address, without `/p2p/…`.
+    /// The peer's address, without `/p2p/…`.
     pub addr: String,
-    /// Its id.
+    /// The peer id.
     pub peer: String,
     /// The last ping's round trip as Go writes it; empty when unknown or not asked for.
     #[serde(default)]
@@ -78,7 +81,7 @@ pub struct SwarmPeer {
     /// Always null here.
     #[serde(default)]
     pub streams: Option<Vec<String>>,
-    /// Its identify information.
+    /// The peer's information from the identify protocol.
     #[serde(default)]
     pub identify: PeerIdentify,
 }
@@ -87,16 +90,16 @@ pub struct SwarmPeer {
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PeerIdentify {
-    /// Its id.
+    /// The peer id.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its agent version.
+    /// The peer's agent version.
     pub agent_version: String,
-    /// The protocols that it supports.
+    /// The protocols that the peer supports.
     pub protocols: Vec<String>,
 }
 
-/// `swarm/peers`.
+/// The reply of `swarm/peers`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct SwarmPeers {
@@ -104,7 +107,7 @@ pub struct SwarmPeers {
     pub peers: Option<Vec<SwarmPeer>>,
 }
 
-/// `swarm/connect` and other replies in plain text.
+/// Lines of text, as in the reply of `swarm/connect`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct Strings {
@@ -127,7 +130,7 @@ pub struct AddEvent {
     /// Size of the DAG in bytes, as text.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub size: Option<String>,
-    /// Permissions, as octal digits behind a 0.
+    /// Permissions in octal, with a leading 0.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mode: Option<String>,
     /// Modification time in seconds since 1970.
@@ -138,7 +141,7 @@ pub struct AddEvent {
     pub mtime_nsecs: Option<u32>,
 }
 
-/// `pin/rm` and `pin/update`.
+/// The reply of `pin/rm` and `pin/update`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct PinsReply {
@@ -156,7 +159,7 @@ pub struct PinEvent {
     /// Number of blocks that are in the repo so far.
     #[serde(skip_serializing_if = "is_zero")]
     pub progress: u64,
-    /// Their bytes.
+    /// Total size of those blocks in bytes.
     #[serde(skip_serializing_if = "is_zero")]
     pub bytes: u64,
 }
@@ -172,12 +175,12 @@ pub struct PinType {
     /// `recursive`, `direct`, `indirect` or `indirect through CID`.
     #[serde(rename = "Type")]
     pub kind: String,
-    /// Its name, when names were asked for.
+    /// The pin's name, if names were requested.
     #[serde(default)]
     pub name: String,
 }
 
-/// `pin/ls` without streaming.
+/// The reply of `pin/ls` without streaming.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct PinList {
@@ -192,7 +195,7 @@ pub struct PinList {
 pub struct PinLine {
     /// The CID.
     pub cid: String,
-    /// Its name, when names were asked for and it has one.
+    /// The pin's name, if it has one and names were requested.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub name: String,
     /// As in [`PinType`].
@@ -207,7 +210,7 @@ pub struct PinVerifyLine {
     /// The pin's root.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub cid: String,
-    /// Whether its DAG is complete and undamaged; absent when it is not.
+    /// Whether the pin's DAG is complete and undamaged; absent when it is not.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub ok: bool,
     /// The missing and damaged blocks.
@@ -219,23 +222,23 @@ pub struct PinVerifyLine {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct BadNode {
-    /// Its CID.
+    /// The block's CID.
     pub cid: String,
     /// The problem.
     pub err: String,
 }
 
-/// `block/put` and `block/stat`.
+/// The reply of `block/put` and `block/stat`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct BlockReply {
     /// The CID.
     pub key: String,
-    /// Its size in bytes.
+    /// The block's size in bytes.
     pub size: u64,
 }
 
-/// `version`.
+/// The reply of `version`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct VersionReply {
@@ -271,10 +274,10 @@ pub struct RoutingEvent {
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct RoutingPeer {
-    /// Its id.
+    /// The peer id.
     #[serde(rename = "ID")]
     pub id: String,
-    /// Its multiaddresses.
+    /// The peer's multiaddresses.
     pub addrs: Vec<String>,
 }
 

@@ -23,7 +23,7 @@ const MAX_FORMAT_BYTES: usize = 256;
 
 /// Kubo's short names of options, which also work over HTTP. A command that uses a letter for
 /// another option reads it itself.
-const SHORT: &[(&str, &str)] = &[
+const SHORT_NAMES: &[(&str, &str)] = &[
     ("archive", "a"),
     ("chunker", "s"),
     ("compress", "C"),
@@ -54,7 +54,7 @@ const SHORT: &[(&str, &str)] = &[
 #[derive(Debug, Clone, Default)]
 pub struct Params {
     pairs: Vec<(String, String)>,
-    /// Apart from the options, so that reading an option does not pass over all of them.
+    /// The `arg` values, kept apart so that looking up an option does not scan them.
     args: Vec<String>,
     /// Whether the client accepts trailers.
     pub trailers: bool,
@@ -71,7 +71,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Params {
 }
 
 impl Params {
-    /// A malformed query counts as empty.
+    /// Parses the query of `uri`. A malformed query counts as empty.
     pub(crate) fn of(uri: &Uri, trailers: bool) -> Params {
         Params::new(
             Query::try_from_uri(uri)
@@ -98,7 +98,8 @@ impl Params {
         if name == "arg" {
             return self.args.last().map(String::as_str);
         }
-        let short = SHORT
+
+        let short = SHORT_NAMES
             .iter()
             .find(|(long, _)| *long == name)
             .map(|(_, short)| *short);
@@ -119,7 +120,7 @@ impl Params {
         self.args.into_iter()
     }
 
-    /// Parses all `arg` values, of which a form may have many.
+    /// Parses all `arg` values, yielding in between because a form may have many.
     pub(crate) async fn parse_args<T, E>(
         &self,
         parse: fn(&str) -> Result<T, E>,
@@ -171,16 +172,16 @@ impl Params {
         Ok(DagPath::parse(self.arg("ipfs-path")?)?)
     }
 
-    /// The node's names, which with `offline` ask no peer.
+    /// The node's name resolver. With `offline` it queries no peer.
     pub(crate) fn names(&self, node: &Node) -> Result<Names, HttpError> {
         Ok(if self.flag("offline")?.unwrap_or(false) {
-            node.names().local()
+            node.name_service().local()
         } else {
-            node.names().clone()
+            node.name_service().clone()
         })
     }
 
-    /// Replaces the arguments that are paths below a name by paths below its CID.
+    /// Resolves the arguments that are paths below a name to paths below a CID.
     pub(crate) async fn resolved(mut self, node: &Node) -> Result<Params, HttpError> {
         for at in 0..self.args.len() {
             let arg = &self.args[at];
@@ -213,7 +214,7 @@ impl Params {
             Some("true" | "1" | "" | "t" | "T" | "TRUE" | "True") => Ok(Some(true)),
             Some("false" | "0" | "f" | "F" | "FALSE" | "False") => Ok(Some(false)),
             Some(other) => Err(HttpError::usage(format!(
-                "{name}={other} is neither true nor false"
+                "invalid `{name}={other}`: expected true or false"
             ))),
         }
     }
@@ -223,20 +224,21 @@ impl Params {
         let Some(text) = self.text(name).filter(|t| !t.is_empty()) else {
             return Ok(None);
         };
-        let parsed = text.parse();
-        parsed
-            .map(Some)
-            .map_err(|_| HttpError::usage(format!("{name}={text} is not a number that fits here")))
+        text.parse().map(Some).map_err(|_| {
+            HttpError::usage(format!(
+                "invalid `{name}={text}`: not a number, or out of range"
+            ))
+        })
     }
 
     /// A duration parameter; 0 means no limit.
     pub fn time(&self, name: &str) -> Result<Option<Duration>, HttpError> {
-        match self.text(name).filter(|t| !t.is_empty()) {
-            None => Ok(None),
-            Some(text) => {
-                Ok(Some(duration::parse(text)?)
-                    .map(|d| if d.is_zero() { Duration::MAX } else { d }))
-            }
+        let Some(text) = self.text(name).filter(|t| !t.is_empty()) else {
+            return Ok(None);
+        };
+        match duration::parse(text)? {
+            Duration::ZERO => Ok(Some(Duration::MAX)),
+            limit => Ok(Some(limit)),
         }
     }
 
@@ -254,6 +256,7 @@ pub fn unescape(bytes: &[u8]) -> Vec<u8> {
         let digits = bytes
             .get(at + 1..at + 3)
             .and_then(|d| std::str::from_utf8(d).ok());
+
         match (
             bytes[at],
             digits.and_then(|d| u8::from_str_radix(d, 16).ok()),
@@ -292,6 +295,7 @@ mod tests {
             ("m", "-1"),
             ("timeout", "1m0s"),
         ]);
+
         assert_eq!(p.flag("a").unwrap(), Some(true));
         assert_eq!(p.flag("b").unwrap(), Some(false));
         assert_eq!(p.flag("x").unwrap(), None);

@@ -2,7 +2,7 @@
 //! later one is sent in the trailer `X-Stream-Error` if the client accepts trailers, else it aborts
 //! the connection.
 
-use std::{convert::Infallible, io, time::Duration};
+use std::{io, time::Duration};
 
 use axum::{
     body::Body,
@@ -63,23 +63,24 @@ where
         Some(Err(error)) => return Err(error),
         None => None,
     };
+
     let frames = stream::iter(first)
         .chain(items)
         .then(move |item| async move {
             match item {
                 Ok(bytes) => {
-                    // Lines that are always ready would be encoded without a pause.
-                    heavy::step(if content == StreamType::Lines {
-                        bytes.len()
-                    } else {
-                        0
-                    })
-                    .await;
+                    // Lines that are always ready would otherwise be encoded without ever yielding.
+                    let cost = match content {
+                        StreamType::Lines => bytes.len(),
+                        _ => 0,
+                    };
+                    heavy::step(cost).await;
                     Ok(Frame::data(bytes))
                 }
                 Err(error) => failed(error, trailers).await,
             }
         });
+
     let mut response = Response::new(Body::new(StreamBody::new(frames)));
     let headers = response.headers_mut();
     let (kind, flag) = match content {
@@ -113,7 +114,7 @@ where
     .fuse()
 }
 
-/// The most values sent in one piece.
+/// The maximum number of values sent in one chunk.
 const MAX_BATCH: usize = 512;
 
 /// A streamed response of newline-delimited JSON. Values that are ready together are sent together.
@@ -143,8 +144,9 @@ where
                 }
             }
         }
-        let whole = (!bytes.is_empty()).then(|| Ok(Bytes::from(bytes)));
-        stream::iter(whole.into_iter().chain(failure))
+
+        let encoded = (!bytes.is_empty()).then(|| Ok(Bytes::from(bytes)));
+        stream::iter(encoded.into_iter().chain(failure))
     })
 }
 
@@ -165,7 +167,8 @@ pub async fn failed(error: HttpError, trailers: bool) -> io::Result<Frame<Bytes>
     if trailers {
         return Ok(Frame::trailers(trailer(&error)));
     }
-    // Lets hyper send the pieces before, which would be lost with the connection.
+
+    // Lets hyper flush the earlier chunks, which would be lost with the connection.
     tokio::task::yield_now().await;
     Err(io::Error::other(error.message))
 }
@@ -183,6 +186,7 @@ fn trailer(error: &HttpError) -> HeaderMap {
             }
         })
         .collect();
+
     let mut map = HeaderMap::new();
     map.insert(
         STREAM_ERROR,
@@ -193,7 +197,7 @@ fn trailer(error: &HttpError) -> HeaderMap {
 
 /// A stream of one item.
 pub fn once(bytes: Bytes) -> impl Stream<Item = Result<Bytes, HttpError>> + Send + Unpin {
-    stream::iter([Ok::<_, Infallible>(bytes)]).map(|r| r.map_err(|never| match never {}))
+    stream::iter([Ok(bytes)])
 }
 
 #[allow(deprecated)]

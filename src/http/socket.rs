@@ -11,7 +11,7 @@ use tokio::net::{UnixListener, UnixStream};
 
 use crate::base::platform;
 
-/// The most bytes of a path in a socket address, on any system.
+/// The longest path that fits in a socket address on every system.
 const MAX_PATH_BYTES: usize = 103;
 
 /// A path to a socket that fits into a socket address.
@@ -40,8 +40,7 @@ impl ShortPath {
     }
 }
 
-/// Listens at `path` for this user only. It replaces the socket of a process that has ended, and no
-/// other file.
+/// Listens at `path` for this user only. Replaces a stale socket, but no other file.
 pub(super) async fn bind(path: &Path) -> io::Result<UnixListener> {
     let short = ShortPath::of(path)?;
     if fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket())
@@ -51,6 +50,7 @@ pub(super) async fn bind(path: &Path) -> io::Result<UnixListener> {
     {
         fs::remove_file(path)?;
     }
+
     let listener = UnixListener::bind(&short.path)?;
     // A user who connects before this gains nothing: requests are judged by the peer's user ID.
     fs::set_permissions(path, Permissions::from_mode(0o600))?;

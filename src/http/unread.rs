@@ -15,13 +15,13 @@ use hyper::body::{Body as HttpBody, Frame, SizeHint};
 
 use crate::base::Tasks;
 
-/// How long the rest is read. A client whose upload is refused notices that meanwhile.
-const LIMIT: Duration = Duration::from_secs(2);
+/// How long the rest of a body is read. A client whose upload is refused notices within this time.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 struct ReadToEnd {
     body: Body,
-    /// Whether the client sends more. One that expects `100 Continue` does not before the first
-    /// read.
+    /// Whether the client will send more. One that expects `100 Continue` sends nothing before the
+    /// first read.
     is_open: bool,
     tasks: Tasks,
 }
@@ -31,6 +31,7 @@ pub(super) fn read_to_end(request: Request, tasks: &Tasks) -> Request {
     if request.body().is_end_stream() {
         return request;
     }
+
     let is_open = !request.headers().contains_key(EXPECT);
     request.map(|body| {
         Body::new(ReadToEnd {
@@ -68,9 +69,10 @@ impl Drop for ReadToEnd {
         if !self.is_open || self.body.is_end_stream() {
             return;
         }
+
         let mut rest = std::mem::take(&mut self.body).into_data_stream();
         self.tasks.spawn("rest of a request", async move {
-            let _ = tokio::time::timeout(LIMIT, async {
+            let _ = tokio::time::timeout(DRAIN_TIMEOUT, async {
                 while let Some(Ok(_)) = rest.next().await {}
             })
             .await;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 
-/// Names for users, and the prefixes of the modules that they stand for.
+/// The subsystem names that users see, each with its tracing target prefix.
 const SUBSYSTEMS: &[(&str, &str)] = &[
     ("api", "ipfs_kit::http"),
     ("bitswap", "ipfs_kit::exchange"),
@@ -58,16 +58,16 @@ pub(crate) fn level_named(name: &str) -> Result<LevelFilter, String> {
     }
 }
 
-/// Levels by the prefix of a target; the empty one has the default.
+/// Log levels by target prefix. The empty prefix holds the default level.
 #[derive(Clone, Debug)]
 pub(crate) struct Levels(BTreeMap<String, LevelFilter>);
 
 impl Levels {
-    /// One level for everything, with fewer messages of libraries.
+    /// One level for everything, capped for the libraries in [`QUIET`].
     pub fn all(level: LevelFilter) -> Levels {
         let quiet = QUIET
             .iter()
-            .map(|&(target, most)| (target.to_owned(), most.min(level)));
+            .map(|&(target, cap)| (target.to_owned(), cap.min(level)));
         Levels(quiet.chain([(String::new(), level)]).collect())
     }
 
@@ -139,6 +139,7 @@ mod tests {
                 .map(|target| levels.get(target).to_string())
         };
         assert_eq!(shown(&levels), ["warn", "debug", "trace"]);
+
         levels.set("ipfs_kit::net", LevelFilter::INFO);
         assert_eq!(
             shown(&Levels::of_filter(&levels.filter())),

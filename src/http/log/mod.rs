@@ -39,7 +39,7 @@ impl LogControl {
     pub fn change(&self, change: impl FnOnce(&mut Levels)) {
         let mut levels = self.levels.lock();
         change(&mut levels);
-        // It fails only without a subscriber, and then nothing is logged.
+        // Reloading fails only without a subscriber, and then nothing is logged anyway.
         let _ = self.filter.reload(levels.filter());
     }
 }

@@ -17,17 +17,17 @@ use tracing_subscriber::{Layer, layer::Context};
 use super::subsystems;
 use crate::base::time;
 
-/// Entries that a reader may be behind.
-const QUEUE: usize = 1024;
+/// The number of entries by which a reader may lag before it misses some.
+const QUEUE_CAPACITY: usize = 1024;
 
 /// An entry of the log.
 #[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
 pub(crate) struct LogEntry {
     /// `error`, `warn`, `info`, `debug` or `trace`
     pub level: String,
-    /// When it was logged, as in RFC 3339
+    /// Time of the entry, in RFC 3339 format
     pub ts: String,
-    /// Its subsystem, or the module of a library
+    /// The subsystem, or the module of a library
     pub logger: String,
     /// The message, and its values as NAME=VALUE
     pub msg: String,
@@ -50,19 +50,20 @@ impl LogEntry {
     }
 }
 
+/// A tracing layer that broadcasts log entries.
 #[derive(Clone)]
 pub(crate) struct Tail(broadcast::Sender<(Level, Box<LogEntry>)>);
 
 impl Tail {
     pub(super) fn new() -> Tail {
-        Tail(broadcast::Sender::new(QUEUE))
+        Tail(broadcast::Sender::new(QUEUE_CAPACITY))
     }
 
-    /// The entries from now on, as far as `wanted` admits them.
-    pub fn follow(&self, wanted: LevelFilter) -> impl Stream<Item = LogEntry> + use<> {
+    /// Streams future entries that pass `max_level`.
+    pub fn follow(&self, max_level: LevelFilter) -> impl Stream<Item = LogEntry> + use<> {
         BroadcastStream::new(self.0.subscribe()).filter_map(move |received| {
             ready(match received {
-                Ok((level, entry)) => (level <= wanted).then_some(*entry),
+                Ok((level, entry)) => (level <= max_level).then_some(*entry),
                 Err(Lagged(count)) => Some(LogEntry::new(
                     Level::WARN,
                     module_path!(),
@@ -78,7 +79,8 @@ impl<S: Subscriber> Layer<S> for Tail {
         if self.0.receiver_count() == 0 {
             return;
         }
-        let about = event.metadata();
+
+        let metadata = event.metadata();
         let mut text = String::new();
         event.record(&mut |field: &Field, value: &dyn Debug| {
             let _ = match field.name() {
@@ -86,9 +88,10 @@ impl<S: Subscriber> Layer<S> for Tail {
                 name => write!(text, " {name}={value:?}"),
             };
         });
+
         let _ = self.0.send((
-            *about.level(),
-            Box::new(LogEntry::new(*about.level(), about.target(), text)),
+            *metadata.level(),
+            Box::new(LogEntry::new(*metadata.level(), metadata.target(), text)),
         ));
     }
 }
@@ -104,9 +107,11 @@ mod tests {
         let tail = Tail::new();
         let entries = tail.follow(LevelFilter::INFO);
         let log = tracing_subscriber::registry().with(tail);
+
         tracing::subscriber::with_default(log, || {
-            (0..QUEUE + 3).for_each(|n| tracing::info!(n, "entry"))
+            (0..QUEUE_CAPACITY + 3).for_each(|n| tracing::info!(n, "entry"))
         });
+
         let first: Vec<String> = entries.take(2).map(|entry| entry.msg).collect().await;
         assert_eq!(first, ["this reader has missed 3 entries", "entry n=3"]);
     }

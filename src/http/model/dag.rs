@@ -27,9 +27,9 @@ pub struct ImportEvent {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ImportRoot {
-    /// Its CID.
+    /// The root's CID.
     pub cid: CidLink,
-    /// Why it is not pinned; empty when it is.
+    /// Why the root could not be pinned; empty on success.
     pub pin_error_msg: String,
 }
 
@@ -39,7 +39,7 @@ pub struct ImportRoot {
 pub struct ImportStats {
     /// Number of blocks, repeated ones counted each time.
     pub block_count: u64,
-    /// Their bytes.
+    /// Total size of the blocks in bytes.
     pub block_bytes_count: u64,
 }
 
@@ -51,7 +51,7 @@ pub struct CidReply {
     pub cid: CidLink,
 }
 
-/// `dag/resolve`.
+/// The reply of `dag/resolve`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct ResolveReply {
@@ -65,17 +65,17 @@ pub struct ResolveReply {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StatSummary {
-    /// Different blocks of all DAGs; at the end only.
+    /// Number of unique blocks in all DAGs; at the end only.
     #[serde(skip_serializing_if = "is_zero")]
     pub unique_blocks: u64,
-    /// Their bytes.
+    /// Total size of the unique blocks in bytes.
     #[serde(skip_serializing_if = "is_zero")]
     pub total_size: u64,
     /// Bytes saved by blocks that several DAGs share; at the end only.
     #[serde(skip_serializing_if = "is_zero")]
     pub shared_size: u64,
-    /// Bytes of all DAGs divided by bytes of the different blocks; at the end only.
-    #[serde(skip_serializing_if = "is_nothing")]
+    /// Bytes of all DAGs divided by bytes of the unique blocks; at the end only.
+    #[serde(skip_serializing_if = "is_zero_ratio")]
     pub ratio: f32,
     /// The size of each DAG.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -86,12 +86,12 @@ pub struct StatSummary {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct DagStatReply {
-    /// CID of its root.
+    /// CID of the DAG's root.
     pub cid: String,
-    /// Bytes of its blocks.
+    /// Total size of the DAG's blocks in bytes.
     #[serde(skip_serializing_if = "is_zero")]
     pub size: u64,
-    /// Number of its blocks.
+    /// Number of blocks in the DAG.
     #[serde(skip_serializing_if = "is_zero")]
     pub num_blocks: u64,
 }
@@ -103,7 +103,7 @@ pub struct Removed {
     /// The CID.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub hash: String,
-    /// Why it was not removed; empty when it was.
+    /// Why the block could not be removed; empty on success.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error: String,
 }
@@ -119,7 +119,7 @@ pub struct RefLine {
     pub err: String,
 }
 
-/// `resolve`.
+/// The reply of `resolve`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct PathReply {
@@ -135,7 +135,7 @@ pub struct CidFormatted {
     pub cid_str: String,
     /// The converted CID.
     pub formatted: String,
-    /// Why it cannot be converted.
+    /// Why the CID cannot be converted.
     pub error_msg: String,
 }
 
@@ -143,13 +143,13 @@ pub struct CidFormatted {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct CodeAndName {
-    /// Its number.
+    /// The code of the base, codec or hash function.
     pub code: u64,
-    /// Its name.
+    /// The name of the base, codec or hash function.
     pub name: String,
 }
 
-/// `cid/inspect`; its keys begin in lower case, as in Kubo.
+/// The reply of `cid/inspect`; its keys begin in lower case, as in Kubo.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", default)]
 pub struct CidInspected {
@@ -168,7 +168,7 @@ pub struct CidInspected {
     pub cid_v0: String,
     /// The same CID as version 1.
     pub cid_v1: String,
-    /// Why it is not a valid CID.
+    /// Why the input is not a valid CID.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub error_msg: String,
 }
@@ -211,6 +211,6 @@ fn is_zero(number: &u64) -> bool {
     *number == 0
 }
 
-fn is_nothing(number: &f32) -> bool {
+fn is_zero_ratio(number: &f32) -> bool {
     *number == 0.0
 }

@@ -7,7 +7,7 @@ fn is_zero<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-/// `files/stat`.
+/// The reply of `files/stat`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct StatReply {
@@ -17,7 +17,7 @@ pub struct StatReply {
     pub size: u64,
     /// Bytes of the whole DAG.
     pub cumulative_size: u64,
-    /// Number of links in its own block.
+    /// Number of links in the root block.
     pub blocks: u64,
     /// `file` or `directory`.
     #[serde(rename = "Type")]
@@ -38,7 +38,7 @@ pub struct StatReply {
     /// Modification time in seconds since 1970; 0 when there is none.
     #[serde(skip_serializing_if = "is_zero")]
     pub mtime: i64,
-    /// Its nanoseconds.
+    /// Nanoseconds of the modification time.
     #[serde(skip_serializing_if = "is_zero")]
     pub mtime_nsecs: u32,
 }
@@ -54,7 +54,7 @@ pub fn go_mode(unix: u32) -> u32 {
     (unix & 0o777) | (unix & 0o6000) << 12 | (unix & 0o1000) << 11
 }
 
-/// `files/ls`.
+/// The reply of `files/ls`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LsReply {
@@ -66,18 +66,18 @@ pub struct LsReply {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LsEntry {
-    /// Its name.
+    /// The entry's name.
     pub name: String,
     /// 0 = file, 1 = directory; 0 without the option `long`.
     #[serde(rename = "Type")]
     pub kind: u8,
     /// Bytes of a file; 0 without `long`.
     pub size: u64,
-    /// Its CID; empty without `long`.
+    /// The entry's CID; empty without `long`.
     pub hash: String,
 }
 
-/// `files/flush`.
+/// The reply of `files/flush`.
 #[derive(Debug, Clone, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct FlushReply {

@@ -29,7 +29,7 @@ pub struct LsReply {
 pub struct LsObject {
     /// The path as it was given.
     pub hash: String,
-    /// Its entries.
+    /// The entries at the path.
     pub links: Vec<LsLink>,
 }
 
@@ -37,9 +37,9 @@ pub struct LsObject {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct LsLink {
-    /// Its name; empty for a part of a file.
+    /// The entry's name; empty for a part of a file.
     pub name: String,
-    /// Its CID.
+    /// The entry's CID.
     pub hash: String,
     /// Bytes of a file.
     pub size: u64,
@@ -67,6 +67,7 @@ impl LsLink {
             EntryKind::Unknown => (0, 0),
         };
         let mode = entry.attributes.mode.map_or(0, |mode| mode & 0o7777);
+
         LsLink {
             name: entry.name,
             hash: text.of(&entry.cid),
@@ -123,6 +124,7 @@ mod tests {
         ] {
             assert_eq!(go_time(mtime), text);
         }
+
         assert_eq!(
             parse_time("2024-02-29T12:34:56.12Z"),
             Some((1_709_210_096, 120_000_000))
@@ -135,6 +137,7 @@ mod tests {
             parse_time("2024-02-29T07:04:56-05:30"),
             Some((1_709_210_096, 0))
         );
+
         for text in [
             "",
             "2024-02-29",

@@ -22,8 +22,8 @@ enum JsonFrame {
 /// Kinds of frames: bytes of the archive, and JSON.
 const CAR: u8 = b'c';
 const JSON: u8 = b'j';
-/// Kind and length.
-const HEAD_BYTES: usize = 5;
+/// The size of a frame's header: kind and length.
+const HEADER_BYTES: usize = 5;
 /// Longest body of a frame, in bytes: a page of pins with the longest names, or a block and a
 /// piece.
 const MAX_FRAME_BYTES: usize = 8 * MAX_BLOCK_BYTES;
@@ -38,7 +38,8 @@ pub fn frame(piece: &ExportPiece) -> Bytes {
         ExportPiece::Again => (JSON, json(&JsonFrame::Again)),
         ExportPiece::Done(done) => (JSON, json(&JsonFrame::Done(done.clone()))),
     };
-    let mut out = BytesMut::with_capacity(HEAD_BYTES + body.len());
+
+    let mut out = BytesMut::with_capacity(HEADER_BYTES + body.len());
     out.put_u8(kind);
     out.put_u32(body.len() as u32);
     out.put_slice(&body);
@@ -47,7 +48,7 @@ pub fn frame(piece: &ExportPiece) -> Bytes {
 
 /// Takes the next frame from the buffer; `None` when it is incomplete, an error when it is invalid.
 pub fn unframe(buffer: &mut BytesMut) -> Result<Option<ExportPiece>, String> {
-    let Some(mut head) = buffer.get(..HEAD_BYTES) else {
+    let Some(mut head) = buffer.get(..HEADER_BYTES) else {
         return Ok(None);
     };
     let kind = head.get_u8();
@@ -57,11 +58,13 @@ pub fn unframe(buffer: &mut BytesMut) -> Result<Option<ExportPiece>, String> {
             "a frame of {len} bytes is over the limit of {MAX_FRAME_BYTES}"
         ));
     }
-    if buffer.len() < HEAD_BYTES + len {
-        buffer.reserve(HEAD_BYTES + len - buffer.len());
+
+    if buffer.len() < HEADER_BYTES + len {
+        buffer.reserve(HEADER_BYTES + len - buffer.len());
         return Ok(None);
     }
-    buffer.advance(HEAD_BYTES);
+
+    buffer.advance(HEADER_BYTES);
     let body = buffer.split_to(len).freeze();
     match kind {
         CAR => Ok(Some(ExportPiece::Car(body))),
@@ -72,7 +75,7 @@ pub fn unframe(buffer: &mut BytesMut) -> Result<Option<ExportPiece>, String> {
                 JsonFrame::Done(done) => ExportPiece::Done(done),
             },
         )),
-        other => Err(format!("a frame of kind {other}")),
+        other => Err(format!("unknown frame kind {other}")),
     }
 }
 
@@ -95,10 +98,12 @@ pub fn fuzz(data: &[u8]) {
         }
         (out, None)
     };
+
     let whole = read(data, data.len().max(1));
     for step in [1, 7] {
         assert_eq!(read(data, step), whole, "in pieces of {step}");
     }
+
     let again: Vec<u8> = whole.0.iter().flat_map(frame).collect();
     assert_eq!(read(&again, again.len().max(1)), (whole.0, None));
 }
@@ -127,6 +132,7 @@ mod tests {
             ExportPiece::Done(done),
         ];
         let whole: Vec<u8> = all.iter().flat_map(frame).collect();
+
         for step in [1, 3, 7, whole.len()] {
             let mut buffer = BytesMut::new();
             let mut out = Vec::new();
@@ -139,6 +145,7 @@ mod tests {
             assert_eq!(out, all);
             assert!(buffer.is_empty());
         }
+
         assert!(unframe(&mut BytesMut::from(&b"c\xff\xff\xff\xff"[..])).is_err());
         assert!(unframe(&mut BytesMut::from(&b"x\0\0\0\0"[..])).is_err());
         assert!(unframe(&mut BytesMut::from(&b"j\0\0\0\x01x"[..])).is_err());

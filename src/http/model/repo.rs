@@ -5,19 +5,19 @@ use serde::{Deserialize, Serialize};
 
 use super::dag::CidLink;
 
-/// `repo/stat` and `stats/repo`.
+/// The reply of `repo/stat` and `stats/repo`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase", default)]
 pub struct RepoStat {
     /// Bytes of all files of the repo.
     pub repo_size: u64,
-    /// Most bytes that blocks may take on the disk; `u64::MAX` when there is no limit.
+    /// Storage limit for blocks in bytes; `u64::MAX` when there is no limit.
     pub storage_max: u64,
     /// Number of blocks; 0 with the option `size-only`.
     pub num_objects: u64,
     /// The repo's folder; empty with `size-only`.
     pub repo_path: String,
-    /// Version of its layout, such as `fs-repo@2`; empty with `size-only`.
+    /// Version of the repo's layout, such as `fs-repo@2`; empty with `size-only`.
     pub version: String,
 }
 
@@ -57,11 +57,11 @@ pub struct FaultReply {
     pub cid: Option<String>,
     /// The problem and its remedy
     pub reason: String,
-    /// Whether it was repaired, or removed where that was asked for
+    /// Whether the damage was repaired, or removed if that was requested
     pub mended: bool,
 }
 
-/// `repo/version`.
+/// The reply of `repo/version`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "PascalCase")]
 pub struct RepoVersion {

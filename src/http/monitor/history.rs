@@ -17,17 +17,17 @@ use crate::{
     node::Node,
 };
 
-const INTERVAL: Duration = Duration::from_secs(1);
+const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_SAMPLES: usize = 600;
 
 /// The node's totals at one time.
 #[derive(Clone, Copy, Default, Serialize, JsonSchema)]
 struct NodeSample {
-    /// When it was taken, in milliseconds since 1970
+    /// Time of the sample, in milliseconds since 1970
     time_ms: u64,
-    /// Bytes from peers since the daemon's start
+    /// Bytes received from peers since the daemon started
     received: u64,
-    /// Bytes to peers since then
+    /// Bytes sent to peers since the daemon started
     sent: u64,
     /// Bytes of the stored blocks
     stored: u64,
@@ -47,7 +47,7 @@ struct EndedTasks {
 /// The node's latest samples.
 #[derive(Serialize, JsonSchema)]
 pub(super) struct NodeHistory {
-    /// One a second, the oldest first
+    /// One sample per second, oldest first
     samples: Vec<NodeSample>,
 }
 
@@ -79,7 +79,7 @@ impl History {
                     tasks,
                 });
 
-                tokio::time::sleep(INTERVAL).await;
+                tokio::time::sleep(SAMPLE_INTERVAL).await;
             }
         };
         alongside(sampling, Some(self.count_tasks(&online.cluster))).await
@@ -96,10 +96,8 @@ impl History {
                 self.count(state);
                 future::ready(())
             };
-            if alongside(roles.changed(), ends.map(|ends| ends.for_each(count)))
-                .await
-                .is_err()
-            {
+            let changed = alongside(roles.changed(), ends.map(|ends| ends.for_each(count))).await;
+            if changed.is_err() {
                 return;
             }
         }
@@ -118,7 +116,7 @@ impl History {
     fn push(&self, sample: NodeSample) {
         let samples = &mut self.lock().samples;
 
-        // Times must rise, also after the clock was set back.
+        // Timestamps must increase, even after the clock was set back.
         samples.retain(|earlier| earlier.time_ms < sample.time_ms);
         if samples.len() == MAX_SAMPLES {
             samples.pop_front();
@@ -126,7 +124,7 @@ impl History {
         samples.push_back(sample);
     }
 
-    /// The samples after the one of that time; all if there is no such sample.
+    /// The samples after the one taken at `time_ms`; all of them if there is no such sample.
     fn after(&self, time_ms: Option<u64>) -> Vec<NodeSample> {
         let samples = &self.lock().samples;
         let known = samples

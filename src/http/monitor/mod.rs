@@ -36,7 +36,7 @@ use crate::{
     web::{self, Server, ServerOptions},
 };
 
-/// Probes and scrapers are few, and the API needs the open files.
+/// The monitor's connection limit. Probes and scrapers are few, and the API needs the descriptors.
 const MAX_CONNECTIONS: usize = 256;
 
 /// This module's rows of the route table.
@@ -54,11 +54,11 @@ pub(super) fn rows() -> Vec<Route> {
         Route::get(
             "/settled",
             Scope::Read,
-            "Check that a rollout may go on to the next member",
+            "Check that a rollout may continue with the next member",
             settled,
         )
         .note(
-            "As `/ready`, and 503 on a new master or worker until the cluster has its copies back.",
+            "Like `/ready`, but also 503 on a new master or worker until all copies are restored.",
         )
         .json::<Settled>()
         .public(),
@@ -77,21 +77,22 @@ pub(super) fn rows() -> Vec<Route> {
         )
         .number(
             "after",
-            "`time_ms` of a sample, to get only later ones. Any other time gives all",
+            "Return only samples after the one with this `time_ms`; all if there is no such sample",
         ),
     ]
 }
 
 /// Answers probes and scrapes until the node stops, also while the API drains.
 pub(crate) fn serve(listener: TcpListener, node: &Node, serving: &Arc<Serving>) {
-    let own = node.clone();
+    let handler_node = node.clone();
     let daemon = Daemon {
         serving: serving.clone(),
-        worker: 0,
+        acceptor: 0,
     };
     let handler = web::handler(move |request, _| {
-        respond(request.into_parts().0, own.clone(), daemon.clone())
+        respond(request.into_parts().0, handler_node.clone(), daemon.clone())
     });
+
     let options = ServerOptions {
         max_connections: MAX_CONNECTIONS,
         ..ServerOptions::default()
@@ -122,7 +123,7 @@ async fn respond(request: Parts, node: Node, daemon: Daemon) -> Response {
     }
 }
 
-async fn verdict(node: &Node, daemon: Option<&Daemon>) -> Result<(), &'static str> {
+async fn check_ready(node: &Node, daemon: Option<&Daemon>) -> Result<(), &'static str> {
     match daemon {
         Some(daemon) => daemon.serving.readiness.check(node).await,
         None => readiness::check_cluster(node).await,
@@ -130,15 +131,15 @@ async fn verdict(node: &Node, daemon: Option<&Daemon>) -> Result<(), &'static st
 }
 
 async fn ready(State(node): State<Node>, daemon: Result<Daemon, HttpError>) -> Response {
-    match verdict(&node, daemon.as_ref().ok()).await {
+    match check_ready(&node, daemon.as_ref().ok()).await {
         Ok(()) => Json(Ready { ready: true }).into_response(),
-        Err(why) => unavailable(format!("not ready: {why}")),
+        Err(reason) => unavailable(format!("not ready: {reason}")),
     }
 }
 
 async fn settled(State(node): State<Node>, daemon: Result<Daemon, HttpError>) -> Response {
-    if let Err(why) = verdict(&node, daemon.as_ref().ok()).await {
-        return unavailable(format!("not ready: {why}"));
+    if let Err(reason) = check_ready(&node, daemon.as_ref().ok()).await {
+        return unavailable(format!("not ready: {reason}"));
     }
 
     let verdict = match daemon {
@@ -147,7 +148,7 @@ async fn settled(State(node): State<Node>, daemon: Result<Daemon, HttpError>) ->
     };
     match verdict {
         Ok(()) => Json(Settled { settled: true }).into_response(),
-        Err(why) => unavailable(format!("not settled: {why}")),
+        Err(reason) => unavailable(format!("not settled: {reason}")),
     }
 }
 
@@ -164,7 +165,7 @@ async fn metrics(
     daemon: Result<Daemon, HttpError>,
 ) -> Result<Response, HttpError> {
     let daemon = daemon.as_ref().ok();
-    let is_ready = verdict(&node, daemon).await.is_ok();
+    let is_ready = check_ready(&node, daemon).await.is_ok();
     let text = samples::text(&node, daemon.map(|daemon| &*daemon.serving), is_ready);
     rest::operations::metrics_after(text, node).await
 }

@@ -13,10 +13,11 @@ use prometheus_client::{
     registry::Registry,
 };
 
-const SECONDS: [f64; 11] = [
+/// The buckets of the duration histogram, in seconds.
+const DURATION_BUCKETS: [f64; 11] = [
     0.001, 0.005, 0.025, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0, 30.0, 120.0,
 ];
-/// The operations whose requests are content, and those whose responses are.
+/// The operations whose request bodies are content.
 const UPLOADS: [&str; 5] = [
     "/api/v0/add",
     "/api/v0/block/put",
@@ -24,6 +25,7 @@ const UPLOADS: [&str; 5] = [
     "/api/v0/dag/import",
     "/api/v0/files/write",
 ];
+/// The operations whose response bodies are content.
 const DOWNLOADS: [&str; 7] = [
     OperationMetrics::GATEWAY,
     "/api/v0/cat",
@@ -35,7 +37,7 @@ const DOWNLOADS: [&str; 7] = [
 ];
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-struct Answered {
+struct ResponseLabels {
     operation: &'static str,
     status: u16,
 }
@@ -43,7 +45,7 @@ struct Answered {
 type Histograms = Family<[(&'static str, &'static str); 1], Histogram>;
 
 pub(crate) struct OperationMetrics {
-    answered: Family<Answered, Counter>,
+    responses: Family<ResponseLabels, Counter>,
     errors: Counter,
     durations: Histograms,
     sizes: Histograms,
@@ -52,9 +54,9 @@ pub(crate) struct OperationMetrics {
 impl Default for OperationMetrics {
     fn default() -> Self {
         OperationMetrics {
-            answered: Family::default(),
+            responses: Family::default(),
             errors: Counter::default(),
-            durations: Histograms::new_with_constructor(|| Histogram::new(SECONDS)),
+            durations: Histograms::new_with_constructor(|| Histogram::new(DURATION_BUCKETS)),
             sizes: Histograms::new_with_constructor(|| {
                 Histogram::new(exponential_buckets(1024.0, 4.0, 13))
             }),
@@ -70,7 +72,7 @@ impl OperationMetrics {
         registry.register(
             "operations",
             "Requests to the API and the gateway",
-            self.answered.clone(),
+            self.responses.clone(),
         );
         registry.register(
             "errors",
@@ -89,13 +91,13 @@ impl OperationMetrics {
         );
     }
 
-    pub fn record(&self, operation: &'static str, status: u16, is_error: bool, took: Duration) {
-        self.answered
-            .get_or_create(&Answered { operation, status })
+    pub fn record(&self, operation: &'static str, status: u16, is_error: bool, elapsed: Duration) {
+        self.responses
+            .get_or_create(&ResponseLabels { operation, status })
             .inc();
         self.durations
             .get_or_create(&[("operation", operation)])
-            .observe(took.as_secs_f64());
+            .observe(elapsed.as_secs_f64());
         if is_error {
             self.errors.inc();
         }

@@ -1,4 +1,4 @@
-//! Whether a daemon should get requests. The reasons name no peer or path, because anyone may ask.
+//! The readiness probe. Its reasons name no peer or path, because it needs no token.
 
 use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
@@ -12,15 +12,15 @@ use tokio::sync::Mutex;
 use super::settling::SettlingProbe;
 use crate::{base::time, cluster::ClusterError, node::Node};
 
-/// Probes share an answer for so long, so that callers without a token cannot keep the leader busy.
-const MAX_AGE: Duration = Duration::from_millis(100);
+/// How long a verdict is cached, so that callers without a token cannot keep the leader busy.
+const VERDICT_TTL: Duration = Duration::from_millis(100);
 
 type Verdict = Result<(), &'static str>;
 
 /// The reply of a node that is ready.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Ready {
-    /// true: a node that is not ready answers with an error
+    /// Always true: a node that is not ready returns an error
     pub ready: bool,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Readiness {
 }
 
 impl Readiness {
-    /// The daemon serves, and has joined its cluster if it has one.
+    /// Records that the daemon is serving, and has joined its cluster if it has one.
     pub fn started(&self) {
         self.has_started.store(true, Relaxed);
     }
@@ -47,28 +47,33 @@ impl Readiness {
             return Err("the daemon is stopping");
         }
         if !self.has_started.load(Relaxed) {
-            return Err("the daemon is starting, or waits for its cluster");
+            return Err("the daemon is starting, or waiting for its cluster");
         }
+
         let mut last = self.last.lock().await;
-        if let Some((_, verdict)) = last.filter(|(at, _)| at.elapsed() < MAX_AGE) {
+        if let Some((_, verdict)) = last.filter(|(at, _)| at.elapsed() < VERDICT_TTL) {
             return verdict;
         }
+
         let verdict = check_cluster(node).await;
         *last = Some((time::now(), verdict));
         verdict
     }
 }
 
-/// A node outside any cluster needs no leader.
+/// Checks that this member can reach a leader. A node outside any cluster needs none.
 pub(super) async fn check_cluster(node: &Node) -> Verdict {
     let Ok(online) = node.online() else {
         return Ok(());
     };
+
     match online.cluster.check_leader().await {
         Ok(()) | Err(ClusterError::NotMember) => Ok(()),
-        Err(ClusterError::Absent { .. }) => Err("this node is not a member of its cluster now"),
+        Err(ClusterError::Absent { .. }) => {
+            Err("this node is currently not a member of its cluster")
+        }
         Err(ClusterError::Busy { .. }) => Err("this master has yet to catch up with the log"),
         Err(ClusterError::Raft { .. }) => Err("Raft has stopped on this master; see its log"),
-        Err(_) => Err("no leader with a majority answers"),
+        Err(_) => Err("no leader with a majority is reachable"),
     }
 }

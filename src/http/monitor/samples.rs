@@ -12,58 +12,63 @@ use crate::{
     node::Node,
 };
 
-/// OpenMetrics text without its last line.
+/// Renders these metrics as OpenMetrics text, without the final `# EOF` line.
 pub(super) fn text(node: &Node, serving: Option<&Serving>, is_ready: bool) -> String {
     let gauge = |value: u64| ConstGauge::new(value as i64);
-    let mut all = Registry::default();
-    all.register(
+    let mut registry = Registry::default();
+
+    registry.register(
         "process_cpu_seconds",
         "Processor time",
         ConstCounter::new(process::cpu_seconds()),
     );
     if let Some(bytes) = crate::base::platform::resident_bytes() {
-        all.register(
+        registry.register(
             "process_resident_memory_bytes",
             "Resident memory",
             gauge(bytes),
         );
     }
-    let own = all.sub_registry_with_prefix("ipfs_kit");
-    own.register(
+
+    let prefixed = registry.sub_registry_with_prefix("ipfs_kit");
+    prefixed.register(
         "ready",
         "Whether /ready answers 200",
         gauge(is_ready.into()),
     );
     if let Ok(bytes) = node.repo().free_bytes() {
-        own.register(
+        prefixed.register(
             "disk_free_bytes",
             "Free space on the repo's disk",
             gauge(bytes),
         );
     }
+
     if let Some(serving) = serving {
-        own.register(
+        prefixed.register(
             "uptime_seconds",
             "Time since the daemon's start",
             gauge(serving.uptime().as_secs()),
         );
-        serving.operations.register(own);
+        serving.operations.register(prefixed);
     }
+
     if let Ok(online) = node.online() {
         let [received, sent] = online.net.bandwidth().bytes(&Traffic::All);
-        own.register(
+        prefixed.register(
             "network_received_bytes",
             "Bytes from peers, of all protocols",
             ConstCounter::new(received),
         );
-        own.register(
+        prefixed.register(
             "network_sent_bytes",
             "Bytes to peers, of all protocols",
             ConstCounter::new(sent),
         );
-        online.cluster.sample(&mut all);
+        online.cluster.sample(&mut registry);
     }
+
     let mut text = String::new();
-    encode_registry(&mut text, &all).expect("a string takes any text");
+    encode_registry(&mut text, &registry).expect("a string takes any text");
     text
 }

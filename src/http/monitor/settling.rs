@@ -1,5 +1,5 @@
-//! Whether a rollout may go on after this member. The reasons name no peer or pin, because anyone
-//! may ask.
+//! The probe that tells a rollout when to continue with the next member. Its reasons name no peer
+//! or pin, because it needs no token.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,21 +12,21 @@ use crate::{
     node::Node,
 };
 
-/// A probe waits so long for the leader. A later answer is there for the next probe.
-const PATIENCE: Duration = Duration::from_millis(500);
-/// The pause between two questions, for each of which the leader calls all members.
-const PAUSE: Duration = Duration::from_secs(1);
+/// How long a probe waits for the leader. A later response is kept for the next probe.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// The minimum time between queries, each of which makes the leader call all members.
+const QUERY_COOLDOWN: Duration = Duration::from_secs(1);
 
 /// The reply of a node that has settled.
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Settled {
-    /// true: a node that has not settled answers with an error
+    /// Always true: a node that has not settled returns an error
     pub settled: bool,
 }
 
 #[derive(Default)]
 pub(super) struct SettlingProbe {
-    /// The leader's last answer. It is locked during a question and the pause after it.
+    /// The leader's last response. Locked during a query and the cooldown after it.
     last: Arc<Mutex<Option<Settling>>>,
     reason: watch::Sender<Option<&'static str>>,
 }
@@ -46,12 +46,12 @@ impl SettlingProbe {
             let cluster = online.cluster.clone();
             let reason = self.reason.clone();
             node.tasks().spawn("settling", async move {
-                let answer = cluster.settle(*last).await;
-                reason.send_replace(reason_of(&answer));
-                *last = answer.ok().or(*last);
-                tokio::time::sleep(PAUSE).await;
+                let response = cluster.settle(*last).await;
+                reason.send_replace(reason_of(&response));
+                *last = response.ok().or(*last);
+                tokio::time::sleep(QUERY_COOLDOWN).await;
             });
-            let _ = tokio::time::timeout(PATIENCE, reasons.changed()).await;
+            let _ = tokio::time::timeout(PROBE_TIMEOUT, reasons.changed()).await;
         }
 
         if !online.cluster.is_new_member() {
@@ -63,18 +63,21 @@ impl SettlingProbe {
     }
 }
 
-fn reason_of(answer: &Result<Settling, ClusterError>) -> Option<&'static str> {
-    Some(match answer {
+fn reason_of(response: &Result<Settling, ClusterError>) -> Option<&'static str> {
+    Some(match response {
         Ok(Settling::Done) => return None,
         Ok(Settling::Voters) => {
-            "this master has no vote yet, or another voter does not answer; see 'ipfs-kit cluster status'"
+            "this master has no vote yet, or another voter is not responding; see \
+             `ipfs-kit cluster status`"
         }
         Ok(Settling::Copies { .. }) => {
-            "pins lack copies; 'ipfs-kit cluster status' names causes such as a full disk. Those of a lost member are made \
-             after pins.repair_delay, or at once after 'ipfs-kit cluster remove'"
+            "pins lack copies; `ipfs-kit cluster status` shows causes such as a full disk. A lost \
+             member's copies are replaced after `pins.repair_delay`, or immediately after \
+             `ipfs-kit cluster remove`"
         }
         Err(ClusterError::Outdated { .. }) => {
-            "the leader runs an earlier release, which cannot confirm the copies; upgrade the masters"
+            "the leader runs an earlier release, which cannot confirm the copies; upgrade the \
+             masters"
         }
         Err(_) => "the leader has not confirmed the copies",
     })

@@ -8,9 +8,10 @@ use crate::http::{
     route::{Dialect, Param, ParamType, ReplyBody, RequestBody, Route, table},
 };
 
-const DESCRIPTION: &str = "`/api/v0` is Kubo's RPC API. `/api/v2` has the routes that Kubo lacks. `/api/v1` has the \
-    same routes, and answers 500 where `/api/v2` answers 404, 409, 429, 503 or 504. A token is required when the API \
-    listens beyond loopback or `api.auth` is `required`. The scope `admin` includes all others.";
+const DESCRIPTION: &str = "`/api/v0` is Kubo's RPC API. `/api/v2` has the routes that Kubo lacks. \
+    `/api/v1` has the same routes, and answers 500 where `/api/v2` answers 404, 409, 429, 503 or \
+    504. A token is required when the API listens beyond loopback or `api.auth` is `required`. \
+    The scope `admin` includes all others.";
 
 /// The options of every route under `/api/v0`.
 const KUBO_PARAMS: &[Param] = &[
@@ -32,46 +33,70 @@ const KUBO_PARAMS: &[Param] = &[
     ),
 ];
 
-/// Status, name and description of the errors of every route.
-const ERRORS: &[(&str, &str, &str)] = &[
-    (
-        "400",
-        "Invalid",
-        "The request is wrong; a retry will not help",
-    ),
-    (
-        "401",
-        "Unauthorized",
-        "The token is missing, wrong, revoked or expired",
-    ),
-    (
-        "403",
-        "Denied",
-        "The token lacks the scope, a foreign web page sent the request, or this node may not do it",
-    ),
-    ("413", "TooLarge", "The body is over `api.max_body`"),
-    (
-        "429",
-        "Busy",
-        "A limit is reached; retry after `Retry-After` seconds",
-    ),
-    ("500", "Failed", "Another failure; `Kind` says which"),
-    (
-        "503",
-        "Offline",
-        "The network, a peer or the leader is unreachable, or the daemon is stopping",
-    ),
+/// An entry of the document's `components/responses`.
+struct ErrorResponse {
+    status: &'static str,
+    name: &'static str,
+    description: &'static str,
+}
+
+/// The errors that every route can return.
+const ERRORS: &[ErrorResponse] = &[
+    ErrorResponse {
+        status: "400",
+        name: "Invalid",
+        description: "The request is invalid; a retry will not help",
+    },
+    ErrorResponse {
+        status: "401",
+        name: "Unauthorized",
+        description: "The token is missing, wrong, revoked or expired",
+    },
+    ErrorResponse {
+        status: "403",
+        name: "Denied",
+        description: "The token lacks the scope, a foreign web page sent the request, or this \
+            node is not allowed to perform it",
+    },
+    ErrorResponse {
+        status: "413",
+        name: "TooLarge",
+        description: "The body exceeds `api.max_body`",
+    },
+    ErrorResponse {
+        status: "429",
+        name: "Busy",
+        description: "A limit is reached; retry after `Retry-After` seconds",
+    },
+    ErrorResponse {
+        status: "500",
+        name: "Failed",
+        description: "Another failure; `Kind` says which",
+    },
+    ErrorResponse {
+        status: "503",
+        name: "Offline",
+        description: "The network, a peer or the leader is unreachable, or the daemon is stopping",
+    },
 ];
 
-/// The further errors under `/api/v2`.
-const V2_ERRORS: &[(&str, &str, &str)] = &[
-    ("404", "NotFound", "The item does not exist"),
-    (
-        "409",
-        "Conflict",
-        "The request conflicts with the state of the node or the cluster",
-    ),
-    ("504", "Timeout", "The time limit has passed"),
+/// The additional errors under `/api/v2`.
+const V2_ERRORS: &[ErrorResponse] = &[
+    ErrorResponse {
+        status: "404",
+        name: "NotFound",
+        description: "The item does not exist",
+    },
+    ErrorResponse {
+        status: "409",
+        name: "Conflict",
+        description: "The request conflicts with the state of the node or the cluster",
+    },
+    ErrorResponse {
+        status: "504",
+        name: "Timeout",
+        description: "The request timed out",
+    },
 ];
 
 pub(super) fn document() -> Value {
@@ -87,23 +112,43 @@ pub(super) fn document() -> Value {
             tags.push(tag);
         }
     }
-    let error =
+
+    let content =
         json!({"application/json": {"schema": schemas.replies.subschema_for::<ErrorBody>()}});
-    let errors = ERRORS.iter().chain(V2_ERRORS);
-    let errors: Value = errors
-        .map(|&(_, name, about)| (name, json!({"description": about, "content": error})))
+    let errors: Value = ERRORS
+        .iter()
+        .chain(V2_ERRORS)
+        .map(|error| {
+            (
+                error.name,
+                json!({"description": error.description, "content": content}),
+            )
+        })
         .collect();
+
     json!({
         "openapi": "3.1.0",
-        "info": {"title": "ipfs-kit", "version": env!("CARGO_PKG_VERSION"), "description": DESCRIPTION},
+        "info": {
+            "title": "ipfs-kit",
+            "version": env!("CARGO_PKG_VERSION"),
+            "description": DESCRIPTION,
+        },
         "tags": tags,
         "paths": paths,
         "components": {
             "schemas": schemas.replies.take_definitions(true),
             "responses": errors,
             "securitySchemes": {
-                "bearer": {"type": "http", "scheme": "bearer", "description": "A token of `ipfs-kit auth create`"},
-                "basic": {"type": "http", "scheme": "basic", "description": "Any user, and a token as the password"},
+                "bearer": {
+                    "type": "http",
+                    "scheme": "bearer",
+                    "description": "A token from `ipfs-kit auth create`",
+                },
+                "basic": {
+                    "type": "http",
+                    "scheme": "basic",
+                    "description": "Any user, and a token as the password",
+                },
             },
         },
     })
@@ -111,7 +156,7 @@ pub(super) fn document() -> Value {
 
 /// A type has two schemas: a key with a default is optional in a request, and present in a reply.
 struct Schemas {
-    /// Inlined, so that their names cannot clash with those of replies.
+    /// Request schemas are inlined, so that their names cannot clash with those of replies.
     requests: SchemaGenerator,
     replies: SchemaGenerator,
 }
@@ -141,12 +186,15 @@ impl Schemas {
             .scopes
             .iter()
             .flat_map(|scope| [json!({"bearer": [scope]}), json!({"basic": [scope]})]);
+
         let name = path
             .strip_prefix("/api")
             .filter(|rest| rest.starts_with("/v"))
             .unwrap_or(path);
+        let id = route.method.as_str().to_lowercase() + name.replace(['/', '-', '.'], "_").as_str();
+
         let mut operation = json!({
-            "operationId": route.method.as_str().to_lowercase() + name.replace(['/', '-', '.'], "_").as_str(),
+            "operationId": id,
             "tags": [route.group],
             "summary": route.summary,
             "description": route.notes.join(" "),
@@ -156,6 +204,7 @@ impl Schemas {
             "x-endless": route.is_endless,
             "x-body-limit": route.body_limit,
         });
+
         if dialect == Dialect::Pinning {
             crate::http::pinning::document(route, &mut operation, &mut self.replies);
         }
@@ -186,8 +235,9 @@ impl Schemas {
             .chain(V2_ERRORS.iter().filter(|_| dialect == Dialect::V2));
         let reference = |name| json!({"$ref": format!("#/components/responses/{name}")});
         let mut responses: Value = errors
-            .map(|&(status, name, _)| (status, reference(name)))
+            .map(|error| (error.status, reference(error.name)))
             .collect();
+
         let mut content = Map::new();
         let mut descriptions = Vec::new();
         for reply in &route.replies {
@@ -209,16 +259,22 @@ impl Schemas {
                     continue;
                 }
             };
+
             descriptions.push(about);
             let media = content.entry(media_type).or_insert_with(|| json!({}));
             if let Some(schema) = schema {
                 add_alternative(&mut media["schema"], schema(&mut self.replies).into());
             }
             if route.is_liveness {
-                let alive = json!({"type": "object", "properties": {"status": {"const": "ok"}}, "required": ["status"]});
+                let alive = json!({
+                    "type": "object",
+                    "properties": {"status": {"const": "ok"}},
+                    "required": ["status"],
+                });
                 add_alternative(&mut media["schema"], alive);
             }
         }
+
         descriptions.dedup();
         if route.replies.is_empty() {
             responses["200"] = json!({"description": "Done; the body is empty"});
@@ -249,7 +305,14 @@ fn parameter(param: &Param) -> Value {
         ParamType::Duration => json!({"type": "string", "examples": ["30s"]}),
         ParamType::Choice(values) => json!({"type": "string", "enum": values}),
     };
-    json!({"name": param.name, "in": "query", "description": param.about, "required": param.is_required, "schema": schema})
+
+    json!({
+        "name": param.name,
+        "in": "query",
+        "description": param.about,
+        "required": param.is_required,
+        "schema": schema,
+    })
 }
 
 #[cfg(test)]
@@ -267,10 +330,12 @@ mod tests {
                 .skip(1)
                 .map(|rest| rest.split('"').next().unwrap())
         };
+
         assert!(values("\"$ref\":\"#").count() > table().len());
         for pointer in values("\"$ref\":\"#") {
             assert!(document.pointer(pointer).is_some(), "{pointer}");
         }
+
         let ids: BTreeSet<_> = values("\"operationId\":\"").collect();
         assert_eq!(ids.len(), table().iter().flat_map(Route::paths).count());
     }

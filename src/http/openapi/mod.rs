@@ -43,13 +43,15 @@ async fn openapi() -> Response {
     ([(header::CONTENT_TYPE, "application/json")], TEXT.as_str()).into_response()
 }
 
-/// The policy lets the page run its own script and call this API, and nothing else.
+/// Serves `/docs`. Its security policy only lets the page run its own script and call this API.
 async fn docs() -> Response {
     let [script, style] = [SCRIPT, STYLE].map(|text| BASE64.encode(&Sha256::digest(text)));
     let policy = format!(
-        "default-src 'none'; script-src 'sha256-{script}'; style-src 'sha256-{style}'; connect-src 'self'; \
-         img-src data:; base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
+        "default-src 'none'; script-src 'sha256-{script}'; style-src 'sha256-{style}'; \
+         connect-src 'self'; img-src data:; base-uri 'none'; form-action 'none'; \
+         frame-ancestors 'none'"
     );
+
     let page = PAGE
         .replace("/* docs.css */", STYLE)
         .replace("/* docs.js */", SCRIPT);

@@ -18,6 +18,7 @@ fn routes(document: &Value) -> String {
         ("Routes under `/api/v0`", true),
     ] {
         writeln!(text, "\n## {heading}").unwrap();
+
         for tag in document["tags"].as_array().unwrap() {
             let is_here = |route: &&Route| {
                 tag["name"] == route.group && (Dialect::of(route.path) == Dialect::Kubo) == is_kubo
@@ -27,6 +28,7 @@ fn routes(document: &Value) -> String {
                 .filter(is_here)
                 .map(|route| row(document, route))
                 .collect();
+
             if !rows.is_empty() {
                 let head = "| route | scope | does | takes | replies |\n|---|---|---|---|---|";
                 write!(
@@ -51,6 +53,7 @@ fn row(document: &Value, route: &Route) -> String {
         inputs(route, operation).join("<br>"),
         reply(document, route, operation),
     ];
+
     format!(
         "| {} |\n",
         cells
@@ -64,6 +67,7 @@ fn inputs(route: &Route, operation: &Value) -> Vec<String> {
         let bold = if is_required { "**" } else { "" };
         format!("{bold}`{name}`{bold}: {}", about.trim_end_matches('.'))
     };
+
     let mut inputs = Vec::new();
     let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
     for (name, key) in schema["properties"].as_object().into_iter().flatten() {
@@ -76,6 +80,7 @@ fn inputs(route: &Route, operation: &Value) -> Vec<String> {
             key["description"].as_str().unwrap_or_default(),
         ));
     }
+
     match route.body {
         Some(RequestBody::Files) => inputs.push("Files in a form".into()),
         Some(RequestBody::Bytes) => inputs.push("Bytes".into()),
@@ -102,6 +107,7 @@ fn reply(document: &Value, route: &Route, operation: &Value) -> String {
     {
         top_keys(document, &media["schema"], &mut keys);
     }
+
     let form = |reply: &ReplyBody| match reply {
         ReplyBody::Json(_)
             if operation["responses"]["200"]["content"]["application/json"]["schema"]["type"]
@@ -118,6 +124,7 @@ fn reply(document: &Value, route: &Route, operation: &Value) -> String {
     };
     let mut forms: Vec<_> = route.replies.iter().map(form).collect();
     forms.dedup();
+
     if keys.is_empty() {
         forms.join(" or ")
     } else {
@@ -125,6 +132,7 @@ fn reply(document: &Value, route: &Route, operation: &Value) -> String {
     }
 }
 
+/// Collects the top-level keys of `schema`, following references, lists and alternatives.
 fn top_keys<'a>(document: &'a Value, schema: &'a Value, keys: &mut Vec<&'a str>) {
     let target = schema["$ref"]
         .as_str()
@@ -140,6 +148,7 @@ fn top_keys<'a>(document: &'a Value, schema: &'a Value, keys: &mut Vec<&'a str>)
     {
         top_keys(document, inner, keys);
     }
+
     for (key, _) in schema["properties"].as_object().into_iter().flatten() {
         if !keys.contains(&key.as_str()) {
             keys.push(key);
@@ -154,6 +163,7 @@ fn http_page_is_current() {
     let before = page.split_once(BEGIN).unwrap().0;
     let after = page.split_once(END).unwrap().1;
     let wanted = format!("{before}{BEGIN}{}{END}{after}", routes(&document()));
+
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&file, &wanted).unwrap();
     } else {

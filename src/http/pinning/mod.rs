@@ -21,14 +21,16 @@ use crate::{
     },
 };
 
-const ALL: &str = "/pinning/pins";
-const ONE: &str = "/pinning/pins/{requestid}";
-const NO_TOKEN: &str = "pins belong to a token; create one on the node with 'ipfs-kit auth create NAME --scope pinning', and use it as the key";
+const PINS_PATH: &str = "/pinning/pins";
+const REQUEST_PATH: &str = "/pinning/pins/{requestid}";
+/// The error for a caller without a token; see [`is_missing_token`].
+const NO_TOKEN: &str = "pins belong to a token; create one on the node with \
+    `ipfs-kit auth create NAME --scope pinning`, and use it as the key";
 
 pub(super) fn rows() -> Vec<Route> {
     vec![
         Route::get(
-            ALL,
+            PINS_PATH,
             Scope::Pinning,
             "List the token's pin requests, the newest first",
             list,
@@ -52,20 +54,21 @@ pub(super) fn rows() -> Vec<Route> {
         .number("limit", "1 to 1,000; 10 by default")
         .text("meta", "A JSON object of labels that must all match")
         .unaudited(),
-        Route::post(ALL, Scope::Pinning, "Request a pin", add)
+        Route::post(PINS_PATH, Scope::Pinning, "Request a pin", add)
             .json::<PinStatus>()
             .note("409 if the quota is used up."),
-        Route::get(ONE, Scope::Pinning, "Show a pin request", get).unaudited(),
-        Route::post(ONE, Scope::Pinning, "Replace a pin request", add)
+        Route::get(REQUEST_PATH, Scope::Pinning, "Show a pin request", get).unaudited(),
+        Route::post(REQUEST_PATH, Scope::Pinning, "Replace a pin request", add)
             .json::<PinStatus>()
             .note(
                 "The reply has a new `requestid`. The old content stays until the new is pinned.",
             ),
-        Route::delete(ONE, Scope::Pinning, "Remove a pin request", remove),
+        Route::delete(REQUEST_PATH, Scope::Pinning, "Remove a pin request", remove),
     ]
 }
 
-/// Also on loopback, where a mistyped key would otherwise pin for nobody.
+/// The caller's account. A token is required even on loopback, where a mistyped key would otherwise
+/// create pins without an owner.
 async fn account(node: &Node, caller: &Caller) -> Result<Account, HttpError> {
     let grant = caller
         .grant()
@@ -73,6 +76,7 @@ async fn account(node: &Node, caller: &Caller) -> Result<Account, HttpError> {
     if caller.is_of_this_node() {
         node.pinning()?.claim_name(&grant.name).await?;
     }
+
     Ok(Account {
         name: grant.name.clone(),
         max_pins: grant.max_pins,
@@ -81,7 +85,7 @@ async fn account(node: &Node, caller: &Caller) -> Result<Account, HttpError> {
 }
 
 fn request_id(uri: &Uri) -> Option<&str> {
-    uri.path().strip_prefix(ALL)?.strip_prefix('/')
+    uri.path().strip_prefix(PINS_PATH)?.strip_prefix('/')
 }
 
 async fn list(
@@ -132,7 +136,13 @@ async fn remove(State(node): State<Node>, caller: Caller, uri: Uri) -> Result<Re
     Ok(StatusCode::ACCEPTED.into_response())
 }
 
-/// Gives an error, also one of the access rules, the status and the body that this API specifies.
+/// Recognises [`NO_TOKEN`]. [`HttpError`] is released, so it cannot get a field for the status 401.
+fn is_missing_token(message: &str) -> bool {
+    message == NO_TOKEN
+}
+
+/// Gives an error response, including a refusal by the access rules, the status and body that the
+/// Pinning Service API specifies.
 pub(super) fn as_specified(response: Response) -> Response {
     let Some(details) = response
         .extensions()
@@ -141,12 +151,14 @@ pub(super) fn as_specified(response: Response) -> Response {
     else {
         return response;
     };
+
     let (mut head, _) = error::as_v2(response).into_parts();
-    if details == NO_TOKEN {
+    if is_missing_token(&details) {
         head.status = StatusCode::UNAUTHORIZED;
         head.headers
             .insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
     }
+
     let reason = match head.status {
         StatusCode::CONFLICT => "INSUFFICIENT_FUNDS".into(),
         status => status
@@ -155,13 +167,8 @@ pub(super) fn as_specified(response: Response) -> Response {
             .to_uppercase()
             .replace(' ', "_"),
     };
-    (
-        head,
-        Json(Failure {
-            error: FailureReason { reason, details },
-        }),
-    )
-        .into_response()
+    let error = FailureReason { reason, details };
+    (head, Json(Failure { error })).into_response()
 }
 
 /// Describes in an OpenAPI operation how this API differs from `/api/v2`.
@@ -175,9 +182,12 @@ pub(super) fn document(
     let failure = json!({"description": "A failure", "content": failure});
     operation["responses"] =
         json!({success: operation["responses"]["200"], "4XX": failure, "5XX": failure});
-    if route.path == ONE {
+
+    if route.path == REQUEST_PATH {
         operation["operationId"] =
             format!("{}_pinning_request", route.method.as_str().to_lowercase()).into();
-        operation["parameters"] = json!([{"name": "requestid", "in": "path", "required": true, "schema": {"type": "string"}}]);
+        operation["parameters"] = json!([
+            {"name": "requestid", "in": "path", "required": true, "schema": {"type": "string"}}
+        ]);
     }
 }

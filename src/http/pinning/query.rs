@@ -6,7 +6,7 @@ use crate::{
     base::cid,
     cluster::catalog::{Labels, NameMatch, RequestQuery, RequestState},
     http::{HttpError, params::Params},
-    pinning::wire::{MAX_CIDS, MAX_LIMIT, STATUSES},
+    pinning::wire::{MAX_CIDS, MAX_LIMIT, RequestStatus, STATUSES},
 };
 
 pub(super) const MATCHES: &[&str] = &["exact", "iexact", "partial", "ipartial"];
@@ -17,29 +17,32 @@ pub(super) fn read(params: &Params) -> Result<RequestQuery, HttpError> {
     let limit = params.number("limit")?.unwrap_or(DEFAULT_LIMIT);
     if !(1..=MAX_LIMIT).contains(&limit) {
         return Err(HttpError::invalid(format!(
-            "'limit' is from 1 to {MAX_LIMIT}"
+            "invalid `limit`: expected 1 to {MAX_LIMIT}"
         )));
     }
-    let how = params.text("match").unwrap_or("exact");
-    if !MATCHES.contains(&how) {
+
+    let strategy = params.text("match").unwrap_or("exact");
+    if !MATCHES.contains(&strategy) {
         return Err(HttpError::invalid(format!(
-            "'match' is one of {}",
+            "invalid `match`: expected one of {}",
             MATCHES.join(", ")
         )));
     }
-    let is_partial = how.ends_with("partial");
-    let ignores_case = how.starts_with('i');
+    let is_partial = strategy.ends_with("partial");
+    let ignores_case = strategy.starts_with('i');
+
     // No request is ever `queued`.
     let states = [
-        ("pinning", RequestState::Pinning),
-        ("pinned", RequestState::Pinned),
-        ("failed", RequestState::Failed),
+        (RequestStatus::Pinning, RequestState::Pinning),
+        (RequestStatus::Pinned, RequestState::Pinned),
+        (RequestStatus::Failed, RequestState::Failed),
     ];
     let wanted = statuses(params)?;
+
     Ok(RequestQuery {
         states: states
             .into_iter()
-            .filter(|(name, _)| wanted.contains(name))
+            .filter(|(status, _)| wanted.contains(status))
             .map(|(_, state)| state)
             .collect(),
         cids: cids(params)?,
@@ -60,6 +63,7 @@ pub(super) fn read(params: &Params) -> Result<RequestQuery, HttpError> {
     })
 }
 
+/// The values of a parameter that may repeat, and may hold a comma-separated list.
 fn items<'a>(params: &'a Params, name: &'static str) -> impl Iterator<Item = &'a str> {
     params.texts(name).flat_map(|list| list.split(','))
 }
@@ -67,7 +71,7 @@ fn items<'a>(params: &'a Params, name: &'static str) -> impl Iterator<Item = &'a
 pub(in crate::http) fn cids(params: &Params) -> Result<Vec<cid::Cid>, HttpError> {
     if items(params, "cid").count() > MAX_CIDS {
         return Err(HttpError::invalid(format!(
-            "'cid' has at most {MAX_CIDS} CIDs"
+            "invalid `cid`: expected at most {MAX_CIDS} CIDs"
         )));
     }
     items(params, "cid")
@@ -75,49 +79,57 @@ pub(in crate::http) fn cids(params: &Params) -> Result<Vec<cid::Cid>, HttpError>
         .collect()
 }
 
-pub(in crate::http) fn statuses(params: &Params) -> Result<Vec<&'static str>, HttpError> {
+pub(in crate::http) fn statuses(params: &Params) -> Result<Vec<RequestStatus>, HttpError> {
     if items(params, "status").any(|status| !STATUSES.contains(&status)) {
         return Err(HttpError::invalid(format!(
-            "a status is one of {}",
+            "invalid `status`: expected one of {}",
             STATUSES.join(", ")
         )));
     }
+
     let given = Vec::from_iter(
-        STATUSES
+        RequestStatus::ALL
             .into_iter()
-            .filter(|known| items(params, "status").any(|status| status == *known)),
+            .filter(|known| items(params, "status").any(|status| status == known.name())),
     );
     Ok(if given.is_empty() {
-        vec!["pinned"]
+        vec![RequestStatus::Pinned]
     } else {
         given
     })
 }
 
+/// A timestamp parameter, in nanoseconds since 1970.
 fn nanos(params: &Params, name: &str) -> Result<Option<u128>, HttpError> {
     let time = params.text(name).map(str::parse::<Timestamp>).transpose();
     let time = time.map_err(|_| {
         HttpError::invalid(format!(
-            "'{name}' is a time such as 2020-07-27T17:32:28.276Z"
+            "invalid `{name}`: expected a time such as 2020-07-27T17:32:28.276Z"
         ))
     })?;
     Ok(time.map(|time| time.as_nanosecond().try_into().unwrap_or(0)))
 }
 
-/// JSON, or `map[key:value other:value]`, which boxo's client sends.
+/// Parses `meta`: JSON, or Go's `map[key:value other:value]`, which boxo's client sends.
 fn labels(text: &str) -> Result<Labels, HttpError> {
-    let wrong = || HttpError::invalid("'meta' is a JSON object whose values are strings");
+    let invalid =
+        || HttpError::invalid("invalid `meta`: expected a JSON object with string values");
     let Some(words) = text
         .strip_prefix("map[")
         .and_then(|rest| rest.strip_suffix(']'))
     else {
-        return serde_json::from_str(text).map_err(|_| wrong());
+        return serde_json::from_str(text).map_err(|_| invalid());
     };
+
     let mut pairs: Vec<(String, String)> = Vec::new();
     for word in words.split_terminator(' ') {
         match word.split_once(':') {
             Some((key, value)) => pairs.push((key.into(), value.into())),
-            None => pairs.last_mut().ok_or_else(wrong)?.1.extend([" ", word]),
+            None => {
+                // The previous value contains a space.
+                let (_, value) = pairs.last_mut().ok_or_else(invalid)?;
+                value.extend([" ", word]);
+            }
         }
     }
     Ok(pairs.into_iter().collect())

@@ -1,4 +1,4 @@
-//! Makes routers of the table.
+//! Builds axum routers from the route table.
 
 use std::{
     convert::Infallible,
@@ -57,7 +57,8 @@ impl Dialect {
 
 /// All routes, each behind `access`.
 pub(crate) fn guarded(node: Node, access: Arc<Access>) -> Router {
-    // Rows too, so that a caller without a token cannot tell which routes exist.
+    // The fallbacks are guarded too, so that a caller without a token cannot tell which routes
+    // exist.
     static NO_ROUTE: LazyLock<Route> = LazyLock::new(|| {
         Route::post("(unknown)", Scope::Read, "", error::no_such_route).any_scope()
     });
@@ -76,28 +77,30 @@ pub(crate) fn guarded(node: Node, access: Arc<Access>) -> Router {
             router = router.route(&path, endpoint(route, Dialect::of(&path)).on_method());
         }
     }
+
     router
         .fallback(endpoint(&NO_ROUTE, Dialect::V1))
         .method_not_allowed_fallback(endpoint(&NO_METHOD, Dialect::V1))
         .with_state(node)
 }
 
-/// The `wanted` routes below `prefix`, without it, for a program that controls access itself.
+/// The `wanted` routes below `prefix`, with the prefix removed, for a program that controls access
+/// itself.
 pub(crate) fn unguarded(prefix: &str, wanted: fn(&str) -> bool) -> Router<Node> {
-    table().iter().fold(Router::new(), |router, route| {
-        match route.path.strip_prefix(prefix) {
-            Some(path) if wanted(path) => router.route(
-                path,
-                Endpoint {
-                    route,
-                    dialect: Dialect::of(route.path),
-                    access: None,
-                }
-                .on_method(),
-            ),
-            _ => router,
+    let mut router = Router::new();
+    for route in table() {
+        if let Some(path) = route.path.strip_prefix(prefix)
+            && wanted(path)
+        {
+            let endpoint = Endpoint {
+                route,
+                dialect: Dialect::of(route.path),
+                access: None,
+            };
+            router = router.route(path, endpoint.on_method());
         }
-    })
+    }
+    router
 }
 
 /// A route at one of its paths. It does the work of middleware, whose layers would be cloned for
@@ -129,6 +132,7 @@ impl Endpoint {
         if self.dialect == Dialect::Pinning {
             response = pinning::as_specified(response);
         }
+
         // Users' content must never run as a page of the API's origin.
         let headers = response.headers_mut();
         headers.insert(
@@ -138,6 +142,8 @@ impl Endpoint {
         headers
             .entry(header::CONTENT_SECURITY_POLICY)
             .or_insert(HeaderValue::from_static("sandbox"));
+
+        // The request metrics are labelled with the route.
         response.extensions_mut().insert(self.route);
         response
     }
@@ -148,6 +154,7 @@ impl Endpoint {
             .body_limit
             .map_or(DefaultBodyLimit::disable(), DefaultBodyLimit::max)
             .apply(&mut request);
+
         match self.dialect {
             Dialect::Kubo => {
                 error::as_kubo(rpc::with_deadline(request, node, &route.handler).await).await
@@ -178,6 +185,7 @@ impl Handler<(), Node> for Endpoint {
         else {
             return self.respond(request, node).boxed();
         };
+
         let respond = move |request: Request| {
             self.clone()
                 .respond(request, node.clone())

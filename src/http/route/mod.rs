@@ -70,11 +70,11 @@ pub(crate) struct Route {
     pub summary: &'static str,
     /// Further sentences, in Markdown.
     pub notes: Vec<&'static str>,
-    /// The title of its [`Group`].
+    /// The title of the route's [`Group`].
     pub group: &'static str,
     pub params: Vec<Param>,
     pub body: Option<RequestBody>,
-    /// The alternatives; none for an empty response.
+    /// The possible response bodies; none for an empty response.
     pub replies: Vec<ReplyBody>,
     pub is_endless: bool,
     pub is_liveness: bool,
@@ -177,7 +177,7 @@ impl Route {
         }
     }
 
-    /// The paths at which it is served, the newest last.
+    /// The paths at which the route is served, the newest API version last.
     pub fn paths(&self) -> impl Iterator<Item = String> {
         let v2 = self
             .path
@@ -186,7 +186,7 @@ impl Route {
         std::iter::once(self.path.to_owned()).chain(v2)
     }
 
-    /// Its scopes in words, such as `read or tasks`.
+    /// The route's scopes as text, such as `read or tasks`.
     pub fn scope_text(&self) -> String {
         if self.is_public {
             return "none".into();
@@ -215,8 +215,8 @@ impl Route {
         }
     }
 
-    /// Admits every caller, without a token and from any web page. It must reveal and change
-    /// nothing.
+    /// Admits every caller, without a token and from any web page. The handler must reveal and
+    /// change nothing.
     pub fn public(self) -> Route {
         Route {
             is_public: true,
@@ -249,7 +249,7 @@ impl Route {
         }
     }
 
-    /// Appends to its description.
+    /// Appends a sentence to the route's description.
     pub fn note(mut self, text: &'static str) -> Route {
         self.notes.push(text);
         self
@@ -279,7 +279,7 @@ impl Route {
     }
 }
 
-/// For handlers that return a plain `Response`, whose type does not say what it has.
+/// These declare the response body of a handler that returns a plain `Response`.
 impl Route {
     pub fn json<T: JsonSchema>(self) -> Route {
         self.reply(ReplyBody::Json(SchemaGenerator::subschema_for::<T>))

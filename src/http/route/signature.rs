@@ -1,4 +1,4 @@
-//! Reads the bodies of a route's request and response off its handler's type.
+//! Derives a route's request and response bodies from its handler's type.
 
 use axum::{
     Extension,
@@ -14,7 +14,7 @@ use crate::http::{HttpError, params::Params, rest};
 
 /// An argument of a handler.
 pub(crate) trait Input {
-    /// The request body that it reads.
+    /// The request body that the extractor reads.
     const BODY: Option<RequestBody> = None;
 }
 

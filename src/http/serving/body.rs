@@ -1,4 +1,5 @@
-//! Bodies that a stopping daemon waits for while they move, and those that it ends.
+//! Body wrappers for shutdown: the daemon waits for bodies that make progress, and ends endless
+//! ones.
 
 use std::{
     pin::Pin,
@@ -22,7 +23,7 @@ struct Watched {
     size: Option<BodySize>,
 }
 
-/// Tells `serving` of each piece of the body.
+/// Wraps a body so that each frame counts as progress in `serving`, and is added to `size`.
 pub(super) fn watched(body: Body, serving: &Arc<Serving>, size: Option<BodySize>) -> Body {
     if body.is_end_stream() {
         body
@@ -47,9 +48,10 @@ impl HttpBody for Watched {
         if let (Some(size), Some(Ok(frame))) = (&mut self.size, &frame) {
             size.bytes += frame.data_ref().map_or(0, |data| data.len() as u64);
         }
-        // All threads share it, and a read leaves it in their caches.
-        if !self.serving.moved.load(Relaxed) {
-            self.serving.moved.store(true, Relaxed);
+
+        // Load first: all threads share the flag, and a store would invalidate their cache lines.
+        if !self.serving.has_progressed.load(Relaxed) {
+            self.serving.has_progressed.store(true, Relaxed);
         }
         Poll::Ready(frame)
     }
@@ -63,12 +65,13 @@ impl HttpBody for Watched {
     }
 }
 
-/// Ends the body at `end`, with the reason in a trailer.
+/// Ends the body when `end` is cancelled, with the reason in a trailer.
 pub(super) fn until(body: Body, end: &CancellationToken) -> Body {
-    // Such as the single reply of a route that can also poll.
+    // An endless route may also send a single reply, which needs no interruption.
     if body.size_hint().exact().is_some() {
         return body;
     }
+
     let frames = stream::unfold(Some((body, end.child_token())), |state| async move {
         let (mut body, end) = state?;
         match end.run_until_cancelled(body.frame()).await {

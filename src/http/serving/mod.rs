@@ -1,8 +1,9 @@
 //! How the daemon serves its API: supervised acceptors, their statistics, and the orderly stop.
 //!
-//! A worker is an accept loop on the shared listeners; its connections are tasks on all threads of
-//! the runtime. Handlers reach the daemon by the extractor [`Daemon`]. Start reading at
-//! [`Serving::serve`].
+//! An acceptor is an accept loop on the shared listeners; its connections are tasks on all threads
+//! of the runtime. The setting `api.workers` and the JSON keys call it a worker, which is unrelated
+//! to the cluster role. Handlers reach the daemon through the extractor [`Daemon`]. Start reading
+//! at [`Serving::serve`].
 
 mod body;
 mod statistics;
@@ -25,7 +26,7 @@ use tokio::sync::watch;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 pub(crate) use statistics::{RequestStatistics, Requests};
-pub(crate) use worker::WorkerStatus;
+pub(crate) use worker::AcceptorStatus;
 
 use super::{
     HttpError,
@@ -38,17 +39,17 @@ use crate::{
     config::{ServingOptions, Settings},
     web::{self, Acceptor, Handler, Server},
 };
-use worker::Worker;
+use worker::AcceptorSlot;
 
-/// How long requests in flight may run on, unless `api.drain_timeout` is set.
+/// How long requests in flight may continue at shutdown, unless `api.drain_timeout` is set.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Without that setting, a stop ends earlier when no request has moved data for so long.
-const QUIET: Duration = Duration::from_secs(2);
+/// Without `api.drain_timeout`, draining ends early once no body has made progress for this long.
+const DRAIN_IDLE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The daemon's side of its API.
 pub(crate) struct Serving {
     pub options: ServingOptions,
-    /// As they were at the start.
+    /// The settings with which the daemon was started.
     pub settings: Settings,
     pub log: LogControl,
     /// Cancelled when a caller asks the daemon to stop.
@@ -56,23 +57,24 @@ pub(crate) struct Serving {
     pub readiness: Readiness,
     pub operations: OperationMetrics,
     pub history: History,
-    workers: Vec<Worker>,
+    slots: Vec<AcceptorSlot>,
     started: Instant,
     restart: watch::Sender<()>,
     draining: CancellationToken,
     /// Acceptors that accept, or still have connections.
-    acceptors: TaskTracker,
-    /// Set when a body moves data.
-    moved: AtomicBool,
+    live_acceptors: TaskTracker,
+    /// Set whenever a body transfers data.
+    has_progressed: AtomicBool,
 }
 
 impl Serving {
     pub fn new(settings: Settings, log: LogControl) -> Arc<Serving> {
         let options = settings.serving();
-        let workers = match options.workers {
+        let count = match options.workers {
             0 => std::thread::available_parallelism().map_or(1, usize::from),
-            workers => workers,
+            count => count,
         };
+
         Arc::new(Serving {
             settings,
             options,
@@ -81,51 +83,55 @@ impl Serving {
             readiness: Readiness::default(),
             operations: OperationMetrics::default(),
             history: History::default(),
-            workers: (0..workers).map(|_| Worker::default()).collect(),
+            slots: (0..count).map(|_| AcceptorSlot::default()).collect(),
             started: time::now(),
             restart: watch::Sender::new(()),
             draining: CancellationToken::new(),
-            acceptors: TaskTracker::new(),
-            moved: AtomicBool::new(false),
+            live_acceptors: TaskTracker::new(),
+            has_progressed: AtomicBool::new(false),
         })
     }
 
-    /// Starts the workers, each of which accepts on all `servers`.
+    /// Starts the acceptors, each of which accepts on all `servers`.
     pub fn serve(self: &Arc<Self>, servers: &[Server], handler: &Handler, tasks: &Tasks) {
         let handler = self.until_shutdown(handler.clone());
-        for worker in 0..self.workers.len() {
+        for acceptor in 0..self.slots.len() {
             let daemon = Daemon {
                 serving: self.clone(),
-                worker,
+                acceptor,
             };
             tasks.spawn(
-                "api worker",
+                "api acceptor",
                 worker::supervise(daemon, servers.to_vec(), handler.clone(), tasks.clone()),
             );
         }
+
         tracing::info!(
             pid = std::process::id(),
-            workers = self.workers.len(),
+            workers = self.slots.len(),
             "serving the API"
         );
     }
 
-    /// Serves the gateway, without workers. A stop waits for its requests too.
-    pub fn serve_beside(self: &Arc<Self>, server: Server, handler: Handler, tasks: &Tasks) {
+    /// Serves the gateway with a single, unsupervised acceptor. Shutdown waits for its requests
+    /// too.
+    pub fn serve_gateway(self: &Arc<Self>, server: Server, handler: Handler, tasks: &Tasks) {
         let handler = self.until_shutdown(handler);
         let serving = self.clone();
         let draining = self.draining.clone();
         let group = tasks.clone();
+
         let handler = web::handler(move |request, connection| {
             let responding = handler(request, connection);
             let serving = serving.clone();
             async move {
-                let began = time::now();
+                let started = time::now();
                 let response = responding.await;
-                let size = serving.measure(OperationMetrics::GATEWAY, &response, began.elapsed());
+                let size = serving.measure(OperationMetrics::GATEWAY, &response, started.elapsed());
                 response.map(|body| body::watched(body, &serving, size))
             }
         });
+
         let accepting = async move {
             let acceptor = Acceptor::default();
             draining
@@ -134,7 +140,7 @@ impl Serving {
             drop(server);
             acceptor.drain(Duration::MAX).await;
         };
-        tasks.spawn("accept", self.acceptors.track_future(accepting));
+        tasks.spawn("accept", self.live_acceptors.track_future(accepting));
     }
 
     /// Refuses the requests that begin after `shutdown` has answered: listeners and connections
@@ -142,7 +148,11 @@ impl Serving {
     fn until_shutdown(&self, handler: Handler) -> Handler {
         let shutdown = self.shutdown.clone();
         web::handler(move |request, connection| {
-            let responding = (!shutdown.is_cancelled()).then(|| handler(request, connection));
+            let responding = if shutdown.is_cancelled() {
+                None
+            } else {
+                Some(handler(request, connection))
+            };
             async move {
                 match responding {
                     Some(responding) => responding.await,
@@ -159,21 +169,22 @@ impl Serving {
         &self,
         operation: &'static str,
         response: &web::Response,
-        took: Duration,
+        elapsed: Duration,
     ) -> Option<BodySize> {
         // Kubo's API answers 500 to the caller's mistakes too.
         let kind = response
             .extensions()
             .get::<HttpError>()
             .map(|error| error.kind);
-        let is_mistake = matches!(kind, Some(Kind::Invalid | Kind::NotFound | Kind::Conflict));
+        let is_client_error = matches!(kind, Some(Kind::Invalid | Kind::NotFound | Kind::Conflict));
         let status = response.status();
         self.operations.record(
             operation,
             status.as_u16(),
-            status.is_server_error() && !is_mistake,
-            took,
+            status.is_server_error() && !is_client_error,
+            elapsed,
         );
+
         if status.is_success() {
             self.operations.download(operation)
         } else {
@@ -190,24 +201,26 @@ impl Serving {
     /// Closes the listeners, ends endless streams and waits for the other requests.
     pub async fn drain(&self) {
         self.draining.cancel();
-        self.acceptors.close();
-        self.moved.store(false, Relaxed);
+        self.live_acceptors.close();
+        self.has_progressed.store(false, Relaxed);
+
         let quiet = async {
-            tokio::time::sleep(QUIET).await;
-            while self.moved.swap(false, Relaxed) {
-                tokio::time::sleep(QUIET).await;
+            tokio::time::sleep(DRAIN_IDLE_TIMEOUT).await;
+            while self.has_progressed.swap(false, Relaxed) {
+                tokio::time::sleep(DRAIN_IDLE_TIMEOUT).await;
             }
         };
         tokio::select! {
             biased;
-            () = self.acceptors.wait() => return,
+            () = self.live_acceptors.wait() => return,
             () = quiet, if self.options.drain_timeout.is_none() => {}
             () = tokio::time::sleep(self.drain_timeout()) => {}
         }
+
         if let requests @ 1.. = self.in_flight() {
             tracing::warn!(
                 requests,
-                "unfinished requests are ended; --worker-restart-timeout gives them more time"
+                "aborting unfinished requests; raise `--worker-restart-timeout` to wait longer"
             );
         }
     }
@@ -220,40 +233,40 @@ impl Serving {
         self.started.elapsed()
     }
 
-    pub fn worker_count(&self) -> usize {
-        self.workers.len()
+    pub fn acceptor_count(&self) -> usize {
+        self.slots.len()
     }
 
-    pub fn workers(&self) -> Vec<WorkerStatus> {
-        self.workers
+    pub fn acceptors(&self) -> Vec<AcceptorStatus> {
+        self.slots
             .iter()
             .enumerate()
-            .map(|(id, worker)| worker.status(id))
+            .map(|(id, slot)| slot.status(id))
             .collect()
     }
 
     pub fn in_flight(&self) -> usize {
-        self.workers()
+        self.acceptors()
             .iter()
-            .map(|worker| worker.active_requests)
+            .map(|acceptor| acceptor.active_requests)
             .sum()
     }
 
     pub fn statistics(&self) -> RequestStatistics {
         let mut all = Requests::default();
-        self.workers
-            .iter()
-            .for_each(|worker| all.merge(&worker.state().requests));
+        for slot in &self.slots {
+            all.merge(&slot.state().requests);
+        }
         all.statistics(self.uptime())
     }
 }
 
-/// The daemon that serves a request, and its worker. A node that a program or a command has opened
-/// has none.
+/// The daemon that serves a request. A node that a program or a command has opened has none.
 #[derive(Clone)]
 pub(crate) struct Daemon {
     pub serving: Arc<Serving>,
-    pub worker: usize,
+    /// The index of the acceptor that took the connection.
+    pub acceptor: usize,
 }
 
 impl Input for Daemon {}
@@ -265,7 +278,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Daemon {
         let missing = || {
             HttpError::new(
                 Kind::Offline,
-                "only a node that runs as 'ipfs-kit daemon' has this route",
+                "this route is only available on a node that runs as `ipfs-kit daemon`",
             )
         };
         parts.extensions.get().cloned().ok_or_else(missing)

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::base::latencies::Latencies;
 
-/// The rate is that of so many seconds.
+/// The window over which the request rate is averaged, in seconds.
 const WINDOW_S: u64 = 60;
 
 /// The API's requests since the daemon's start.
@@ -15,19 +15,19 @@ const WINDOW_S: u64 = 60;
 pub(crate) struct RequestStatistics {
     /// Requests that were answered
     pub total_requests: u64,
-    /// Those with a status below 400
+    /// Requests with a status below 400
     pub successful_requests: u64,
-    /// The others
+    /// Requests with a status of 400 or above
     pub failed_requests: u64,
-    /// The successful ones in percent
+    /// Percentage of successful requests
     pub success_rate: f64,
     /// Mean seconds until the response began
     pub avg_response_time: f64,
-    /// Their median
+    /// Median seconds until the response began
     pub p50_response_time: f64,
-    /// Their 99th percentile
+    /// 99th percentile of the seconds until the response began
     pub p99_response_time: f64,
-    /// Mean over the last minute
+    /// Mean request rate over the last minute
     pub requests_per_second: f64,
 }
 
@@ -40,9 +40,10 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    pub fn record(&mut self, now: Duration, took: Duration, failed: bool) {
-        self.latencies.record(took);
+    pub fn record(&mut self, now: Duration, elapsed: Duration, failed: bool) {
+        self.latencies.record(elapsed);
         self.failed += u64::from(failed);
+
         match self.recent.front_mut() {
             Some((second, count)) if *second >= now.as_secs() => *count += 1,
             _ => self.recent.push_front((now.as_secs(), 1)),
@@ -69,6 +70,7 @@ impl Requests {
             .filter(|(second, _)| *second >= since)
             .map(|(_, count)| count)
             .sum();
+
         RequestStatistics {
             total_requests: total,
             successful_requests: total - self.failed,
@@ -96,6 +98,7 @@ mod tests {
                 n % 4 == 0,
             )
         });
+
         let at = |second| requests.statistics(Duration::from_secs(second));
         assert_eq!(
             [200, 230, 300].map(|second| at(second).requests_per_second),

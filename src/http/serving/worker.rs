@@ -1,4 +1,4 @@
-//! One worker: runs an acceptor, replaces it after a panic or on request, and counts its requests.
+//! Supervises one acceptor: replaces it after a panic or on request, and counts its requests.
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -11,33 +11,35 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Daemon, Requests, body};
 use crate::{
-    base::{Kind, Tasks},
+    base::{
+        Kind, Tasks,
+        retry::{self, Retry},
+    },
     http::{HttpError, Route},
     web::{self, Acceptor, Handler, Server},
 };
 
-/// The pause after a panic, which may repeat.
-const RESTART_PAUSE: Duration = Duration::from_millis(500);
-
-/// A worker of the API.
+/// An acceptor of the API.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
-pub(crate) struct WorkerStatus {
-    /// Number of the worker, from 0
+#[schemars(rename = "WorkerStatus")]
+pub(crate) struct AcceptorStatus {
+    /// Index of the acceptor, from 0
     pub id: usize,
-    /// Whether it accepts connections
+    /// Whether the acceptor takes connections
     pub alive: bool,
-    /// How often it was restarted
+    /// How many times the acceptor was restarted
     pub restarts: u64,
-    /// Open connections that it has accepted since then
+    /// Open connections accepted since the last restart
     pub active_connections: usize,
-    /// Requests on them whose response has not ended
+    /// Requests on those connections whose response has not ended
     pub active_requests: usize,
-    /// Requests that it has answered
+    /// Requests answered since the daemon's start
     pub total_requests: u64,
 }
 
+/// The current acceptor at one index, with the counters that outlast its restarts.
 #[derive(Default)]
-pub(super) struct Worker(Mutex<State>);
+pub(super) struct AcceptorSlot(Mutex<State>);
 
 #[derive(Default)]
 pub(super) struct State {
@@ -47,14 +49,14 @@ pub(super) struct State {
     restarts: u64,
 }
 
-impl Worker {
+impl AcceptorSlot {
     pub fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock()
     }
 
-    pub fn status(&self, id: usize) -> WorkerStatus {
+    pub fn status(&self, id: usize) -> AcceptorStatus {
         let state = self.state();
-        WorkerStatus {
+        AcceptorStatus {
             id,
             alive: !state.is_down,
             restarts: state.restarts,
@@ -73,15 +75,16 @@ pub(super) async fn supervise(
     tasks: Tasks,
 ) {
     let serving = &daemon.serving;
-    let worker = &serving.workers[daemon.worker];
+    let slot = &serving.slots[daemon.acceptor];
     let mut restart = serving.restart.subscribe();
+    let mut retry = Retry::new(retry::SERVICE);
+
     loop {
-        let (acceptor, retired) = (
-            worker.state().acceptor.clone(),
-            serving.draining.child_token(),
-        );
-        let tracked = serving.acceptors.token();
+        let acceptor = slot.state().acceptor.clone();
+        let retired = serving.draining.child_token();
+        let tracked = serving.live_acceptors.token();
         let handler = observed(handler.clone(), daemon.clone(), retired.clone());
+
         let loops = servers
             .iter()
             .map(|server| server.accept(handler.clone(), &acceptor, &tasks));
@@ -91,11 +94,13 @@ pub(super) async fn supervise(
             _ = restart.changed() => false,
             () = retired.cancelled() => false,
         };
-        let stops = retired.is_cancelled() || tasks.is_stopped();
+
+        let is_stopping = retired.is_cancelled() || tasks.is_stopped();
         retired.cancel();
-        worker.state().is_down = true;
-        // A node that stops ends the last requests itself, with an error that says so.
-        let limit = if stops {
+        slot.state().is_down = true;
+
+        // At shutdown the node aborts the last requests itself, with an error that says so.
+        let limit = if is_stopping {
             Duration::MAX
         } else {
             serving.drain_timeout()
@@ -104,35 +109,43 @@ pub(super) async fn supervise(
             acceptor.drain(limit).await;
             drop(tracked);
         });
-        if stops {
+        if is_stopping {
             return;
         }
+
         if panicked {
             tracing::error!(
-                worker = daemon.worker,
-                "a worker of the API has failed and is restarted"
+                worker = daemon.acceptor,
+                "an API acceptor panicked; restarting it"
             );
-            tokio::time::sleep(RESTART_PAUSE).await;
+            retry.wait().await;
+        } else {
+            retry.reset();
         }
-        let mut state = worker.state();
+
+        let mut state = slot.state();
         state.restarts += 1;
-        (state.acceptor, state.is_down) = (Acceptor::default(), false);
+        state.acceptor = Acceptor::default();
+        state.is_down = false;
     }
 }
 
-/// Wraps a handler for an acceptor, whose endless responses end when it is `retired`.
+/// Wraps a handler for an acceptor: records statistics, turns panics into errors, and ends endless
+/// responses once `retired` is cancelled.
 fn observed(handler: Handler, daemon: Daemon, retired: CancellationToken) -> Handler {
-    // Shared, because each clone of a token locks it.
+    // One `Arc` for all requests, because cloning a `CancellationToken` takes a lock.
     let shared = Arc::new((daemon, retired));
     web::handler(move |mut request, connection| {
-        let (shared, daemon) = (shared.clone(), &shared.0);
-        let began = daemon.serving.uptime();
+        let (daemon, _) = &*shared;
+        let shared = shared.clone();
+        let started = daemon.serving.uptime();
         request.extensions_mut().insert(daemon.clone());
         let size = daemon.serving.operations.upload(request.uri().path());
         let responding = handler(
             request.map(|body| body::watched(body, &daemon.serving, size)),
             connection,
         );
+
         async move {
             let response = AssertUnwindSafe(responding)
                 .catch_unwind()
@@ -140,25 +153,33 @@ fn observed(handler: Handler, daemon: Daemon, retired: CancellationToken) -> Han
                 .unwrap_or_else(|_| {
                     HttpError::new(
                         Kind::Bug,
-                        "an internal error; the daemon's standard error has its place",
+                        "internal error; see the daemon's standard error for details",
                     )
                     .into_response()
                 });
-            let (Daemon { serving, worker }, retired) = &*shared;
+
+            let (Daemon { serving, acceptor }, retired) = &*shared;
             let now = serving.uptime();
             let status = response.status().as_u16();
-            serving.workers[*worker]
+            serving.slots[*acceptor]
                 .state()
                 .requests
-                .record(now, now - began, status >= 400);
+                .record(now, now - started, status >= 400);
             let route = response.extensions().get::<&'static Route>().copied();
             let size = serving.measure(
                 route.map_or("(unknown)", |route| route.path),
                 &response,
-                now - began,
+                now - started,
             );
-            // Not the URI, which may have a secret.
-            tracing::debug!(worker, route = route.map(|route| route.path), status, took = ?(now - began), "request");
+            // Log the route rather than the URI, which may contain a secret.
+            tracing::debug!(
+                worker = acceptor,
+                route = route.map(|route| route.path),
+                status,
+                took = ?(now - started),
+                "request"
+            );
+
             match route {
                 Some(route) if route.is_endless && status == 200 => {
                     response.map(|body| body::until(body, retired))

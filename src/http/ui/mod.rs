@@ -1,7 +1,7 @@
 //! `/ui/`: the files of the dashboard, which `npm run build` in `ui/` writes to `assets/`.
 //!
-//! They are the same on every node, so they are no rows of the route table and need no token. The
-//! page gets all its data from the API, with the token that its user enters.
+//! They are the same on every node, so they are not in the route table and need no token. The page
+//! gets all its data from the API, with the token that its user enters.
 
 use std::{io::Write, sync::LazyLock};
 
@@ -19,32 +19,39 @@ use sha2::{Digest, Sha256};
 use super::rest::session::gateway_url;
 use crate::node::Node;
 
-/// Path, media type and content.
-const FILES: [(&str, &str, &[u8]); 4] = [
-    (
-        "/ui/",
-        "text/html; charset=utf-8",
-        include_bytes!("assets/index.html"),
-    ),
-    (
-        "/ui/app.js",
-        "text/javascript; charset=utf-8",
-        include_bytes!("assets/app.js"),
-    ),
-    (
-        "/ui/app.css",
-        "text/css; charset=utf-8",
-        include_bytes!("assets/app.css"),
-    ),
-    (
-        "/ui/icon.svg",
-        "image/svg+xml",
-        include_bytes!("assets/icon.svg"),
-    ),
+/// A file that is embedded in the program.
+struct EmbeddedFile {
+    path: &'static str,
+    media_type: &'static str,
+    content: &'static [u8],
+}
+
+const FILES: [EmbeddedFile; 4] = [
+    EmbeddedFile {
+        path: "/ui/",
+        media_type: "text/html; charset=utf-8",
+        content: include_bytes!("assets/index.html"),
+    },
+    EmbeddedFile {
+        path: "/ui/app.js",
+        media_type: "text/javascript; charset=utf-8",
+        content: include_bytes!("assets/app.js"),
+    },
+    EmbeddedFile {
+        path: "/ui/app.css",
+        media_type: "text/css; charset=utf-8",
+        content: include_bytes!("assets/app.css"),
+    },
+    EmbeddedFile {
+        path: "/ui/icon.svg",
+        media_type: "image/svg+xml",
+        content: include_bytes!("assets/icon.svg"),
+    },
 ];
 
 static ASSETS: LazyLock<[Asset; FILES.len()]> = LazyLock::new(|| FILES.map(Asset::new));
 
+/// An embedded file, prepared for serving.
 struct Asset {
     media_type: &'static str,
     plain: &'static [u8],
@@ -53,14 +60,16 @@ struct Asset {
 }
 
 impl Asset {
-    fn new((_, media_type, plain): (&str, &'static str, &'static [u8])) -> Asset {
+    fn new(file: EmbeddedFile) -> Asset {
+        let plain = file.content;
         let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
         let gzipped = encoder
             .write_all(plain)
             .and_then(|()| encoder.finish())
             .expect("a Vec takes every write");
+
         Asset {
-            media_type,
+            media_type: file.media_type,
             plain,
             gzipped,
             etag: format!("W/\"{}\"", HEXLOWER.encode(&Sha256::digest(plain)[..12])),
@@ -78,6 +87,7 @@ impl Asset {
             (header::VARY, "accept-encoding"),
             (header::ETAG, self.etag.as_str()),
         ];
+
         let lists = |name: header::HeaderName, item: &str| {
             let list = request
                 .get(name)
@@ -104,7 +114,7 @@ impl Asset {
 pub(super) fn router() -> Router<Node> {
     // Relative, for a proxy that serves the API below a path.
     let mut router = Router::new().route("/ui", get(|| async { Redirect::temporary("ui/") }));
-    for (index, (path, ..)) in FILES.into_iter().enumerate() {
+    for (index, EmbeddedFile { path, .. }) in FILES.into_iter().enumerate() {
         let file = move |State(node): State<Node>, request: HeaderMap| async move {
             ASSETS[index].respond(&node, &request)
         };
@@ -113,22 +123,23 @@ pub(super) fn router() -> Router<Node> {
     router
 }
 
-/// Lets the page run its own files, call this API and show content of the gateway. Trusted Types
-/// keep text from becoming markup.
+/// The content security policy. It lets the page run its own files, call this API and show content
+/// of the gateway. Trusted Types keep text from becoming markup.
 fn policy(gateway: Option<&str>) -> String {
-    // By its port: only the browser knows the name under which it reaches this machine.
+    // The gateway is allowed by port: only the browser knows under which name it reaches this
+    // machine.
     let source = gateway.and_then(|url| {
-        Some(format!(
-            "{}://*:{}",
-            url.split_once(':')?.0,
-            url.rsplit_once(':')?.1
-        ))
+        let (scheme, _) = url.split_once(':')?;
+        let (_, port) = url.rsplit_once(':')?;
+        Some(format!("{scheme}://*:{port}"))
     });
+
     let also = source.as_deref().unwrap_or_default();
     let only = source.as_deref().unwrap_or("'none'");
     format!(
-        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {also}; img-src 'self' {also}; \
-         media-src {only}; frame-src {only}; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
-         require-trusted-types-for 'script'; trusted-types 'none'"
+        "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self' {also}; \
+         img-src 'self' {also}; media-src {only}; frame-src {only}; base-uri 'none'; \
+         form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
+         trusted-types 'none'"
     )
 }
