@@ -131,9 +131,9 @@ export function useLiveSource() {
   for (const { node, peer } of watched) names.set(node, names.get(peer) ?? node)
   /** The name of a member with this peer ID or node ID. */
   const nameOf = (id: string) => names.get(id) ?? short(id)
-  /** A message with names for its peer IDs, but for those in quoted commands. */
+  /** A message with names for its peer IDs, except in commands: in backticks, or quotes from older members. */
   const withNames = (text: string) =>
-    text.replace(/'ipfs-kit [^']*'|(?<!\/)\b\w{46,}\b/g, (id) => (id.startsWith("'") ? id : nameOf(id)))
+    text.replace(/(['`])ipfs-kit .*?\1|(?<!\/)\b\w{46,}\b/g, (match, quote) => (quote ? match : nameOf(match)))
   return { status, cluster, hasNoLeader: leader === null, members, nameOf, withNames, samples, activity, loads }
 }
 
