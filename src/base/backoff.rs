@@ -18,6 +18,7 @@ impl Backoff {
         if failures == 0 {
             return Duration::ZERO;
         }
+
         let doubled = self
             .base
             .saturating_mul(1u32.checked_shl(failures - 1).unwrap_or(u32::MAX));
@@ -37,6 +38,7 @@ mod tests {
             base: Duration::from_secs(1),
             max: Duration::from_secs(300),
         };
+
         assert_eq!(b.wait(0, 0.0), Duration::ZERO);
         assert_eq!(b.wait(1, 0.0), Duration::from_secs(1));
         assert_eq!(b.wait(4, 0.0), Duration::from_secs(8));

@@ -31,20 +31,20 @@ pub struct LinkedBlock {
 #[non_exhaustive]
 pub enum BlockError {
     /// More than [`MAX_BLOCK_BYTES`].
-    #[error("a block of {bytes} bytes is over the limit of {MAX_BLOCK_BYTES} bytes")]
+    #[error("block of {bytes} bytes is over the limit of {MAX_BLOCK_BYTES} bytes")]
     TooLarge {
-        /// Its size.
+        /// The block's size, in bytes.
         bytes: usize,
     },
     /// The data does not match the claimed CID.
-    #[error("the bytes claimed to be {claimed} hash to {actual}")]
+    #[error("block data does not match its CID: expected {claimed}, got {actual}")]
     Mismatch {
         /// The claimed CID.
         claimed: Box<Cid>,
         /// The CID of the data.
         actual: Box<Cid>,
     },
-    /// The CID is invalid or not admitted.
+    /// The CID is invalid, or its hash function is not supported.
     #[error(transparent)]
     Cid(#[from] CidError),
 }
@@ -72,29 +72,32 @@ impl Block {
         let data = check_size(data.into())?;
         let hash = cid::admit(&cid)?;
         let digest = hash.digest(&data)?;
-        // A truncated digest is a valid multihash: it must be a prefix of the full digest.
-        if digest.digest().starts_with(cid.hash().digest())
-            && digest.digest().len() >= cid.hash().digest().len()
-        {
-            if hash == Hash::Identity && digest.digest().len() != cid.hash().digest().len() {
-                return Err(mismatch(cid, digest));
-            }
-            return Ok(Block { cid, data });
+
+        let claimed = cid.hash().digest();
+        let matches = if hash == Hash::Identity {
+            digest.digest() == claimed
+        } else {
+            // A truncated digest is a valid multihash: it must be a prefix of the full digest.
+            digest.digest().starts_with(claimed)
+        };
+        if !matches {
+            return Err(mismatch(cid, digest));
         }
-        Err(mismatch(cid, digest))
+
+        Ok(Block { cid, data })
     }
 
-    /// Its CID.
+    /// The block's CID.
     pub fn cid(&self) -> &Cid {
         &self.cid
     }
 
-    /// Its data.
+    /// The block's data.
     pub fn data(&self) -> &Bytes {
         &self.data
     }
 
-    /// Its data, without the CID.
+    /// Consumes the block and returns its data.
     pub fn into_data(self) -> Bytes {
         self.data
     }
@@ -133,6 +136,7 @@ mod tests {
             block.cid().to_string(),
             "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e"
         );
+
         Block::verify(*block.cid(), &b"hello world"[..]).unwrap();
         assert!(matches!(
             Block::verify(*block.cid(), &b"hello w0rld"[..]),

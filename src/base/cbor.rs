@@ -13,10 +13,10 @@ pub enum CborError {
     TooLarge {
         /// Size of the input.
         bytes: usize,
-        /// The limit.
+        /// The limit, in bytes.
         limit: usize,
     },
-    /// Invalid CBOR, or another type.
+    /// The input is not CBOR, or does not have the expected type.
     #[error("malformed CBOR: {0}")]
     Malformed(String),
 }
@@ -35,8 +35,8 @@ pub fn to_vec<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     out.0
 }
 
-/// ciborium writes most headers as one byte and an empty rest, for each of which a plain `Vec`
-/// calls `memcpy`.
+/// A buffer with a fast path for tiny writes. ciborium writes most headers as one byte followed by
+/// an empty slice, and a plain `Vec` would call `memcpy` for both.
 struct Output(Vec<u8>);
 
 impl io::Write for Output {
@@ -67,9 +67,11 @@ pub fn from_slice<T: DeserializeOwned>(bytes: &[u8], limit: usize) -> Result<T, 
             limit,
         });
     }
+
     let mut rest = bytes;
     let value = ciborium::de::from_reader_with_recursion_limit(&mut rest, MAX_DEPTH)
         .map_err(|e| CborError::Malformed(e.to_string()))?;
+
     if rest.is_empty() {
         Ok(value)
     } else {

@@ -1,4 +1,4 @@
-//! CIDs: the type, the admitted codecs and hash functions, and parsing.
+//! CIDs: the type, the supported codecs and hash functions, and parsing.
 
 use std::fmt;
 
@@ -14,10 +14,15 @@ pub type Cid = ::cid::CidGeneric<128>;
 /// A multihash with the same capacity as [`Cid`].
 pub type Multihash = multihash::Multihash<128>;
 
-/// Longest admitted identity digest, in bytes.
+/// Longest accepted identity digest, in bytes.
 pub const MAX_IDENTITY_BYTES: usize = 128;
-/// Shortest admitted digest of other hash functions, in bytes.
+/// Shortest accepted digest of other hash functions, in bytes.
 pub const MIN_DIGEST_BYTES: usize = 20;
+
+/// The multihash code of a BLAKE2b function is this plus its digest length in bytes.
+const BLAKE2B_BASE_CODE: u64 = 0xb200;
+/// The multihash code of a BLAKE2s function is this plus its digest length in bytes.
+const BLAKE2S_BASE_CODE: u64 = 0xb240;
 
 /// Codecs of the supported block formats (the multicodec table).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -67,7 +72,7 @@ impl From<u64> for Codec {
     }
 }
 
-/// Admitted hash functions, the same as in Kubo's `verifcid`.
+/// Supported hash functions, the same as in Kubo's `verifcid`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Hash {
     /// The data itself, 0x00; at most [`MAX_IDENTITY_BYTES`].
@@ -148,10 +153,12 @@ impl Hash {
     pub fn named(name: &str) -> Result<Self, CidError> {
         let name = name.to_ascii_lowercase();
         let sized =
-            |prefix: &str, zero: u64, bytes: std::ops::RangeInclusive<u64>| -> Option<u64> {
+            |prefix: &str, base_code: u64, bytes: std::ops::RangeInclusive<u64>| -> Option<u64> {
                 let bits: u64 = name.strip_prefix(prefix)?.parse().ok()?;
-                (bits.is_multiple_of(8) && bytes.contains(&(bits / 8))).then_some(zero + bits / 8)
+                (bits.is_multiple_of(8) && bytes.contains(&(bits / 8)))
+                    .then_some(base_code + bits / 8)
             };
+
         let code = match name.as_str() {
             "identity" => 0x00,
             "sha1" => 0x11,
@@ -168,12 +175,13 @@ impl Hash {
             "keccak-512" => 0x1d,
             "blake3" => 0x1e,
             "dbl-sha2-256" => 0x56,
-            _ => sized("blake2b-", 0xb200, 20..=64)
-                .or_else(|| sized("blake2s-", 0xb240, 20..=32))
+            _ => sized("blake2b-", BLAKE2B_BASE_CODE, 20..=64)
+                .or_else(|| sized("blake2s-", BLAKE2S_BASE_CODE, 20..=32))
                 .ok_or_else(|| CidError::UnknownHash {
                     name: name.chars().take(40).collect(),
                 })?,
         };
+
         Hash::from_code(code)
     }
 
@@ -186,6 +194,7 @@ impl Hash {
                 bytes: digest.len(),
             })
         };
+
         match self {
             Hash::Identity if data.len() > MAX_IDENTITY_BYTES => Err(CidError::DigestLength {
                 code,
@@ -198,7 +207,7 @@ impl Hash {
             Hash::DoubleSha2_256 => wrap(&sha2::Sha256::digest(sha2::Sha256::digest(data))),
             Hash::Sha1 => wrap(&sha1::Sha1::digest(data)),
             Hash::Blake2b(code) => {
-                let bytes = (code - 0xb200) as usize;
+                let bytes = (code - BLAKE2B_BASE_CODE) as usize;
                 wrap(
                     blake2b_simd::Params::new()
                         .hash_length(bytes)
@@ -207,7 +216,7 @@ impl Hash {
                 )
             }
             Hash::Blake2s(code) => {
-                let bytes = (code - 0xb240) as usize;
+                let bytes = (code - BLAKE2S_BASE_CODE) as usize;
                 wrap(
                     blake2s_simd::Params::new()
                         .hash_length(bytes)
@@ -229,7 +238,7 @@ impl Hash {
     }
 }
 
-/// Why a CID or hash function is not admitted.
+/// Why a CID or hash function is rejected.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CidError {
@@ -241,9 +250,10 @@ pub enum CidError {
         /// The parser's message.
         reason: String,
     },
-    /// The name is unknown, or the function is not admitted.
+    /// No supported hash function has this name.
     #[error(
-        "hash function '{name}' is not known; use sha2-256, sha2-512, sha3-256, blake2b-256, blake3 or another of the multicodec table's"
+        "unknown hash function `{name}`: expected a multicodec name such as sha2-256, sha2-512, \
+         sha3-256, blake2b-256 or blake3"
     )]
     UnknownHash {
         /// The name.
@@ -251,24 +261,26 @@ pub enum CidError {
     },
     /// The function can be verified, but is not used for new content.
     #[error(
-        "hash function '{name}' is not computed by Kubo, which could not check what is hashed with it; \
+        "hash function `{name}` cannot be used for new content, because Kubo cannot verify it; \
          use sha2-256, keccak-256, keccak-512, blake2s-256 or blake3"
     )]
     HashNotComputed {
         /// The name.
         name: String,
     },
-    /// The hash function is not admitted.
+    /// The hash function is not supported.
     #[error(
-        "hash function 0x{code:x} is not admitted; use sha2-256, sha2-512, sha3, blake2b, blake2s, blake3 or identity"
+        "hash function 0x{code:x} is not supported; use sha2-256, sha2-512, sha3, blake2b, \
+         blake2s, blake3 or identity"
     )]
     HashNotAdmitted {
-        /// Its multihash code.
+        /// The multihash code.
         code: u64,
     },
     /// The digest is too short or too long.
     #[error(
-        "a digest of {bytes} bytes is not admitted for hash function 0x{code:x} (20 to 128 bytes; identity at most 128)"
+        "invalid digest length of {bytes} bytes for hash function 0x{code:x}: expected 20 to 128 \
+         bytes, or at most 128 for identity"
     )]
     DigestLength {
         /// The multihash code.
@@ -287,6 +299,7 @@ pub fn admit(cid: &Cid) -> Result<Hash, CidError> {
     } else {
         bytes >= MIN_DIGEST_BYTES
     };
+
     if fits {
         Ok(hash)
     } else {
@@ -297,7 +310,7 @@ pub fn admit(cid: &Cid) -> Result<Hash, CidError> {
     }
 }
 
-/// Parses a CID, with or without `/ipfs/`, and checks that it is admitted.
+/// Parses a CID, with or without `/ipfs/`, and checks it with [`admit`].
 pub fn parse(text: &str) -> Result<Cid, CidError> {
     let bare = text
         .trim()
@@ -309,7 +322,7 @@ pub fn parse(text: &str) -> Result<Cid, CidError> {
     Ok(cid)
 }
 
-/// Decodes a CID and checks that it is admitted.
+/// Decodes a binary CID and checks it with [`admit`].
 pub fn from_bytes(bytes: &[u8]) -> Result<Cid, CidError> {
     let cid = decode(bytes)?;
     admit(&cid)?;
@@ -319,14 +332,15 @@ pub fn from_bytes(bytes: &[u8]) -> Result<Cid, CidError> {
 /// Reads a CID with any hash function from the front of `bytes` and advances them; the error is a
 /// message.
 pub fn read(bytes: &mut &[u8]) -> Result<Cid, String> {
-    let whole = bytes.len();
+    let initial_len = bytes.len();
     let cid = Cid::read_bytes(&mut *bytes).map_err(|e| e.to_string())?;
+
     // The `cid` crate drops bits beyond 63, so that several encodings would give the same CID.
     let fits = cid.codec() < 1 << 63 && cid.hash().code() < 1 << 63;
-    if fits && cid.encoded_len() == whole - bytes.len() {
+    if fits && cid.encoded_len() == initial_len - bytes.len() {
         Ok(cid)
     } else {
-        Err("a number in it is too large".into())
+        Err("a varint is too large".into())
     }
 }
 
@@ -337,26 +351,28 @@ pub fn decode(bytes: &[u8]) -> Result<Cid, CidError> {
     if rest.is_empty() {
         Ok(cid)
     } else {
-        Err(malformed("<bytes>", "bytes left over behind it"))
+        Err(malformed("<bytes>", "unexpected trailing bytes"))
     }
 }
 
 /// Decodes a CID with any hash function from text without a prefix; the error is a message.
 pub fn decode_text(text: &str) -> Result<Cid, String> {
     if text.len() < 2 {
-        return Err("it is too short".into());
+        return Err("too short".into());
     }
+
     let bytes = if ::cid::Version::is_v0_str(text) {
         id_text::decode_base58(text)?
     } else {
         id_text::decode_multibase(text, Cid::MAX_TEXT_BYTES)?.1
     };
+
     let mut rest = &bytes[..];
     let cid = read(&mut rest)?;
     if rest.is_empty() {
         Ok(cid)
     } else {
-        Err("there are bytes left over behind it".into())
+        Err("unexpected trailing bytes".into())
     }
 }
 
@@ -380,6 +396,7 @@ mod tests {
         ] {
             parse(text).unwrap();
         }
+
         for text in [
             "",
             "Qm",
@@ -402,6 +419,7 @@ mod tests {
             let error = decode(&bytes).unwrap_err().to_string();
             assert!(error.contains("too large"), "{error}");
         }
+
         let largest = [&[1][..], &[0xff; 8], &[0x7f, 0, 0]].concat();
         assert_eq!(decode(&largest).unwrap().to_bytes(), largest);
     }
@@ -427,6 +445,7 @@ mod tests {
                 "{name}"
             );
         }
+
         let empty = |name: &str| {
             let digest = Hash::parse(name).unwrap().digest(b"").unwrap();
             (
@@ -441,6 +460,7 @@ mod tests {
         assert_eq!(empty("blake2b-512"), (64, "786a02f742015903".into()));
         assert_eq!(empty("blake2s-256"), (32, "69217a3079908094".into()));
         assert_eq!(empty("blake3"), (32, "af1349b9f5f9a1a6".into()));
+
         for name in [
             "",
             "md5",
@@ -459,7 +479,7 @@ mod tests {
     /// Every hash name of go-multihash, with boxo's CID of "foo" or "refused".
     #[test]
     fn new_content_is_hashed_as_kubo_hashes_it() {
-        let mut made = 0;
+        let mut hashed = 0;
         let mut refused = 0;
         for line in include_str!("hashes.txt")
             .lines()
@@ -471,6 +491,7 @@ mod tests {
                 refused += 1;
                 continue;
             }
+
             for name in [name.to_owned(), name.to_uppercase()] {
                 let hash = Hash::parse(&name).unwrap();
                 assert_eq!(
@@ -480,9 +501,11 @@ mod tests {
                 );
                 admit(&parse(cid).unwrap()).unwrap();
             }
-            made += 1;
+            hashed += 1;
         }
-        assert_eq!((made, refused), (60, 58));
+
+        assert_eq!((hashed, refused), (60, 58));
+
         // Functions that Kubo lists but cannot compute can still be verified.
         assert!(matches!(
             Hash::parse("keccak-384"),
@@ -506,9 +529,11 @@ mod tests {
         assert_eq!(from_bytes(&good.to_bytes()), Ok(good));
         assert!(from_bytes(&longer).is_err());
         assert!(parse(&multibase::encode(multibase::Base::Base32Lower, &longer)).is_err());
+
         let v0 = "Qmf412jQZiuVUtdgnB36FXFX7xg5V6KEbSJ4dpQuhkLyfD";
         let digest = parse(v0).unwrap().to_bytes();
         assert!(from_bytes(&[&digest[..], b"x"].concat()).is_err());
+
         for text in [
             format!("x/ipfs/{v0}"),
             format!("/ipfs//ipfs/{v0}"),
@@ -522,6 +547,7 @@ mod tests {
     fn unlisted_and_short_hashes_are_refused() {
         let md5 = Cid::new_v1(0x55, Multihash::wrap(0xd5, &[0; 16]).unwrap());
         assert_eq!(admit(&md5), Err(CidError::HashNotAdmitted { code: 0xd5 }));
+
         let short = Cid::new_v1(0x55, Multihash::wrap(0x12, &[0; 10]).unwrap());
         assert_eq!(
             admit(&short),
@@ -530,6 +556,7 @@ mod tests {
                 bytes: 10
             })
         );
+
         let identity = Cid::new_v1(0x55, Multihash::wrap(0, &[7; 128]).unwrap());
         assert_eq!(admit(&identity), Ok(Hash::Identity));
     }

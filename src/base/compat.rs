@@ -32,6 +32,7 @@ impl Civil {
         };
         let at = TimeZone::UTC.to_datetime(Timestamp::from_second(seconds).unwrap_or(nearest));
         let second_of_day = at.hour() as u32 * 3600 + at.minute() as u32 * 60 + at.second() as u32;
+
         Civil {
             year: at.year().into(),
             month: at.month() as u8,
@@ -40,7 +41,7 @@ impl Civil {
         }
     }
 
-    /// Its Unix timestamp; 0 where the calendar has no such day.
+    /// The Unix timestamp of this date and time. An invalid date counts as 1970-01-01.
     pub fn to_unix(self) -> i64 {
         let year = i16::try_from(self.year).unwrap_or(i16::MAX);
         let day = Date::new(year, self.month as i8, self.day as i8)

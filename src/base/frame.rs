@@ -9,10 +9,17 @@ use serde::{Serialize, de::DeserializeOwned};
 
 use super::cbor::{self, CborError};
 
-/// The time for `bytes` on the slowest supported link, 32 KiB/s. Time limits for large frames add
-/// it: a repeated frame is as large as before, and would never arrive.
+/// The rate of the slowest supported link.
+const MIN_BYTES_PER_SECOND: f64 = 32.0 * 1024.0;
+/// Most frames that [`write_all`] sends in one write.
+const MAX_FRAMES_PER_WRITE: usize = 64;
+/// Most bytes that are allocated for a body before any of it has arrived.
+const MAX_PREALLOCATED_BYTES: usize = 64 * 1024;
+
+/// The time that `bytes` take on the slowest supported link. Timeouts for large frames add it;
+/// otherwise every retry of such a frame would time out as well.
 pub(crate) fn transfer_time(bytes: usize) -> Duration {
-    Duration::from_secs_f64(bytes as f64 / 32_768.0)
+    Duration::from_secs_f64(bytes as f64 / MIN_BYTES_PER_SECOND)
 }
 
 /// Why a frame could not be read or written.
@@ -22,16 +29,16 @@ pub enum FrameError {
     /// The frame is over the reader's limit.
     #[error("a frame of {bytes} bytes is over the limit of {limit}")]
     TooLarge {
-        /// Its announced length.
+        /// The frame's announced length, in bytes.
         bytes: usize,
-        /// The limit.
+        /// The limit, in bytes.
         limit: usize,
     },
     /// The frame holds no valid message.
     #[error(transparent)]
     Cbor(#[from] CborError),
     /// The stream failed.
-    #[error("stream: {0}")]
+    #[error("stream failed: {0}")]
     Io(#[from] std::io::Error),
 }
 
@@ -42,6 +49,7 @@ pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, FrameError> {
         bytes: body.len(),
         limit: u32::MAX as usize,
     })?;
+
     let mut frame = Vec::with_capacity(4 + body.len());
     frame.extend_from_slice(&len.to_be_bytes());
     frame.extend_from_slice(&body);
@@ -63,8 +71,9 @@ pub(crate) async fn write_all<W: AsyncWrite + Unpin, T: Serialize>(
     io: &mut W,
     values: impl Stream<Item = T>,
 ) -> Result<(), FrameError> {
-    const TOGETHER: usize = 64;
-    let mut batches = std::pin::pin!(values.map(|value| encode(&value)).ready_chunks(TOGETHER));
+    let encoded = values.map(|value| encode(&value));
+    let mut batches = std::pin::pin!(encoded.ready_chunks(MAX_FRAMES_PER_WRITE));
+
     while let Some(frames) = batches.next().await {
         let bytes = frames.into_iter().collect::<Result<Vec<_>, _>>()?.concat();
         io.write_all(&bytes).await?;
@@ -111,14 +120,15 @@ pub(crate) async fn read_length<R: AsyncRead + Unpin>(
     limit: usize,
 ) -> Result<Option<usize>, FrameError> {
     let mut head = [0u8; 4];
-    let mut have = 0;
-    while have < head.len() {
-        match io.read(&mut head[have..]).await? {
-            0 if have == 0 => return Ok(None),
+    let mut filled = 0;
+    while filled < head.len() {
+        match io.read(&mut head[filled..]).await? {
+            0 if filled == 0 => return Ok(None),
             0 => return Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()),
-            n => have += n,
+            n => filled += n,
         }
     }
+
     let bytes = u32::from_be_bytes(head) as usize;
     if bytes > limit {
         return Err(FrameError::TooLarge { bytes, limit });
@@ -132,7 +142,7 @@ pub(crate) async fn read_body<R: AsyncRead + Unpin>(
     bytes: usize,
 ) -> Result<Vec<u8>, FrameError> {
     // Grows with the received data, so that announcing a long frame does not allocate it.
-    let mut out = Vec::with_capacity(bytes.min(64 * 1024));
+    let mut out = Vec::with_capacity(bytes.min(MAX_PREALLOCATED_BYTES));
     let n = io.take(bytes as u64).read_to_end(&mut out).await?;
     if n < bytes {
         Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into())
@@ -189,8 +199,10 @@ mod tests {
             let mut out = Cursor::new(Vec::new());
             write(&mut out, &("hi", 7u32)).await.unwrap();
             let bytes = out.into_inner();
+
             let back: Option<(String, u32)> = read(&mut &bytes[..], 100).await.unwrap();
             assert_eq!(back, Some(("hi".into(), 7)));
+
             assert!(matches!(
                 read::<_, (String, u32)>(&mut &bytes[..], 2).await,
                 Err(FrameError::TooLarge { .. })

@@ -1,4 +1,4 @@
-//! Keeps heavy work off the runtime's threads, and ends it when its caller leaves.
+//! Keeps CPU-heavy work off the runtime's threads, and cancels it when its caller is dropped.
 //!
 //! Code awaits [`step`] before work that grows with its input. Every request, response body and
 //! background task is polled through a [`Metered`], which adds up the steps. When they exceed the
@@ -27,10 +27,11 @@ use tokio_util::sync::CancellationToken;
 
 /// The bytes that a future may decode in one turn: a few milliseconds of work.
 const BUDGET_BYTES: usize = 256 * 1024;
-/// What each step costs beside its bytes, so that many empty steps end a turn too.
+/// The fixed cost of a step, so that many empty steps also use up the budget.
 const STEP_BYTES: usize = 256;
 
-/// Only its blocking threads are used. They start on demand, and end when they are idle.
+/// The pool for heavy work. Only this runtime's blocking threads are used; they start on demand and
+/// end when idle.
 static POOL: LazyLock<Runtime> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let pool = Builder::new_current_thread()
@@ -46,6 +47,7 @@ thread_local! {
 }
 
 tokio::task_local! {
+    /// Cancelled when the future of the enclosing [`blocking`] call is dropped.
     static ABANDONED: CancellationToken;
 }
 
@@ -56,6 +58,7 @@ pub(crate) fn step(bytes: usize) -> impl Future<Output = ()> + Unpin {
         let Some(mut turn) = TURN.get() else {
             return Poll::Ready(());
         };
+
         let is_admitted = turn.admit(bytes.saturating_add(STEP_BYTES));
         TURN.set(Some(turn));
         if is_admitted {
@@ -68,24 +71,24 @@ pub(crate) fn step(bytes: usize) -> impl Future<Output = ()> + Unpin {
     })
 }
 
-/// Runs `work`, which may wait for the disk and so does not belong on the pool. Its loops ask
-/// [`is_abandoned`].
+/// Runs `work` on a blocking thread instead of the pool, because it may wait for the disk. Long
+/// loops in `work` should check [`is_abandoned`].
 pub(crate) async fn blocking<R: Send + 'static>(
     work: impl FnOnce() -> R + Send + 'static,
 ) -> Result<R, JoinError> {
     let abandoned = CancellationToken::new();
-    let _waiting = abandoned.clone().drop_guard();
+    let _cancel_on_drop = abandoned.clone().drop_guard();
     super::spawn_blocking(move || ABANDONED.sync_scope(abandoned, work)).await
 }
 
-/// Whether this thread runs the work of a [`blocking`] whose caller has left.
+/// Whether this thread runs the work of a [`blocking`] call whose future was dropped.
 pub(crate) fn is_abandoned() -> bool {
     ABANDONED
         .try_with(CancellationToken::is_cancelled)
         .unwrap_or(false)
 }
 
-/// The work that a future has done since it last waited.
+/// A time slice: the work that a future has done since it last returned `Pending`.
 #[derive(Clone, Copy, Default)]
 struct Turn {
     spent_bytes: usize,
@@ -96,6 +99,7 @@ struct Turn {
 }
 
 impl Turn {
+    /// Charges a step to the budget, or returns false if the step has to wait for the pool.
     fn admit(&mut self, bytes: usize) -> bool {
         let total = self.spent_bytes.saturating_add(bytes);
         let counted = if self.may_overdraw {
@@ -135,14 +139,14 @@ type PollFn<T, R> = fn(Pin<&mut T>, &mut Context<'_>) -> Poll<R>;
 /// A future or stream `T` with results `R`, whose heavy steps run on the pool. Awaiting it gives
 /// the next result.
 pub(crate) struct Metered<T, R> {
-    /// `None` while the pool has it.
+    /// The future or stream; `None` while it is on the pool.
     work: Option<T>,
     poll: PollFn<T, R>,
     turn: Turn,
     on_pool: Option<oneshot::Receiver<Outcome<T, R>>>,
 }
 
-/// What a turn on the pool returns.
+/// The result of one poll on the pool, with the work that is handed back.
 struct Outcome<T, R> {
     work: T,
     result: std::thread::Result<Poll<R>>,
@@ -191,12 +195,12 @@ impl<T: Unpin + Send + 'static, R: Send + 'static> Future for Metered<T, R> {
                     ..Turn::default()
                 };
                 if let Poll::Ready(result) = result.unwrap_or_else(|panic| resume_unwind(panic)) {
-                    // A stream that has been heavy stays so as a rule, and gets short turns until
-                    // it waits.
+                    // A heavy stream usually stays heavy, so it gets a quarter of the budget until
+                    // it next waits.
                     this.turn.spent_bytes = BUDGET_BYTES / 4 * 3;
                     return Poll::Ready(result);
                 }
-                // It is polled again, because it may have been woken while the pool had it.
+                // Poll again: the work may have been woken while it was on the pool.
             }
 
             if let Some(work) = this.work.take_if(|_| this.turn.needs_pool) {
@@ -207,6 +211,7 @@ impl<T: Unpin + Send + 'static, R: Send + 'static> Future for Metered<T, R> {
             let Some(work) = &mut this.work else {
                 return Poll::Pending;
             };
+
             let result = this.turn.run(|| (this.poll)(Pin::new(work), cx));
             if result.is_ready() {
                 // The turn continues: a stream that is always ready never gives up its thread.
@@ -248,8 +253,8 @@ where
 
     let runtime = Handle::current();
     let pool = match runtime.runtime_flavor() {
-        // Its clock can be paused, and would then jump ahead while the threads of another runtime
-        // work.
+        // This runtime's clock can be paused, and would then auto-advance while another runtime's
+        // threads do the work.
         RuntimeFlavor::CurrentThread => runtime.clone(),
         _ => POOL.handle().clone(),
     };

@@ -52,7 +52,7 @@ pub(crate) fn decode_base58(text: &str) -> Result<Vec<u8>, String> {
 
 fn check_length(text: &str, max_bytes: usize) -> Result<(), String> {
     if text.len() > max_bytes {
-        return Err(format!("it is longer than {max_bytes} bytes"));
+        return Err(format!("longer than {max_bytes} bytes"));
     }
     Ok(())
 }

@@ -17,10 +17,10 @@ mod generated {
     include!("../../proto/ipns.rs");
 }
 
-/// The largest record.
+/// The specification's limit on the size of a record.
 pub const MAX_RECORD_BYTES: usize = 10 * 1024;
 /// The prefix of the data that a signature covers.
-const SIGNED: &[u8] = b"ipns-signature:";
+const SIGNATURE_PREFIX: &[u8] = b"ipns-signature:";
 /// The only type of validity: until a point in time.
 const END_OF_LIFE: u64 = 0;
 
@@ -29,7 +29,7 @@ const END_OF_LIFE: u64 = 0;
 pub enum RecordError {
     #[error("a value of {0} bytes is over the limit of {MAX_RECORD_BYTES}")]
     TooLarge(usize),
-    #[error("the record is damaged: {0}")]
+    #[error("invalid IPNS record: {0}")]
     Damaged(&'static str),
     #[error("the signature does not match")]
     Forged,
@@ -37,8 +37,8 @@ pub enum RecordError {
     Expired,
 }
 
-/// The order of the records of one name: the sequence number, then the end of validity. The
-/// greatest counts.
+/// The sort key of the records of one name: the sequence number, then the expiry. The greatest
+/// wins.
 pub type Version = (u64, Timestamp);
 
 /// The signed part of a record. The fields have the order that DAG-CBOR requires.
@@ -53,7 +53,7 @@ struct Data {
     validity_type: u64,
 }
 
-/// What a new record says.
+/// The contents of a record that is yet to be signed.
 #[derive(Debug, Clone, Copy)]
 pub struct Draft<'a> {
     pub value: &'a [u8],
@@ -64,7 +64,7 @@ pub struct Draft<'a> {
     pub v1: bool,
 }
 
-/// A well-formed record. Only [`Record::verify`] says whether it may be believed.
+/// A well-formed record. Trust it only after [`Record::verify`].
 #[derive(Debug, Clone)]
 pub struct Record {
     bytes: Bytes,
@@ -73,7 +73,7 @@ pub struct Record {
     expires: Timestamp,
 }
 
-/// The public key within a peer ID; RSA and ECDSA keys are too long for one.
+/// The public key inlined in a peer ID. RSA and ECDSA keys are too long to be inlined.
 pub fn key_within(name: &PeerId) -> Option<PublicKey> {
     PublicKey::try_decode_protobuf(name.as_ref().digest())
         .ok()
@@ -86,8 +86,9 @@ impl Record {
         let sign = |parts: &[&[u8]]| {
             key.sign(&parts.concat())
                 .map(Bytes::from)
-                .map_err(|_| RecordError::Damaged("its key cannot sign"))
+                .map_err(|_| RecordError::Damaged("failed to sign it with this key"))
         };
+
         let data = Data {
             ttl_ns: u64::try_from(draft.ttl.as_nanos()).unwrap_or(u64::MAX),
             value: ByteBuf::from(draft.value),
@@ -96,15 +97,17 @@ impl Record {
             validity_type: END_OF_LIFE,
         };
         let signed = cbor::to_vec(&data);
+
         let public = key.public();
         let mut fields = generated::Record {
             pub_key: key_within(&public.to_peer_id())
                 .is_none()
                 .then(|| public.encode_protobuf().into()),
-            signature_v2: Some(sign(&[SIGNED, &signed])?),
+            signature_v2: Some(sign(&[SIGNATURE_PREFIX, &signed])?),
             data: Some(signed.into()),
             ..generated::Record::default()
         };
+
         if draft.v1 {
             fields.signature_v1 = Some(sign(&[draft.value, &data.validity, b"EOL"])?);
             fields.value = Some(data.value.into_vec().into());
@@ -113,33 +116,36 @@ impl Record {
             fields.sequence = Some(data.sequence);
             fields.ttl = Some(data.ttl_ns);
         }
+
         Record::decode(&fields.encode_to_vec())
     }
 
     /// Reads a record without checking its signature or its age.
     pub fn decode(bytes: &[u8]) -> Result<Record, RecordError> {
         use RecordError::Damaged;
+
         if bytes.len() > MAX_RECORD_BYTES {
             return Err(RecordError::TooLarge(bytes.len()));
         }
+
         let bytes = Bytes::copy_from_slice(bytes);
-        let fields = generated::Record::decode(bytes.clone())
-            .map_err(|_| Damaged("it is no IPNS record"))?;
-        let signed = fields
-            .data
-            .as_ref()
-            .ok_or(Damaged("it has no data of version 2"))?;
+        let fields =
+            generated::Record::decode(bytes.clone()).map_err(|_| Damaged("malformed protobuf"))?;
+        let signed = fields.data.as_ref().ok_or(Damaged("missing V2 data"))?;
         let data: Data = cbor::from_slice(signed, MAX_RECORD_BYTES)
-            .map_err(|_| Damaged("its data is incomplete"))?;
+            .map_err(|_| Damaged("malformed or incomplete V2 data"))?;
+
         let expires = str::from_utf8(&data.validity)
             .ok()
-            .and_then(|text| text.parse().ok());
-        let expires = expires.filter(|_| data.validity_type == END_OF_LIFE);
+            .and_then(|text| text.parse().ok())
+            .filter(|_| data.validity_type == END_OF_LIFE)
+            .ok_or(Damaged("the validity is not an expiry time"))?;
+
         Ok(Record {
-            expires: expires.ok_or(Damaged("its end of validity is no time"))?,
             bytes,
             fields,
             data,
+            expires,
         })
     }
 
@@ -153,28 +159,32 @@ impl Record {
     pub fn verify(&self, name: &PeerId, now_ms: u64) -> Result<(), RecordError> {
         let Record { fields, data, .. } = self;
         let (Some(signature), Some(signed)) = (&fields.signature_v2, &fields.data) else {
-            return Err(RecordError::Damaged("it has no signature of version 2"));
+            return Err(RecordError::Damaged("missing V2 signature"));
         };
+
         let public = match fields.pub_key.as_deref().filter(|key| !key.is_empty()) {
             Some(key) => PublicKey::try_decode_protobuf(key).ok(),
             None => key_within(name),
         };
         let public = public.ok_or(RecordError::Damaged("its public key is missing"))?;
-        if public.to_peer_id() != *name || !public.verify(&[SIGNED, signed].concat(), signature) {
+        if public.to_peer_id() != *name
+            || !public.verify(&[SIGNATURE_PREFIX, signed].concat(), signature)
+        {
             return Err(RecordError::Forged);
         }
-        // Nodes that know version 1 only read the fields outside the signed data: they must say the
-        // same.
-        let repeated = fields.value.as_deref() == Some(&data.value[..])
+
+        // Nodes that only know V1 read the fields outside the signed data, so both must agree.
+        let v1_matches = fields.value.as_deref() == Some(&data.value[..])
             && fields.validity.as_deref() == Some(&data.validity[..])
             && fields.validity_type.unwrap_or(0) == data.validity_type
             && fields.sequence.unwrap_or(0) == data.sequence
             && fields.ttl.unwrap_or(0) == data.ttl_ns;
-        if self.has_v1() && !repeated {
+        if self.has_v1() && !v1_matches {
             return Err(RecordError::Damaged(
                 "its fields differ from the signed data",
             ));
         }
+
         if self.remaining(now_ms).is_zero() {
             Err(RecordError::Expired)
         } else {
@@ -187,7 +197,7 @@ impl Record {
         &self.bytes
     }
 
-    /// What the name stands for, usually a content path.
+    /// The value that the name resolves to, usually a content path.
     pub fn value(&self) -> &[u8] {
         &self.data.value
     }
@@ -205,7 +215,7 @@ impl Record {
         self.expires
     }
 
-    /// The time until it expires; zero afterwards.
+    /// The time until the record expires; zero afterwards.
     pub fn remaining(&self, now_ms: u64) -> Duration {
         Duration::from_millis(
             u64::try_from(self.expires.as_millisecond())
@@ -218,7 +228,7 @@ impl Record {
         (self.data.sequence, self.expires)
     }
 
-    /// Whether it has the fields of version 1 too.
+    /// Whether the record also has the V1 fields.
     pub fn has_v1(&self) -> bool {
         self.fields.signature_v1.is_some() || self.fields.value.is_some()
     }
@@ -247,6 +257,7 @@ mod tests {
         ] {
             let signed = Record::sign(&key, draft(b"/ipfs/bafkqaaa")).unwrap();
             let record = Record::verified(&key.public().to_peer_id(), signed.bytes(), 0).unwrap();
+
             assert_eq!(record.fields.pub_key.is_some(), carried);
             assert_eq!(
                 (record.value(), record.sequence(), record.ttl().as_secs()),
@@ -260,11 +271,13 @@ mod tests {
         let key = Keypair::generate_ed25519();
         let mut fields = Record::sign(&key, draft(b"/ipfs/bafkqaaa")).unwrap().fields;
         fields.sequence = Some(8);
+
         let changed = Record::verified(&key.public().to_peer_id(), &fields.encode_to_vec(), 0);
         assert_eq!(
             changed.unwrap_err(),
             RecordError::Damaged("its fields differ from the signed data")
         );
+
         assert!(matches!(
             Record::sign(&key, draft(&[b'a'; 6000])),
             Err(RecordError::TooLarge(_))

@@ -19,6 +19,9 @@ pub struct Pace {
     free_at: Mutex<Instant>,
 }
 
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::RefUnwindSafe for Pace {}
+
 impl Pace {
     /// A pace of `rate` bytes a second; 0 is no limit.
     pub fn new(rate: u64) -> Self {
@@ -33,6 +36,7 @@ impl Pace {
         let mut free_at = self.free_at.lock();
         let before = self.rate.swap(rate, Ordering::Relaxed);
         let now = time::now();
+
         if before != rate {
             let factor = if rate == 0 {
                 0.0
@@ -53,12 +57,12 @@ impl Pace {
         self.rate().is_some()
     }
 
-    /// When more may pass.
+    /// The earliest time at which the next transfer may start.
     pub fn free_at(&self) -> Instant {
         *self.free_at.lock()
     }
 
-    /// Counts bytes that have passed.
+    /// Charges transferred bytes, which delays the next transfer.
     pub fn pass(&self, bytes: usize, now: Instant) {
         let rate = self.rate.load(Ordering::Relaxed);
         if rate > 0 {
@@ -67,7 +71,7 @@ impl Pace {
         }
     }
 
-    /// Takes back bytes that were counted in advance and have not come.
+    /// Refunds bytes that were charged in advance but never transferred.
     pub(crate) fn refund(&self, bytes: usize) {
         let Some(rate) = self.rate() else { return };
         let mut free_at = self.free_at.lock();
@@ -87,6 +91,7 @@ mod tests {
             let now = time::now();
             pace.pass(3_600_000, now);
             pace.set_rate(rate);
+
             let wait = pace.free_at().saturating_duration_since(now).as_secs();
             assert!(wait.abs_diff(seconds) < 30, "{wait} s at {rate}");
         }

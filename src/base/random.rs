@@ -18,5 +18,6 @@ pub fn u64() -> u64 {
 
 /// A random fraction in [0, 1).
 pub fn fraction() -> f64 {
+    // An `f64` has 53 bits of precision.
     (u64() >> 11) as f64 / (1u64 << 53) as f64
 }

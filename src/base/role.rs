@@ -42,7 +42,7 @@ impl fmt::Display for Role {
 
 /// Not the name of a role.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is not a role; use master, worker or leecher")]
+#[error("invalid role `{0}`: expected master, worker or leecher")]
 pub struct UnknownRole(pub String);
 
 impl FromStr for Role {

@@ -11,8 +11,8 @@ use tokio_util::{
 
 use super::heavy::Metered;
 
-/// Runs `work` on a thread that may block. It is boxed for the same reason as [`Tasks::spawn`]'s
-/// task: tokio's part is compiled for each type of result only.
+/// Runs `work` on a thread that may block. The closure is boxed, so that tokio's generic code is
+/// compiled once per result type instead of once per caller.
 pub(crate) fn spawn_blocking<R: Send + 'static>(
     work: impl FnOnce() -> R + Send + 'static,
 ) -> JoinHandle<R> {
@@ -60,8 +60,8 @@ impl Tasks {
         self.run(name, None, Box::pin(task))
     }
 
-    /// Takes a boxed task: tokio's part of running one is large, and is compiled once instead of
-    /// for each task.
+    /// Spawns `task`, and cancels it on `stop`. The task is boxed, so that tokio's large generic
+    /// code is compiled only once.
     fn run(
         &self,
         name: &'static str,
@@ -69,17 +69,19 @@ impl Tasks {
         task: BoxFuture<'static, ()>,
     ) -> JoinHandle<()> {
         use tracing::Instrument;
+
         let task = async move {
             match stop {
                 None => task.await,
                 Some(stop) => tokio::select! {
-                    // A stopped task must not see the end of the tasks that it works with.
+                    // Cancellation comes first, so that a task never sees its siblings stop.
                     biased;
                     () = stop.cancelled() => {}
                     () = task => {}
                 },
             }
         };
+
         let task = Box::pin(task.instrument(tracing::debug_span!("task", name)));
         #[allow(clippy::disallowed_methods)]
         self.tracker.spawn(Metered::new(task, Future::poll))
@@ -127,6 +129,7 @@ pub(crate) async fn alongside<T>(
         }
         std::future::pending().await
     };
+
     tokio::select! {
         biased;
         done = work => done,

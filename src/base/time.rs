@@ -32,32 +32,34 @@ pub fn unix_ms() -> u64 {
         .as_millis() as u64
 }
 
-/// The wall clock of one node. Clones share it; a test can set it wrong for that node alone.
+/// The wall clock of one node. Clones share it; a test can skew it for that node alone.
 #[derive(Clone, Debug, Default)]
 pub struct WallClock {
-    wrong_by_ms: Arc<AtomicI64>,
+    skew_ms: Arc<AtomicI64>,
 }
 
 impl WallClock {
     /// As [`unix_ms`].
     pub fn unix_ms(&self) -> u64 {
-        unix_ms().saturating_add_signed(self.wrong_by_ms.load(Ordering::Relaxed))
+        unix_ms().saturating_add_signed(self.skew_ms.load(Ordering::Relaxed))
     }
 
-    /// Sleeps for hours. Unlike a timer, it counts the time in which the machine is suspended.
+    /// A sleep for long durations. Unlike a timer, it also counts the time in which the machine is
+    /// suspended.
     pub(crate) async fn sleep(&self, duration: Duration) {
-        const CHECK: Duration = Duration::from_secs(60);
+        const POLL_INTERVAL: Duration = Duration::from_secs(60);
+
         let deadline = timer_now() + duration;
         let until_ms = self.unix_ms() + duration.as_millis() as u64;
         while timer_now() < deadline && self.unix_ms() < until_ms {
-            tokio::time::sleep_until(deadline.min(timer_now() + CHECK)).await;
+            tokio::time::sleep_until(deadline.min(timer_now() + POLL_INTERVAL)).await;
         }
     }
 
     /// Sets the clock ahead by `by_ms`, or back if negative.
     #[cfg(test)]
     pub fn set_wrong(&self, by_ms: i64) {
-        self.wrong_by_ms.store(by_ms, Ordering::Relaxed);
+        self.skew_ms.store(by_ms, Ordering::Relaxed);
     }
 }
 

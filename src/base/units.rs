@@ -2,6 +2,7 @@
 
 use std::{fmt::Display, time::Duration};
 
+/// The units of size that are parsed, in lower case, with their numbers of bytes.
 const UNITS: [(&str, u64); 9] = [
     ("tib", 1 << 40),
     ("gib", 1 << 30),
@@ -22,34 +23,40 @@ pub fn read_size(text: &str) -> Option<u64> {
         .find(|c: char| !c.is_ascii_digit() && c != '.')
         .unwrap_or(lower.len());
     let number = &lower[..digits];
-    let unit = lower[digits..].trim();
-    let unit = match unit {
-        "" => 1,
-        unit => {
-            UNITS
-                .iter()
-                .find(|(name, _)| {
-                    *name == unit || name.strip_suffix('b').is_some_and(|n| n == unit)
-                })?
-                .1
-        }
-    };
+    let unit = unit_bytes(lower[digits..].trim())?;
+
+    // Integers are parsed exactly, because an `f64` would round large ones.
     if let Ok(whole) = number.parse::<u64>() {
         return whole.checked_mul(unit);
     }
+
     let number: f64 = number.parse().ok()?;
     let bytes = number * unit as f64;
     (bytes < u64::MAX as f64).then_some(bytes.round() as u64)
 }
 
+/// The number of bytes in a lower-case unit, whose final `b` is optional.
+fn unit_bytes(unit: &str) -> Option<u64> {
+    if unit.is_empty() {
+        return Some(1);
+    }
+
+    UNITS
+        .iter()
+        .find(|(name, _)| *name == unit || name.strip_suffix('b') == Some(unit))
+        .map(|(_, bytes)| *bytes)
+}
+
 /// A number of bytes with a unit, such as `1.2 MiB`.
 pub fn format_size(n: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
+
     match n {
         1 => return "1 byte".into(),
         0..1024 => return format!("{n} bytes"),
         _ => {}
     }
+
     let mut value = n as f64 / 1024.0;
     let mut unit = 0;
     while value >= 1024.0 && unit + 1 < UNITS.len() {
@@ -75,15 +82,17 @@ pub fn read_duration(text: &str) -> Option<Duration> {
     if let Ok(seconds) = rest.parse::<f64>() {
         return Duration::try_from_secs_f64(seconds).ok();
     }
+
     let mut total = Duration::ZERO;
     while !rest.is_empty() {
         let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
         let number: f64 = rest[..digits].parse().ok()?;
         rest = &rest[digits..];
+
         let letters = rest
             .find(|c: char| c.is_ascii_digit())
             .unwrap_or(rest.len());
-        let unit = match &rest[..letters] {
+        let unit_seconds = match &rest[..letters] {
             "ms" => 0.001,
             "s" => 1.0,
             "m" => 60.0,
@@ -92,7 +101,8 @@ pub fn read_duration(text: &str) -> Option<Duration> {
             _ => return None,
         };
         rest = &rest[letters..];
-        let part = Duration::try_from_secs_f64(number * unit).ok()?;
+
+        let part = Duration::try_from_secs_f64(number * unit_seconds).ok()?;
         total = total.checked_add(part)?;
     }
     Some(total)

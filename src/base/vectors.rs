@@ -2,18 +2,19 @@
 
 use std::path::PathBuf;
 
-/// The directory of published vectors with this name, in `IPFS_KIT_VECTORS`; `None`, with a
-/// message, if that is not set. A missing directory is an error, not a reason to skip.
+/// The directory of published vectors with this name. If it is missing, the test is reported as
+/// skipped, unless `IPFS_KIT_VECTORS` is set: then it fails.
 pub(crate) fn published(name: &str) -> Option<PathBuf> {
-    let named = std::env::var_os("IPFS_KIT_VECTORS").map(PathBuf::from);
-    let beside = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../shared/vectors"));
-    let dir = named.clone().unwrap_or_else(beside).join(name);
+    let configured = std::env::var_os("IPFS_KIT_VECTORS").map(PathBuf::from);
+    let default = || PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../shared/vectors"));
+    let dir = configured.clone().unwrap_or_else(default).join(name);
     if dir.is_dir() {
         return Some(dir);
     }
+
     assert!(
-        named.is_none(),
-        "IPFS_KIT_VECTORS: there is no folder {}; docs/internals/testing.md says how to make it",
+        configured.is_none(),
+        "IPFS_KIT_VECTORS: {} does not exist; see docs/internals/testing.md to create it",
         dir.display()
     );
     loudly(&format!(
@@ -26,6 +27,7 @@ pub(crate) fn published(name: &str) -> Option<PathBuf> {
 /// Writes to standard error directly, because `cargo test` captures the output of passing tests.
 pub(crate) fn loudly(text: &str) {
     use std::io::Write;
+
     // `.ci/run` repeats such lines in its summary. One write keeps the output of other tests out of
     // it.
     let line = format!(

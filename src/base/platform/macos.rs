@@ -22,7 +22,7 @@ use sysinfo::{ProcessRefreshKind, ProcessesToUpdate, System};
 
 use super::Memory;
 
-/// Unlike that of Linux, it continues during sleep.
+/// The monotonic clock of macOS, unlike that of Linux, continues during sleep.
 pub(crate) const BOOT_CLOCK: ClockId = ClockId::Monotonic;
 /// `OPEN_MAX`: setrlimit(2) may refuse more, even without a hard limit.
 pub(crate) const MAX_OPEN_FILES: Option<u64> = Some(10_240);
@@ -57,7 +57,7 @@ pub(crate) async fn default_router() -> Option<Ipv4Addr> {
         .output()
         .await;
     let route = route
-        .inspect_err(|error| tracing::warn!(%error, "cannot run /sbin/route to find the router"))
+        .inspect_err(|error| tracing::warn!(%error, "failed to find the router with /sbin/route"))
         .ok()?;
 
     let text = String::from_utf8_lossy(&route.stdout);
@@ -72,6 +72,7 @@ pub(crate) fn memory() -> Memory {
             available: 0,
         };
     };
+
     system.refresh_memory();
     Memory {
         total: system.total_memory(),
@@ -96,19 +97,21 @@ pub(crate) fn resident_bytes() -> Option<u64> {
     Some(system.process(own)?.memory())
 }
 
+/// Logs a failed measurement and turns it into `None`.
 fn measured<T>(result: Result<T, sysinfo::Error>) -> Option<T> {
     result
-        .inspect_err(|error| tracing::warn!(%error, "cannot measure memory or load"))
+        .inspect_err(|error| tracing::warn!(%error, "failed to measure memory or load"))
         .ok()
 }
 
-/// `sigaction` needs unsafe code. A child inherits an ignored signal, and so survives it.
+/// Tests whether a child survives SIGHUP, since children inherit ignored signals. Calling
+/// `sigaction` would need unsafe code.
 pub(crate) fn ignores_hangup() -> bool {
     let child = Command::new("/bin/sh")
         .args(["-c", "kill -HUP $$"])
         .status();
     let child =
-        child.inspect_err(|error| tracing::warn!(%error, "cannot run /bin/sh to detect nohup"));
+        child.inspect_err(|error| tracing::warn!(%error, "failed to run /bin/sh to detect nohup"));
     child.is_ok_and(|status| status.success())
 }
 
@@ -122,6 +125,7 @@ pub(crate) fn terminate_with_parent() -> io::Result<()> {
         }
         kill_process(getpid(), Signal::TERM)
     };
+
     thread::Builder::new()
         .name("parent-watch".into())
         .spawn(watch)

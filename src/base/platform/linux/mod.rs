@@ -36,8 +36,8 @@ pub(crate) fn drop_cached(file: &File, from: u64, length: Option<NonZeroU64>) {
     let _ = fadvise(file, from, length, Advice::DontNeed);
 }
 
-/// Allocates a range that is about to be written, where that speeds up the writes. On btrfs it
-/// would end compression.
+/// Preallocates a range that is about to be written. Only ext4 gets this speed-up: on btrfs it
+/// would disable compression.
 pub(crate) fn allocate_ahead(file: &File, from: u64, length: u64) {
     const EXT4: rustix::fs::FsWord = 0xef53;
     if fstatfs(file).is_ok_and(|system| system.f_type == EXT4) {
@@ -70,18 +70,20 @@ pub(crate) async fn default_router() -> Option<Ipv4Addr> {
     router(&tokio::fs::read_to_string("/proc/net/route").await.ok()?)
 }
 
+/// Finds the default gateway in the text of `/proc/net/route`.
 fn router(routes: &str) -> Option<Ipv4Addr> {
     let gateway = |line: &str| {
         let fields: Vec<&str> = line.split_whitespace().collect();
         let [_, "00000000", gateway, ..] = fields[..] else {
             return None;
         };
-        // In the byte order of the machine.
+        // The address is in native byte order.
         let ip = u32::from_str_radix(gateway, 16)
             .ok()
             .map(|raw| Ipv4Addr::from(raw.to_ne_bytes()))?;
         (!ip.is_unspecified()).then_some(ip)
     };
+
     routes.lines().skip(1).find_map(gateway)
 }
 
@@ -96,6 +98,7 @@ pub(crate) fn memory() -> Memory {
             .unwrap_or_default()
             * 1024
     };
+
     Memory {
         total: bytes("MemTotal"),
         available: bytes("MemAvailable"),
@@ -130,13 +133,18 @@ pub(crate) fn ignores_hangup() -> bool {
     let ignored = ignored
         .and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
         .unwrap_or(0);
-    ignored & 1 << (Signal::HUP.as_raw() - 1) != 0
+    ignored & signal_bit(Signal::HUP) != 0
 }
 
-/// Whether SIGINT, SIGTERM, SIGQUIT or a fatal signal is pending for a thread. Only `mount` asks,
-/// so macOS lacks it.
+/// A signal's bit in the masks of `/proc/PID/status`.
+fn signal_bit(signal: Signal) -> u64 {
+    1 << (signal.as_raw() - 1)
+}
+
+/// Whether SIGINT, SIGTERM, SIGQUIT or a fatal signal is pending for a thread. Only `mount` needs
+/// this, so macOS lacks it.
 #[cfg(not(fuzzing))]
-pub(crate) fn is_told_to_end(thread: u32) -> bool {
+pub(crate) fn has_pending_termination(thread: u32) -> bool {
     let status = fs::read_to_string(format!("/proc/{thread}/status")).unwrap_or_default();
     let masks = status.lines().filter_map(|line| {
         line.strip_prefix("SigPnd:")
@@ -147,10 +155,9 @@ pub(crate) fn is_told_to_end(thread: u32) -> bool {
         .fold(0, |all, mask| all | mask);
 
     // The kernel adds SIGKILL to a fatal signal.
-    let ending = [Signal::INT, Signal::TERM, Signal::QUIT, Signal::KILL];
-    ending
-        .iter()
-        .any(|signal| pending & (1u64 << (signal.as_raw() - 1)) != 0)
+    [Signal::INT, Signal::TERM, Signal::QUIT, Signal::KILL]
+        .into_iter()
+        .any(|signal| pending & signal_bit(signal) != 0)
 }
 
 /// Asks for SIGTERM when the present parent of this process dies.
@@ -163,7 +170,7 @@ pub(crate) fn check_supervision() -> Result<(), String> {
     Ok(())
 }
 
-/// Makes this process the parent of its descendants that lose theirs.
+/// Makes this process a subreaper: the new parent of its orphaned descendants.
 pub(crate) fn adopt_orphans() -> io::Result<()> {
     Ok(set_child_subreaper(Some(getpid()))?)
 }
@@ -173,6 +180,7 @@ pub(crate) fn allow_huge_pages() {
     let _ = rustix::thread::disable_transparent_huge_pages(false);
 }
 
+/// The text of a file; empty if it cannot be read.
 fn read(path: &str) -> String {
     String::from_utf8_lossy(&fs::read(path).unwrap_or_default()).into_owned()
 }
@@ -186,9 +194,12 @@ mod tests {
         let routes = |gateway: [u8; 4]| {
             let gateway = u32::from_ne_bytes(gateway);
             format!(
-                "Iface\tDestination\tGateway\neth0\t0000A8C0\t00000000\t1\neth0\t00000000\t{gateway:08X}\t3\n"
+                "Iface\tDestination\tGateway\n\
+                 eth0\t0000A8C0\t00000000\t1\n\
+                 eth0\t00000000\t{gateway:08X}\t3\n"
             )
         };
+
         assert_eq!(
             router(&routes([192, 168, 0, 1])),
             Some([192, 168, 0, 1].into())

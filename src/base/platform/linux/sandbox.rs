@@ -17,8 +17,8 @@ use rustix::thread::{CapabilitySet, CapabilitySets, set_capabilities};
 pub(super) const CONFINES_TRUNCATION: u8 = 3;
 const CONFINES_DEVICES: u8 = 5;
 pub(super) const CONFINES_SIGNALS: u8 = 6;
-/// Tests name an older version in this variable.
-const TESTED_VERSION: &str = "IPFS_KIT_TEST_LANDLOCK";
+/// The environment variable with which tests select an older version of Landlock.
+const TEST_VERSION_VARIABLE: &str = "IPFS_KIT_TEST_LANDLOCK";
 
 fn ruleset(landlock: u8) -> Result<RulesetCreated, RulesetError> {
     let abi = ABI::from(i32::from(landlock));
@@ -32,25 +32,28 @@ fn ruleset(landlock: u8) -> Result<RulesetCreated, RulesetError> {
     }
 }
 
-/// The version of Landlock for a sandbox that also shows the paths `read`. Fails if the kernel
-/// cannot enforce it.
+/// Chooses the version of Landlock for a sandbox that also grants read access to `read`. Fails if
+/// the kernel cannot enforce that sandbox.
 pub(crate) fn check_sandbox(read: &[PathBuf]) -> Result<u8, String> {
-    let tested = std::env::var(TESTED_VERSION)
+    let tested = std::env::var(TEST_VERSION_VARIABLE)
         .ok()
         .and_then(|version| version.parse().ok());
     let newest = CONFINES_SIGNALS.min(tested.unwrap_or(u8::MAX));
 
     // Some kernels with backports refuse the version that they report.
-    let landlock = (1..=newest).rev().find(|version| ruleset(*version).is_ok()).ok_or(
-        "this kernel cannot enforce the sandbox, which needs Linux 5.13 or later with Landlock enabled \
-         (boot option lsm=) and allowed by the container's seccomp profile",
-    )?;
+    let landlock = (1..=newest)
+        .rev()
+        .find(|version| ruleset(*version).is_ok())
+        .ok_or(
+            "this kernel cannot enforce the sandbox, which needs Linux 5.13 or later with \
+         Landlock enabled (boot option `lsm=`) and allowed by the container's seccomp profile",
+        )?;
 
     if landlock < CONFINES_DEVICES
         && let Some(device) = read.iter().find(|path| has_devices(path))
     {
         return Err(format!(
-            "before Linux 6.10 the sandbox cannot keep {} read-only; allow writing",
+            "the sandbox cannot keep {} read-only before Linux 6.10; grant write access instead",
             device.display()
         ));
     }
@@ -65,12 +68,13 @@ pub(super) fn has_devices(path: &Path) -> bool {
     let Ok(kind) = path.metadata().map(|found| found.file_type()) else {
         return false;
     };
+
     kind.is_char_device()
         || kind.is_block_device()
         || (path.starts_with("/dev") && !path.starts_with("/dev/shm"))
 }
 
-/// Confines the sockets that this thread binds to a folder, for good.
+/// Irreversibly confines the sockets that this thread binds to `folder`.
 pub(super) fn bind_only_in(folder: &Path) -> Result<(), RulesetError> {
     ruleset(1)?
         .add_rules(path_beneath_rules([folder], AccessFs::MakeSock))?
@@ -78,7 +82,7 @@ pub(super) fn bind_only_in(folder: &Path) -> Result<(), RulesetError> {
         .map(drop)
 }
 
-/// Confines this process and those that it starts to these paths, for good. It must have one
+/// Irreversibly confines this process and its descendants to these paths. The process must have one
 /// thread, and must have been started by [`spawn_brokered`](super::spawn_brokered) with the same
 /// version of Landlock.
 pub(crate) fn enter_sandbox(
@@ -105,6 +109,7 @@ pub(crate) fn enter_sandbox(
             inheritable: none,
         },
     )?;
+
     super::syscalls::restrict(landlock)
         .map_err(|error| format!("the sandbox needs seccomp: {error}").into())
 }

@@ -19,8 +19,9 @@ pub(super) type Rules = BTreeMap<i64, Vec<SeccompRule>>;
 /// architectures.
 const LAST_KNOWN: i64 = 452;
 
+/// Calls that always fail with `EPERM`.
 const DENIED: &[i64] = &[
-    // It could open sockets.
+    // io_uring could open sockets.
     libc::SYS_io_uring_setup,
     // Other processes, and what they share.
     libc::SYS_ptrace,
@@ -68,8 +69,8 @@ const F_SETOWN_EX: i32 = 15;
 const FIOSETOWN: i32 = 0x8901;
 const SIOCSPGRP: i32 = 0x8902;
 
-/// Landlock does not confine changes of attributes, and seccomp sees no paths. They succeed without
-/// effect, so that `tar` and `cp -p` work; results keep no attributes anyway.
+/// Calls that change file attributes, which Landlock does not confine; seccomp sees no paths. They
+/// succeed without effect, so that `tar` and `cp -p` work. Results keep no attributes anyway.
 const IGNORED: &[i64] = &[
     libc::SYS_fchmod,
     libc::SYS_fchmodat,
@@ -103,21 +104,26 @@ pub(super) const TOUCHES_PATH: [(u8, i32); 2] = [(0, libc::AT_FDCWD), (2, 0)];
 /// that are open for reading.
 const FILE_IOCTLS: [u8; 5] = [b'f', b'v', b'X', 0x94, 0xf5];
 
-fn condition(argument: u8, is: SeccompCmpOp, value: i32) -> Result<SeccompCondition, BackendError> {
+fn condition(
+    argument: u8,
+    comparison: SeccompCmpOp,
+    value: i32,
+) -> Result<SeccompCondition, BackendError> {
     SeccompCondition::new(
         argument,
         SeccompCmpArgLen::Dword,
-        is,
+        comparison,
         u64::from(value as u32),
     )
 }
 
+/// Matches if the argument at this index passes the comparison with `value`.
 pub(super) fn when(
     argument: u8,
-    is: SeccompCmpOp,
+    comparison: SeccompCmpOp,
     value: i32,
 ) -> Result<SeccompRule, BackendError> {
-    SeccompRule::new(vec![condition(argument, is, value)?])
+    SeccompRule::new(vec![condition(argument, comparison, value)?])
 }
 
 /// Matches if each of these arguments has its value.
@@ -130,6 +136,7 @@ pub(super) fn when_all(values: &[(u8, i32)]) -> Result<SeccompRule, BackendError
     )
 }
 
+/// The calls that fail with `EPERM` under this version of Landlock.
 fn denied(landlock: u8) -> Result<Rules, BackendError> {
     let mut rules: Rules = DENIED.iter().map(|call| (*call, Vec::new())).collect();
     rules.insert(
@@ -144,18 +151,21 @@ fn denied(landlock: u8) -> Result<Rules, BackendError> {
             libc::CLONE_NEWUSER,
         )?],
     );
+
     // With a listener of its own, a program could answer in place of a broker that has died.
     let listener = libc::SECCOMP_FILTER_FLAG_NEW_LISTENER;
     rules.insert(
         libc::SYS_seccomp,
         vec![when(1, MaskedEq(listener), listener as i32)?],
     );
+
     // A datagram socket can send to any path. `SOCK_RAW` has the same bit.
     let datagrams = when(1, MaskedEq(libc::SOCK_DGRAM as u64), libc::SOCK_DGRAM)?;
     rules.insert(
         libc::SYS_socketpair,
         vec![when(0, Ne, libc::AF_UNIX)?, datagrams.clone()],
     );
+
     // The broker binds and connects only streams.
     let packets = when(
         1,
@@ -166,6 +176,7 @@ fn denied(landlock: u8) -> Result<Rules, BackendError> {
         libc::SYS_socket,
         vec![when(0, Ne, libc::AF_UNIX)?, datagrams, packets],
     );
+
     let ioctls = FILE_IOCTLS
         .into_iter()
         .map(|group| when(1, MaskedEq(0xff00), i32::from(group) << 8));
@@ -202,17 +213,20 @@ fn denied(landlock: u8) -> Result<Rules, BackendError> {
     Ok(rules)
 }
 
+/// The calls that succeed without effect.
 fn ignored() -> Result<Rules, BackendError> {
     let mut rules: Rules = IGNORED
         .iter()
         .chain(IGNORED_LEGACY)
         .map(|call| (*call, Vec::new()))
         .collect();
+
     let differs = TOUCHES_PATH
         .into_iter()
         .map(|(argument, value)| when(argument, Ne, value));
     rules.insert(libc::SYS_utimensat, differs.collect::<Result<_, _>>()?);
-    // It would hide the process's open files from the supervisor, which measures them.
+
+    // A process that is not dumpable hides its open files from the supervisor, which measures them.
     rules.insert(libc::SYS_prctl, vec![when(0, Eq, libc::PR_SET_DUMPABLE)?]);
     Ok(rules)
 }
@@ -222,8 +236,9 @@ pub(super) fn compile(rules: Rules, action: SeccompAction) -> Result<BpfProgram,
     SeccompFilter::new(rules, SeccompAction::Allow, action, architecture)?.try_into()
 }
 
-/// Answers `ENOSYS` to later calls, to those of x32, and to those whose flags or target a filter
-/// cannot read. Libraries then use the older calls. seccompiler has no ranges of calls.
+/// A filter that answers `ENOSYS` to calls newer than [`LAST_KNOWN`], to those of x32, and to those
+/// whose flags or target a filter cannot read. Libraries then use the older calls. It is written by
+/// hand, because seccompiler has no ranges of calls.
 fn unknown(landlock: u8) -> BpfProgram {
     let opaque = [
         Some(libc::SYS_clone3),

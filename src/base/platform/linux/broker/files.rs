@@ -1,8 +1,8 @@
 //! Files that Landlock cannot grant without granting those of other processes.
 //!
-//! The C library keeps named semaphores and shared memory in `/dev/shm`. An attempt's are memory
-//! files of the broker, which end with it. An attempt that may use a device also gets the part of
-//! `/proc/self` that GPU drivers open.
+//! The C library keeps named semaphores and shared memory in `/dev/shm`. For a task attempt the
+//! broker backs them with memfds, which are freed when the attempt ends. An attempt that may use a
+//! device also gets the part of `/proc/self` that GPU drivers open.
 
 use std::{
     collections::HashMap,
@@ -32,18 +32,21 @@ use crate::base::platform::linux::{
 };
 
 const SHARED_MEMORY: &str = "/dev/shm";
-/// Most names in it. Each may take a descriptor of this process, whose limit may be 1024.
+/// Most names in an attempt's `/dev/shm`. Each may use one of this process's descriptors, of which
+/// there may be only 1024.
 const MAX_NAMES: usize = 512;
 /// The files of `/proc/self` that a program with a device may read.
 const OWN_PROCESS: [&str; 4] = ["cmdline", "maps", "statm", "status"];
-/// DuckDB fails if it cannot open this. Where it is granted, it is empty, so that the program looks
-/// for no further files.
+/// DuckDB fails if it cannot open this file. The broker serves it empty, so that the program looks
+/// for no further cgroup files.
 const OWN_CGROUP: &str = "/proc/self/cgroup";
 
+/// The files that the broker emulates for one attempt.
 pub(super) struct Files {
     /// The paths that the operator has granted, where the program sees the real files.
     granted: Vec<PathBuf>,
     has_device: bool,
+    /// The entries of the emulated `/dev/shm`.
     shared: HashMap<PathBuf, Arc<OwnedFd>>,
 }
 
@@ -57,12 +60,13 @@ impl Files {
         }
     }
 
-    /// The calls that may name such a file. They are few, because each waits for the broker.
+    /// The calls that may name an emulated file. The rules are narrow, because each matching call
+    /// waits for the broker.
     pub fn rules(&self) -> Result<Rules, BackendError> {
         let mut rules = Rules::new();
         for &(call, flags) in OPENS {
             // `shm_open` and `sem_open` always pass one of these flags.
-            let with = |flag: i32| {
+            let with_flag = |flag: i32| {
                 when(
                     flags,
                     MaskedEq((flag | libc::O_DIRECTORY | libc::O_PATH) as u64),
@@ -70,10 +74,11 @@ impl Files {
                 )
             };
             let mut wanted = if self.has_device {
-                vec![with(0)?]
+                vec![with_flag(0)?]
             } else {
-                vec![with(libc::O_NOFOLLOW)?, with(libc::O_EXCL)?]
+                vec![with_flag(libc::O_NOFOLLOW)?, with_flag(libc::O_EXCL)?]
             };
+
             if self
                 .granted
                 .iter()
@@ -84,6 +89,7 @@ impl Files {
             }
             rules.insert(call, wanted);
         }
+
         for call in [libc::SYS_linkat, libc::SYS_unlinkat] {
             rules.insert(call, vec![when(0, Eq, libc::AT_FDCWD)?]);
         }
@@ -92,9 +98,9 @@ impl Files {
         Ok(rules)
     }
 
-    /// `None` for a call that is not about files.
+    /// Answers a call about files; `None` for any other call.
     pub fn answer(&mut self, call: &Call<'_>) -> Option<Result<Reply, Errno>> {
-        // Landlock judges a path that cannot be read here, as it does all others.
+        // An unreadable path is left to Landlock, like any path that is not emulated.
         let path = |index| read_path(call, index).unwrap_or_default();
         let flags = |index| OFlags::from_bits_retain(call.int(index) as u32);
 
@@ -122,11 +128,11 @@ impl Files {
         if self.has_device
             && let Some(file) = own_process_file(call, &path, flags)
         {
-            return call.give(&file, None, flags).map(Reply::Return);
+            return call.add_descriptor(&file, None, flags).map(Reply::Return);
         }
         if path == Path::new(OWN_CGROUP) {
             return call
-                .give(&memfd_create("cgroup", MemfdFlags::CLOEXEC)?, None, flags)
+                .add_descriptor(&memfd_create("cgroup", MemfdFlags::CLOEXEC)?, None, flags)
                 .map(Reply::Return);
         }
         if !self.is_shared_memory(&path) {
@@ -143,14 +149,14 @@ impl Files {
         }
         let memory = self.shared.get(&path).ok_or(Errno::NOENT)?;
 
-        // Opened anew, for an offset and an access mode of its own.
-        let kept = flags & (OFlags::RWMODE | OFlags::TRUNC | OFlags::APPEND);
+        // Reopen the memfd, so that the caller gets its own offset and access mode.
+        let access_flags = flags & (OFlags::RWMODE | OFlags::TRUNC | OFlags::APPEND);
         let file = rustix::fs::open(
             format!("/proc/self/fd/{}", memory.as_raw_fd()),
-            kept | OFlags::CLOEXEC,
+            access_flags | OFlags::CLOEXEC,
             Mode::empty(),
         )?;
-        call.give(&file, None, flags).map(Reply::Return)
+        call.add_descriptor(&file, None, flags).map(Reply::Return)
     }
 
     fn link(&mut self, old: &Path, new: PathBuf) -> Result<Reply, Errno> {
@@ -204,6 +210,7 @@ fn read_path(call: &Call<'_>, index: usize) -> Option<PathBuf> {
     Some(OsStr::from_bytes(path.to_bytes()).into())
 }
 
+/// Opens `path` on the caller's behalf, if it is a file of `/proc/self` that GPU drivers need.
 fn own_process_file(call: &Call<'_>, path: &Path, flags: OFlags) -> Option<File> {
     let name = path.to_str()?.strip_prefix("/proc/self/")?;
     if !flags.intersects(OFlags::RWMODE) {

@@ -4,8 +4,8 @@
 //! [`processes`] keeps signals and [`sockets`] connections within the attempt, and [`files`] gives
 //! it a `/dev/shm` of its own.
 //!
-//! A program can change its memory after the broker has read it. So a call is permitted only on the
-//! strength of its registers, or is passed on to Landlock, or the broker does the work itself.
+//! A program can change its memory after the broker has read it. So the broker either decides from
+//! a call's registers alone, or leaves the decision to Landlock, or performs the call itself.
 
 mod files;
 mod processes;
@@ -64,7 +64,7 @@ impl Call<'_> {
         self.notification.data.args[index]
     }
 
-    /// Once it is not, the caller's ID may be another thread's.
+    /// Whether the caller still waits for the answer. Otherwise its thread ID may have been reused.
     fn is_waiting(&self) -> bool {
         check_validity(self.listener.as_raw_fd(), &self.notification).unwrap_or(false)
     }
@@ -81,11 +81,16 @@ impl Call<'_> {
     }
 
     /// Gives the caller a descriptor of `file`, with this number or a free one.
-    fn give(&self, file: &impl AsRawFd, number: Option<i32>, flags: OFlags) -> Result<i32, Errno> {
+    fn add_descriptor(
+        &self,
+        file: &impl AsRawFd,
+        number: Option<i32>,
+        flags: OFlags,
+    ) -> Result<i32, Errno> {
         let options = AddDescriptorOptions {
             target_descriptor_number: number,
             set_descriptor_close_on_exec: flags.contains(OFlags::CLOEXEC),
-            // It needs Linux 5.14.
+            // Doing both in one step needs Linux 5.14.
             add_and_respond: false,
         };
         let listener = self.listener.as_raw_fd();
@@ -120,9 +125,9 @@ impl Drop for Broker {
     }
 }
 
-/// Starts the process that will enter a sandbox with these further paths, and its broker. All
-/// descendants of this process count as the attempt's, and so does its working folder. Where
-/// [`check_broker`] fails, the sandbox denies what the broker would permit.
+/// Starts `command`, which will enter a sandbox that also grants `read` and `write`, and its
+/// broker. All descendants of the current process count as the attempt's, and so does its working
+/// directory. Where [`check_broker`] fails, the sandbox denies what the broker would permit.
 pub(crate) fn spawn_brokered(
     mut command: Command,
     landlock: u8,
@@ -193,12 +198,12 @@ pub(crate) fn check_broker() -> io::Result<()> {
     on_own_thread(|| listen([(libc::SYS_kill, Vec::new())].into()).map(drop))
 }
 
-/// A filter or a ruleset stays on the thread that installs it, and on the processes which that
-/// thread starts.
+/// Runs `work` on a new thread, because a seccomp filter or Landlock ruleset stays on the thread
+/// that installs it, and on the processes which that thread starts.
 fn on_own_thread<T: Send>(work: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     thread::scope(|scope| {
-        let ended = thread::Builder::new().spawn_scoped(scope, work)?.join();
-        ended.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        let joined = thread::Builder::new().spawn_scoped(scope, work)?.join();
+        joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
     })
 }
 
@@ -251,6 +256,7 @@ fn serve(listener: &OwnedFd, mut files: Files, stopped: &OnceLock<()>) {
             ) => continue,
             Err(_) => return,
         };
+
         let reply = match call.number() {
             libc::SYS_rt_sigaction => {
                 shells::add_restart(&call);

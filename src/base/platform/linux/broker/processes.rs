@@ -12,8 +12,8 @@ use crate::base::platform::linux::{
     syscalls::{Rules, when},
 };
 
-/// The first argument of these is their target. With 0 it is the caller, or for `kill` its process
-/// group.
+/// Calls that signal the target in their first argument. 0 means the caller, or for `kill` its
+/// process group.
 const SIGNALS: [i64; 5] = [
     libc::SYS_kill,
     libc::SYS_tkill,
@@ -21,6 +21,7 @@ const SIGNALS: [i64; 5] = [
     libc::SYS_rt_sigqueueinfo,
     libc::SYS_rt_tgsigqueueinfo,
 ];
+/// Calls that change the limits or the scheduling of the target in their first argument.
 const SCHEDULING: [i64; 5] = [
     libc::SYS_prlimit64,
     libc::SYS_sched_setaffinity,
@@ -28,7 +29,7 @@ const SCHEDULING: [i64; 5] = [
     libc::SYS_sched_setparam,
     libc::SYS_sched_setscheduler,
 ];
-/// Bounds the walk through a process's ancestors, which is no snapshot and could loop.
+/// Bounds the walk through a process's ancestors, which is not atomic and could loop.
 const MAX_ANCESTORS: usize = 4096;
 
 /// The calls that [`answer`] has to judge.
@@ -46,6 +47,7 @@ pub(super) fn answer(call: &Call<'_>) -> Result<Reply, Errno> {
         group @ ..-1 if call.number() == libc::SYS_kill => is_own_group(group.wrapping_neg()),
         _ => Some(false),
     };
+
     if is_own.ok_or(Errno::SRCH)? {
         Ok(Reply::Continue)
     } else {
@@ -53,6 +55,7 @@ pub(super) fn answer(call: &Call<'_>) -> Result<Reply, Errno> {
     }
 }
 
+/// The parent and the process group in `/proc/PID/stat`.
 struct Stat {
     parent: i32,
     group: i32,
@@ -80,11 +83,13 @@ fn is_descendant(id: i32) -> Option<bool> {
                 .any(|ancestor| ancestor == own),
         )
     };
-    // An ancestor that ends breaks the walk. Its children have been adopted by then.
+
+    // An ancestor that exits breaks the walk. Its children are reparented by then, so walk again.
     Some(walk()? || walk()?)
 }
 
-/// The attempt shares no session with other processes, so any member decides for a process group.
+/// Whether a process group belongs to the attempt; `None` if it does not exist. The attempt has its
+/// own session, so checking one member is enough.
 fn is_own_group(group: i32) -> Option<bool> {
     let all = fs::read_dir("/proc")
         .ok()?

@@ -35,16 +35,16 @@ pub(super) fn answer(call: &Call<'_>) -> Result<Reply, Errno> {
     let open = || {
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
         socket.set_nonblocking(flags.contains(OFlags::NONBLOCK))?;
-        let done = if call.number() == libc::SYS_bind {
+        let result = if call.number() == libc::SYS_bind {
             bind(&socket, &path)
         } else {
             connect(&socket, &path)
         };
-        done.map(|()| socket)
+        result.map(|()| socket)
     };
     let socket = open().map_err(|error| Errno::from_io_error(&error).unwrap_or(Errno::INVAL))?;
 
-    call.give(&socket, Some(descriptor), flags)?;
+    call.add_descriptor(&socket, Some(descriptor), flags)?;
     Ok(Reply::Return(0))
 }
 
@@ -87,13 +87,11 @@ fn address(call: &Call<'_>) -> Option<PathBuf> {
         .split(|byte| *byte == 0)
         .next()
         .filter(|path| !path.is_empty())?;
-    Some(
-        fs::read_link(call.proc_path("cwd"))
-            .ok()?
-            .join(OsStr::from_bytes(path)),
-    )
+    let cwd = fs::read_link(call.proc_path("cwd")).ok()?;
+    Some(cwd.join(OsStr::from_bytes(path)))
 }
 
+/// The open flags of one of the caller's descriptors.
 fn flags(call: &Call<'_>, descriptor: i32) -> Option<OFlags> {
     let info = io::read_to_string(call.proc_file(&format!("fdinfo/{descriptor}"))?).ok()?;
     let octal = info.lines().find_map(|line| line.strip_prefix("flags:"))?;
