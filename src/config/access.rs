@@ -1,13 +1,10 @@
 //! The settings that decide how the API is reached, and by which callers.
 
-use std::{
-    num::NonZeroU32,
-    path::{Path, PathBuf},
-};
+use std::{num::NonZeroU32, path::PathBuf};
 
 use super::{Config, Settings, value::Value};
 
-/// The API's listeners beside its address, and its access rules.
+/// The API's TLS, Unix socket and access rules.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AccessOptions {
     /// Whether every TCP caller needs a token.
@@ -18,29 +15,25 @@ pub(crate) struct AccessOptions {
     pub socket: Option<PathBuf>,
     /// The origins of web pages that may call the API.
     pub origins: Vec<String>,
-    /// Requests a second of each token that has no limit of its own.
+    /// Requests per second allowed for each token that has no limit of its own.
     pub rate_limit: Option<NonZeroU32>,
-    /// Most bytes of a request's body.
+    /// Maximum size of a request body, in bytes.
     pub max_body: Option<u64>,
 }
 
 impl Settings {
     pub(crate) fn access(&self, config: &Config) -> AccessOptions {
-        let path = |name| match self.get(name) {
-            Value::Text(text) => Some(config.path(Path::new(&text), std::env::var_os("HOME"))),
-            _ => None,
-        };
+        let path = |name| self.path(name, config);
         let limit = |name| self.get(name).number().filter(|limit| *limit > 0);
+        let origins = self.list("api.cors_origins");
+
         AccessOptions {
             requires_token: self.get("api.auth") == Value::Text("required".into()),
             first_token_file: path("api.first_token_file"),
             certificate: path("api.certificate"),
             certificate_key: path("api.certificate_key"),
             socket: path("api.socket"),
-            origins: match self.get("api.cors_origins") {
-                Value::List(origins) => origins.iter().filter_map(|text| origin(text)).collect(),
-                _ => Vec::new(),
-            },
+            origins: origins.iter().filter_map(|text| origin(text)).collect(),
             rate_limit: limit("api.rate_limit")
                 .and_then(|rate| NonZeroU32::new(u32::try_from(rate).ok()?)),
             max_body: limit("api.max_body"),
@@ -57,6 +50,7 @@ pub(super) fn origin(text: &str) -> Option<String> {
         .map(|port| format!(":{port}"))
         .unwrap_or_default();
     let origin = format!("{}://{}{port}", url.scheme(), url.host_str()?);
+
     (url.as_str().trim_end_matches('/') == origin && !origin.contains('*')).then_some(origin)
 }
 
@@ -73,6 +67,7 @@ mod tests {
         for text in ["http://[::1]:3000", "chrome-extension://abc"] {
             assert_eq!(origin(text).unwrap(), text);
         }
+
         for text in [
             "*",
             "null",

@@ -10,7 +10,7 @@ use libp2p::multiaddr::Protocol;
 use super::ConfigError;
 use crate::base::{Multiaddr, id_text};
 
-fn wrong(text: &str, reason: impl ToString) -> ConfigError {
+fn invalid_address(text: &str, reason: impl ToString) -> ConfigError {
     ConfigError::Address {
         text: text.chars().take(200).collect(),
         reason: reason.to_string(),
@@ -21,16 +21,17 @@ fn wrong(text: &str, reason: impl ToString) -> ConfigError {
 fn host_port(text: &str) -> Result<(String, u16), ConfigError> {
     let (host, port) = text
         .rsplit_once(':')
-        .ok_or_else(|| wrong(text, "the port is missing"))?;
+        .ok_or_else(|| invalid_address(text, "the port is missing"))?;
     let port = port
         .parse()
-        .map_err(|_| wrong(text, format!("'{port}' is no port (0 to 65535)")))?;
+        .map_err(|_| invalid_address(text, format!("`{port}` is not a port (0 to 65535)")))?;
+
     let host = host
         .strip_prefix('[')
         .and_then(|h| h.strip_suffix(']'))
         .unwrap_or(host);
     if host.is_empty() || host.contains(['/', ' ']) {
-        return Err(wrong(text, "the host is missing"));
+        return Err(invalid_address(text, "the host is missing"));
     }
     Ok((host.to_owned(), port))
 }
@@ -38,8 +39,9 @@ fn host_port(text: &str) -> Result<(String, u16), ConfigError> {
 /// A peer's address: a multiaddress, or HOST:PORT for TCP.
 pub fn peer(text: &str) -> Result<Multiaddr, ConfigError> {
     if text.starts_with('/') {
-        return id_text::decode(text).map_err(|e| wrong(text, e));
+        return id_text::decode(text).map_err(|e| invalid_address(text, e));
     }
+
     let (host, port) = host_port(text)?;
     let first = match host.parse() {
         Ok(IpAddr::V4(ip)) => Protocol::Ip4(ip),
@@ -52,60 +54,57 @@ pub fn peer(text: &str) -> Result<Multiaddr, ConfigError> {
 /// A multiaddress that ends in `/p2p/PEER`.
 pub(crate) fn with_peer(text: &str) -> Result<Multiaddr, ConfigError> {
     let address = peer(text)?;
-    let is_named = matches!(address.iter().last(), Some(Protocol::P2p(_)));
-    let reason =
-        || format!("{address} names no peer; add /p2p/PEER, as 'ipfs-kit id' there shows it");
-    if is_named {
-        Ok(address)
-    } else {
-        Err(ConfigError::Setting { reason: reason() })
+    if !matches!(address.iter().last(), Some(Protocol::P2p(_))) {
+        return Err(ConfigError::Setting {
+            reason: format!(
+                "{address} names no peer; append `/p2p/PEER` with the ID that `ipfs-kit id` \
+     shows on that node"
+            ),
+        });
     }
+    Ok(address)
 }
 
 /// A swarm listen address: an IP address with a supported transport.
 pub fn swarm(text: &str) -> Result<Multiaddr, ConfigError> {
     let address = peer(text)?;
     let parts: Vec<Protocol<'_>> = address.iter().collect();
-    match parts[..] {
-        [Protocol::Ip4(_) | Protocol::Ip6(_), Protocol::Tcp(_)]
-        | [
-            Protocol::Ip4(_) | Protocol::Ip6(_),
-            Protocol::Tcp(_),
-            Protocol::Ws(_) | Protocol::Wss(_),
-        ]
-        | [
-            Protocol::Ip4(_) | Protocol::Ip6(_),
-            Protocol::Tcp(_),
-            Protocol::Tls,
-            Protocol::Ws(_),
-        ]
-        | [
-            Protocol::Ip4(_) | Protocol::Ip6(_),
-            Protocol::Udp(_),
-            Protocol::QuicV1,
-        ] => Ok(address),
-        _ => Err(wrong(
+
+    let is_supported = matches!(parts.first(), Some(Protocol::Ip4(_) | Protocol::Ip6(_)))
+        && matches!(
+            parts[1..],
+            [Protocol::Tcp(_)]
+                | [Protocol::Tcp(_), Protocol::Ws(_) | Protocol::Wss(_)]
+                | [Protocol::Tcp(_), Protocol::Tls, Protocol::Ws(_)]
+                | [Protocol::Udp(_), Protocol::QuicV1]
+        );
+    if !is_supported {
+        return Err(invalid_address(
             text,
-            "only /ip4|ip6/ADDRESS/tcp/PORT, …/tcp/PORT/ws, …/tcp/PORT/tls/ws and …/udp/PORT/quic-v1 can be listened on",
-        )),
+            "the swarm can only listen on /ip4|ip6/ADDRESS/tcp/PORT, …/tcp/PORT/ws, \
+     …/tcp/PORT/tls/ws and …/udp/PORT/quic-v1",
+        ));
     }
+    Ok(address)
 }
 
-/// An address to announce: as [`swarm`], or with a DNS name, which a certificate needs; or a
-/// gateway's, by HTTPS.
+/// An address to announce: one that [`swarm`] accepts, the same with a DNS name (which a TLS
+/// certificate needs), or the HTTPS address of a gateway.
 pub(super) fn announced(text: &str) -> Result<Multiaddr, ConfigError> {
     let address = peer(text)?;
     if crate::routing::http::Endpoint::provider(&address).is_some() {
         return Ok(address);
     }
-    let numbered = address.replace(0, |host| {
+
+    // Swap a DNS name for a placeholder IP, so that `swarm` can check the transport.
+    let with_ip = address.replace(0, |host| {
         matches!(
             host,
             Protocol::Dns(_) | Protocol::Dns4(_) | Protocol::Dns6(_)
         )
         .then(|| Protocol::Ip4([0; 4].into()))
     });
-    if numbered.is_some_and(|numbered| swarm(&numbered.to_string()).is_ok()) {
+    if with_ip.is_some_and(|with_ip| swarm(&with_ip.to_string()).is_ok()) {
         Ok(address)
     } else {
         swarm(text)
@@ -118,14 +117,15 @@ pub fn api(text: &str) -> Result<(String, u16), ConfigError> {
     if !text.starts_with('/') {
         let bare = text.strip_prefix("http://").unwrap_or(text);
         if bare.starts_with("https://") {
-            return Err(wrong(
+            return Err(invalid_address(
                 text,
-                "TLS is switched on by a certificate in the settings, not by the address",
+                "TLS is enabled by a certificate in the settings, not by the address",
             ));
         }
         return host_port(bare.split('/').next().unwrap_or(bare));
     }
-    let address: Multiaddr = id_text::decode(text).map_err(|e| wrong(text, e))?;
+
+    let address: Multiaddr = id_text::decode(text).map_err(|e| invalid_address(text, e))?;
     let mut host = None;
     let mut port = None;
     for part in address.iter() {
@@ -137,12 +137,13 @@ pub fn api(text: &str) -> Result<(String, u16), ConfigError> {
             }
             Protocol::Tcp(number) => port = Some(number),
             Protocol::Http => {}
-            _ => return Err(wrong(text, "the API speaks http over TCP")),
+            _ => return Err(invalid_address(text, "the API only supports HTTP over TCP")),
         }
     }
+
     match (host, port) {
         (Some(host), Some(port)) => Ok((host, port)),
-        _ => Err(wrong(text, "it names no host and /tcp/PORT")),
+        _ => Err(invalid_address(text, "the host or /tcp/PORT is missing")),
     }
 }
 
@@ -167,13 +168,15 @@ pub(crate) fn api_target(text: &str) -> Result<ApiTarget, ConfigError> {
     {
         return Ok(ApiTarget::Unix(path.into()));
     }
+
     if let Some((_, rest)) = text.rsplit_once('@') {
-        return Err(wrong(
+        return Err(invalid_address(
             &format!("…@{rest}"),
             "a token belongs in IPFS_KIT_API_TOKEN, not in the address",
         ));
     }
-    let of_url = |rest: &str, default_port: u16| {
+
+    let url_host_port = |rest: &str, default_port: u16| {
         let authority = rest.split(['/', '?', '#']).next().unwrap_or(rest);
         let has_port = authority.contains(':') && !authority.ends_with(']');
         if has_port {
@@ -182,13 +185,14 @@ pub(crate) fn api_target(text: &str) -> Result<ApiTarget, ConfigError> {
             host_port(&format!("{authority}:{default_port}"))
         }
     };
-    let below_tls = ["/tls/http", "/https"]
+
+    let without_tls = ["/tls/http", "/https"]
         .iter()
         .find_map(|suffix| text.strip_suffix(suffix));
     let ((host, port), tls) = match text.split_once("://") {
-        Some(("https", rest)) => (of_url(rest, 443)?, true),
-        Some(("http", rest)) => (of_url(rest, 80)?, false),
-        _ => (api(below_tls.unwrap_or(text))?, below_tls.is_some()),
+        Some(("https", rest)) => (url_host_port(rest, 443)?, true),
+        Some(("http", rest)) => (url_host_port(rest, 80)?, false),
+        _ => (api(without_tls.unwrap_or(text))?, without_tls.is_some()),
     };
     Ok(ApiTarget::Tcp { host, port, tls })
 }
@@ -196,12 +200,12 @@ pub(crate) fn api_target(text: &str) -> Result<ApiTarget, ConfigError> {
 /// The API's listen address.
 pub(crate) fn api_listen(text: &str) -> Result<SocketAddr, ConfigError> {
     let (host, port) = api(text)?;
-    let mut found = (host.as_str(), port)
+    let mut resolved = (host.as_str(), port)
         .to_socket_addrs()
-        .map_err(|e| wrong(text, e))?;
-    found
+        .map_err(|e| invalid_address(text, e))?;
+    resolved
         .next()
-        .ok_or_else(|| wrong(text, "the name has no address"))
+        .ok_or_else(|| invalid_address(text, "the host name does not resolve"))
 }
 
 /// The listen address of an API that requires no tokens; loopback only.
@@ -216,12 +220,12 @@ pub fn api_bind(text: &str) -> Result<SocketAddr, ConfigError> {
     }
 }
 
-/// Whether it is an IPv6 address.
+/// Whether `address` uses IPv6.
 pub fn is_ipv6(address: &Multiaddr) -> bool {
     matches!(address.iter().next(), Some(Protocol::Ip6(_)))
 }
 
-/// Whether it is an address of QUIC.
+/// Whether `address` uses QUIC.
 pub fn is_quic(address: &Multiaddr) -> bool {
     address.iter().any(|part| part == Protocol::QuicV1)
 }
@@ -250,6 +254,7 @@ mod tests {
         ] {
             assert_eq!(peer(text).unwrap().to_string(), expected);
         }
+
         for text in [
             "",
             "master",
@@ -274,6 +279,7 @@ mod tests {
         ] {
             assert_eq!(api(text).unwrap(), ("127.0.0.1".into(), 5001), "{text}");
         }
+
         for text in [
             "/ip4/127.0.0.1/udp/5001",
             "/ip4/127.0.0.1",
@@ -282,6 +288,7 @@ mod tests {
         ] {
             assert!(api(text).is_err(), "{text}");
         }
+
         assert_eq!(api_bind("127.0.0.1:0").unwrap().port(), 0);
         assert!(matches!(
             api_bind("0.0.0.0:5001"),
@@ -300,6 +307,7 @@ mod tests {
             port,
             tls,
         };
+
         for (text, expected) in [
             ("node:5001", tcp("node", 5001, false)),
             ("http://node/", tcp("node", 80, false)),
@@ -317,6 +325,7 @@ mod tests {
         ] {
             assert_eq!(api_target(text).unwrap(), expected, "{text}");
         }
+
         assert!(
             !api_target("https://me:hunter2@node")
                 .unwrap_err()

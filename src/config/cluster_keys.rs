@@ -1,20 +1,20 @@
 //! The settings that a cluster can set for all its members: those whose values are numbers, sizes,
 //! times or switches.
 //!
-//! Not those of imports: they depend on each other, so that a value of the cluster could contradict
-//! a member's own ones, and its daemon would not start.
+//! The `import.*` settings are excluded. They depend on each other, so a cluster-wide value could
+//! contradict a member's own values, and its daemon would not start.
 
 use std::{collections::BTreeSet, sync::LazyLock};
 
 use super::{
     Config, Settings,
     keys::{self, KEYS, Key},
-    settings::{Origin, validate, with_allowed},
+    settings::{Assignment, Origin, validate, with_allowed},
     value::Value,
 };
 use crate::cluster::settings::{Allowed, ClusterKey, members::MemberValues};
 
-/// Settings that a node which runs adopts at once; it reads the others when it starts.
+/// Settings that a running node applies at once. It reads the others only at startup.
 pub const LIVE: &[&str] = &[
     "network.upload",
     "network.download",
@@ -34,43 +34,46 @@ const RATES: [&str; 4] = [
     "network.peer_download",
 ];
 
-/// See the module.
+/// The settings that a cluster can set for all its members.
 pub fn cluster_keys() -> &'static [ClusterKey] {
-    static OF_MEMBERS: LazyLock<Vec<ClusterKey>> = LazyLock::new(|| {
-        let config = Config::new("");
-        let of = |key: &Key| {
-            key.shape.value(0).filter(|_| {
-                !key.name.starts_with("import.") && !key.name.starts_with("cluster.")
-            })?;
-            let default = key.value(&config).number().unwrap_or_default();
-            // A wrong value of these stops all members from storing, from copying, or from reaching
-            // each other.
-            let guarded = key.name == "storage.max"
-                || key.name.starts_with("swarm.")
-                || RATES.contains(&key.name);
-            Some(ClusterKey {
-                name: key.name,
-                default,
-                allowed: Allowed::Read(read),
-                guarded,
-                about: key.about,
-            })
-        };
-        KEYS.iter().filter_map(of).collect()
+    static CLUSTER_KEYS: LazyLock<Vec<ClusterKey>> = LazyLock::new(|| {
+        let defaults = Config::new("");
+        KEYS.iter()
+            .filter_map(|key| cluster_key(key, &defaults))
+            .collect()
     });
-    &OF_MEMBERS
+    &CLUSTER_KEYS
 }
 
+/// Describes `key` for the cluster; `None` if a cluster cannot set it.
+fn cluster_key(key: &Key, defaults: &Config) -> Option<ClusterKey> {
+    let is_numeric = key.shape.value(0).is_some();
+    if !is_numeric || key.name.starts_with("import.") || key.name.starts_with("cluster.") {
+        return None;
+    }
+
+    // A wrong value of these stops all members from storing, replicating or connecting.
+    let guarded =
+        key.name == "storage.max" || key.name.starts_with("swarm.") || RATES.contains(&key.name);
+    Some(ClusterKey {
+        name: key.name,
+        default: key.value(defaults).number().unwrap_or_default(),
+        allowed: Allowed::Read(read),
+        guarded,
+        about: key.about,
+    })
+}
+
+/// Parses and validates a value of the setting `name`, and returns it as the cluster stores it.
 fn read(name: &str, text: &str) -> Result<u64, String> {
     let key = keys::find(name).ok_or_else(|| format!("there is no setting '{name}'"))?;
-    let value = key
-        .shape
-        .read(text)
-        .and_then(|value| validate(key, &value).map(|()| value));
+    let invalid = |reason| with_allowed(key, reason);
+
+    let value = key.shape.read(text).map_err(invalid)?;
+    validate(key, &value).map_err(invalid)?;
     value
-        .map_err(|reason| with_allowed(key, reason))?
         .number()
-        .ok_or_else(|| format!("{name} is no number"))
+        .ok_or_else(|| format!("`{name}` is not a numeric setting"))
 }
 
 impl Settings {
@@ -81,36 +84,37 @@ impl Settings {
         repo: &std::path::Path,
     ) {
         for (name, (number, revision)) in values {
-            // A cluster of newer builds may set what this one does not know, or values that it does
-            // not take.
+            // Newer members may set keys that this build does not know, or values that it rejects.
             let known = cluster_keys().iter().any(|key| key.name == name);
             let Some(index) = keys::position(name).filter(|_| known) else {
                 continue;
             };
+
             let key = &KEYS[index];
-            let value = KEYS[index].shape.value(*number);
+            let value = key.shape.value(*number);
             let usable = |value: &Value| {
                 key.shape.read(&value.to_string()).is_ok() && validate(key, value).is_ok()
             };
             if let Some(value) = value.filter(usable)
-                && !self.chosen.iter().any(|(other, ..)| *other == index)
+                && self.assignment(index).is_none()
             {
-                self.chosen.push((
+                let origin = Origin::File(MemberValues::path(repo), *revision as usize);
+                self.assignments.push(Assignment {
                     index,
                     value,
-                    Origin::File(MemberValues::path(repo), *revision as usize),
-                ));
+                    origin,
+                });
             }
         }
     }
 
     /// The names of the settings that a file, the environment or a flag sets.
     pub fn own(&self) -> BTreeSet<&'static str> {
-        let own = self
-            .chosen
+        self.assignments
             .iter()
-            .filter(|(.., origin)| !origin.is_cluster());
-        own.map(|(index, ..)| KEYS[*index].name).collect()
+            .filter(|assignment| !assignment.origin.is_cluster())
+            .map(|assignment| assignment.key().name)
+            .collect()
     }
 }
 
@@ -125,6 +129,7 @@ mod tests {
             LIVE.iter()
                 .all(|name| keys.iter().any(|key| key.name == *name))
         );
+
         let guarded = |name: &str| keys.iter().any(|key| key.name == name && key.guarded);
         assert!(
             ["network.upload", "network.peer_download", "storage.max"].map(guarded) == [true; 3]
@@ -135,6 +140,7 @@ mod tests {
                 .iter()
                 .any(|key| ["role", "api.address", "swarm.listen"].contains(&key.name))
         );
+
         for (name, text, number) in [
             ("network.upload", "2MiB", 2 << 20),
             ("storage.gc", "true", 1),
@@ -166,6 +172,7 @@ mod tests {
         let values = values
             .map(|(name, value)| (name.to_owned(), (value, 3)))
             .into();
+
         settings.add_cluster_values(
             &MemberValues {
                 revision: 4,
@@ -173,6 +180,7 @@ mod tests {
             },
             std::path::Path::new("/repo"),
         );
+
         let of = |name: &str| {
             let key = keys::find(name).unwrap();
             let value = settings.value(key, &settings.config("/repo").unwrap());
@@ -193,6 +201,7 @@ mod tests {
             "1",
             "blake3 needs it, and the node would not start"
         );
+
         let own = ["network.upload", "import.profile", "import.hash"];
         assert_eq!(settings.own(), own.into());
         assert_eq!(

@@ -5,14 +5,15 @@ use std::{fs::File, io::Read};
 use super::{Config, ConfigError, Settings, address, value::Value};
 use crate::net::{Connectivity, RateLimits, WebSocketCertificate};
 
-/// The most bytes read of a certificate's or a key's file.
+/// Maximum number of bytes read from a certificate or key file.
 const MAX_PEM_BYTES: u64 = 1 << 20;
 
 fn read_pem(path: &str) -> Result<Vec<u8>, String> {
     let mut pem = Vec::new();
-    let read = File::open(path).and_then(|file| file.take(MAX_PEM_BYTES).read_to_end(&mut pem));
-    read.map(|_| pem)
-        .map_err(|e| format!("{path} cannot be read: {e}"))
+    File::open(path)
+        .and_then(|file| file.take(MAX_PEM_BYTES).read_to_end(&mut pem))
+        .map_err(|e| format!("failed to read {path}: {e}"))?;
+    Ok(pem)
 }
 
 impl Settings {
@@ -24,6 +25,7 @@ impl Settings {
                 .parse()
                 .map_err(|reason| ConfigError::Setting { reason })?;
         }
+
         if let Value::List(peers) = self.get("discovery.peering") {
             connectivity.peering = peers
                 .iter()
@@ -33,6 +35,7 @@ impl Settings {
         if let Value::Text(name) = self.get("discovery.rendezvous") {
             connectivity.rendezvous = Some(name);
         }
+
         if let Value::List(filters) = self.get("network.filters") {
             let filters = filters.iter().map(|text| {
                 text.parse()
@@ -40,15 +43,14 @@ impl Settings {
             });
             connectivity.filters = filters.collect::<Result<_, _>>()?;
         }
-        if let Value::Text(what) = self.get("network.provide") {
-            connectivity.provide_all = Some(what == "all");
+        if let Value::Text(strategy) = self.get("network.provide") {
+            connectivity.provide_all = Some(strategy == "all");
         }
+
         if let Value::Text(chain) = self.get("swarm.certificate") {
-            let key = if let Value::Text(key) = self.get("swarm.certificate_key") {
-                key
-            } else {
-                chain.clone()
-            };
+            let key = self
+                .text("swarm.certificate_key")
+                .unwrap_or_else(|| chain.clone());
             let certificate = read_pem(&chain)
                 .and_then(|chain| WebSocketCertificate::from_pem(&chain, &read_pem(&key)?));
             let unusable = |reason| ConfigError::Setting {
@@ -56,6 +58,7 @@ impl Settings {
             };
             connectivity.certificate = Some(certificate.map_err(unusable)?);
         }
+
         let count = |name| {
             self.get(name)
                 .number()
@@ -64,6 +67,7 @@ impl Settings {
         };
         connectivity.connections_per_address = count("swarm.connections_per_address");
         connectivity.low_water = count("swarm.low_water");
+
         let rate = |name| match self.get(name) {
             Value::Bytes(bytes) => bytes,
             _ => 0,

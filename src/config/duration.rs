@@ -37,6 +37,7 @@ mod tests {
         ] {
             assert_eq!(parse(text).unwrap(), Duration::from_millis(ms), "{text}");
         }
+
         for text in [
             "",
             "s",

@@ -13,22 +13,24 @@ pub fn set(
     list: bool,
     json: bool,
 ) -> Result<String, String> {
-    let before = parse(text).map_err(|wrong| {
+    let before = parse(text).map_err(|error| {
         format!(
             "{}:{}: {}",
-            wrong.position.line, wrong.position.column, wrong.reason
+            error.position.line, error.position.column, error.reason
         )
     })?;
+
     if json && !text.trim().is_empty() && !matches!(before.content, Content::Map { flow: true, .. })
     {
-        return Err("this is no JSON: it does not begin with '{'".into());
+        return Err("invalid JSON: expected '{' at the start of the file".into());
     }
+
+    let rendered = render(value, list, json);
     let edited = match find(&before, path) {
-        (Some(node), _) => replace(text, node, &render(value, list, json)),
-        (None, (map, depth, indent)) => {
-            insert(text, map, &path[depth..], indent, value, list, json)
-        }
+        Ok(node) => replace(text, node, &rendered),
+        Err(parent) => insert(text, &parent, &path[parent.depth..], &rendered, json),
     };
+
     // Check by parsing: the setting has its new value, and all others are unchanged.
     let wanted = path.join(".");
     let others = |root: &Node| -> Vec<(String, String)> {
@@ -40,16 +42,16 @@ pub fn set(
             .filter(|(name, value)| *name != wanted && !value.is_empty())
             .collect()
     };
-    let fine = parse(&edited).is_ok_and(|after| {
-        let is = find(&after, path).0.map(words);
-        others(&after) == others(&before) && is.as_deref() == Some(value)
+    let is_correct = parse(&edited).is_ok_and(|after| {
+        others(&after) == others(&before)
+            && find(&after, path).is_ok_and(|node| words(node) == value)
     });
-    match fine {
-        true => Ok(edited),
-        false => Err(format!(
-            "the file is written in a way in which {wanted} cannot be changed; change it by hand"
-        )),
+    if !is_correct {
+        return Err(format!(
+            "cannot change `{wanted}` automatically in this file's syntax; change it by hand"
+        ));
     }
+    Ok(edited)
 }
 
 /// The words of a value.
@@ -62,41 +64,59 @@ pub fn words(node: &Node) -> Vec<String> {
     }
 }
 
-/// Finds the value at `path`. Otherwise returns the innermost existing map on the path, its depth,
-/// and the indentation of new entries if it has none.
-fn find<'a>(root: &'a Node, path: &[&str]) -> (Option<&'a Node>, (&'a Node, usize, usize)) {
-    let mut node = root;
-    let mut depth = 0;
-    let mut indent = 0;
-    loop {
-        let Content::Map { entries, .. } = &node.content else {
-            return (None, (node, depth, indent));
+/// The innermost existing map on the path of a missing setting.
+#[derive(Debug)]
+struct Parent<'a> {
+    /// The map, or an empty value that can become one.
+    map: &'a Node,
+    /// The number of path segments that lead to the map.
+    depth: usize,
+    /// The indentation of new entries, if the map has none yet.
+    indent: usize,
+}
+
+/// Finds the value at `path`, or else the map into which it would be inserted.
+fn find<'a>(root: &'a Node, path: &[&str]) -> Result<&'a Node, Parent<'a>> {
+    let mut parent = Parent {
+        map: root,
+        depth: 0,
+        indent: 0,
+    };
+
+    for name in path {
+        let Content::Map { entries, .. } = &parent.map.content else {
+            break;
         };
-        let Some(entry) = path
-            .get(depth)
-            .and_then(|name| entries.iter().find(|entry| entry.key == *name))
-        else {
-            return (None, (node, depth, indent));
+        let Some(entry) = entries.iter().find(|entry| entry.key == *name) else {
+            break;
         };
-        depth += 1;
-        if depth == path.len() {
-            return (Some(&entry.value), (node, depth, indent));
+        if parent.depth + 1 == path.len() {
+            return Ok(&entry.value);
         }
-        match &entry.value.content {
-            Content::Map { .. } => indent = entry.position.column + 1,
-            Content::Scalar(text) if text.is_empty() => {
-                return (None, (&entry.value, depth, entry.position.column + 1));
-            }
-            _ => return (None, (node, depth - 1, indent)),
+
+        let can_hold_entries = match &entry.value.content {
+            Content::Map { .. } => true,
+            Content::Scalar(text) => text.is_empty(),
+            Content::List(_) => false,
+        };
+        if !can_hold_entries {
+            break;
         }
-        node = &entry.value;
+
+        parent = Parent {
+            map: &entry.value,
+            depth: parent.depth + 1,
+            indent: entry.position.column + 1,
+        };
     }
+    Err(parent)
 }
 
 fn replace(text: &str, node: &Node, value: &str) -> String {
     let start = node.span.start;
     let end = node.span.end;
     let before = &text[..start];
+
     // The first item of a block list is on its own line, so the new value is indented there.
     let line = &before[before.rfind('\n').map_or(0, |at| at + 1)..];
     let space = match before.chars().last() {
@@ -109,76 +129,78 @@ fn replace(text: &str, node: &Node, value: &str) -> String {
     format!("{before}{space}{value}{}", &text[end..])
 }
 
-fn insert(
-    text: &str,
-    map: &Node,
-    names: &[&str],
-    indent: usize,
-    value: &[String],
-    list: bool,
-    json: bool,
-) -> String {
-    let (flow, entries): (bool, &[Entry]) = match &map.content {
+/// Adds the nested entry `names: value` to `parent`, in that map's style.
+fn insert(text: &str, parent: &Parent<'_>, names: &[&str], value: &str, json: bool) -> String {
+    let (flow, entries): (bool, &[Entry]) = match &parent.map.content {
         Content::Map { entries, flow } => (*flow, entries),
         _ => (false, &[]),
     };
-    let rendered = render(value, list, json);
+
     if json || flow {
-        if map.span.is_empty() {
-            return format!("{{\n  {}\n}}\n", nested(names, &rendered));
-        }
-        let new = nested(names, &rendered);
-        return match (entries.first(), entries.last()) {
-            (Some(first), Some(last)) => {
-                let at = last.value.span.end;
-                let gap = &text[map.span.start + 1..first.span.start];
-                let gap = if gap.trim().is_empty() && !gap.is_empty() {
-                    gap
-                } else {
-                    " "
-                };
-                format!("{},{gap}{new}{}", &text[..at], &text[at..])
-            }
-            _ => format!(
-                "{}{new}{}",
-                &text[..map.span.start + 1],
-                &text[map.span.start + 1..]
-            ),
-        };
+        insert_flow(text, parent.map, entries, &nested(names, value))
+    } else {
+        insert_block(text, parent, entries, names, value)
     }
+}
+
+/// Appends the entry `new` to a map in braces.
+fn insert_flow(text: &str, map: &Node, entries: &[Entry], new: &str) -> String {
+    if map.span.is_empty() {
+        return format!("{{\n  {new}\n}}\n");
+    }
+
+    let after_brace = map.span.start + 1;
+    let (Some(first), Some(last)) = (entries.first(), entries.last()) else {
+        return format!("{}{new}{}", &text[..after_brace], &text[after_brace..]);
+    };
+
+    // Repeat the white space before the first entry, to keep the file's layout.
+    let gap = &text[after_brace..first.span.start];
+    let gap = if gap.trim().is_empty() && !gap.is_empty() {
+        gap
+    } else {
+        " "
+    };
+    let (before, rest) = text.split_at(last.value.span.end);
+    format!("{before},{gap}{new}{rest}")
+}
+
+/// Appends the nested entry `names: value` to an indented map, with a line for each name.
+fn insert_block(
+    text: &str,
+    parent: &Parent<'_>,
+    entries: &[Entry],
+    names: &[&str],
+    value: &str,
+) -> String {
     let indent = entries
         .first()
-        .map_or(indent, |first| first.position.column - 1);
-    let at = match entries.last() {
-        Some(last) => last.value.span.end,
-        None => map.span.end,
-    };
-    // After the rest of the line, such as a comment.
-    let at = text[at..].find('\n').map_or(text.len(), |end| at + end);
+        .map_or(parent.indent, |first| first.position.column - 1);
     let mut new = String::new();
     for (depth, name) in names.iter().enumerate() {
         new.push_str(&format!("\n{}{name}:", " ".repeat(indent + 2 * depth)));
     }
-    new.push_str(&format!(" {rendered}"));
-    let new = if at == 0 {
-        format!("{}\n", new.trim_start_matches('\n'))
+    new.push_str(&format!(" {value}"));
+
+    // Insert after the rest of the map's last line, which may be a comment.
+    let map_end = entries
+        .last()
+        .map_or(parent.map.span.end, |last| last.value.span.end);
+    let line_end = text[map_end..]
+        .find('\n')
+        .map_or(text.len(), |offset| map_end + offset);
+    let (before, rest) = text.split_at(line_end);
+
+    if before.is_empty() || (rest.is_empty() && before.ends_with('\n')) {
+        format!("{before}{}\n{rest}", new.trim_start_matches('\n'))
+    } else if rest.is_empty() {
+        format!("{before}{new}\n")
     } else {
-        new
-    };
-    let rest = &text[at..];
-    let new = if rest.is_empty() && at > 0 {
-        let new = if text.ends_with('\n') {
-            new.trim_start_matches('\n')
-        } else {
-            &new
-        };
-        format!("{new}\n")
-    } else {
-        new
-    };
-    format!("{}{new}{rest}", &text[..at])
+        format!("{before}{new}{rest}")
+    }
 }
 
+/// Formats `value` below `names` in flow style: `"a": {"b": value}`.
 fn nested(names: &[&str], value: &str) -> String {
     match names {
         [] => value.to_owned(),
@@ -187,8 +209,9 @@ fn nested(names: &[&str], value: &str) -> String {
     }
 }
 
+/// Formats a scalar or a list for a YAML or JSON file.
 fn render(value: &[String], list: bool, json: bool) -> String {
-    let one = |text: &String| {
+    let scalar = |text: &String| {
         let number = json && text.parse::<u64>().is_ok_and(|n| n.to_string() == *text);
         let flag = json && matches!(text.as_str(), "true" | "false");
         if number || flag || (!json && plain(text)) {
@@ -197,9 +220,12 @@ fn render(value: &[String], list: bool, json: bool) -> String {
             quoted(text)
         }
     };
-    match list {
-        true => format!("[{}]", value.iter().map(one).collect::<Vec<_>>().join(", ")),
-        false => value.iter().map(one).collect(),
+
+    let items: Vec<String> = value.iter().map(scalar).collect();
+    if list {
+        format!("[{}]", items.join(", "))
+    } else {
+        items.concat()
     }
 }
 
@@ -230,7 +256,8 @@ mod tests {
 
     #[test]
     fn other_lines_are_unchanged() {
-        let text = "# mine\nrole: worker   # for now\n\nswarm: # the net\n  connections: 7 # few\n\n# the end\n";
+        let text = "# mine\nrole: worker   # for now\n\n\
+         swarm: # the net\n  connections: 7 # few\n\n# the end\n";
         assert_eq!(
             set_one(text, "role", "master"),
             text.replace("worker ", "master ")
@@ -252,6 +279,7 @@ mod tests {
             set_one("# only words\n", "a.b", "c"),
             "# only words\na:\n  b: c\n"
         );
+
         assert_eq!(set_one("x: 1", "a", "c"), "x: 1\na: c\n");
         assert_eq!(
             set_one("swarm:\nrole: worker\n", "swarm.x", "c"),
@@ -318,14 +346,17 @@ mod tests {
         /// For any file, the change is refused or affects only this value (which `set` itself
         /// checks).
         #[test]
-        fn other_settings_are_unchanged(text in "[-abc:\\[\\]{},# \n'\"]{0,40}", value in "[ -~]{1,12}") {
+        fn other_settings_are_unchanged(
+            text in "[-abc:\\[\\]{},# \n'\"]{0,40}",
+            value in "[ -~]{1,12}",
+        ) {
             let value = value.trim().to_owned();
             if let (Ok(before), false) = (parse(&text), value.is_empty())
                 && let Ok(edited) = set(&text, &["a", "b"], std::slice::from_ref(&value), false, false)
             {
                 let after = parse(&edited).unwrap();
                 proptest::prop_assert!(after.leaves().len() + 1 >= before.leaves().len());
-                proptest::prop_assert_eq!(words(find(&after, &["a", "b"]).0.unwrap()), vec![value]);
+                proptest::prop_assert_eq!(words(find(&after, &["a", "b"]).unwrap()), vec![value]);
             }
         }
     }

@@ -10,7 +10,8 @@ use crate::base::{HasKind, Kind};
 pub enum ConfigError {
     /// The text is neither HOST:PORT nor a multiaddress.
     #[error(
-        "'{text}' is no address: {reason}; write HOST:PORT (127.0.0.1:5001) or a multiaddress (/ip4/127.0.0.1/tcp/5001)"
+        "invalid address `{text}`: {reason}; expected HOST:PORT (127.0.0.1:5001) or a \
+         multiaddress (/ip4/127.0.0.1/tcp/5001)"
     )]
     Address {
         /// The input.
@@ -20,21 +21,21 @@ pub enum ConfigError {
     },
     /// The API would be reachable from other machines, without authentication.
     #[error(
-        "an API without tokens gives full control of this node, so it listens on loopback only; \
-         '{address}' is not: use 127.0.0.1:PORT"
+        "cannot listen on `{address}`: an API without tokens gives full control of this node, so \
+         it listens on loopback only; use 127.0.0.1:PORT"
     )]
     ApiNotLoopback {
         /// The input.
         address: String,
     },
     /// The DHT namespace is not valid in a protocol name.
-    #[error("'{name}' is no name for a DHT: use 1 to 64 letters, digits, '-', '_' or '.'")]
+    #[error("invalid DHT namespace `{name}`: expected 1 to 64 letters, digits, '-', '_' or '.'")]
     Namespace {
         /// The input.
         name: String,
     },
-    /// The text is no duration.
-    #[error("'{text}' is no span of time: write for example 500ms, 10s, 2m, 24h")]
+    /// The text is not a duration.
+    #[error("invalid duration `{text}`: expected a value such as 500ms, 10s, 2m or 24h")]
     Duration {
         /// The input.
         text: String,
@@ -52,7 +53,7 @@ pub enum ConfigError {
         reason: String,
     },
     /// An unreadable settings file.
-    #[error("the settings file {}: {reason}", file.display())]
+    #[error("settings file {}: {reason}", file.display())]
     File {
         /// The file.
         file: PathBuf,
@@ -60,7 +61,7 @@ pub enum ConfigError {
         reason: String,
     },
     /// An invalid environment variable.
-    #[error("the variable {name}: {reason}")]
+    #[error("invalid environment variable {name}: {reason}")]
     Variable {
         /// The variable.
         name: &'static str,
@@ -74,13 +75,13 @@ pub enum ConfigError {
         reason: String,
     },
     /// Settings that are valid alone, but not together.
-    #[error("settings that do not go together: {reason}")]
+    #[error("conflicting settings: {reason}")]
     Together {
         /// The reason.
         reason: String,
     },
     /// No folder for the repo is known.
-    #[error("no folder for the repo: set --repo DIR, IPFS_KIT_PATH or HOME")]
+    #[error("failed to locate the repo: pass `--repo DIR`, or set IPFS_KIT_PATH or HOME")]
     NoRepo,
 }
 

@@ -14,15 +14,14 @@ use super::{
 use crate::store::owner::repo_owner;
 
 impl Search {
-    /// Replaces the text of the settings file by what `edit` makes of it; returns the file and its
-    /// new text. It blocks.
+    /// Rewrites the settings file with `edit`, and returns its path and new text. Blocks on file
+    /// I/O.
     pub(crate) fn change(
         &self,
         edit: impl FnOnce(&Path, &str) -> Result<String, ConfigError>,
     ) -> Result<(PathBuf, String), ConfigError> {
-        let nowhere = "no file to write to: name one with --config, or a repo with --repo";
         let path = self.target()?.ok_or_else(|| ConfigError::Setting {
-            reason: nowhere.into(),
+            reason: "no settings file to write to: pass `--config FILE` or `--repo DIR`".into(),
         })?;
         // A symbolic link stays; its target is changed.
         let path = path.canonicalize().unwrap_or(path);
@@ -30,30 +29,33 @@ impl Search {
             file: path.clone(),
             reason: with_advice(&path, &error),
         };
+
         let folder = path
             .parent()
             .filter(|folder| !folder.as_os_str().is_empty())
             .unwrap_or(Path::new("."));
         if !folder.exists() {
-            let remedy = "make a repo with 'ipfs-kit init', or name another file with --config";
+            let remedy = "create a repo with `ipfs-kit init`, or pass another file with `--config`";
             return Err(ConfigError::Setting {
-                reason: format!("there is no folder {}: {remedy}", folder.display()),
+                reason: format!("folder {} does not exist: {remedy}", folder.display()),
             });
         }
         if path
             .metadata()
             .is_ok_and(|found| !found.is_file() && !found.is_dir())
         {
-            let reason =
-                "it is a device, pipe or socket, and would be replaced; name an ordinary file";
+            let reason = "refusing to replace a device, pipe or socket; use a regular file";
             return Err(failed(io::Error::other(reason)));
         }
-        // The lock is on the folder, because the file is replaced; some file systems have none.
+
+        // Lock the folder, because the file is replaced. Some file systems cannot lock, so a
+        // failure is ignored.
         let _lock = File::open(folder).and_then(|folder| folder.lock().map(|()| folder));
         let text = match fs::read_to_string(&path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             read => read.map_err(failed)?,
         };
+
         let edited = edit(&path, &text)?;
         if edited != text {
             replace(folder, &path, &edited).map_err(failed)?;
@@ -62,6 +64,7 @@ impl Search {
     }
 }
 
+/// Formats a write error, and suggests `sudo` where that would help.
 fn with_advice(path: &Path, error: &io::Error) -> String {
     let is_denied = matches!(
         error.kind(),
@@ -69,7 +72,7 @@ fn with_advice(path: &Path, error: &io::Error) -> String {
     );
     if is_denied && path.starts_with(SYSTEM_FOLDER) && !rustix::process::geteuid().is_root() {
         return format!(
-            "{}; change it as root, with 'sudo ipfs-kit config set'",
+            "{}; change it as root, with `sudo ipfs-kit config set`",
             error.kind()
         );
     }
@@ -78,11 +81,12 @@ fn with_advice(path: &Path, error: &io::Error) -> String {
 
 /// Gives `new` the owner, group and mode of the file that it replaces.
 fn keep_access(new: &File, old: &Metadata) -> io::Result<()> {
-    // Only root can give a file away. Without that, the former owner reads it by its group or as
-    // anyone does.
+    // Only root can change a file's owner. Failing that, the former owner must still be able to
+    // read the file through its group or other bits.
     let has_owner =
         new.metadata()?.uid() == old.uid() || fchown(new, Some(old.uid()), None).is_ok();
     let has_group = fchown(new, None, Some(old.gid())).is_ok();
+
     let read_bits = if has_group { 0o044 } else { 0o004 };
     if !has_owner && old.mode() & read_bits == 0 {
         return Err(io::Error::other(format!(
@@ -99,7 +103,7 @@ pub(crate) fn share_with_daemon(new: &File, folder: &Path) -> io::Result<()> {
         return Ok(());
     }
 
-    // A folder with nothing but this file is prepared for a repo.
+    // A folder that holds nothing but this file is about to become its owner's repo.
     let is_prepared = fs::read_dir(folder)?
         .flatten()
         .filter(|entry| entry.file_name() != "lost+found")
@@ -115,6 +119,7 @@ pub(crate) fn share_with_daemon(new: &File, folder: &Path) -> io::Result<()> {
     if let Some(owner) = owner.filter(|owner| *owner != 0) {
         return fchown(new, Some(owner), None);
     }
+
     if folder == Path::new(SYSTEM_FOLDER)
         && let Ok(home) = fs::metadata(service::HOME)
     {
@@ -124,17 +129,20 @@ pub(crate) fn share_with_daemon(new: &File, folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A new file is private; an existing one keeps its readers.
+/// Atomically replaces the file at `path`. A new file is private; an existing one keeps its
+/// permissions.
 fn replace(folder: &Path, path: &Path, text: &str) -> io::Result<()> {
     let mut new = tempfile::Builder::new()
         .prefix(".ipfs-kit-")
         .suffix(".part")
         .tempfile_in(folder)?;
     new.write_all(text.as_bytes())?;
+
     match fs::metadata(path) {
         Ok(old) => keep_access(new.as_file(), &old)?,
         Err(_) => share_with_daemon(new.as_file(), folder)?,
     }
+
     new.as_file().sync_all()?;
     new.persist(path)?;
     File::open(folder)?.sync_all()

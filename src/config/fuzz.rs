@@ -13,6 +13,7 @@ use super::{
 pub fn settings(data: &[u8]) {
     let text = String::from_utf8_lossy(data);
     let (change, text) = text.split_once('\n').unwrap_or(("", &text));
+
     // YAML also ends lines at a single '\r'.
     let lines = 1 + text.matches(['\n', '\r']).count();
     match tree::parse(text) {
@@ -29,16 +30,18 @@ pub fn settings(data: &[u8]) {
                 );
             }
         }
-        Err(wrong) => assert!(
-            wrong.position.line >= 1 && wrong.position.column >= 1 && !wrong.reason.is_empty()
+        Err(error) => assert!(
+            error.position.line >= 1 && error.position.column >= 1 && !error.reason.is_empty()
         ),
     }
+
     for file in ["f.yaml", "f.json"] {
         let path = Path::new(file);
         if let Ok(settings) = Settings::read(path, text) {
             // Settings that are valid alone may conflict.
             let _ = settings.config("/r");
         }
+
         let (name, value) = change.split_once(' ').unwrap_or((change, "1"));
         let Some(key) = KEYS.iter().find(|key| key.name == name) else {
             continue;

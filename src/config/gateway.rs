@@ -2,7 +2,7 @@
 
 use std::{
     net::{SocketAddr, ToSocketAddrs},
-    path::{Path, PathBuf},
+    path::PathBuf,
     time::Duration,
 };
 
@@ -11,7 +11,7 @@ use super::{Config, ConfigError, Settings, address, keys, origin::Origin, value:
 /// Where the gateway listens and what it serves.
 #[derive(Clone, Debug)]
 pub(crate) struct GatewayOptions {
-    /// `None`: there is no gateway.
+    /// The listen address; `None` disables the gateway.
     pub address: Option<SocketAddr>,
     /// Whether the address is the default, which another daemon may have taken.
     pub is_default_address: bool,
@@ -31,8 +31,11 @@ pub(crate) struct GatewayOptions {
 /// The content that a gateway serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Serve {
+    /// Any content, fetched from the network if necessary.
     All,
+    /// Only blocks that this node stores.
     Local,
+    /// Only the cluster's pins.
     Cluster,
 }
 
@@ -63,6 +66,7 @@ impl Hosts {
                 hosts.any = true;
                 continue;
             }
+
             let (name, kind) = item.split_once('=').unwrap_or((&item, "path"));
             let kind = match kind.trim() {
                 "path" => HostKind::Path,
@@ -74,6 +78,7 @@ impl Hosts {
                     ));
                 }
             };
+
             let host = url::Host::parse(name.trim().trim_end_matches('.'))
                 .ok()
                 .filter(|_| !name.contains('*'));
@@ -91,12 +96,13 @@ fn listen_address(text: &str) -> Result<Option<SocketAddr>, ConfigError> {
     if text == "off" {
         return Ok(None);
     }
+
     let found = address::api(text)?
         .to_socket_addrs()
         .ok()
         .and_then(|mut found| found.next());
     found.map(Some).ok_or_else(|| ConfigError::Setting {
-        reason: format!("the host in '{text}' has no address"),
+        reason: format!("failed to resolve the host in `{text}`"),
     })
 }
 
@@ -107,12 +113,10 @@ impl Settings {
         config: &Config,
         flag: Option<&str>,
     ) -> Result<GatewayOptions, ConfigError> {
-        let wrong = |reason| ConfigError::Setting { reason };
+        let invalid = |reason| ConfigError::Setting { reason };
         let number = |name| self.get(name).number().unwrap_or(0);
-        let file = |name| match self.get(name) {
-            Value::Text(path) => Some(config.path(Path::new(&path), std::env::var_os("HOME"))),
-            _ => None,
-        };
+        let file = |name| self.path(name, config);
+
         let is_default =
             keys::find("gateway.address").is_some_and(|key| self.origin(key) == Origin::Default);
         let serve = match self.get("gateway.serve").to_string().as_str() {
@@ -120,6 +124,7 @@ impl Settings {
             "cluster" => Serve::Cluster,
             _ => Serve::All,
         };
+
         Ok(GatewayOptions {
             address: listen_address(flag.unwrap_or(&self.get("gateway.address").to_string()))?,
             is_default_address: is_default && flag.is_none(),
@@ -129,16 +134,15 @@ impl Settings {
                 .number()
                 .map_or(serve == Serve::All, |flag| flag == 1),
             hosts: match self.get("gateway.hosts") {
-                Value::List(items) => {
-                    Hosts::parse(&items).map_err(|why| wrong(format!("gateway.hosts {why}")))?
-                }
+                Value::List(items) => Hosts::parse(&items)
+                    .map_err(|reason| invalid(format!("gateway.hosts {reason}")))?,
                 _ => Hosts::default(),
             },
             tls: match (file("gateway.certificate"), file("gateway.certificate_key")) {
                 (Some(certificate), key) => Some((certificate.clone(), key.unwrap_or(certificate))),
                 (None, Some(_)) => {
-                    return Err(wrong(
-                        "gateway.certificate_key needs gateway.certificate".into(),
+                    return Err(invalid(
+                        "`gateway.certificate_key` requires `gateway.certificate`".into(),
                     ));
                 }
                 (None, None) => None,

@@ -14,16 +14,25 @@ use super::{
 };
 
 const SETTING: &str = "tasks.handlers";
-const FIELDS: &str = "command, env, files, read, write, sandbox, deterministic, slots, time_limit, grace, memory, processes and disk";
+const FIELDS: &str = "command, env, files, read, write, sandbox, deterministic, slots, \
+ time_limit, grace, memory, processes and disk";
+/// The allowed values of a handler's `slots`.
+const SLOTS: Shape = Shape::Number(1, 1_024);
+/// The allowed values of a handler's `grace`.
+const GRACE: Shape = Shape::Time {
+    min_ms: 0,
+    max_ms: 600_000,
+    zero: false,
+};
 /// Shown for the value of an environment variable, which may be a secret.
 const HIDDEN: &str = "(hidden)";
 
-/// A program that runs tasks. Limits that it lacks are those of the settings `tasks.…`.
+/// A program that runs tasks. Limits that it does not set default to the `tasks.*` settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct HandlerTable {
     pub command: Vec<String>,
     pub env: BTreeMap<String, String>,
-    /// Further parts of the program: readable, and part of its version.
+    /// Other files of the program. They are readable in the sandbox, and count towards its version.
     pub files: Vec<PathBuf>,
     pub read: Vec<PathBuf>,
     pub write: Vec<PathBuf>,
@@ -39,29 +48,27 @@ pub(crate) struct HandlerTable {
 
 impl HandlerTable {
     fn read(kind: &str, node: &Node) -> Result<Self, ParseError> {
-        let wrong = |position, reason| ParseError { position, reason };
+        let error_at = |position, reason| ParseError { position, reason };
         let Content::Map { entries, .. } = &node.content else {
-            return Err(wrong(
+            return Err(error_at(
                 node.position,
-                format!("has no table for '{kind}'; write 'command: [PROGRAM]' below it"),
+                format!("has no table for '{kind}'; add `command: [PROGRAM]` below it"),
             ));
         };
+
         let mut table = HandlerTable {
             sandbox: true,
             ..HandlerTable::default()
         };
-        for Entry {
-            key,
-            position,
-            value,
-            ..
-        } in entries
-        {
-            table
-                .set(key, value)
-                .map_err(|why| wrong(*position, format!("has '{kind}', whose '{key}' {why}")))?;
+        for entry in entries {
+            table.set(&entry.key, &entry.value).map_err(|reason| {
+                let reason = format!("has an invalid handler '{kind}': `{}` {reason}", entry.key);
+                error_at(entry.position, reason)
+            })?;
         }
-        keys::check_handler(kind, &table.command).map_err(|why| wrong(node.position, why))?;
+
+        keys::check_handler(kind, &table.command)
+            .map_err(|reason| error_at(node.position, reason))?;
         Ok(table)
     }
 
@@ -69,15 +76,13 @@ impl HandlerTable {
         let read = |shape: Shape| {
             shape
                 .read(&word(node)?)
-                .map_err(|why| format!("{why}; allowed: {}", shape.allowed()))
+                .map_err(|reason| format!("{reason}; allowed: {}", shape.allowed()))
         };
         let limit = || {
-            read(
-                keys::find(&format!("tasks.{field}"))
-                    .expect("each limit is a setting too")
-                    .shape,
-            )
+            let key = keys::find(&format!("tasks.{field}")).expect("each limit is a setting too");
+            read(key.shape)
         };
+
         match field {
             "command" => self.command = words(node)?,
             "env" => self.env = variables(node)?,
@@ -86,19 +91,13 @@ impl HandlerTable {
             "write" => self.write = paths(node)?,
             "sandbox" => self.sandbox = value::flag(&read(Shape::Flag)?)?,
             "deterministic" => self.deterministic = value::flag(&read(Shape::Flag)?)?,
-            "slots" => self.slots = Some(value::small(&read(Shape::Number(1, 1_024))?)?),
-            "grace" => {
-                self.grace = Some(value::span(&read(Shape::Time {
-                    min_ms: 0,
-                    max_ms: 600_000,
-                    zero: false,
-                })?)?)
-            }
+            "slots" => self.slots = Some(value::small(&read(SLOTS)?)?),
+            "grace" => self.grace = Some(value::span(&read(GRACE)?)?),
             "time_limit" => self.time = Some(value::span(&limit()?)?),
             "memory" => self.memory = limit()?.number(),
             "processes" => self.processes = limit()?.number(),
             "disk" => self.disk = limit()?.number(),
-            _ => return Err(format!("is unknown; a handler has {FIELDS}")),
+            _ => return Err(format!("is unknown; the fields of a handler are {FIELDS}")),
         }
         Ok(())
     }
@@ -106,34 +105,38 @@ impl HandlerTable {
 
 fn word(node: &Node) -> Result<String, String> {
     match &node.content {
-        Content::Scalar(text) if text.contains('\0') => Err("has a zero byte".into()),
+        Content::Scalar(text) if text.contains('\0') => Err("contains a NUL byte".into()),
         Content::Scalar(text) => Ok(text.clone()),
-        _ => Err("has a list or table in place of a word; braces and brackets need quotes".into()),
+        _ => Err("has a list or table instead of a string; braces and brackets need quotes".into()),
     }
 }
 
 fn words(node: &Node) -> Result<Vec<String>, String> {
     let Content::List(items) = &node.content else {
-        return Err("is no list such as [a, b]".into());
+        return Err("is not a list such as [a, b]".into());
     };
     items.iter().map(word).collect()
 }
 
 fn paths(node: &Node) -> Result<Vec<PathBuf>, String> {
-    let absolute = |path: String| match path.starts_with('/') {
-        true => Ok(path.into()),
-        false => Err(format!("has '{path}', which is no absolute path")),
+    let absolute = |path: String| {
+        if path.starts_with('/') {
+            Ok(path.into())
+        } else {
+            Err(format!("has '{path}', which is not an absolute path"))
+        }
     };
     words(node)?.into_iter().map(absolute).collect()
 }
 
 fn variables(node: &Node) -> Result<BTreeMap<String, String>, String> {
     let Content::Map { entries, .. } = &node.content else {
-        return Err("is no table such as {NAME: value}".into());
+        return Err("is not a table such as {NAME: value}".into());
     };
+
     let variable = |Entry { key, value, .. }: &Entry| match word(value)? {
         _ if key.is_empty() || key.contains(['=', '\0']) => {
-            Err("has a wrong name; write NAME: value".into())
+            Err("has an invalid variable name; expected `NAME: value`".into())
         }
         text if text == HIDDEN => Err(format!("has {HIDDEN} in place of the value of {key}")),
         text => Ok((key.clone(), text)),
@@ -158,22 +161,20 @@ pub(super) fn split(item: &str) -> Option<(&str, &str)> {
         .filter(|(_, table)| table.starts_with('{'))
 }
 
-/// Reads an item of either form.
+/// Parses `KIND=COMMAND` or `KIND={JSON}` into the kind and its handler.
 pub(super) fn item(text: &str) -> Result<(String, HandlerTable), String> {
     let Some((kind, table)) = split(text) else {
-        return keys::handler(text).map(|(kind, command)| {
-            (
-                kind,
-                HandlerTable {
-                    command,
-                    ..HandlerTable::default()
-                },
-            )
-        });
+        let (kind, command) = keys::handler(text)?;
+        let table = HandlerTable {
+            command,
+            ..HandlerTable::default()
+        };
+        return Ok((kind, table));
     };
+
     let table = tree::parse(table)
         .and_then(|node| HandlerTable::read(kind, &node))
-        .map_err(|wrong| wrong.reason)?;
+        .map_err(|error| error.reason)?;
     Ok((kind.into(), table))
 }
 
@@ -183,6 +184,7 @@ pub(super) fn fold(mut root: Node) -> Result<Node, ParseError> {
     Ok(root)
 }
 
+/// Folds the tables at the dotted `path` below `node`. A key in the file may itself contain dots.
 fn fold_below(node: &mut Node, path: &str) -> Result<(), ParseError> {
     let Content::Map { entries, .. } = &mut node.content else {
         return Ok(());
@@ -204,6 +206,7 @@ fn fold_below(node: &mut Node, path: &str) -> Result<(), ParseError> {
     Ok(())
 }
 
+/// Converts the value of `tasks.handlers` to scalar list items.
 fn items(node: &Node) -> Result<Vec<Node>, ParseError> {
     let folded = |Entry { key, value, .. }: &Entry| match HandlerTable::read(key, value) {
         Ok(_) => Ok(Node {
@@ -215,6 +218,7 @@ fn items(node: &Node) -> Result<Vec<Node>, ParseError> {
             reason: format!("{SETTING} {reason}"),
         }),
     };
+
     match &node.content {
         Content::Scalar(_) => Ok(vec![node.clone()]),
         Content::List(list) => Ok(list
@@ -231,13 +235,12 @@ pub(super) fn redact(name: &str, value: Value) -> Value {
     let hide = |item: &str| {
         let (kind, table) = split(item)?;
         let mut table = json(&tree::parse(table).ok()?);
-        table
-            .get_mut("env")?
-            .as_object_mut()?
-            .values_mut()
-            .for_each(|value| *value = HIDDEN.into());
+        for value in table.get_mut("env")?.as_object_mut()?.values_mut() {
+            *value = HIDDEN.into();
+        }
         Some(format!("{kind}={table}"))
     };
+
     match value {
         Value::List(items) if name == SETTING => Value::List(
             items

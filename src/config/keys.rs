@@ -24,18 +24,19 @@ use super::{
 
 /// A setting.
 pub struct Key {
-    /// Its name: the path in a settings file, joined by dots.
+    /// The setting's name: its path in a settings file, joined by dots.
     pub name: &'static str,
     /// The environment variable that sets it.
     pub variable: &'static str,
     /// Allowed values.
     pub shape: Shape,
-    /// Its description.
+    /// The description that users see.
     pub about: &'static str,
-    /// Describes the default if it is no fixed value.
+    /// Describes the default if it is not a fixed value.
     pub unset: &'static str,
     default: fn() -> Value,
     check: fn(&Value) -> Result<(), String>,
+    /// The accessors of the setting's field in [`Config`], if it has one.
     field: Option<(SetField, GetField)>,
 }
 
@@ -63,23 +64,24 @@ impl Key {
         }
     }
 
-    /// Gives it a default value.
+    /// Sets the default value.
     const fn default(self, default: fn() -> Value) -> Key {
         Key { default, ..self }
     }
 
-    /// Describes a default that is no fixed value.
+    /// Describes a default that is not a fixed value.
     const fn unset(self, unset: &'static str) -> Key {
         Key { unset, ..self }
     }
 
-    /// Refuses some values of its shape; the error follows the setting's name in a sentence.
+    /// Adds validation beyond the shape. The error continues a sentence that starts with the
+    /// setting's name.
     const fn check(self, check: fn(&Value) -> Result<(), String>) -> Key {
         Key { check, ..self }
     }
 
-    /// Shows it in a field of [`Config`], which has its default. Not for new settings: programs
-    /// name all those fields.
+    /// Binds the setting to a field of [`Config`], which also supplies its default. New settings
+    /// cannot use this: another field would break programs that construct a `Config`.
     const fn in_config(self, set: SetField, get: GetField) -> Key {
         Key {
             field: Some((set, get)),
@@ -125,7 +127,8 @@ pub const SPELLINGS: &[(&str, &str)] = &[
     ("resources.max_storage", "storage.max"),
     ("timeouts.gateway", "gateway.timeout"),
 ];
-/// Names from such files that are accepted but have no effect yet.
+/// Always empty: every known setting has an effect. Kept because it was released.
+#[doc(hidden)]
 pub const WITHOUT_EFFECT: &[&str] = &[];
 
 /// Finds a setting by its name or alias.
@@ -137,33 +140,34 @@ pub fn find(name: &str) -> Option<&'static Key> {
 pub(super) fn position(name: &str) -> Option<usize> {
     let name = SPELLINGS
         .iter()
-        .find(|(other, _)| *other == name)
+        .find(|(alias, _)| *alias == name)
         .map_or(name, |(_, name)| name);
     KEYS.iter().position(|key| key.name == name)
 }
 
-/// The entry of [`WITHOUT_EFFECT`] that `name` equals or is nested in.
-pub fn without_effect(name: &str) -> Option<&'static str> {
-    let below = |known: &str| {
-        name.strip_prefix(known)
-            .is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
-    };
-    WITHOUT_EFFECT.iter().copied().find(|known| below(known))
+/// Always `None`, as [`WITHOUT_EFFECT`] is empty. Kept because it was released.
+#[doc(hidden)]
+pub fn without_effect(_name: &str) -> Option<&'static str> {
+    None
 }
+
+/// The similarity, from 0 to 1, above which a known name is suggested for an unknown one.
+pub(super) const MIN_SIMILARITY: f64 = 0.6;
 
 /// Suggests the most similar name for an unknown one.
 pub fn nearest(name: &str) -> Option<&'static str> {
     let last = |name: &str| name.rsplit('.').next().unwrap_or_default().to_owned();
     let score = |known: &str| {
         let whole = strsim::normalized_damerau_levenshtein(known, name);
-        // The right last part in the wrong group.
+        // The right last segment in the wrong group scores slightly lower.
         whole.max(0.9 * strsim::normalized_damerau_levenshtein(&last(known), &last(name)))
     };
-    let best = KEYS
+
+    let (similarity, best) = KEYS
         .iter()
         .map(|key| (score(key.name), key.name))
         .max_by(|a, b| a.0.total_cmp(&b.0))?;
-    (best.0 > 0.6).then_some(best.1)
+    (similarity > MIN_SIMILARITY).then_some(best)
 }
 
 const SECOND_MS: u64 = 1_000;
@@ -185,24 +189,29 @@ const SUBJECTS: &[&[Key]] = &[
     serving::KEYS,
 ];
 
+/// The total number of settings.
 const COUNT: usize = {
     let mut count = 0;
     let mut subjects = SUBJECTS;
     while let [keys, rest @ ..] = subjects {
-        (count, subjects) = (count + keys.len(), rest);
+        count += keys.len();
+        subjects = rest;
     }
     count
 };
 
-/// All settings, in the order of written files; settings that reset others come before these.
+/// All settings, in the order in which they are written and applied. A setting that resets others,
+/// such as `import.profile`, comes before them.
 pub const KEYS: &[Key] = &{
     let mut all = [const { Key::new("", "", Shape::Flag, "") }; COUNT];
     let mut next = 0;
     let mut subjects = SUBJECTS;
+
     while let &[mut keys, ref later @ ..] = subjects {
         while let [key, rest @ ..] = keys {
             all[next] = Key { ..*key };
-            (next, keys) = (next + 1, rest);
+            next += 1;
+            keys = rest;
         }
         subjects = later;
     }

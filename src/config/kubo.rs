@@ -14,6 +14,7 @@ use super::{
 /// How Kubo writes the value of a setting.
 #[derive(Clone, Copy)]
 enum Form {
+    /// The same form as ours.
     Plain,
     /// A multiaddress; empty for `off`.
     Listener,
@@ -134,24 +135,24 @@ const IGNORED: &[(&str, &str)] = &[
     ),
 ];
 
-/// What to use for keys that have no setting. An entry covers the keys below it.
-const INSTEAD: &[(&str, &str)] = &[
-    ("API.Authorizations", "run 'ipfs-kit auth create'"),
+/// Advice for Kubo keys that have no equivalent setting. An entry also covers the keys below it.
+const ALTERNATIVES: &[(&str, &str)] = &[
+    ("API.Authorizations", "run `ipfs-kit auth create`"),
     (
         "Addresses.Announce",
-        "Addresses.AppendAnnounce adds to the listen addresses",
+        "use `Addresses.AppendAnnounce`, which adds to the listen addresses",
     ),
-    ("DNS", "see the setting names.dns_servers"),
-    ("Gateway.PublicGateways", "see the setting gateway.hosts"),
+    ("DNS", "see the setting `names.dns_servers`"),
+    ("Gateway.PublicGateways", "see the setting `gateway.hosts`"),
     (
         "Identity",
         "the node's key is the repo's file identity.key, which the API neither shows nor changes",
     ),
     (
         "Ipns",
-        "'name publish' takes --lifetime and --ttl; the setting names.max_ttl limits caching",
+        "`name publish` takes `--lifetime` and `--ttl`; the setting `names.max_ttl` limits caching",
     ),
-    ("Routing.Type", "see the setting network.profile"),
+    ("Routing.Type", "see the setting `network.profile`"),
 ];
 
 const NONE: &str = "none";
@@ -165,6 +166,7 @@ fn covers(outer: &str, inner: &str) -> bool {
     })
 }
 
+/// The explanation that `table` has for the key `name`.
 fn remark(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
     table
         .iter()
@@ -173,12 +175,13 @@ fn remark(table: &[(&str, &'static str)], name: &str) -> Option<&'static str> {
 }
 
 fn unknown(name: &str) -> ConfigError {
-    let general = "the route config/show lists Kubo's keys that have one, and 'ipfs-kit config show' all settings";
-    let advice = remark(INSTEAD, name)
+    let general = "the route `config/show` lists the supported Kubo keys, and \
+     `ipfs-kit config show` lists all settings";
+    let advice = remark(ALTERNATIVES, name)
         .or(remark(IGNORED, name))
         .unwrap_or(general);
     ConfigError::Setting {
-        reason: format!("Kubo's key {name:.80} has no setting here: {advice}"),
+        reason: format!("Kubo's key {name:.80} is not supported: {advice}"),
     }
 }
 
@@ -187,6 +190,7 @@ fn setting(name: &str) -> &'static Key {
 }
 
 impl Form {
+    /// Converts the value of a setting to Kubo's JSON.
     fn show(self, key: &Key, value: Value) -> Json {
         match (self, value) {
             (Form::NoFetch, value) => json!(value.to_string() != "all"),
@@ -195,7 +199,10 @@ impl Form {
                 let peers = addresses
                     .iter()
                     .filter_map(|address| address.rsplit_once("/p2p/"));
-                let peer = |(address, id): (&str, &str)| json!({"ID": id, "Addrs": (!address.is_empty()).then_some([address])});
+                let peer = |(address, id): (&str, &str)| {
+                    let addresses = (!address.is_empty()).then_some([address]);
+                    json!({"ID": id, "Addrs": addresses})
+                };
                 peers.map(peer).collect()
             }
             (_, Value::List(items)) => items.into_iter().filter(|item| item != NONE).collect(),
@@ -229,6 +236,7 @@ impl Form {
             (_, Json::String(text)) => vec![text.clone()],
             (_, scalar) => vec![scalar.to_string()],
         };
+
         Some(match (self, words.join(",")) {
             (Form::NoFetch, flag) => if flag.parse().ok()? { "local" } else { "all" }.into(),
             (Form::Listener, _) if words.len() > 1 => return None,
@@ -239,6 +247,7 @@ impl Form {
     }
 }
 
+/// Converts a listen address to a multiaddress; `None` if it is not an address.
 fn listener(text: &str) -> Option<String> {
     let (host, port) = address::api(text.trim_start_matches("https://")).ok()?;
     Some(match host.parse() {
@@ -247,6 +256,7 @@ fn listener(text: &str) -> Option<String> {
     })
 }
 
+/// Converts an item of `Peering.Peers` to comma-separated multiaddresses that end in `/p2p/PEER`.
 fn peer_addresses(peer: &Json) -> Option<String> {
     let id = format!("/p2p/{}", peer["ID"].as_str()?);
     let addresses: Option<Vec<String>> = serde_json::from_value(peer["Addrs"].clone()).ok()?;
@@ -258,10 +268,10 @@ pub(crate) fn document(value_of: impl Fn(&Key) -> Value) -> Json {
     let mut document = json!({});
     for (name, ours, form) in MAPPED {
         let key = setting(ours);
-        *name
+        let slot = name
             .split('.')
-            .fold(&mut document, |section, part| &mut section[part]) =
-            form.show(key, value_of(key));
+            .fold(&mut document, |section, part| &mut section[part]);
+        *slot = form.show(key, value_of(key));
     }
     document
 }
@@ -269,20 +279,18 @@ pub(crate) fn document(value_of: impl Fn(&Key) -> Value) -> Json {
 /// A key or a section of a [`document`].
 pub(crate) fn get<'a>(document: &'a Json, name: &str) -> Result<&'a Json, ConfigError> {
     let step = |section: &'a Json, part| {
-        Some(
-            section
-                .as_object()?
-                .iter()
-                .find(|(key, _)| key.eq_ignore_ascii_case(part))?
-                .1,
-        )
+        let (_, value) = section
+            .as_object()?
+            .iter()
+            .find(|(key, _)| key.eq_ignore_ascii_case(part))?;
+        Some(value)
     };
     name.split('.')
         .try_fold(document, step)
         .ok_or_else(|| unknown(name))
 }
 
-/// What a new value of one of Kubo's keys means here.
+/// The changes to our settings that correspond to a new value of a Kubo key.
 #[derive(Default)]
 pub(crate) struct Change {
     /// Settings with their new values; an empty one restores the default.
@@ -292,31 +300,26 @@ pub(crate) struct Change {
 }
 
 impl Change {
-    /// Of a section, the keys that `value` leaves out stay as they are in `current`, a
-    /// [`document`].
+    /// Translates `value` for the key or section `name`. Keys of a section that `value` omits keep
+    /// their values in `current`, a [`document`].
     pub fn new(name: &str, value: &Json, current: &Json) -> Result<Change, ConfigError> {
         let mut change = Change::default();
         change.add(name, value, current).map(|()| change)
     }
 
     fn add(&mut self, name: &str, value: &Json, current: &Json) -> Result<(), ConfigError> {
-        let is_section = || {
-            MAPPED
-                .iter()
-                .map(|row| row.0)
-                .chain(IGNORED.iter().map(|row| row.0))
-                .any(|key| covers(name, key))
-        };
         if let Some((known, ours, form)) = MAPPED
             .iter()
             .find(|(known, ..)| known.eq_ignore_ascii_case(name))
         {
             let old = get(current, known)?;
-            let wrong = || ConfigError::Setting {
-                reason: format!("{known} takes no value of this type; now it is {old}"),
+            let wrong_type = || ConfigError::Setting {
+                reason: format!("wrong type of value for {known}; its current value is {old}"),
             };
-            let typed = form.read(value).ok_or_else(wrong)?;
-            // True also stands for a stricter mode than the one that it sets.
+            let typed = form.read(value).ok_or_else(wrong_type)?;
+
+            // `NoFetch: true` also describes the stricter mode `cluster`, which setting it again
+            // must not weaken to `local`.
             if !matches!(form, Form::NoFetch) || form.read(old).as_ref() != Some(&typed) {
                 self.settings.push((setting(ours), typed));
             }
@@ -324,11 +327,8 @@ impl Change {
             self.ignored
                 .push(format!("{name:.80} has no effect here: {reason}"));
         } else {
-            for (key, value) in value
-                .as_object()
-                .filter(|_| is_section())
-                .ok_or_else(|| unknown(name))?
-            {
+            let section = value.as_object().filter(|_| is_section(name));
+            for (key, value) in section.ok_or_else(|| unknown(name))? {
                 self.add(&format!("{name}.{key}"), value, current)?;
             }
         }
@@ -345,11 +345,19 @@ impl Change {
                 settings::set(path, &text, key, typed)?
             };
         }
+
         Settings::read(path, &text)?.config("")?;
         Ok(text)
     }
 }
 
+/// Whether any known Kubo key lies below `name`.
+fn is_section(name: &str) -> bool {
+    MAPPED.iter().any(|(key, ..)| covers(name, key))
+        || IGNORED.iter().any(|(key, _)| covers(name, key))
+}
+
+/// Sets `key` to null in the text of a settings file, which restores its default.
 fn unset(path: &Path, text: &str, key: &Key) -> Result<String, ConfigError> {
     let names: Vec<&str> = settings::name_in(text, key).split('.').collect();
     edit::set(
@@ -415,6 +423,7 @@ mod tests {
             set("f.yaml", strict, "Gateway.NoFetch", &json!("true")).unwrap(),
             strict
         );
+
         for (name, value) in [
             ("API", json!({"Authorizations": {"a": {"AuthSecret": "x"}}})),
             ("Addresses.NoAnnounce", json!(["/ip4/10.0.0.0/ipcidr/8"])),

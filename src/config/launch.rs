@@ -27,7 +27,8 @@ const FILE: &str = "launch.json";
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Launch {
-    /// Tells the repo from a copy, whose commands must not change the settings of the original.
+    /// The repo's path. It distinguishes the repo from a copy, whose commands must not change the
+    /// original's settings.
     repo: PathBuf,
     /// The file of `--config`.
     named: Option<PathBuf>,
@@ -35,11 +36,13 @@ pub(crate) struct Launch {
     home: Option<PathBuf>,
     /// The variables that set a setting.
     pub variables: BTreeMap<String, String>,
-    /// Without their values, which may be secrets.
+    /// The names of unknown `IPFS_KIT_*` variables. Their values may be secrets, and are not
+    /// stored.
     pub unknown_variables: Vec<String>,
     flags: Vec<Flag>,
 }
 
+/// A command-line flag that overrides a setting.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Flag {
     name: String,
@@ -53,17 +56,18 @@ impl Launch {
         let names = KEYS.iter().map(|key| key.variable).chain([DEBUG_VARIABLE]);
         let variables = names.filter_map(|name| Some((name.to_owned(), variables::get(name)?)));
 
-        let flags = settings.chosen.iter().filter_map(|(index, value, origin)| {
-            let Origin::Flag(name) = *origin else {
+        let flags = settings.assignments.iter().filter_map(|assignment| {
+            let Origin::Flag(name) = assignment.origin else {
                 return None;
             };
-            let setting = KEYS[*index].name;
-            // The defaults of a role have such an origin too, but yield to the file.
+            let setting = assignment.key().name;
+
+            // A role's defaults also have a flag as their origin, but must not override the file.
             let is_default = matches!(name, "--role" | "master") && setting != "role";
             (!is_default).then(|| Flag {
                 name: name.into(),
                 setting: setting.into(),
-                value: value.to_string(),
+                value: assignment.value.to_string(),
             })
         });
 
@@ -87,27 +91,32 @@ impl Launch {
     pub fn load(repo: &Path) -> Result<Option<Launch>, ConfigError> {
         let path = repo.join(FILE);
         let read = || -> io::Result<Launch> { Ok(serde_json::from_slice(&fs::read(&path)?)?) };
+
         match read() {
             Ok(launch) if repo.canonicalize().is_ok_and(|repo| repo == launch.repo) => {
                 Ok(Some(launch))
             }
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(ConfigError::Setting {
                 reason: format!(
-                    "cannot read {}, which says where the daemon's settings are: {error}; name their file with --config",
+                    "failed to read {}, which records where the daemon's settings are: {error}; \
+                     pass the settings file with `--config`",
                     path.display()
                 ),
             }),
-            _ => Ok(Launch::of_service(repo)),
+            _ => Ok(Launch::from_service_unit(repo)),
         }
     }
 
-    /// The unit's sources, for a service that this release has not started yet.
-    fn of_service(repo: &Path) -> Option<Launch> {
-        let (name, value) = service::VARIABLE;
+    /// The sources that the systemd unit names, for a service that has not written a record yet.
+    fn from_service_unit(repo: &Path) -> Option<Launch> {
         (repo == Path::new(service::REPO) && Path::new(service::FILE).exists()).then(|| Launch {
             repo: repo.into(),
             named: Some(service::FILE.into()),
-            variables: [(name.to_owned(), value.to_owned())].into(),
+            variables: [(
+                service::VARIABLE_NAME.to_owned(),
+                service::VARIABLE_VALUE.to_owned(),
+            )]
+            .into(),
             ..Launch::default()
         })
     }
@@ -143,7 +152,7 @@ impl Launch {
         };
         let unusable = |why: &str| ConfigError::Setting {
             reason: format!(
-                "the daemon's settings are in {}, {why}; name a file with --config",
+                "the daemon's settings are in {}, {why}; pass a file with `--config`",
                 file.display()
             ),
         };
@@ -152,11 +161,11 @@ impl Launch {
         let is_descriptor = ["/dev/stdin", "/dev/fd", "/proc"]
             .iter()
             .any(|prefix| file.starts_with(prefix));
-        let found = file
+        let metadata = file
             .metadata()
             .map_err(|error| unusable(&format!("which cannot be read: {error}")))?;
-        if is_descriptor || !found.is_file() {
-            return Err(unusable("which is no ordinary file"));
+        if is_descriptor || !metadata.is_file() {
+            return Err(unusable("which is not a regular file"));
         }
 
         let user = rustix::process::geteuid().as_raw();
@@ -169,7 +178,7 @@ impl Launch {
             || file
                 .canonicalize()
                 .is_ok_and(|real| real.starts_with(&self.repo));
-        if found.uid() != owner && !is_expected {
+        if metadata.uid() != owner && !is_expected {
             return Err(unusable(&format!(
                 "which is neither in {SYSTEM_FOLDER} nor a file of the repo's owner"
             )));
@@ -195,9 +204,11 @@ impl Launch {
             let Ok(value) = key.shape.read(&flag.value) else {
                 continue;
             };
-            // `Origin` needs a static name, and only short commands get here.
+            // `Origin` needs a static name. The leak is harmless: only short-lived commands get
+            // here.
             settings.flag(key.name, flag.name.clone().leak(), value);
         }
+
         settings.apply_preset()?;
         Ok(settings)
     }

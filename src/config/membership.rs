@@ -1,6 +1,6 @@
 //! The settings by which a daemon becomes a member: its role, its name, and those of founding.
 
-use std::{fmt, path::Path, str::FromStr, time::Duration};
+use std::{fmt, str::FromStr, time::Duration};
 
 use super::{Config, ConfigError, Settings, value::Value};
 use crate::{
@@ -24,7 +24,7 @@ pub enum RoleChoice {
 }
 
 impl RoleChoice {
-    /// The highest role that it takes.
+    /// The highest role that a node with this choice takes.
     pub fn role(self) -> Role {
         match self {
             RoleChoice::Plain(role) => role,
@@ -33,6 +33,7 @@ impl RoleChoice {
         }
     }
 
+    /// The settings whose defaults this choice changes, with their values.
     fn defaults(self) -> &'static [(&'static str, &'static str)] {
         match self {
             RoleChoice::Gateway => &[
@@ -73,7 +74,7 @@ impl FromStr for RoleChoice {
         ]);
         let unknown = || {
             format!(
-                "'{text}' is not a role; use auto, gateway, observer, master, worker or leecher"
+                "invalid role `{text}`: expected auto, gateway, observer, master, worker or leecher"
             )
         };
         all.find(|choice| choice.to_string() == text)
@@ -81,7 +82,7 @@ impl FromStr for RoleChoice {
     }
 }
 
-/// The host's name, made fit to be a member's.
+/// The host name, sanitised to be a valid member name.
 fn host_name() -> String {
     let host = rustix::system::uname()
         .nodename()
@@ -90,14 +91,18 @@ fn host_name() -> String {
             |c: char| !c.is_ascii_alphanumeric() && c != '.' && c != '_',
             "-",
         );
-    let cut = |name: &str| name.chars().take(MAX_NAME).collect::<String>();
-    Some(cut(&host))
-        .filter(|name| Facts::is_name(name))
-        .unwrap_or_else(|| cut(&format!("host-{host}")))
+
+    let truncate = |name: &str| name.chars().take(MAX_NAME).collect::<String>();
+    let name = truncate(&host);
+    if Facts::is_name(&name) {
+        name
+    } else {
+        truncate(&format!("host-{host}"))
+    }
 }
 
 impl Settings {
-    /// The role, unless it is a plain one.
+    /// The setting `role`, if it is `gateway`, `observer` or `auto`.
     pub(super) fn preset(&self) -> Option<RoleChoice> {
         self.get("role")
             .to_string()
@@ -108,44 +113,34 @@ impl Settings {
 
     /// Gives the defaults of the role to the settings that this node does not set itself.
     pub(crate) fn apply_preset(&mut self) -> Result<(), ConfigError> {
+        let Some(preset) = self.preset() else {
+            return Ok(());
+        };
+
         let own = self.own();
-        let mut unset = self
-            .preset()
-            .into_iter()
-            .flat_map(RoleChoice::defaults)
-            .filter(|(name, _)| !own.contains(name));
-        unset.try_for_each(|(name, text)| self.read_flag(name, "--role", text))
+        for (name, text) in preset.defaults() {
+            if !own.contains(name) {
+                self.read_flag(name, "--role", text)?;
+            }
+        }
+        Ok(())
     }
 
-    /// Identifies a node across the loss of its disk. Several nodes of one host share the default
-    /// name, but no repo.
+    /// An identity that survives the loss of the node's disk. Without `node.name` it includes the
+    /// repo's path, because nodes on one host share the default name.
     fn place(&self, config: &Config) -> u64 {
-        let text = match self.get("node.name") {
-            Value::Text(name) => name,
-            _ => format!(
-                "{}:{}",
-                host_name(),
-                std::path::absolute(&config.repo)
-                    .unwrap_or_else(|_| config.repo.clone())
-                    .display()
-            ),
-        };
+        let text = self.text("node.name").unwrap_or_else(|| {
+            let repo = std::path::absolute(&config.repo).unwrap_or_else(|_| config.repo.clone());
+            format!("{}:{}", host_name(), repo.display())
+        });
         Facts::place_of(&text)
     }
 
-    /// What this node tells its cluster about itself.
+    /// The description of itself that this node reports to its cluster.
     pub(crate) fn facts(&self, config: &Config) -> Facts {
         Facts {
-            name: if let Value::Text(name) = self.get("node.name") {
-                name
-            } else {
-                host_name()
-            },
-            labels: if let Value::List(labels) = self.get("tasks.labels") {
-                labels
-            } else {
-                Vec::new()
-            },
+            name: self.text("node.name").unwrap_or_else(host_name),
+            labels: self.list("tasks.labels"),
             preset: self.preset().map(|preset| preset.to_string()),
             place: (self.get("cluster.secret_file") != Value::Unset).then(|| self.place(config)),
             rejoins: true,
@@ -162,7 +157,7 @@ impl Settings {
         }
     }
 
-    /// `None` for other roles than `auto`.
+    /// The thresholds of the role `auto`; `None` for any other role.
     pub(crate) fn auto_role(&self) -> Option<AutoRole> {
         let number = |name| self.get(name).number().unwrap_or(0);
         (self.preset() == Some(RoleChoice::Auto)).then(|| AutoRole {
@@ -172,23 +167,22 @@ impl Settings {
         })
     }
 
-    /// `None` for a node that neither has a secret nor founds alone.
+    /// The options for founding or joining a cluster without a token; `None` for a node that
+    /// neither has a secret nor founds alone.
     pub(crate) fn founding(&self, config: &Config) -> Result<Option<FoundingOptions>, ConfigError> {
-        let secret_file = match self.get("cluster.secret_file") {
-            Value::Text(path) => Some(config.path(Path::new(&path), std::env::var_os("HOME"))),
-            _ => None,
-        };
+        let secret_file = self.path("cluster.secret_file", config);
         let role = config.role;
         let join = config.join_addresses.clone();
         let expect = self
             .get("cluster.expect")
             .number()
             .filter(|_| role.is_none_or(|role| role == Role::Master));
+
         let missing = match expect {
             None if secret_file.is_none() => return Ok(None),
             Some(2..) if join.is_empty() => Some("cluster.join, the addresses of the masters"),
             _ if secret_file.is_none() && !join.is_empty() => {
-                Some("cluster.secret_file; 'ipfs-kit cluster secret' makes a secret")
+                Some("cluster.secret_file; create a secret with `ipfs-kit cluster secret`")
             }
             _ => None,
         };
@@ -197,6 +191,7 @@ impl Settings {
                 reason: format!("cluster.expect needs {missing}"),
             });
         }
+
         Ok(Some(FoundingOptions {
             secret_file,
             join,

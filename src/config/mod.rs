@@ -5,11 +5,14 @@
 //! environment by the table in [`keys`], which `docs/reference/configuration.md` repeats.
 
 mod access;
+#[doc(hidden)]
 pub mod address;
 mod cluster_keys;
 mod connectivity;
+#[doc(hidden)]
 pub mod duration;
 mod edit;
+#[doc(hidden)]
 pub mod error;
 mod file;
 #[cfg(any(fuzzing, test))]
@@ -24,6 +27,7 @@ mod names;
 mod origin;
 mod pins;
 mod plugins;
+#[doc(hidden)]
 pub mod repo;
 mod retrieval;
 pub(crate) mod service;
@@ -116,7 +120,7 @@ pub struct Storage {
     pub max: Option<u64>,
     /// Whether garbage is collected automatically.
     pub collect: bool,
-    /// Share of the limit, in percent, above which it is.
+    /// The percentage of the limit above which garbage is collected.
     pub watermark_percent: u8,
     /// Interval of checks against the watermark; `None` = only when blocks are added.
     pub interval: Option<Duration>,
@@ -214,11 +218,12 @@ impl Config {
         let Some(name) = &self.dht_namespace else {
             return Ok(LAN_KAD_PROTOCOL.to_owned());
         };
-        let good = (1..=MAX_NAMESPACE_BYTES).contains(&name.len())
+
+        let is_valid = (1..=MAX_NAMESPACE_BYTES).contains(&name.len())
             && name
                 .bytes()
                 .all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));
-        if good {
+        if is_valid {
             Ok(format!("/ipfs-kit/{name}/kad/1.0.0"))
         } else {
             Err(ConfigError::Namespace {
@@ -238,13 +243,13 @@ impl Config {
 }
 
 fn default_listen(port: u16) -> Vec<Multiaddr> {
-    let of = |host: &str| {
+    let transports = |host: &str| {
         [
             format!("{host}/tcp/{port}"),
             format!("{host}/udp/{port}/quic-v1"),
         ]
     };
-    [of("/ip4/0.0.0.0"), of("/ip6/::")]
+    [transports("/ip4/0.0.0.0"), transports("/ip6/::")]
         .iter()
         .flatten()
         .map(|text| {
@@ -262,8 +267,10 @@ mod tests {
     fn namespaces_make_private_protocols_and_odd_names_are_refused() {
         let mut config = Config::new("/tmp/x");
         assert_eq!(config.kad_protocol().unwrap(), "/ipfs/lan/kad/1.0.0");
+
         config.dht_namespace = Some("demo-1".into());
         assert_eq!(config.kad_protocol().unwrap(), "/ipfs-kit/demo-1/kad/1.0.0");
+
         for bad in ["", "a/b", "a b", &"x".repeat(65)] {
             config.dht_namespace = Some(bad.into());
             assert!(config.kad_protocol().is_err(), "{bad}");
@@ -283,6 +290,7 @@ mod tests {
             fallback.unwrap()[1].to_string(),
             "/ip4/0.0.0.0/udp/0/quic-v1"
         );
+
         config.swarm = Some(vec!["/ip4/127.0.0.1/tcp/0".parse().unwrap()]);
         assert!(config.listen().1.is_none());
     }

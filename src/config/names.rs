@@ -1,4 +1,4 @@
-//! The settings of names.
+//! The settings of IPNS and DNSLink resolution.
 
 use std::{net::SocketAddr, time::Duration};
 
@@ -9,10 +9,12 @@ use crate::names::NameOptions;
 const MAP_VARIABLE: &str = "IPFS_NS_MAP";
 const DNS_PORT: u16 = 53;
 
+/// Parses the value of `names.dns_servers`.
 pub(super) fn dns_servers(value: &Value) -> Result<Vec<SocketAddr>, String> {
     let Value::List(servers) = value else {
         return Ok(Vec::new());
     };
+
     let parse = |text: &String| {
         let address = text
             .parse()

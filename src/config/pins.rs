@@ -1,8 +1,8 @@
-//! The settings of a node's copies: its zone, the scrub, and reclaiming.
+//! The settings of a node's replicas: its zone, scrubbing, and reclaiming unpinned blocks.
 
 use std::time::Duration;
 
-use super::{Settings, value::Value};
+use super::Settings;
 
 #[derive(Clone, Debug)]
 pub(crate) struct PinOptions {
@@ -10,7 +10,7 @@ pub(crate) struct PinOptions {
     /// Bytes a second; 0 turns the scrub off.
     pub scrub_rate: u64,
     pub scrub_interval: Duration,
-    /// The grace time of released blocks.
+    /// The grace period before released blocks are deleted.
     pub reclaim_after: Duration,
 }
 
@@ -29,11 +29,7 @@ impl Settings {
     pub(crate) fn pins(&self) -> PinOptions {
         let number = |name| self.get(name).number().unwrap_or_default();
         PinOptions {
-            zone: if let Value::Text(zone) = self.get("node.zone") {
-                Some(zone)
-            } else {
-                None
-            },
+            zone: self.text("node.zone"),
             scrub_rate: number("storage.scrub_rate"),
             scrub_interval: Duration::from_millis(number("storage.scrub_interval")),
             reclaim_after: Duration::from_millis(number("storage.reclaim_after")),

@@ -1,5 +1,5 @@
-//! Sans-IO: the list `plugins` of a settings file. Its items are maps, so it is no row of the table
-//! of settings.
+//! Sans-IO: the list `plugins` of a settings file. Its items are maps, so it is not part of the
+//! table of settings.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const MAX_TIMEOUT: Duration = Duration::from_secs(3_600);
 )]
 pub(crate) struct PluginSpec {
     pub name: String,
-    /// A Python module or file with a class of that name.
+    /// A Python module or file that defines a class called `name`.
     path: Option<String>,
     /// The interpreter for `path`.
     python: Option<String>,
@@ -66,23 +66,25 @@ impl PluginSpec {
         })
     }
 
+    /// Validates this plugin, given those that precede it in the file.
     fn check(self, earlier: &[PluginSpec]) -> Result<Self, String> {
         let is_word = self
             .name
             .chars()
             .all(|c| c.is_ascii_alphanumeric() || "_-".contains(c));
+
         if !is_word || !(1..=MAX_NAME_BYTES).contains(&self.name.len()) {
             Err(format!(
-                "it needs a name of up to {MAX_NAME_BYTES} letters, digits, '_' and '-'"
+                "`name` must be 1 to {MAX_NAME_BYTES} letters, digits, '_' or '-'"
             ))
         } else if self.path.is_some() != self.command.is_empty() {
-            Err("it needs either 'path' or 'command'".into())
+            Err("exactly one of `path` and `command` is required".into())
         } else if self.timeout().is_zero() || self.timeout() > MAX_TIMEOUT {
-            Err("its timeout is no span of time up to 1h".into())
+            Err("`timeout` must be a positive duration of at most 1h".into())
         } else if earlier.iter().any(|other| other.name == self.name) {
-            Err("an earlier one has its name".into())
+            Err("an earlier plugin has the same name".into())
         } else if earlier.len() == MAX_PLUGINS {
-            Err(format!("{MAX_PLUGINS} are the most"))
+            Err(format!("at most {MAX_PLUGINS} plugins are allowed"))
         } else {
             Ok(self)
         }
@@ -95,8 +97,8 @@ fn word(value: &Value) -> String {
         .map_or_else(|| value.to_string(), str::to_owned)
 }
 
-/// The plugins of the file `text`. Wrong ones are `skipped`, not errors: earlier releases took
-/// anything under this key.
+/// The plugins of the file `text`. Invalid entries are reported to `skipped` instead of failing,
+/// because earlier releases accepted anything under this key.
 pub(super) fn read(
     root: &Node,
     text: &str,
@@ -113,11 +115,12 @@ pub(super) fn read(
         if !json(&entry.value, text).is_null() {
             skipped(
                 entry.position,
-                format!("'{KEY}' is no list, so none is started"),
+                format!("`{KEY}` is not a list, so no plugin is started"),
             );
         }
         return plugins;
     };
+
     for item in items {
         let read = PluginSpec::deserialize(json(item, text)).map_err(|error| error.to_string());
         match read.and_then(|plugin| plugin.check(&plugins)) {
@@ -131,6 +134,7 @@ pub(super) fn read(
     plugins
 }
 
+/// Converts a node of the file `text` to JSON, inferring the types of unquoted scalars.
 fn json(node: &Node, text: &str) -> Value {
     match &node.content {
         Content::List(items) => items.iter().map(|item| json(item, text)).collect(),
@@ -138,7 +142,7 @@ fn json(node: &Node, text: &str) -> Value {
             .iter()
             .map(|entry| (&entry.key, json(&entry.value, text)))
             .collect(),
-        // In quotes.
+        // A scalar that differs from its source text was quoted, and stays a string.
         Content::Scalar(scalar) if text.get(node.span.clone()) != Some(scalar.as_str()) => {
             scalar.as_str().into()
         }
@@ -158,10 +162,12 @@ pub(super) fn append(text: String, plugins: &[PluginSpec], is_json: bool) -> Str
     if plugins.is_empty() {
         return text;
     }
+
     let list = serde_json::json!(plugins);
     if !is_json {
         return format!("{text}{KEY}: {list}\n");
     }
+
     let mut all: Value = serde_json::from_str(&text).unwrap_or_default();
     all[KEY] = list;
     format!("{all:#}\n")

@@ -1,4 +1,4 @@
-//! Where a node gets content beside the DHT and Bitswap, and what it refuses.
+//! The settings of delegated routers, fallback gateways and deny lists.
 
 use std::{env, path::PathBuf};
 
@@ -8,9 +8,9 @@ use crate::{
     routing::http::{Endpoint, HttpOptions, hide_path},
 };
 
-/// In a list of routers: those of the profile.
+/// The list item that stands for the network profile's default routers.
 const AUTO: &str = "auto";
-/// A list without services; a setting cannot be empty.
+/// The list item that stands for an empty list, since a setting cannot be empty.
 const NONE: &str = "none";
 /// The routers of the public network, as Kubo has them.
 const PUBLIC_ROUTERS: [&str; 2] = [
@@ -46,13 +46,14 @@ impl Default for Retrieval {
     }
 }
 
+/// Parses `urls`, skipping `none` and duplicates.
 fn endpoints<'a>(
     urls: impl Iterator<Item = &'a str>,
     parse: fn(&str) -> Result<Endpoint, String>,
 ) -> Result<Vec<Endpoint>, String> {
     let mut all = Vec::new();
     for url in urls.filter(|url| *url != NONE) {
-        let endpoint = parse(url).map_err(|wrong| format!("has {wrong}"))?;
+        let endpoint = parse(url).map_err(|reason| format!("has {reason}"))?;
         if !all.contains(&endpoint) {
             all.push(endpoint);
         }
@@ -60,6 +61,7 @@ fn endpoints<'a>(
     Ok(all)
 }
 
+/// Parses router URLs. `auto` expands to [`PUBLIC_ROUTERS`] on the public network only.
 pub(super) fn routers(urls: &[String], is_public: bool) -> Result<Vec<Endpoint>, String> {
     let public = PUBLIC_ROUTERS
         .into_iter()
@@ -93,13 +95,14 @@ impl Retrieval {
         connectivity: &Connectivity,
     ) -> Result<HttpOptions, ConfigError> {
         let is_public = connectivity.profile.is_public() && connectivity.swarm_key.is_none();
-        let wrong = |key: &str, reason| ConfigError::Setting {
+        let invalid = |key: &str, reason| ConfigError::Setting {
             reason: format!("retrieval.{key} {reason}"),
         };
+
         Ok(HttpOptions {
             routers: routers(&self.routers, is_public)
-                .map_err(|reason| wrong("routers", reason))?,
-            gateways: gateways(&self.gateways).map_err(|reason| wrong("gateways", reason))?,
+                .map_err(|reason| invalid("routers", reason))?,
+            gateways: gateways(&self.gateways).map_err(|reason| invalid("gateways", reason))?,
             ca_file: self.ca_file.clone(),
             from_dht: is_public,
         })
@@ -109,28 +112,19 @@ impl Retrieval {
 impl Settings {
     /// The settings `retrieval.*`, with the folders that IPIP-383 names for deny lists.
     pub(crate) fn retrieval(&self) -> Retrieval {
-        let list = |name| {
-            if let Value::List(items) = self.get(name) {
-                items
-            } else {
-                Vec::new()
-            }
-        };
         let folder = |variable| {
             env::var_os(variable)
                 .map(PathBuf::from)
                 .filter(|path| path.is_absolute())
         };
-        let of_user = folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")));
-        let roots = [PathBuf::from("/etc")].into_iter().chain(of_user);
+        let user_config =
+            folder("XDG_CONFIG_HOME").or_else(|| Some(folder("HOME")?.join(".config")));
+        let roots = [PathBuf::from("/etc")].into_iter().chain(user_config);
+
         Retrieval {
-            routers: list("retrieval.routers"),
-            gateways: list("retrieval.gateways"),
-            ca_file: if let Value::Text(path) = self.get("retrieval.ca_file") {
-                Some(path.into())
-            } else {
-                None
-            },
+            routers: self.list("retrieval.routers"),
+            gateways: self.list("retrieval.gateways"),
+            ca_file: self.text("retrieval.ca_file").map(PathBuf::from),
             deny_folders: roots.map(|root| root.join("ipfs/denylists")).collect(),
         }
     }
@@ -157,6 +151,7 @@ mod tests {
                 routers: routers.iter().map(|url| url.to_string()).collect(),
                 ..Default::default()
             };
+
             let options = retrieval
                 .http_options(&Connectivity {
                     profile,
@@ -164,6 +159,7 @@ mod tests {
                     ..Default::default()
                 })
                 .unwrap();
+
             assert_eq!(
                 (options.routers.len(), options.gateways.len()),
                 (count, 0),

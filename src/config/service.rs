@@ -6,8 +6,9 @@ pub(crate) use crate::store::owner::{SERVICE_HOME as HOME, SERVICE_REPO as REPO}
 
 /// The settings file that the unit names.
 pub(crate) const FILE: &str = "/etc/ipfs_kit/daemon.yaml";
-/// The setting that the unit overrides.
-pub(super) const VARIABLE: (&str, &str) = ("IPFS_KIT_API_AUTH", "required");
+/// The environment variable that the unit sets.
+pub(super) const VARIABLE_NAME: &str = "IPFS_KIT_API_AUTH";
+pub(super) const VARIABLE_VALUE: &str = "required";
 
 /// Whether the service was ever started: systemd makes its home folder then.
 pub(crate) fn has_run() -> bool {

@@ -10,11 +10,11 @@ pub(crate) const DEFAULT_HEARTBEAT: Duration = Duration::from_secs(15);
 /// The settings of the API's acceptors.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ServingOptions {
-    /// 0 is one for each core.
+    /// The number of acceptors; 0 means one per core.
     pub workers: usize,
     pub heartbeat_interval: Duration,
-    /// How long requests in flight may run on; without it, only those that move data are waited
-    /// for.
+    /// How long requests in flight may continue at a stop. If unset, the daemon waits only for
+    /// those that still transfer data.
     pub drain_timeout: Option<Duration>,
     /// The listener for probes and metrics.
     pub monitor: Option<SocketAddr>,
@@ -23,9 +23,9 @@ pub(crate) struct ServingOptions {
 /// When the log file is rotated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rotation {
-    /// 0 is never.
+    /// The size at which the file is rotated; 0 disables rotation.
     pub max_bytes: u64,
-    /// The number of older files.
+    /// The number of rotated files to keep.
     pub keep: u64,
 }
 
@@ -50,7 +50,7 @@ impl Settings {
         }
     }
 
-    /// Overrides a setting by the text of a flag, which is checked as that of a file.
+    /// Overrides a setting with the text of a flag, which is validated like a value in a file.
     pub(crate) fn read_flag(
         &mut self,
         name: &'static str,
@@ -58,11 +58,12 @@ impl Settings {
         text: &str,
     ) -> Result<(), ConfigError> {
         let key = keys::find(name).expect("flags set only settings of the table");
-        let wrong = |reason| ConfigError::Setting {
+        let invalid = |reason| ConfigError::Setting {
             reason: format!("{flag}: {}", settings::with_allowed(key, reason)),
         };
-        let value = key.shape.read(text).map_err(wrong)?;
-        settings::validate(key, &value).map_err(wrong)?;
+
+        let value = key.shape.read(text).map_err(invalid)?;
+        settings::validate(key, &value).map_err(invalid)?;
         self.flag(name, flag, value);
         Ok(())
     }

@@ -13,28 +13,28 @@ pub struct TaskPrograms {
     pub commands: Vec<(String, Vec<String>)>,
     /// This machine's labels, for tasks that need them.
     pub labels: Vec<Feature>,
-    /// How long one may run.
+    /// Maximum run time of a program.
     pub time: Duration,
-    /// Most memory of one with its descendants, in bytes.
+    /// Maximum memory of a program and its descendants, in bytes.
     pub memory: u64,
-    /// Most processes and threads of one.
+    /// Maximum number of processes and threads of a program.
     pub processes: u64,
-    /// Most disk space of its files, in bytes.
+    /// Maximum disk space of a program's files, in bytes.
     pub disk: u64,
 }
 
+fn invalid_handler(reason: String) -> ConfigError {
+    ConfigError::Setting {
+        reason: format!("tasks.handlers {reason}"),
+    }
+}
+
 impl Settings {
-    /// The handlers of both forms, by kind.
+    /// All handlers by kind, whether they are written as commands or as tables.
     pub(crate) fn handler_tables(&self) -> Result<BTreeMap<String, HandlerTable>, ConfigError> {
-        let Value::List(items) = self.get("tasks.handlers") else {
-            return Ok(BTreeMap::new());
-        };
-        let wrong = |reason| ConfigError::Setting {
-            reason: format!("tasks.handlers {reason}"),
-        };
-        items
+        self.list("tasks.handlers")
             .iter()
-            .map(|item| handler_tables::item(item).map_err(wrong))
+            .map(|item| handler_tables::item(item).map_err(invalid_handler))
             .collect()
     }
 
@@ -48,18 +48,12 @@ impl Settings {
 
     /// The authors whose programs may run: peer IDs, `self` or `any`.
     pub(crate) fn program_authors(&self) -> Vec<String> {
-        match self.get("tasks.program_authors") {
-            Value::List(authors) => authors,
-            _ => Vec::new(),
-        }
+        self.list("tasks.program_authors")
     }
 
-    /// The handler that runs sent programs by this command.
+    /// The handler that uses `command` to run the programs that tasks send.
     pub(crate) fn sent_program_table(&self, command: Vec<String>) -> HandlerTable {
-        let paths = |name| match self.get(name) {
-            Value::List(paths) => paths.into_iter().map(Into::into).collect(),
-            _ => Vec::new(),
-        };
+        let paths = |name| self.list(name).into_iter().map(Into::into).collect();
         HandlerTable {
             command,
             read: paths("tasks.program_read"),
@@ -75,26 +69,21 @@ impl Settings {
             Value::Bytes(n) | Value::Number(n) => n,
             _ => u64::MAX,
         };
-        let commands = match self.get("tasks.handlers") {
-            Value::List(texts) => texts
-                .iter()
-                .filter(|text| handler_tables::split(text).is_none())
-                .map(|text| keys::handler(text))
-                .collect::<Result<_, _>>(),
-            _ => Ok(Vec::new()),
-        };
-        let reason = |reason| ConfigError::Setting {
-            reason: format!("tasks.handlers {reason}"),
-        };
+        let commands = self
+            .list("tasks.handlers")
+            .iter()
+            .filter(|text| handler_tables::split(text).is_none())
+            .map(|text| keys::handler(text).map_err(invalid_handler))
+            .collect::<Result<_, _>>()?;
+        let labels = self
+            .list("tasks.labels")
+            .iter()
+            .filter_map(|label| label.parse().ok())
+            .collect();
+
         Ok(TaskPrograms {
-            commands: commands.map_err(reason)?,
-            labels: match self.get("tasks.labels") {
-                Value::List(labels) => labels
-                    .iter()
-                    .filter_map(|label| label.parse().ok())
-                    .collect(),
-                _ => Vec::new(),
-            },
+            commands,
+            labels,
             time: match self.get("tasks.time_limit") {
                 Value::Time(limit) => limit,
                 _ => Duration::MAX,

@@ -2,33 +2,26 @@
 
 use std::time::Duration;
 
-use super::{Config, Settings, value::Value};
+use super::{Config, Settings};
 use crate::tier::TierOptions;
 
 impl Settings {
     pub(crate) fn tiers(&self, config: &Config) -> TierOptions {
-        let text = |name| {
-            if let Value::Text(text) = self.get(name) {
-                Some(text)
-            } else {
-                None
-            }
-        };
-        let path =
-            |name| text(name).map(|path| config.path(path.as_ref(), std::env::var_os("HOME")));
+        let cache_path = self.path("cache.disk_path", config);
+        let cache_bytes = self
+            .get("cache.disk_size")
+            .number()
+            .filter(|bytes| *bytes > 0);
+
         TierOptions {
-            disk_cache: path("cache.disk_path").zip(
-                self.get("cache.disk_size")
-                    .number()
-                    .filter(|bytes| *bytes > 0),
-            ),
+            disk_cache: cache_path.zip(cache_bytes),
             max_memory: self.max_memory(),
             check_interval: self
                 .get("tier.check_interval")
                 .number()
                 .map(Duration::from_millis),
-            metadata_service: text("tier.metadata_service"),
-            ca_file: path("tier.ca_file"),
+            metadata_service: self.text("tier.metadata_service"),
+            ca_file: self.path("tier.ca_file", config),
         }
     }
 

@@ -19,7 +19,7 @@ pub struct Position {
 /// A syntax error.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ParseError {
-    /// Its position.
+    /// Where the error is.
     pub position: Position,
     /// The reason.
     pub reason: String,
@@ -28,11 +28,10 @@ pub struct ParseError {
 /// A value in the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Node {
-    /// Its start.
+    /// Where the value starts.
     pub position: Position,
-    /// Its byte range in the file.
+    /// The value's byte range in the file.
     pub span: Range<usize>,
-    /// Its content.
     pub content: Content,
 }
 
@@ -94,6 +93,7 @@ pub fn parse(text: &str) -> Result<Node, ParseError> {
         parser: Parser::new_from_str_with_options(text, options),
         text,
     };
+
     let mut root = None;
     while let Some((event, span)) = reader.next()? {
         match event {
@@ -103,12 +103,13 @@ pub fn parse(text: &str) -> Result<Node, ParseError> {
             _ => {
                 return Err(parse_error(
                     &span,
-                    "a second document begins here; a settings file has one",
+                    "unexpected second document; a settings file has only one",
                 ));
             }
         }
     }
-    let nothing = || Node {
+
+    let empty_map = || Node {
         position: Position { line: 1, column: 1 },
         span: text.len()..text.len(),
         content: Content::Map {
@@ -116,25 +117,18 @@ pub fn parse(text: &str) -> Result<Node, ParseError> {
             flow: false,
         },
     };
-    match root {
-        None => Ok(nothing()),
-        Some(Node {
-            content: Content::Scalar(text),
-            ..
-        }) if text.is_empty() => Ok(nothing()),
-        Some(
-            root @ Node {
-                content: Content::Map { .. },
-                ..
-            },
-        ) => Ok(root),
-        Some(other) => Err(ParseError {
-            position: other.position,
-            reason: "a settings file holds 'name: value' lines; this is none".into(),
+    let root = root.unwrap_or_else(empty_map);
+    match &root.content {
+        Content::Map { .. } => Ok(root),
+        Content::Scalar(text) if text.is_empty() => Ok(empty_map()),
+        _ => Err(ParseError {
+            position: root.position,
+            reason: "expected `name: value` lines".into(),
         }),
     }
 }
 
+/// Builds [`Node`]s from the YAML parser's events.
 struct TreeReader<'a> {
     parser: Parser<'a, granit_parser::StrInput<'a>>,
     text: &'a str,
@@ -159,7 +153,8 @@ impl<'a> TreeReader<'a> {
         }
     }
 
-    fn more(&mut self) -> Result<(Event<'a>, Span), ParseError> {
+    /// The next event, where the file must not end.
+    fn expect_next(&mut self) -> Result<(Event<'a>, Span), ParseError> {
         let end = Position {
             line: self.text.lines().count().max(1),
             column: 1,
@@ -170,15 +165,17 @@ impl<'a> TreeReader<'a> {
         })
     }
 
+    /// Reads the value that starts with `event`.
     fn node(&mut self, event: Event<'a>, span: Span, depth: usize) -> Result<Node, ParseError> {
         if depth > MAX_DEPTH {
-            return Err(parse_error(&span, "nested deeper than any setting is"));
+            return Err(parse_error(&span, "nested deeper than any setting"));
         }
+
         match event {
             Event::Scalar(_, _, _, Some(_))
             | Event::SequenceStart(_, _, Some(_))
             | Event::MappingStart(_, _, Some(_)) => {
-                Err(parse_error(&span, "tags ('!…') mean nothing here"))
+                Err(parse_error(&span, "YAML tags (`!…`) are not supported"))
             }
             Event::Scalar(text, ..) => {
                 // The parser returns '~' for a missing value.
@@ -193,75 +190,95 @@ impl<'a> TreeReader<'a> {
                     content: Content::Scalar(text),
                 })
             }
-            Event::SequenceStart(style, ..) => {
-                let mut items = Vec::new();
-                let end = loop {
-                    match self.more()? {
-                        (Event::SequenceEnd, end) => break end,
-                        (event, span) => items.push(self.node(event, span, depth + 1)?),
-                    }
-                };
-                let last = items.last().map(|item: &Node| item.span.end);
-                let mut extent = extent(&span, &end, style, last);
-                if let (StructureStyle::Block, Some(first)) = (style, items.first()) {
-                    // The parser's span starts at the first item, not at its dash.
-                    extent.start = self.text[..first.span.start]
-                        .rfind('-')
-                        .unwrap_or(extent.start)
-                        .min(extent.start);
-                }
-                Ok(Node {
-                    position: position(&span),
-                    span: extent,
-                    content: Content::List(items),
-                })
-            }
-            Event::MappingStart(style, ..) => {
-                let mut entries: Vec<Entry> = Vec::new();
-                let end = loop {
-                    let (key, key_span) = match self.more()? {
-                        (Event::MappingEnd, end) => break end,
-                        (Event::Scalar(key, ..), span) => (key.into_owned(), span),
-                        (_, span) => return Err(parse_error(&span, "a name is one word")),
-                    };
-                    if let Some(first) = entries.iter().find(|entry| entry.key == key) {
-                        let line = first.position.line;
-                        return Err(parse_error(
-                            &key_span,
-                            &format!("'{key}' is set in line {line} already"),
-                        ));
-                    }
-                    let (event, span) = self.more()?;
-                    let mut value = self.node(event, span, depth + 1)?;
-                    if value.span.is_empty() {
-                        // An empty value is located right after the colon, wherever the parser
-                        // reports it.
-                        let after = key_span.end.byte_offset().unwrap_or_default();
-                        let colon = self
-                            .text
-                            .get(after..)
-                            .and_then(|rest| rest.find(':'))
-                            .map_or(after, |at| after + at + 1);
-                        (value.span, value.position) = (colon..colon, position(&key_span));
-                    }
-                    entries.push(Entry {
-                        key,
-                        position: position(&key_span),
-                        span: bytes(&key_span),
-                        value,
-                    });
-                };
-                let last = entries.last().map(|entry| entry.value.span.end);
-                let flow = style == StructureStyle::Flow;
-                let content = Content::Map { entries, flow };
-                Ok(Node {
-                    position: position(&span),
-                    span: extent(&span, &end, style, last),
-                    content,
-                })
-            }
-            _ => Err(parse_error(&span, "references ('*…') mean nothing here")),
+            Event::SequenceStart(style, ..) => self.list(style, span, depth),
+            Event::MappingStart(style, ..) => self.map(style, span, depth),
+            _ => Err(parse_error(
+                &span,
+                "YAML references (`*…`) are not supported",
+            )),
         }
+    }
+
+    /// Reads the rest of the list that starts at `span`.
+    fn list(
+        &mut self,
+        style: StructureStyle,
+        span: Span,
+        depth: usize,
+    ) -> Result<Node, ParseError> {
+        let mut items = Vec::new();
+        let end = loop {
+            match self.expect_next()? {
+                (Event::SequenceEnd, end) => break end,
+                (event, span) => items.push(self.node(event, span, depth + 1)?),
+            }
+        };
+
+        let last = items.last().map(|item: &Node| item.span.end);
+        let mut extent = extent(&span, &end, style, last);
+        if let (StructureStyle::Block, Some(first)) = (style, items.first()) {
+            // The parser's span starts at the first item, not at its dash.
+            extent.start = self.text[..first.span.start]
+                .rfind('-')
+                .unwrap_or(extent.start)
+                .min(extent.start);
+        }
+
+        Ok(Node {
+            position: position(&span),
+            span: extent,
+            content: Content::List(items),
+        })
+    }
+
+    /// Reads the rest of the map that starts at `span`.
+    fn map(&mut self, style: StructureStyle, span: Span, depth: usize) -> Result<Node, ParseError> {
+        let mut entries: Vec<Entry> = Vec::new();
+        let end = loop {
+            let (key, key_span) = match self.expect_next()? {
+                (Event::MappingEnd, end) => break end,
+                (Event::Scalar(key, ..), span) => (key.into_owned(), span),
+                (_, span) => return Err(parse_error(&span, "a name must be one word")),
+            };
+            if let Some(first) = entries.iter().find(|entry| entry.key == key) {
+                let line = first.position.line;
+                return Err(parse_error(
+                    &key_span,
+                    &format!("`{key}` is already set in line {line}"),
+                ));
+            }
+
+            let (event, span) = self.expect_next()?;
+            let mut value = self.node(event, span, depth + 1)?;
+            if value.span.is_empty() {
+                // An empty value is located right after the colon, wherever the parser
+                // reports it.
+                let after = key_span.end.byte_offset().unwrap_or_default();
+                let colon = self
+                    .text
+                    .get(after..)
+                    .and_then(|rest| rest.find(':'))
+                    .map_or(after, |at| after + at + 1);
+                value.span = colon..colon;
+                value.position = position(&key_span);
+            }
+
+            entries.push(Entry {
+                key,
+                position: position(&key_span),
+                span: bytes(&key_span),
+                value,
+            });
+        };
+
+        let last = entries.last().map(|entry| entry.value.span.end);
+        let flow = style == StructureStyle::Flow;
+        let content = Content::Map { entries, flow };
+        Ok(Node {
+            position: position(&span),
+            span: extent(&span, &end, style, last),
+            content,
+        })
     }
 }
 
@@ -299,13 +316,17 @@ mod tests {
 
     #[test]
     fn every_value_has_its_position() {
-        let text = "# hello\nrole: worker\nswarm:\n  listen:\n  - /ip4/1.2.3.4/tcp/1 # one\n  - 'x y'\n  connections: 7\nempty:\n";
+        let text = "# hello\nrole: worker\n\
+         swarm:\n  listen:\n  - /ip4/1.2.3.4/tcp/1 # one\n  - 'x y'\n  connections: 7\n\
+         empty:\n";
         let root = parse(text).unwrap();
+
         let leaves: Vec<_> = root
             .leaves()
             .into_iter()
             .map(|(path, position, node)| (path.join("."), position.line, &text[node.span.clone()]))
             .collect();
+
         assert_eq!(leaves[0], ("role".into(), 2, "worker"));
         assert_eq!((leaves[1].0.as_str(), leaves[1].1), ("swarm.listen", 4));
         assert!(
@@ -315,8 +336,10 @@ mod tests {
         );
         assert_eq!(leaves[2], ("swarm.connections".into(), 7, "7"));
         assert_eq!(leaves[3], ("empty".into(), 8, ""));
+
         assert_eq!(parse("").unwrap().leaves(), vec![]);
         assert_eq!(parse("# nothing\n").unwrap().leaves(), vec![]);
+
         let json = "{\n\t\"swarm\": {\"listen\": [\"a\"], \"connections\": 7}\n}";
         let root = parse(json).unwrap();
         assert_eq!(root.leaves()[1].0, ["swarm", "connections"]);
@@ -328,7 +351,7 @@ mod tests {
         for (text, line, column, words) in [
             ("a: 1\nb: [1, 2\nc: 3\n", 3, 2, ""),
             ("a: 1\n  b: 2\n", 2, 4, ""),
-            ("a: 1\nb: 2\na: 3\n", 3, 1, "line 1 already"),
+            ("a: 1\nb: 2\na: 3\n", 3, 1, "already set in line 1"),
             ("a: &x 1\nb: *x\n", 2, 4, "references"),
             ("a: !!int 1\n", 1, 10, "tags"),
             ("a: 1\n---\nb: 2\n", 3, 1, "second document"),
@@ -347,6 +370,7 @@ mod tests {
                 "{text:?}: {found:?}"
             );
         }
+
         let deep = format!("a: {}1{}", "[".repeat(40), "]".repeat(40));
         assert!(parse(&deep).unwrap_err().reason.contains("deeper"));
     }
@@ -357,7 +381,8 @@ mod tests {
         fn any_text_can_be_parsed(text in "[-a-c:\\[\\]{}, \n\t'\"#&*!?|>%]{0,60}") {
             if let Ok(root) = parse(&text) {
                 for (_, _, node) in root.leaves() {
-                    proptest::prop_assert!(text.get(node.span.clone()).is_some(), "{:?} in {:?}", node.span, text);
+                    let source = text.get(node.span.clone());
+                    proptest::prop_assert!(source.is_some(), "{:?} in {:?}", node.span, text);
                 }
             }
         }

@@ -15,7 +15,7 @@ pub enum Value {
     Number(u64),
     /// A number of bytes.
     Bytes(u64),
-    /// A span of time.
+    /// A duration.
     Time(Duration),
     /// A boolean.
     Flag(bool),
@@ -54,7 +54,7 @@ impl Value {
 }
 
 /// `Shape::read` returns only matching types, so users do not see this message.
-pub(super) const WRONG_KIND: &str = "is of the wrong kind";
+pub(super) const WRONG_KIND: &str = "has the wrong type";
 
 pub(super) fn number(value: &Value) -> Result<u64, String> {
     match value {
@@ -63,6 +63,7 @@ pub(super) fn number(value: &Value) -> Result<u64, String> {
     }
 }
 
+/// As [`number`], converted to a narrower integer type.
 pub(super) fn small<T: TryFrom<u64>>(value: &Value) -> Result<T, String> {
     T::try_from(number(value)?).map_err(|_| "is too large".to_owned())
 }
@@ -95,11 +96,13 @@ pub(super) fn flag(value: &Value) -> Result<bool, String> {
     }
 }
 
+/// Phrases `error` so that it can follow the name of a setting.
 pub(super) fn unusable(error: impl ToString) -> String {
     format!("cannot be used: {}", error.to_string())
 }
 
-pub(super) fn shown(items: impl IntoIterator<Item = impl ToString>) -> Value {
+/// The items as a list value; unset if there are none.
+pub(super) fn optional_list(items: impl IntoIterator<Item = impl ToString>) -> Value {
     let items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     if items.is_empty() {
         Value::Unset
@@ -108,6 +111,7 @@ pub(super) fn shown(items: impl IntoIterator<Item = impl ToString>) -> Value {
     }
 }
 
+/// The text as a value; unset if there is none.
 pub(super) fn optional(text: Option<impl ToString>) -> Value {
     text.map_or(Value::Unset, |text| Value::Text(text.to_string()))
 }
@@ -174,8 +178,7 @@ impl Shape {
         }
     }
 
-    /// The value that [`Value::number`] describes by `number`; `None` when such values are no
-    /// numbers.
+    /// The inverse of [`Value::number`]; `None` if this shape is not numeric.
     pub fn value(&self, number: u64) -> Option<Value> {
         match self {
             Shape::Number(..) => Some(Value::Number(number)),
@@ -194,22 +197,23 @@ impl Shape {
     /// Parses a value from a file, a variable or a flag; the error says what is wrong.
     pub fn read(&self, text: &str) -> Result<Value, String> {
         let text = text.trim();
-        let shown = || -> String { text.chars().take(80).collect() };
+        let excerpt = || -> String { text.chars().take(80).collect() };
         if text.is_empty() {
             return Err("has no value".into());
         }
+
         match self {
             Shape::Number(min, max) => match text.parse::<u64>() {
                 Ok(n) if (*min..=*max).contains(&n) => Ok(Value::Number(n)),
                 Ok(n) => Err(format!("is {n}")),
-                Err(_) => Err(format!("is '{}', which is no whole number", shown())),
+                Err(_) => Err(format!("is '{}', which is not a whole number", excerpt())),
             },
             Shape::Bytes(min, max) => match read_size(text) {
                 Some(n) if (*min..=*max).contains(&n) => Ok(Value::Bytes(n)),
-                Some(_) => Err(format!("is {}", shown())),
+                Some(_) => Err(format!("is {}", excerpt())),
                 None => Err(format!(
-                    "is '{}', which is no size such as 512KiB, 2GB or 1000000",
-                    shown()
+                    "is '{}', which is not a size such as 512KiB, 2GB or 1000000",
+                    excerpt()
                 )),
             },
             Shape::Time {
@@ -223,21 +227,21 @@ impl Shape {
                 {
                     Ok(Value::Time(span))
                 }
-                Ok(_) => Err(format!("is {}", shown())),
+                Ok(_) => Err(format!("is {}", excerpt())),
                 Err(_) => Err(format!(
-                    "is '{}', which is no span of time such as 500ms, 10s or 2m",
-                    shown()
+                    "is '{}', which is not a duration such as 500ms, 10s or 2m",
+                    excerpt()
                 )),
             },
             Shape::Flag => match text.to_ascii_lowercase().as_str() {
                 "true" | "yes" | "on" | "1" => Ok(Value::Flag(true)),
                 "false" | "no" | "off" | "0" => Ok(Value::Flag(false)),
-                _ => Err(format!("is '{}'", shown())),
+                _ => Err(format!("is '{}'", excerpt())),
             },
             Shape::Choice(words) => match words.iter().find(|word| word.eq_ignore_ascii_case(text))
             {
                 Some(word) => Ok(Value::Text((*word).to_owned())),
-                None => Err(format!("is '{}'", shown())),
+                None => Err(format!("is '{}'", excerpt())),
             },
             Shape::Text(_) => Ok(Value::Text(text.to_owned())),
             Shape::List(_) => self.read_list(
@@ -253,8 +257,8 @@ impl Shape {
         let items: Vec<String> = items.map(|item| item.trim().to_owned()).collect();
         match items.len() {
             0 => Err("has no value".into()),
-            n if n > MAX_ITEMS => Err(format!("has {n} values; {MAX_ITEMS} are the most")),
-            _ if items.iter().any(String::is_empty) => Err("has a value that is empty".into()),
+            n if n > MAX_ITEMS => Err(format!("has {n} values, over the limit of {MAX_ITEMS}")),
+            _ if items.iter().any(String::is_empty) => Err("has an empty value".into()),
             _ => Ok(Value::List(items)),
         }
     }
@@ -262,7 +266,7 @@ impl Shape {
 
 /// Formats a number of bytes in the largest unit that represents it exactly.
 pub fn size(bytes: u64) -> String {
-    const SHOWN: [(&str, u64); 8] = [
+    const UNITS: [(&str, u64); 8] = [
         ("TiB", 1 << 40),
         ("TB", 1_000_000_000_000),
         ("GiB", 1 << 30),
@@ -272,7 +276,8 @@ pub fn size(bytes: u64) -> String {
         ("KiB", 1 << 10),
         ("KB", 1_000),
     ];
-    match SHOWN
+
+    match UNITS
         .iter()
         .find(|(_, unit)| bytes >= *unit && bytes.is_multiple_of(*unit))
     {
@@ -283,14 +288,15 @@ pub fn size(bytes: u64) -> String {
 
 /// Formats a duration in the largest unit that represents it exactly.
 pub fn time(span: Duration) -> String {
-    const SHOWN: [(&str, u128); 4] = [
+    const UNITS: [(&str, u128); 4] = [
         ("d", 86_400_000),
         ("h", 3_600_000),
         ("m", 60_000),
         ("s", 1_000),
     ];
+
     let ms = span.as_millis();
-    match SHOWN
+    match UNITS
         .iter()
         .find(|(_, unit)| ms >= *unit && ms.is_multiple_of(*unit))
     {
@@ -319,6 +325,7 @@ mod tests {
         ] {
             assert_eq!(read_size(text), Some(bytes), "{text}");
         }
+
         for text in [
             "",
             "GB",
@@ -332,6 +339,7 @@ mod tests {
         ] {
             assert_eq!(read_size(text), None, "{text}");
         }
+
         for bytes in [
             0,
             1,
@@ -369,8 +377,14 @@ mod tests {
         let number = Shape::Number(1, 9);
         assert_eq!(number.read("7"), Ok(Value::Number(7)));
         assert_eq!(number.read("10"), Err("is 10".into()));
-        assert!(number.read("ten").unwrap_err().contains("no whole number"));
+        assert!(
+            number
+                .read("ten")
+                .unwrap_err()
+                .contains("not a whole number")
+        );
         assert_eq!(number.allowed(), "1 to 9");
+
         let span = Shape::Time {
             min_ms: 1000,
             max_ms: 3_600_000,
@@ -379,13 +393,15 @@ mod tests {
         assert_eq!(span.read("0"), Ok(Value::Time(Duration::ZERO)));
         assert_eq!(span.read("2m"), Ok(Value::Time(Duration::from_secs(120))));
         assert!(
-            span.read("2h").is_err() && span.read("soon").unwrap_err().contains("no span of time")
+            span.read("2h").is_err() && span.read("soon").unwrap_err().contains("not a duration")
         );
         assert_eq!(span.allowed(), "1s to 1h, or 0 for no limit");
+
         let words = Shape::Choice(&["one", "two", "three"]);
         assert_eq!(words.read("TWO"), Ok(Value::Text("two".into())));
         assert_eq!(words.allowed(), "one, two or three");
         assert!(words.read("four").is_err() && words.read(" ").is_err());
+
         assert_eq!(Shape::Flag.read("Yes"), Ok(Value::Flag(true)));
         let list = Shape::List("words");
         assert_eq!(

@@ -1,6 +1,6 @@
 //! Finds the `IPFS_KIT_*` variables that nothing reads, which are usually mistyped settings.
 
-use super::keys::KEYS;
+use super::keys::{KEYS, MIN_SIMILARITY};
 
 const PREFIX: &str = "IPFS_KIT_";
 /// The variables of the global options, without the prefix.
@@ -13,7 +13,7 @@ const OPTIONS: &[&str] = &[
     "API_TOKEN_FILE",
     "API_CA_FILE",
 ];
-/// Those that task handlers get, and that the SDKs, the deployment files and the tests read.
+/// The variables that task handlers get, or that the SDKs, deployment files and tests read.
 const OTHERS: &[&str] = &[
     "BIN",
     "FENCE",
@@ -33,8 +33,6 @@ const OTHERS: &[&str] = &[
     "WHEEL",
     "WORKER_IMAGE",
 ];
-/// The least similarity, from 0 to 1, of a name that is suggested.
-const MIN_SIMILARITY: f64 = 0.6;
 
 /// The value of a variable; an empty one counts as unset.
 pub(crate) fn get(name: &str) -> Option<String> {
@@ -53,13 +51,14 @@ fn is_unknown(name: &str) -> bool {
     let Some(rest) = name.strip_prefix(PREFIX) else {
         return false;
     };
+
     let is_known = OPTIONS.contains(&rest)
         || OTHERS.contains(&rest)
         || KEYS.iter().any(|key| key.variable == name);
     !is_known && get(name).is_some_and(|value| !is_service_link(name, &value))
 }
 
-/// Whether Kubernetes has set it for a Service whose name begins with `ipfs-kit`.
+/// Whether Kubernetes has set this variable for a Service whose name begins with `ipfs-kit`.
 fn is_service_link(name: &str, value: &str) -> bool {
     let words: Vec<&str> = name.split('_').collect();
     words
@@ -75,7 +74,7 @@ fn is_service_link(name: &str, value: &str) -> bool {
 pub(crate) fn describe_unknown(name: &str) -> String {
     let advice = match nearest(&name.trim_start_matches(PREFIX).to_uppercase()) {
         Some(nearest) => format!("did you mean {PREFIX}{nearest}?"),
-        None => "'ipfs-kit config show --verbose' lists the variables".to_owned(),
+        None => "`ipfs-kit config show --verbose` lists the variables".to_owned(),
     };
     format!(
         "unknown variable {} is ignored; {advice}",

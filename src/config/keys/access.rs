@@ -18,7 +18,7 @@ pub(super) const KEYS: &[Key] = &[
         "api.address",
         "IPFS_KIT_API_ADDRESS",
         Shape::Text("HOST:PORT or a multiaddress; port 0 is any free one"),
-        "where the API listens; beyond loopback it requires tokens",
+        "listen address of the API; any address other than loopback requires tokens",
     )
     .in_config(
         |config, value| {
@@ -31,35 +31,37 @@ pub(super) const KEYS: &[Key] = &[
         "api.auth",
         "IPFS_KIT_API_AUTH",
         Shape::Choice(&["auto", "required"]),
-        "whether the API requires tokens always, as it must behind a proxy, or only beyond loopback",
+        "when the API requires tokens: always (`required`, needed behind a proxy), or only \
+         beyond loopback (`auto`)",
     )
     .default(|| Value::Text("auto".into())),
     Key::new(
         "api.first_token_file",
         "IPFS_KIT_API_FIRST_TOKEN_FILE",
         Shape::Text("a path"),
-        "a file from 'auth secret', which becomes the admin token 'first'; a master stores it for its whole cluster",
+        "file with a secret from `auth secret`, which becomes the admin token `first`; a master \
+         stores it for the whole cluster",
     )
     .unset("no such token"),
     Key::new(
         "api.certificate",
         "IPFS_KIT_API_CERTIFICATE",
         Shape::Text("a path"),
-        "PEM file with the API's certificate chain; it is read again when it changes",
+        "PEM file with the API's certificate chain; reloaded when it changes",
     )
     .unset("no TLS"),
     Key::new(
         "api.certificate_key",
         "IPFS_KIT_API_CERTIFICATE_KEY",
         Shape::Text("a path"),
-        "PEM file with the key of that certificate",
+        "PEM file with the private key of `api.certificate`",
     )
     .unset("the certificate's file"),
     Key::new(
         "api.socket",
         "IPFS_KIT_API_SOCKET",
         Shape::Text("a path"),
-        "a Unix socket of the API, on which the daemon's user needs no token",
+        "Unix socket for the API, on which the daemon's user needs no token",
     )
     .unset("api.sock with tokens or TLS"),
     Key::new(
@@ -69,22 +71,29 @@ pub(super) const KEYS: &[Key] = &[
         "the web pages and browser extensions that may call the API",
     )
     .default(|| Value::List(COMPANION.map(str::to_owned).into()))
-    .check(|value| match list(value)?.iter().find(|text| *text != "none" && origin(text).is_none()) {
-        Some(text) => Err(format!("has '{text}', which is not SCHEME://HOST[:PORT]; patterns are not allowed")),
-        None => Ok(()),
-    }),
+    .check(check_origins),
     Key::new(
         "api.rate_limit",
         "IPFS_KIT_API_RATE_LIMIT",
         Shape::Number(0, 1_000_000),
-        "most requests a second of each token that has no limit of its own; 0 is no limit",
+        "maximum requests per second for each token without its own limit; 0 means no limit",
     )
     .default(|| Value::Number(0)),
     Key::new(
         "api.max_body",
         "IPFS_KIT_API_MAX_BODY",
         Shape::Bytes(0, 1 << 50),
-        "the largest body of a request, also of an upload; 0 is no limit",
+        "maximum size of a request body, including uploads; 0 means no limit",
     )
     .default(|| Value::Bytes(0)),
 ];
+
+fn check_origins(value: &Value) -> Result<(), String> {
+    let is_invalid = |text: &&String| *text != "none" && origin(text).is_none();
+    match list(value)?.iter().find(is_invalid) {
+        Some(text) => Err(format!(
+            "has '{text}', which is not SCHEME://HOST[:PORT]; patterns are not allowed"
+        )),
+        None => Ok(()),
+    }
+}

@@ -12,9 +12,10 @@ pub(super) const KEYS: &[Key] = &[
         "import.profile",
         "IPFS_KIT_IMPORT_PROFILE",
         Shape::Choice(&["unixfs-v0-2015", "unixfs-v1-2025"]),
-        "the set of parameters that determine the CIDs of added files; the settings below override some",
+        "preset of the parameters that determine the CIDs of added files; the other `import` \
+         settings override it",
     )
-    .unset("its own, made of the settings below")
+    .unset("custom, from the other import settings")
     .in_config(
         |config, value| {
             config.import = ImportParams::profile(text(value)?).map_err(unusable)?;
@@ -30,7 +31,7 @@ pub(super) const KEYS: &[Key] = &[
         "import.cid_version",
         "IPFS_KIT_IMPORT_CID_VERSION",
         Shape::Number(0, 1),
-        "the version of CIDs; 1 means raw leaves unless they are switched off",
+        "CID version; 1 implies raw leaves unless `import.raw_leaves` is false",
     )
     .in_config(
         |config, value| {
@@ -44,17 +45,20 @@ pub(super) const KEYS: &[Key] = &[
         "import.raw_leaves",
         "IPFS_KIT_IMPORT_RAW_LEAVES",
         Shape::Flag,
-        "leaves of files without UnixFS around them",
+        "whether file data is stored in raw blocks, without a UnixFS wrapper",
     )
     .in_config(
-        |config, value| flag(value).map(|value| config.import.raw_leaves = value),
+        |config, value| {
+            config.import.raw_leaves = flag(value)?;
+            Ok(())
+        },
         |config| Value::Flag(config.import.raw_leaves),
     ),
     Key::new(
         "import.hash",
         "IPFS_KIT_IMPORT_HASH",
-        Shape::Text("a name that 'ipfs-kit cid hashes' lists; all but sha2-256 need CID version 1"),
-        "the hash function",
+        Shape::Text("a name that `ipfs-kit cid hashes` lists; all but sha2-256 need CID version 1"),
+        "hash function for added content",
     )
     .in_config(
         |config, value| {
@@ -80,27 +84,33 @@ pub(super) const KEYS: &[Key] = &[
         "import.max_file_links",
         "IPFS_KIT_IMPORT_MAX_FILE_LINKS",
         Shape::Number(2, 65_536),
-        "most children of a file's node",
+        "maximum number of links in a file node",
     )
     .in_config(
-        |config, value| small(value).map(|value| config.import.max_file_links = value),
+        |config, value| {
+            config.import.max_file_links = small(value)?;
+            Ok(())
+        },
         |config| Value::Number(config.import.max_file_links as u64),
     ),
     Key::new(
         "import.max_directory_links",
         "IPFS_KIT_IMPORT_MAX_DIRECTORY_LINKS",
         Shape::Number(0, 1_000_000),
-        "most entries of a folder that is not sharded; 0 is as many as fit",
+        "maximum number of entries before a folder is sharded; 0 shards by size only",
     )
     .in_config(
-        |config, value| small(value).map(|value| config.import.max_directory_links = value),
+        |config, value| {
+            config.import.max_directory_links = small(value)?;
+            Ok(())
+        },
         |config| Value::Number(config.import.max_directory_links as u64),
     ),
     Key::new(
         "import.max_hamt_fanout",
         "IPFS_KIT_IMPORT_MAX_HAMT_FANOUT",
         Shape::Number(8, 1_024),
-        "slots of a sharded folder's nodes: a power of two",
+        "number of slots in each node of a sharded folder; a power of two",
     )
     .in_config(
         |config, value| {

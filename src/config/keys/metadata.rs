@@ -11,26 +11,31 @@ pub(super) const KEYS: &[Key] = &[
         "metadata.space",
         "IPFS_KIT_METADATA_SPACE",
         Shape::Text("1 to 64 letters, digits, '-', '_' or '.'"),
-        "share records about CIDs with the nodes that name the same space; members of a cluster share those of the \
-         cluster",
+        "share metadata records with the nodes that set the same name; cluster members share \
+         their cluster's records",
     )
     .unset("none")
-    .check(|value| match text(value)? {
-        name if (1..=64).contains(&name.len())
-            && name.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_.".contains(&b)) =>
-        {
-            Ok(())
-        }
-        name => Err(format!("is '{name}'; use 1 to 64 letters, digits, '-', '_' or '.'")),
-    }),
+    .check(|value| check_space(text(value)?)),
     Key::new(
         "metadata.authors",
         "IPFS_KIT_METADATA_AUTHORS",
         Shape::List("peer IDs"),
-        "the nodes whose records this one takes and passes on in metadata.space",
+        "nodes whose records this node accepts and forwards in `metadata.space`",
     )
     .unset("none")
     .check(|value| {
-        list(value)?.iter().try_for_each(|text| id_text::decode::<PeerId>(text).map(drop).map_err(unusable))
+        list(value)?
+            .iter()
+            .try_for_each(|text| id_text::decode::<PeerId>(text).map(drop).map_err(unusable))
     }),
 ];
+
+fn check_space(name: &str) -> Result<(), String> {
+    let is_allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
+    if !(1..=64).contains(&name.len()) || !name.bytes().all(is_allowed) {
+        return Err(format!(
+            "is '{name}'; use 1 to 64 letters, digits, '-', '_' or '.'"
+        ));
+    }
+    Ok(())
+}

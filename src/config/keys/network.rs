@@ -14,14 +14,16 @@ pub(super) const KEYS: &[Key] = &[
         "network.profile",
         "IPFS_KIT_NETWORK_PROFILE",
         Shape::Choice(Profile::NAMES),
-        "how far the node reaches: the local network, the public IPFS network, or that with less of it",
+        "networks that the node joins: the local network only, or the public IPFS network with \
+         all or fewer features",
     )
     .default(|| Value::Text("local".into())),
     Key::new(
         "network.provide",
         "IPFS_KIT_NETWORK_PROVIDE",
         Shape::Choice(&["roots", "all"]),
-        "what is announced in the DHT: what was added or pinned, or every block of the repo too",
+        "content announced in the DHT: the roots that were added or pinned, or all blocks of the \
+         repo",
     )
     .unset("all with the profiles public and server, else roots"),
     Key::new(
@@ -31,19 +33,31 @@ pub(super) const KEYS: &[Key] = &[
         "neither dial nor accept peers at these addresses",
     )
     .unset("none")
-    .check(|value| list(value)?.iter().try_for_each(|text| text.parse::<AddressFilter>().map(drop))),
+    .check(|value| {
+        list(value)?
+            .iter()
+            .try_for_each(|text| text.parse::<AddressFilter>().map(drop))
+    }),
     rate(
         "network.upload",
         "IPFS_KIT_NETWORK_UPLOAD",
-        "most bytes of content a second sent to all peers; 0 is no limit",
+        "maximum bytes of content per second sent to all peers; 0 means no limit",
     ),
     rate(
         "network.download",
         "IPFS_KIT_NETWORK_DOWNLOAD",
-        "most bytes of content a second received from all peers; 0 is no limit",
+        "maximum bytes of content per second received from all peers; 0 means no limit",
     ),
-    rate("network.peer_upload", "IPFS_KIT_NETWORK_PEER_UPLOAD", "as network.upload, for each peer"),
-    rate("network.peer_download", "IPFS_KIT_NETWORK_PEER_DOWNLOAD", "as network.download, for each peer"),
+    rate(
+        "network.peer_upload",
+        "IPFS_KIT_NETWORK_PEER_UPLOAD",
+        "maximum bytes of content per second sent to each peer; 0 means no limit",
+    ),
+    rate(
+        "network.peer_download",
+        "IPFS_KIT_NETWORK_PEER_DOWNLOAD",
+        "maximum bytes of content per second received from each peer; 0 means no limit",
+    ),
     Key::new(
         "discovery.peering",
         "IPFS_KIT_DISCOVERY_PEERING",
@@ -51,26 +65,31 @@ pub(super) const KEYS: &[Key] = &[
         "peers to stay connected to; the node's own entry is skipped",
     )
     .unset("none")
-    .check(|value| list(value)?.iter().try_for_each(|text| address::with_peer(text).map(drop).map_err(unusable))),
+    .check(|value| {
+        list(value)?
+            .iter()
+            .try_for_each(|text| address::with_peer(text).map(drop).map_err(unusable))
+    }),
     Key::new(
         "discovery.rendezvous",
         "IPFS_KIT_DISCOVERY_RENDEZVOUS",
         Shape::Text("a name"),
-        "connect to the nodes that have the same name here, wherever they are; they find each other by the DHT",
+        "connect to all nodes that set the same name; they find each other through the DHT",
     )
     .unset("none"),
     Key::new(
         "discovery.mdns",
         "IPFS_KIT_DISCOVERY_MDNS",
         Shape::Flag,
-        "whether nodes of one network find each other by mDNS; never when the swarm listens on loopback only",
+        "whether to discover peers on the local network with mDNS; always off when the swarm \
+         listens on loopback only",
     )
     .default(|| Value::Flag(true)),
     Key::new(
         "dht.namespace",
         "IPFS_KIT_DHT_NAMESPACE",
         Shape::Text("1 to 64 letters, digits, '-', '_' or '.'"),
-        "use a DHT of this name, apart from all others",
+        "name of a private DHT, separate from all others",
     )
     .unset("the local network's DHT")
     .in_config(
@@ -84,30 +103,48 @@ pub(super) const KEYS: &[Key] = &[
         "dht.records",
         "IPFS_KIT_DHT_RECORDS",
         Shape::Number(1_000, 10_000_000),
-        "most provider records kept for others",
+        "maximum number of provider records stored for other peers",
     )
     .in_config(
-        |config, value| small(value).map(|value| config.limits.remote_records = value),
+        |config, value| {
+            config.limits.remote_records = small(value)?;
+            Ok(())
+        },
         |config| Value::Number(config.limits.remote_records as u64),
     ),
     Key::new(
         "timeouts.api",
         "IPFS_KIT_TIMEOUT",
-        Shape::Time { min_ms: 1, max_ms: 24 * HOUR_MS, zero: true },
-        "how long a command, or a request without a timeout of its own, waits for a response or its next part",
+        Shape::Time {
+            min_ms: 1,
+            max_ms: 24 * HOUR_MS,
+            zero: true,
+        },
+        "how long a command, or a request without its own timeout, waits for a response or its \
+         next part",
     )
     .in_config(
-        |config, value| span(value).map(|value| config.timeout = Some(value).filter(|limit| !limit.is_zero())),
+        |config, value| {
+            config.timeout = Some(span(value)?).filter(|limit| !limit.is_zero());
+            Ok(())
+        },
         |config| Value::Time(config.timeout.unwrap_or_default()),
     ),
     Key::new(
         "timeouts.peer_connect",
         "IPFS_KIT_TIMEOUTS_PEER_CONNECT",
-        Shape::Time { min_ms: 100, max_ms: HOUR_MS, zero: false },
+        Shape::Time {
+            min_ms: 100,
+            max_ms: HOUR_MS,
+            zero: false,
+        },
         "how long connecting to a peer may take",
     )
     .in_config(
-        |config, value| span(value).map(|value| config.limits.dial_timeout = value),
+        |config, value| {
+            config.limits.dial_timeout = span(value)?;
+            Ok(())
+        },
         |config| Value::Time(config.limits.dial_timeout),
     ),
 ];

@@ -11,8 +11,8 @@ pub(super) const KEYS: &[Key] = &[
         "retrieval.routers",
         "IPFS_KIT_RETRIEVAL_ROUTERS",
         Shape::List("URLs, auto or none"),
-        "delegated routers (/routing/v1), asked beside the DHT; auto is the public ones, unless the profile is local or \
-         there is a swarm key",
+        "delegated routers (/routing/v1), queried in addition to the DHT; `auto` means the \
+         public ones, unless the profile is `local` or there is a swarm key",
     )
     .default(|| Value::List(Retrieval::default().routers))
     .check(|value| retrieval::routers(list(value)?, false).map(drop)),
@@ -28,7 +28,8 @@ pub(super) const KEYS: &[Key] = &[
         "retrieval.ca_file",
         "IPFS_KIT_RETRIEVAL_CA_FILE",
         Shape::Text("a path, relative to the repo"),
-        "certificates in PEM that are trusted for routers, gateways and HTTP providers, beside the system's",
+        "PEM file with certificates to trust for routers, gateways and HTTP providers, in \
+         addition to the system's",
     )
     .unset("none"),
 ];

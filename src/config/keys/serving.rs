@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::Key;
+use super::{HOUR_MS, Key};
 use crate::config::{
     DEFAULT_HEARTBEAT, LogFormat, address,
     value::{Shape, Value, optional, text, unusable},
@@ -13,7 +13,7 @@ pub(super) const KEYS: &[Key] = &[
         "api.workers",
         "IPFS_KIT_API_WORKERS",
         Shape::Number(0, 256),
-        "acceptors of the API; 0 is one for each core",
+        "number of workers that accept API connections; 0 means one per core",
     )
     .default(|| Value::Number(1)),
     Key::new(
@@ -21,7 +21,7 @@ pub(super) const KEYS: &[Key] = &[
         "IPFS_KIT_API_HEARTBEAT_INTERVAL",
         Shape::Time {
             min_ms: 50,
-            max_ms: 3_600_000,
+            max_ms: HOUR_MS,
             zero: false,
         },
         "the time between heartbeats of event streams",
@@ -32,10 +32,10 @@ pub(super) const KEYS: &[Key] = &[
         "IPFS_KIT_API_DRAIN_TIMEOUT",
         Shape::Time {
             min_ms: 0,
-            max_ms: 3_600_000,
+            max_ms: HOUR_MS,
             zero: false,
         },
-        "how long requests in flight may run on when the API's workers stop or restart",
+        "how long requests in flight may continue when the API's workers stop or restart",
     )
     .unset("30s; at a stop, only while they move data"),
     Key::new(
@@ -45,60 +45,50 @@ pub(super) const KEYS: &[Key] = &[
         "the daemon's log level; RUST_LOG, if set, replaces it",
     )
     .in_config(
-        |config, value| text(value).map(|value| config.log.level = value.to_owned()),
+        |config, value| {
+            config.log.level = text(value)?.to_owned();
+            Ok(())
+        },
         |config| Value::Text(config.log.level.clone()),
     ),
     Key::new(
         "logging.format",
         "IPFS_KIT_LOGGING_FORMAT",
         Shape::Choice(&["text", "json"]),
-        "lines for people, or one JSON object a line",
+        "log format: plain text, or one JSON object per line",
     )
     .in_config(
         |config, value| {
-            text(value).map(|value| {
-                config.log.format = if value == "json" {
-                    LogFormat::Json
-                } else {
-                    LogFormat::Text
-                }
-            })
+            config.log.format = match text(value)? {
+                "json" => LogFormat::Json,
+                _ => LogFormat::Text,
+            };
+            Ok(())
         },
-        |config| {
-            Value::Text(
-                if config.log.format == LogFormat::Json {
-                    "json"
-                } else {
-                    "text"
-                }
-                .into(),
-            )
+        |config| match config.log.format {
+            LogFormat::Json => Value::Text("json".into()),
+            LogFormat::Text => Value::Text("text".into()),
         },
     ),
     Key::new(
         "logging.file",
         "IPFS_KIT_LOGGING_FILE",
-        Shape::Text("a path; ~ is the home folder, a relative one begins in the repo"),
+        Shape::Text("a path, relative to the repo; ~ is the home folder"),
         "the file the daemon's log is appended to",
     )
     .unset("standard error")
     .in_config(
-        |config, value| text(value).map(|value| config.log.file = Some(PathBuf::from(value))),
-        |config| {
-            optional(
-                config
-                    .log
-                    .file
-                    .as_ref()
-                    .map(|path| path.display().to_string()),
-            )
+        |config, value| {
+            config.log.file = Some(PathBuf::from(text(value)?));
+            Ok(())
         },
+        |config| optional(config.log.file.as_ref().map(|path| path.display())),
     ),
     Key::new(
         "logging.max_size",
         "IPFS_KIT_LOGGING_MAX_SIZE",
         Shape::Bytes(0, 1 << 40),
-        "the size at which that file is rotated; 0 is never",
+        "size at which `logging.file` is rotated; 0 disables rotation",
     )
     .default(|| Value::Bytes(50_000_000)),
     Key::new(
@@ -112,7 +102,7 @@ pub(super) const KEYS: &[Key] = &[
         "monitor.address",
         "IPFS_KIT_MONITOR_ADDRESS",
         Shape::Text("HOST:PORT or a multiaddress"),
-        "where /health, /ready, /settled and /metrics are served without a token, and nothing else",
+        "listen address that serves only /health, /ready, /settled and /metrics, without a token",
     )
     .unset("only on the API")
     .check(|value| {

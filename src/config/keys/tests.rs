@@ -13,6 +13,7 @@ fn every_default_is_allowed_and_round_trips() {
             "{}",
             key.name
         );
+
         if value != Value::Unset {
             assert_eq!(
                 key.shape.read(&value.to_string()),
@@ -24,6 +25,7 @@ fn every_default_is_allowed_and_round_trips() {
                 .unwrap_or_else(|e| panic!("{} {e}", key.name));
             assert_eq!(key.value(&config), value, "{}", key.name);
         }
+
         assert!(
             key.variable.starts_with("IPFS_KIT_") && !key.shape.allowed().is_empty(),
             "{}",
@@ -52,8 +54,10 @@ fn every_setting_changes_only_its_own_field() {
         let value = key.shape.read(&text).unwrap();
         let mut config = Config::new("/repo");
         let others: Vec<String> = KEYS.iter().map(|key| key.shown(&config)).collect();
+
         key.set(&mut config, &value)
             .unwrap_or_else(|e| panic!("{} {e}", key.name));
+
         assert_eq!(key.value(&config), value, "{}", key.name);
         for (other, before) in KEYS.iter().zip(others) {
             let group = key.name.starts_with("import.") && other.name.starts_with("import.");
@@ -81,6 +85,7 @@ fn settings_with_and_without_a_field_are_read_alike() {
         ("metadata.authors", peer.to_string()),
         ("discovery.peering", format!("/p2p/{peer}")),
     ];
+
     for (name, text) in given {
         let settings =
             crate::config::Settings::read("f.yaml".as_ref(), &format!("{name}: {text}")).unwrap();
@@ -116,6 +121,7 @@ fn a_handler_is_a_kind_and_a_command() {
         handler("thumbnail=/bin/thumb --size=9  x"),
         Ok(("thumbnail".to_owned(), command))
     );
+
     for (bad, why) in [
         ("thumbnail", "KIND=PROGRAM"),
         ("Thumb nail=x", "lower-case"),
