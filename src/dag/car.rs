@@ -7,7 +7,12 @@ use std::collections::VecDeque;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-use super::{DagError, codec, wire::put_varint};
+use super::{
+    DagError,
+    cbor::{LINK_TAG, major},
+    codec,
+    wire::put_varint,
+};
 use crate::base::{Block, Cid, MAX_BLOCK_BYTES, cid};
 
 /// Most roots of an archive.
@@ -20,24 +25,26 @@ const MAX_CID_BYTES: usize = 168;
 const PRAGMA_V2: &[u8] = &[
     0x0a, 0xa1, 0x67, b'v', b'e', b'r', b's', b'i', b'o', b'n', 0x02,
 ];
-/// Length of the CARv2 header behind the pragma.
+/// Length of the CARv2 header after the pragma.
 const HEADER_V2_BYTES: usize = 40;
+/// Length of the CARv2 header's first field, the characteristics, which are ignored.
+const CHARACTERISTICS_BYTES: usize = 16;
+/// Longest varint that is accepted as a length prefix.
+const MAX_PREFIX_BYTES: usize = 5;
 
 /// Encodes a CARv1 header.
 pub fn header(roots: &[Cid]) -> Vec<u8> {
     // {"roots": [..], "version": 1}, keys in DAG-CBOR's order.
-    let mut body = vec![0xa2, 0x65];
-    body.extend_from_slice(b"roots");
-    codec::put_head(&mut body, 4, roots.len() as u64);
+    let mut body = Vec::new();
+    codec::put_head(&mut body, major::MAP, 2);
+    codec::put_string(&mut body, major::TEXT, b"roots");
+    codec::put_head(&mut body, major::ARRAY, roots.len() as u64);
     for root in roots {
-        body.extend_from_slice(&[0xd8, 0x2a]);
-        let bytes = root.to_bytes();
-        codec::put_head(&mut body, 2, bytes.len() as u64 + 1);
-        body.push(0);
-        body.extend_from_slice(&bytes);
+        codec::put_link(&mut body, root);
     }
-    body.push(0x67);
-    body.extend_from_slice(b"version\x01");
+    codec::put_string(&mut body, major::TEXT, b"version");
+    codec::put_head(&mut body, major::UNSIGNED, 1);
+
     let mut out = Vec::with_capacity(body.len() + 4);
     put_varint(&mut out, body.len() as u64);
     out.extend_from_slice(&body);
@@ -65,7 +72,7 @@ pub enum Item {
 /// A CID and its data, not verified yet, so that the caller can hash it in another thread.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Section {
-    /// The declared CID; its hash function is admitted.
+    /// The declared CID; its hash function is supported.
     pub cid: Cid,
     /// The bytes.
     pub data: Bytes,
@@ -82,7 +89,7 @@ impl Section {
 enum State {
     /// At the start of the archive.
     Start,
-    /// Behind a CARv2's pragma.
+    /// After a CARv2's pragma.
     HeaderV2,
     /// A CARv2's padding before its data.
     Skip { bytes: u64 },
@@ -90,7 +97,7 @@ enum State {
     Header,
     /// Between sections.
     Sections,
-    /// Behind the last section.
+    /// After the last section.
     Done,
 }
 
@@ -100,15 +107,16 @@ pub struct CarReader {
     state: State,
     /// The unread rest of the last piece. Items are slices of it, not copies.
     buffer: Bytes,
-    /// A header or section that spans several pieces, and the number of bytes missing for the next
-    /// step.
-    cut: BytesMut,
+    /// The start of a header or section that spans several pieces.
+    partial: BytesMut,
+    /// The number of bytes that `partial` lacks for the next step.
     missing: usize,
     /// Unread bytes of a CARv2's data; unlimited for CARv1.
-    left: u64,
+    remaining: u64,
     items: VecDeque<Item>,
     /// Bytes read so far, for messages.
     offset: u64,
+    /// The length of a CARv2's data, from its header.
     data_bytes: u64,
 }
 
@@ -117,9 +125,9 @@ impl Default for CarReader {
         CarReader {
             state: State::Start,
             buffer: Bytes::new(),
-            cut: BytesMut::new(),
+            partial: BytesMut::new(),
             missing: 0,
-            left: u64::MAX,
+            remaining: u64::MAX,
             items: VecDeque::new(),
             offset: 0,
             data_bytes: 0,
@@ -136,22 +144,24 @@ impl CarReader {
     /// Reads the next bytes. Errors on malformed archives; the reader is then unusable.
     pub fn feed(&mut self, mut bytes: Bytes) -> Result<(), DagError> {
         while !bytes.is_empty() && self.state != State::Done {
-            if self.cut.is_empty() {
+            if self.partial.is_empty() {
                 self.buffer = std::mem::take(&mut bytes);
             } else {
                 let more = bytes.split_to(self.missing.min(bytes.len()));
-                self.cut.extend_from_slice(&more);
+                self.partial.extend_from_slice(&more);
                 self.missing -= more.len();
                 if self.missing > 0 {
                     return Ok(());
                 }
-                self.buffer = self.cut.split().freeze();
+                self.buffer = self.partial.split().freeze();
             }
+
             while self.step()? {}
+
             if !self.buffer.is_empty() {
                 // Reserves space for the whole section, whose length is limited.
-                self.cut.reserve(self.buffer.len() + self.missing);
-                self.cut
+                self.partial.reserve(self.buffer.len() + self.missing);
+                self.partial
                     .extend_from_slice(&std::mem::take(&mut self.buffer));
             }
         }
@@ -167,21 +177,24 @@ impl CarReader {
     pub fn finish(&self) -> Result<(), DagError> {
         match self.state {
             State::Done => Ok(()),
-            State::Sections if self.cut.is_empty() && (self.left == u64::MAX || self.left == 0) => {
+            State::Sections
+                if self.partial.is_empty()
+                    && (self.remaining == u64::MAX || self.remaining == 0) =>
+            {
                 Ok(())
             }
-            _ => Err(self.bad("the archive is truncated")),
+            _ => Err(self.malformed("the archive is truncated")),
         }
     }
 
-    fn bad(&self, why: impl std::fmt::Display) -> DagError {
-        DagError::malformed("CAR", format!("at byte {}: {why}", self.offset))
+    fn malformed(&self, reason: impl std::fmt::Display) -> DagError {
+        DagError::malformed("CAR", format!("at byte {}: {reason}", self.offset))
     }
 
     fn take(&mut self, bytes: usize) -> Bytes {
         self.offset += bytes as u64;
-        if matches!(self.state, State::Header | State::Sections) && self.left != u64::MAX {
-            self.left -= bytes as u64;
+        if matches!(self.state, State::Header | State::Sections) && self.remaining != u64::MAX {
+            self.remaining -= bytes as u64;
         }
         self.buffer.split_to(bytes)
     }
@@ -211,29 +224,31 @@ impl CarReader {
                 if !self.has(HEADER_V2_BYTES) {
                     return Ok(false);
                 }
+
                 let mut head = self.take(HEADER_V2_BYTES);
-                head.advance(16);
+                head.advance(CHARACTERISTICS_BYTES);
                 let data_offset = head.get_u64_le();
                 let data_bytes = head.get_u64_le();
+
                 let skip = data_offset.checked_sub(self.offset).ok_or_else(|| {
-                    self.bad(format!(
-                        "the data is said to begin inside the header, at {data_offset}"
-                    ))
+                    self.malformed(format!("data offset {data_offset} is inside the header"))
                 })?;
                 self.data_bytes = data_bytes;
                 self.state = State::Skip { bytes: skip };
                 Ok(true)
             }
             State::Skip { bytes: 0 } => {
-                self.left = self.data_bytes;
+                self.remaining = self.data_bytes;
                 self.state = State::Header;
                 Ok(true)
             }
             State::Skip { bytes } => {
-                let now = bytes.min(self.buffer.len() as u64);
-                self.take(now as usize);
-                self.state = State::Skip { bytes: bytes - now };
-                Ok(now > 0)
+                let skipped = bytes.min(self.buffer.len() as u64);
+                self.take(skipped as usize);
+                self.state = State::Skip {
+                    bytes: bytes - skipped,
+                };
+                Ok(skipped > 0)
             }
             State::Header => self.read_header(),
             State::Sections => self.read_section(),
@@ -247,69 +262,74 @@ impl CarReader {
     /// The length at the start of the buffer and its encoded size; `None` when it is incomplete.
     fn length(&mut self, limit: usize) -> Result<Option<(usize, usize)>, DagError> {
         let mut value = 0u64;
-        for (i, byte) in self.buffer.iter().take(5).enumerate() {
+        for (i, byte) in self.buffer.iter().take(MAX_PREFIX_BYTES).enumerate() {
             value |= u64::from(byte & 0x7f) << (7 * i);
             if byte & 0x80 == 0 {
                 if i > 0 && *byte == 0 {
-                    return Err(self.bad("a section's length is longer than it has to be"));
+                    return Err(self.malformed("section length is not minimally encoded"));
                 }
                 return match usize::try_from(value) {
-                    Ok(0) => Err(self.bad("a section of no bytes")),
+                    Ok(0) => Err(self.malformed("empty section")),
                     Ok(len) if len <= limit => Ok(Some((len, i + 1))),
-                    _ => Err(self.bad(format!(
-                        "a section of {value} bytes, at most {limit} are read"
+                    _ => Err(self.malformed(format!(
+                        "section of {value} bytes is over the limit of {limit}"
                     ))),
                 };
             }
         }
-        if self.buffer.len() >= 5 {
-            return Err(self.bad("a section's length has no end"));
+
+        if self.buffer.len() >= MAX_PREFIX_BYTES {
+            return Err(self.malformed("the varint of a section length is too long"));
         }
         self.missing = 1;
         Ok(None)
     }
 
     fn read_header(&mut self) -> Result<bool, DagError> {
-        let Some((len, head)) = self.length(MAX_HEADER_BYTES)? else {
+        let Some((len, prefix)) = self.length(MAX_HEADER_BYTES)? else {
             return Ok(false);
         };
-        if ((head + len) as u64) > self.left {
-            return Err(self.bad("the header is longer than the data"));
+        if ((prefix + len) as u64) > self.remaining {
+            return Err(self.malformed("the header is longer than the data"));
         }
-        if !self.has(head + len) {
+        if !self.has(prefix + len) {
             return Ok(false);
         }
-        self.take(head);
+
+        self.take(prefix);
         let body = self.take(len);
-        let roots = roots(&body).map_err(|why| self.bad(why))?;
+        let roots = roots(&body).map_err(|reason| self.malformed(reason))?;
         self.items.push_back(Item::Roots(roots));
         self.state = State::Sections;
         Ok(true)
     }
 
     fn read_section(&mut self) -> Result<bool, DagError> {
-        if self.left == 0 {
+        if self.remaining == 0 {
             self.state = State::Done;
             return Ok(true);
         }
         if self.buffer.is_empty() {
             return Ok(false);
         }
-        let Some((len, head)) = self.length(MAX_BLOCK_BYTES + MAX_CID_BYTES)? else {
+
+        let Some((len, prefix)) = self.length(MAX_BLOCK_BYTES + MAX_CID_BYTES)? else {
             return Ok(false);
         };
-        if ((head + len) as u64) > self.left {
-            return Err(self.bad("a section is longer than the data"));
+        if ((prefix + len) as u64) > self.remaining {
+            return Err(self.malformed("a section is longer than the data"));
         }
-        if !self.has(head + len) {
+        if !self.has(prefix + len) {
             return Ok(false);
         }
-        self.take(head);
+
+        self.take(prefix);
         let section = self.take(len);
         let mut rest = &section[..];
-        let cid =
-            cid::read(&mut rest).map_err(|e| self.bad(format!("a section without a CID: {e}")))?;
-        cid::admit(&cid).map_err(|e| self.bad(e))?;
+        let cid = cid::read(&mut rest)
+            .map_err(|e| self.malformed(format!("a section without a CID: {e}")))?;
+        cid::admit(&cid).map_err(|e| self.malformed(e))?;
+
         let data = section.slice(len - rest.len()..);
         self.items.push_back(Item::Section(Section { cid, data }));
         Ok(true)
@@ -319,12 +339,14 @@ impl CarReader {
 /// Reads a CARv1 header's body.
 fn roots(body: &[u8]) -> Result<Vec<Cid>, String> {
     use ciborium::Value;
+
     let mut rest = body;
     let value: Value = ciborium::de::from_reader_with_recursion_limit(&mut rest, 16)
         .map_err(|_| "this is not the header of a CAR archive")?;
     if !rest.is_empty() {
         return Err("the header has trailing bytes".into());
     }
+
     let fields = value.into_map().map_err(|_| "the header is not a map")?;
     let mut version = None;
     let mut roots = Vec::new();
@@ -334,12 +356,12 @@ fn roots(body: &[u8]) -> Result<Vec<Cid>, String> {
             (Some("roots"), Value::Array(list)) => {
                 if list.len() > MAX_ROOTS {
                     return Err(format!(
-                        "{} roots, at most {MAX_ROOTS} are read",
+                        "{} roots are over the limit of {MAX_ROOTS}",
                         list.len()
                     ));
                 }
                 for root in list {
-                    let Value::Tag(42, link) = root else {
+                    let Value::Tag(LINK_TAG, link) = root else {
                         return Err("a root that is not a link".into());
                     };
                     let cid = link
@@ -359,10 +381,11 @@ fn roots(body: &[u8]) -> Result<Vec<Cid>, String> {
             }
         }
     }
+
     match version {
         Some(1) => Ok(roots),
-        Some(other) => Err(format!("version {other}; versions 1 and 2 are read")),
-        None => Err("the header names no version".into()),
+        Some(other) => Err(format!("unsupported version {other}: expected 1 or 2")),
+        None => Err("the header has no version".into()),
     }
 }
 
@@ -386,6 +409,7 @@ mod tests {
                 }
             }
         }
+
         reader.finish()?;
         Ok((roots, blocks))
     }
@@ -405,8 +429,10 @@ mod tests {
             contents in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 0..8),
             piece in 1usize..200,
         ) {
-            let blocks: Vec<Block> =
-                contents.into_iter().map(|c| Block::new(Codec::Raw, Hash::Sha2_256, c).unwrap()).collect();
+            let blocks: Vec<Block> = contents
+                .into_iter()
+                .map(|c| Block::new(Codec::Raw, Hash::Sha2_256, c).unwrap())
+                .collect();
             let roots: Vec<Cid> = blocks.iter().take(3).map(|b| *b.cid()).collect();
             let bytes = write(&roots, &blocks);
             prop_assert_eq!(read(&bytes, piece).unwrap(), (roots, blocks));
@@ -427,6 +453,7 @@ mod tests {
         let mut bytes = write(&[*block.cid()], &[block]);
         let last = bytes.len() - 1;
         bytes[last] ^= 1;
+
         assert!(matches!(read(&bytes, 1000), Err(DagError::Block(_))));
         assert!(read(&bytes[..last], 1000).is_err(), "cut off");
     }
@@ -446,9 +473,11 @@ mod tests {
             let (roots, blocks) = load(good).unwrap_or_else(|e| panic!("{good}: {e}"));
             assert!(!roots.is_empty() && !blocks.is_empty(), "{good}");
         }
+
         let v1 = load("sample-v1.car").unwrap();
         let v2 = load("sample-wrapped-v2.car").unwrap();
         assert_eq!(v1, v2, "a wrapped archive holds the same");
+
         for bad in [
             "badheaderlength.car",
             "badsectionlength.car",

@@ -6,21 +6,30 @@ use crate::base::{Cid, MAX_BLOCK_BYTES};
 
 const CODEC: &str = "dag-cbor";
 
+/// The CBOR tag of an IPLD link.
+pub(super) const LINK_TAG: u64 = 42;
+
+/// The major types of CBOR (RFC 8949, section 3.1).
+pub(super) mod major {
+    pub const UNSIGNED: u8 = 0;
+    pub const NEGATIVE: u8 = 1;
+    pub const BYTES: u8 = 2;
+    pub const TEXT: u8 = 3;
+    pub const ARRAY: u8 = 4;
+    pub const MAP: u8 = 5;
+    pub const TAG: u8 = 6;
+    /// Floats, booleans and null.
+    pub const SIMPLE: u8 = 7;
+}
+
 /// The links of a block, in order.
 ///
 /// Errors on invalid DAG-CBOR (indefinite lengths, other tags, trailing bytes), on nesting over
 /// 1,024 and on more than 65,536 links.
 pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
     let err = |reason: &str| DagError::malformed(CODEC, reason);
-    if bytes.len() > MAX_BLOCK_BYTES {
-        let count = bytes.len() as u64;
-        let limit = MAX_BLOCK_BYTES as u64;
-        return Err(DagError::TooLarge {
-            what: "bytes in a dag-cbor block",
-            count,
-            limit,
-        });
-    }
+    DagError::check_limit("bytes in a dag-cbor block", bytes.len(), MAX_BLOCK_BYTES)?;
+
     let mut cids = Vec::new();
     let mut rest = bytes;
     // Remaining items on each level of nesting.
@@ -31,14 +40,15 @@ pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
             continue;
         }
         *left -= 1;
+
         let (major, argument) = head(&mut rest)?;
         match major {
-            0 | 1 | 7 => {}
-            2 | 3 => {
+            major::UNSIGNED | major::NEGATIVE | major::SIMPLE => {}
+            major::BYTES | major::TEXT => {
                 take(&mut rest, argument)?;
             }
-            4 | 5 => {
-                let items = if major == 5 {
+            major::ARRAY | major::MAP => {
+                let items = if major == major::MAP {
                     argument.checked_mul(2)
                 } else {
                     Some(argument)
@@ -47,33 +57,28 @@ pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
                 let items = items
                     .filter(|n| *n <= rest.len() as u64)
                     .ok_or_else(|| err("truncated"))?;
+
                 // The first level is the block itself.
                 if open.len() > MAX_DEPTH {
                     return Err(err("nested too deeply"));
                 }
                 open.push(items);
             }
-            6 if argument == 42 => {
+            major::TAG if argument == LINK_TAG => {
                 let (major, len) = head(&mut rest)?;
                 let content = take(&mut rest, len)?;
                 let cid = match (major, content) {
-                    (2, [0, cid @ ..]) => super::exact_cid(CODEC, cid)?,
+                    (major::BYTES, [0, cid @ ..]) => super::exact_cid(CODEC, cid)?,
                     _ => return Err(err("a link that is not a CID")),
                 };
+
                 cids.push(cid);
-                if cids.len() > MAX_LINKS {
-                    let count = cids.len() as u64;
-                    let limit = MAX_LINKS as u64;
-                    return Err(DagError::TooLarge {
-                        what: "links in a dag-cbor block",
-                        count,
-                        limit,
-                    });
-                }
+                DagError::check_limit("links in a dag-cbor block", cids.len(), MAX_LINKS)?;
             }
             _ => return Err(err("a tag other than 42")),
         }
     }
+
     if rest.is_empty() {
         Ok(cids)
     } else {
@@ -81,6 +86,7 @@ pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
     }
 }
 
+/// Reads the major type and the argument of the next item.
 fn head(rest: &mut &[u8]) -> Result<(u8, u64), DagError> {
     let first = take(rest, 1)?[0];
     let argument = match first & 0x1f {

@@ -11,6 +11,7 @@ pub struct Chunker {
     splitter: Splitter,
     /// The part of the current chunk from earlier pieces.
     part: BytesMut,
+    /// The input that has not been scanned yet.
     input: Bytes,
     /// Capacity to reserve for a chunk that spans several pieces.
     capacity: usize,
@@ -101,13 +102,15 @@ mod tests {
         /// Boundaries do not depend on the pieces of input, and every chunk is within its bounds.
         #[test]
         fn rabin_depends_on_the_bytes_alone(
-            pieces in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..200), 0..20),
+            pieces in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..200), 0..20),
             min in 16usize..40,
         ) {
-            let (avg, max) = (min + 20, min + 70);
+            let avg = min + 20;
+            let max = min + 70;
             let rabin = Chunking::Rabin { min, avg, max };
             let whole = pieces.concat();
             let chunks = cut(rabin, &pieces);
+
             prop_assert_eq!(&chunks.concat(), &whole);
             prop_assert_eq!(&chunks, &cut(rabin, &[whole]));
             for (i, chunk) in chunks.iter().enumerate() {
@@ -137,6 +140,7 @@ mod tests {
                 "pieces of {piece} bytes"
             );
         }
+
         assert_eq!(whole.concat(), data);
         let (last, rest) = whole.split_last().unwrap();
         assert!(
@@ -144,6 +148,7 @@ mod tests {
                 .all(|chunk| (131_072..=524_288).contains(&chunk.len()))
         );
         assert!(!last.is_empty());
+
         // Zeros alone hash to zero at the first possible boundary, which gives the shortest chunks.
         let lengths = |data: Vec<u8>| {
             cut(Chunking::Buzhash, &[data])

@@ -50,6 +50,7 @@ const RABIN_WINDOW: usize = 16;
 const POLYNOMIAL: u64 = 0x003d_f305_dfb2_a805;
 const DEGREE: u32 = 63 - POLYNOMIAL.leading_zeros();
 
+/// Lookup tables that advance a Rabin fingerprint by one byte.
 struct Tables {
     /// The contribution of a byte that leaves the window.
     leaving: [u64; 256],
@@ -84,7 +85,9 @@ fn reduce(mut value: u64) -> u64 {
 pub(super) struct Rabin {
     min: usize,
     max: usize,
+    /// A chunk ends where these bits of the fingerprint are zero.
     mask: u64,
+    /// The length of the current chunk so far.
     seen: usize,
     digest: u64,
     window: [u8; RABIN_WINDOW],
@@ -109,16 +112,21 @@ impl Rabin {
             .saturating_sub(self.seen)
             .min(bytes.len());
         self.seen += at;
+
         let tables = &*TABLES;
         while let Some(&byte) = bytes.get(at) {
-            let place = self.seen % RABIN_WINDOW;
-            self.digest ^= tables.leaving[usize::from(self.window[place])];
-            self.window[place] = byte;
+            let slot = self.seen % RABIN_WINDOW;
+            self.digest ^= tables.leaving[usize::from(self.window[slot])];
+            self.window[slot] = byte;
             let top = (self.digest >> (DEGREE - 8)) as usize & 255;
             self.digest = (self.digest << 8 | u64::from(byte)) ^ tables.reducing[top];
-            (at, self.seen) = (at + 1, self.seen + 1);
+            at += 1;
+            self.seen += 1;
+
             if self.seen >= self.min && (self.digest & self.mask == 0 || self.seen >= self.max) {
-                (self.seen, self.digest, self.window) = (0, 0, [0; RABIN_WINDOW]);
+                self.seen = 0;
+                self.digest = 0;
+                self.window = [0; RABIN_WINDOW];
                 return Some(at);
             }
         }
@@ -135,6 +143,7 @@ const BUZ_MASK: u32 = (1 << 17) - 1;
 /// Cyclic polynomials of the last 32 bytes.
 #[derive(Debug)]
 pub(super) struct Buzhash {
+    /// The length of the current chunk so far.
     seen: usize,
     state: u32,
     window: [u8; BUZ_WINDOW],
@@ -154,20 +163,24 @@ impl Buzhash {
             .saturating_sub(self.seen)
             .min(bytes.len());
         self.seen += at;
+
         while let Some(&byte) = bytes.get(at) {
-            let place = self.seen % BUZ_WINDOW;
+            let slot = self.seen % BUZ_WINDOW;
             // After the window's 32 rotations by one a byte's value is unchanged, so it leaves by a
             // plain XOR.
-            let left = if self.seen < BUZ_MIN {
+            let leaving = if self.seen < BUZ_MIN {
                 0
             } else {
-                BUZ_TABLE[usize::from(self.window[place])]
+                BUZ_TABLE[usize::from(self.window[slot])]
             };
-            self.window[place] = byte;
-            self.state = self.state.rotate_left(1) ^ left ^ BUZ_TABLE[usize::from(byte)];
-            (at, self.seen) = (at + 1, self.seen + 1);
+            self.window[slot] = byte;
+            self.state = self.state.rotate_left(1) ^ leaving ^ BUZ_TABLE[usize::from(byte)];
+            at += 1;
+            self.seen += 1;
+
             if self.seen >= BUZ_MIN && (self.state & BUZ_MASK == 0 || self.seen >= BUZ_MAX) {
-                (self.seen, self.state) = (0, 0);
+                self.seen = 0;
+                self.state = 0;
                 return Some(at);
             }
         }

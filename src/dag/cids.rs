@@ -36,9 +36,14 @@ pub fn base_named(text: &str) -> Result<Base, DagError> {
     let found = BASES
         .iter()
         .find(|(name, base)| *name == text || by_letter(*base));
-    found.map(|(_, base)| *base).ok_or_else(|| DagError::BadParams {
-        reason: format!("'{text}' is not a multibase; use base32, base36, base58btc or another that 'cid bases' lists"),
-    })
+    found
+        .map(|(_, base)| *base)
+        .ok_or_else(|| DagError::BadParams {
+            reason: format!(
+                "'{text}' is not a multibase; use base32, base36, base58btc or another that \
+         `ipfs-kit cid bases` lists"
+            ),
+        })
 }
 
 fn base_name(base: Base) -> &'static str {
@@ -113,7 +118,11 @@ impl Rewrite {
             "" => None,
             name => match names::codec_named(name) {
                 Some(codec) => Some(codec),
-                None => return bad(format!("'{name}' is not a codec; 'cid codecs' lists them")),
+                None => {
+                    return bad(format!(
+                        "'{name}' is not a codec; `ipfs-kit cid codecs` lists them"
+                    ));
+                }
             },
         };
         let base = if base.is_empty() {
@@ -121,20 +130,20 @@ impl Rewrite {
         } else {
             Some(base_named(base)?)
         };
+
         let version = match version {
             "" => None,
             "0" if codec.is_some_and(|codec| codec != Codec::DagPb) => {
-                return bad("version 0 has no codec but dag-pb; leave the codec out".into());
+                return bad("CID version 0 only supports dag-pb; omit the codec".into());
             }
             "0" if base.is_some_and(|base| base != Base::Base58Btc) => {
-                return bad(
-                    "version 0 has no multibase but base58btc; leave the multibase out".into(),
-                );
+                return bad("CID version 0 only supports base58btc; omit the multibase".into());
             }
             "0" => Some(0),
             "1" => Some(1),
             other => return bad(format!("'{other}' is not a CID version; use 0 or 1")),
         };
+
         Ok(Rewrite {
             version: version.or(base.map(|_| 1)),
             codec,
@@ -148,38 +157,40 @@ impl Rewrite {
         if let Some(codec) = self.codec.filter(|codec| codec.code() != cid.codec()) {
             cid = Cid::new_v1(codec.code(), *cid.hash());
         }
+
         match self.version {
             Some(0) => {
-                let fail = |_| DagError::BadParams {
-                    reason: format!("{text} cannot become version 0: {V0_ONLY}"),
+                let unsupported = || DagError::BadParams {
+                    reason: format!("cannot convert {text} to version 0: {V0_ONLY}"),
                 };
                 if Codec::from(cid.codec()) != Codec::DagPb {
-                    return Err(DagError::BadParams {
-                        reason: format!("{text} cannot become version 0: {V0_ONLY}"),
-                    });
+                    return Err(unsupported());
                 }
-                cid = Cid::new_v0(*cid.hash()).map_err(fail)?;
+                cid = Cid::new_v0(*cid.hash()).map_err(|_| unsupported())?;
             }
             Some(_) => cid = v1(&cid),
             None => {}
         }
-        let own = if cid.version() == ::cid::Version::V0 {
+
+        let original_base = if cid.version() == ::cid::Version::V0 {
             Base::Base58Btc
         } else {
             base_of(text)
         };
-        written(&cid, self.base.unwrap_or(own), format)
+        format_cid(&cid, self.base.unwrap_or(original_base), format)
     }
 }
 
-const V0_ONLY: &str = "only dag-pb with a whole sha2-256 digest can";
+const V0_ONLY: &str = "that requires dag-pb and a full sha2-256 digest";
 
 /// The specifiers of format strings.
-pub const FORMAT_HELP: &str = "%% a percent sign; %b %B multibase name and letter; %v %V version (cidv1, 1); %c %C codec name \
-and number; %h %H %L hash function name, number and length; %m %M multihash with and without multibase letter; %d %D digest \
-likewise; %s %S CID likewise; %P prefix (version-codec-hash-length)";
+pub const FORMAT_HELP: &str = "%% a percent sign; %b %B multibase name and letter; \
+ %v %V version (cidv1, 1); %c %C codec name and number; \
+ %h %H %L hash function name, number and length; \
+ %m %M multihash with and without multibase letter; %d %D digest likewise; \
+ %s %S CID likewise; %P prefix (version-codec-hash-length)";
 
-/// Parses a CID, also with a hash function that is not admitted.
+/// Parses a CID, even if its hash function is not supported.
 pub fn parse(text: &str) -> Result<Cid, DagError> {
     cid::decode_text(text).map_err(|reason| {
         let shown = text.chars().take(80).collect();
@@ -209,7 +220,8 @@ fn hash_name(code: u64) -> String {
     names::hash(code).unwrap_or_else(|| format!("hash?{code}"))
 }
 
-fn written(cid: &Cid, base: Base, format: &str) -> Result<String, DagError> {
+/// Expands the specifiers in `format`; see [`FORMAT_HELP`].
+fn format_cid(cid: &Cid, base: Base, format: &str) -> Result<String, DagError> {
     let bad = |reason: String| DagError::BadParams { reason };
     let encode = |bytes: &[u8], bare: bool| {
         if bare {
@@ -221,6 +233,7 @@ fn written(cid: &Cid, base: Base, format: &str) -> Result<String, DagError> {
     let version = u64::from(cid.version());
     let codec = cid.codec();
     let hash = cid.hash();
+
     let mut out = String::new();
     let mut chars = format.chars();
     while let Some(c) = chars.next() {
@@ -228,10 +241,11 @@ fn written(cid: &Cid, base: Base, format: &str) -> Result<String, DagError> {
             out.push(c);
             continue;
         }
-        let kind = chars
+
+        let specifier = chars
             .next()
             .ok_or_else(|| bad("the format string ends in the middle of a specifier".into()))?;
-        match kind {
+        match specifier {
             '%' => out.push('%'),
             'b' => out.push_str(base_name(base)),
             'B' => out.push(base.code()),
@@ -242,10 +256,10 @@ fn written(cid: &Cid, base: Base, format: &str) -> Result<String, DagError> {
             'h' => out.push_str(&hash_name(hash.code())),
             'H' => out.push_str(&hash.code().to_string()),
             'L' => out.push_str(&hash.digest().len().to_string()),
-            'm' | 'M' => out.push_str(&encode(&hash.to_bytes(), kind == 'M')),
-            'd' | 'D' => out.push_str(&encode(hash.digest(), kind == 'D')),
+            'm' | 'M' => out.push_str(&encode(&hash.to_bytes(), specifier == 'M')),
+            'd' | 'D' => out.push_str(&encode(hash.digest(), specifier == 'D')),
             's' if version == 0 => out.push_str(&cid.to_string()),
-            's' | 'S' => out.push_str(&encode(&cid.to_bytes(), kind == 'S')),
+            's' | 'S' => out.push_str(&encode(&cid.to_bytes(), specifier == 'S')),
             'P' => {
                 let codec = codec_name(codec);
                 let name = hash_name(hash.code());
@@ -297,9 +311,11 @@ pub fn inspect(text: &str) -> Result<CidParts, DagError> {
     } else {
         Base::Base32Lower
     };
-    let v0 = (Codec::from(cid.codec()) == Codec::DagPb)
-        .then(|| Cid::new_v0(*hash).ok())
-        .flatten();
+    let v0 = match Codec::from(cid.codec()) {
+        Codec::DagPb => Cid::new_v0(*hash).ok(),
+        _ => None,
+    };
+
     Ok(CidParts {
         version: u64::from(cid.version()) as u8,
         base: (base.code(), base_name(base)),
@@ -328,14 +344,14 @@ pub fn of_peer(peer: &crate::base::PeerId, base: Base) -> Option<String> {
 
 /// Parses a PeerId from its own text or from a CID.
 pub fn peer_named(text: &str) -> Option<crate::base::PeerId> {
-    let key = || {
-        cid::parse(text)
-            .ok()
-            .filter(|cid| cid.codec() == LIBP2P_KEY)
-    };
-    id_text::decode(text)
+    if let Ok(peer) = id_text::decode(text) {
+        return Some(peer);
+    }
+
+    let key = cid::parse(text)
         .ok()
-        .or_else(|| crate::base::PeerId::from_bytes(&key()?.hash().to_bytes()).ok())
+        .filter(|cid| cid.codec() == LIBP2P_KEY)?;
+    crate::base::PeerId::from_bytes(&key.hash().to_bytes()).ok()
 }
 
 #[allow(deprecated)]
@@ -390,6 +406,7 @@ mod tests {
                 "{V0} base58btc z cidv0 0 dag-pb 112 sha2-256 18 32 cidv0-dag-pb-sha2-256-32 %"
             )
         );
+
         assert_eq!(
             Rewrite::parse("1", "", "base32")
                 .unwrap()
@@ -405,6 +422,7 @@ mod tests {
             own, "zdj7WbTaiJT1fgatdet9Ei9iDB5hdCxkbVyhyh8YTUnXMiwYi",
             "what Kubo says"
         );
+
         assert_eq!(
             Rewrite::parse("0", "", "")
                 .unwrap()
@@ -424,6 +442,7 @@ mod tests {
             .apply(V1, "%P")
             .unwrap();
         assert_eq!(raw, "cidv1-raw-sha2-256-32");
+
         assert!(Rewrite::parse("0", "raw", "").is_err());
         assert!(Rewrite::parse("0", "", "base32").is_err());
         assert!(Rewrite::parse("2", "", "").is_err());
@@ -436,6 +455,7 @@ mod tests {
                 )
                 .is_err()
         );
+
         assert!(as_is.apply(V0, "%x").is_err());
         assert!(as_is.apply(V0, "100%").is_err());
     }
@@ -449,6 +469,7 @@ mod tests {
         );
         assert_eq!((parts.v0.as_deref(), parts.v1.as_str()), (Some(V0), V1));
         assert_eq!(parts.digest.len(), 32);
+
         let raw = inspect("bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e").unwrap();
         assert_eq!(
             (raw.base, raw.codec, raw.v0),

@@ -31,7 +31,7 @@ pub fn check_name(name: &[u8]) -> Result<(), DagError> {
 pub fn check_entry(name: &[u8]) -> Result<(), DagError> {
     let reason = match name {
         b"" => "it is empty",
-        b"." | b".." => "it names a directory itself or the one above",
+        b"." | b".." => "'.' and '..' are reserved",
         _ if name.contains(&b'/') => "it contains a slash",
         _ if name.contains(&0) => "it contains a NUL byte",
         _ => return Ok(()),
@@ -83,7 +83,7 @@ impl DirBuilder {
         self.links.len()
     }
 
-    /// Whether it has no entries.
+    /// Whether the directory has no entries.
     pub fn is_empty(&self) -> bool {
         self.links.is_empty()
     }
@@ -92,6 +92,7 @@ impl DirBuilder {
     /// name, and when the parameters require a sharded directory.
     pub fn build(mut self, params: &ImportParams) -> Result<(LinkedBlock, u64), DagError> {
         params.validate()?;
+
         let bytes = params.directory_bytes(&self.attributes);
         let bytes = self.links.iter().fold(bytes, |sum, l| {
             sum + params.entry_bytes(&l.name, &l.cid, l.tsize)
@@ -102,17 +103,16 @@ impl DirBuilder {
                 limit: params.hamt_threshold_bytes,
             });
         }
+
         self.links.sort_by(|a, b| a.name.cmp(&b.name));
         if let Some(pair) = self
             .links
             .windows(2)
             .find(|pair| pair[0].name == pair[1].name)
         {
-            return Err(DagError::BadName {
-                name: printable(&pair[0].name),
-                reason: "two entries have it",
-            });
+            return Err(DagError::duplicate_name(&pair[0].name));
         }
+
         let message = UnixFs::with_attributes(DataType::Directory, &self.attributes).encode();
         PbNode {
             links: self.links,
@@ -135,6 +135,7 @@ pub fn symlink(
         });
     }
     params.validate()?;
+
     let mut message = UnixFs::with_attributes(DataType::Symlink, attributes);
     message.data = Some(Bytes::copy_from_slice(target));
     let node = PbNode {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::{
     DagError, ImportParams, SizeEstimation,
-    dir::{DirBuilder, check_name, printable},
+    dir::{DirBuilder, check_name},
     hamt::{self, HamtBuilder, Shard, Slot},
     pb::{PbLink, PbNode},
     read::DirEntry,
@@ -27,7 +27,7 @@ const MAX_MEASURED: usize = 65_536;
 /// A directory after a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Edited {
-    /// Its CID.
+    /// The directory's new CID.
     pub cid: Cid,
     /// Bytes of the whole DAG.
     pub tsize: u64,
@@ -46,7 +46,9 @@ pub struct Edited {
 pub struct Edit {
     params: ImportParams,
     name: Vec<u8>,
+    /// The CID and DAG size of the new entry; `None` removes the entry.
     put: Option<(Cid, u64)>,
+    /// A known lower bound of the directory's size in bytes, or 0.
     at_least: u64,
     root: Cid,
     path: Vec<OpenShard>,
@@ -64,21 +66,26 @@ struct OpenShard {
 enum Stage {
     /// Needs the next node on the path.
     Path(Cid),
-    /// The path is read; other shards are, until the directory's size is decided.
+    /// The path has been read. Other shards are read until it is clear whether the directory fits
+    /// into one node.
     Measure(Measure),
     Done(Box<Edited>),
 }
 
+/// A partial walk of a sharded directory that adds up the sizes of its entries.
 #[derive(Debug)]
 struct Measure {
+    /// The entry that is replaced or removed.
     old: Option<DirEntry>,
     /// The change of the directory's size, in bytes.
     delta: i64,
+    /// The estimated size of the entries found so far.
     bytes: u64,
     entries: Vec<DirEntry>,
     requested: Vec<Cid>,
     /// Breadth first: shards near the root hold the most entries.
     waiting: VecDeque<Cid>,
+    /// The number of shards read so far.
     seen: usize,
 }
 
@@ -125,6 +132,7 @@ impl Edit {
     ) -> Result<Self, DagError> {
         check_name(name)?;
         params.validate()?;
+
         Ok(Edit {
             params,
             name: name.to_vec(),
@@ -179,6 +187,7 @@ impl Edit {
                 else {
                     return Ok(());
                 };
+
                 measure.requested.swap_remove(at);
                 measure.count(&self.params, Shard::decode(cid, bytes)?, None)?;
                 self.decide()
@@ -191,15 +200,15 @@ impl Edit {
     fn step(&mut self, cid: Cid, bytes: &Bytes) -> Result<(), DagError> {
         if self.path.is_empty() {
             let node = PbNode::decode_shared(bytes)?;
-            let none = || {
+            let no_data = || {
                 DagError::malformed(
                     "unixfs",
                     format!("{cid} is a dag-pb node without unixfs data"),
                 )
             };
-            let message = UnixFs::decode(node.data.as_ref().ok_or_else(none)?)?;
+            let message = UnixFs::decode(node.data.as_ref().ok_or_else(no_data)?)?;
             match message.kind {
-                DataType::Directory => return self.plain(node, message.attributes()),
+                DataType::Directory => return self.edit_single_node(node, message.attributes()),
                 DataType::HamtShard => {}
                 other => {
                     return Err(DagError::NotADirectory {
@@ -209,22 +218,25 @@ impl Edit {
                 }
             }
         }
+
         let shard = Shard::decode(&cid, bytes)?;
         shard.check_places(&cid, &self.path_slots())?;
-        if let Some(above) = self.path.last()
-            && above.shard.fanout() != shard.fanout()
+        if let Some(parent) = self.path.last()
+            && parent.shard.fanout() != shard.fanout()
         {
             return Err(DagError::malformed(
                 "unixfs shard",
                 format!("the width of {cid} differs from that of its parent"),
             ));
         }
+
         let level = self.path.len();
         let slot = shard
             .slot_of(&self.name, level)
             .ok_or_else(|| self.hash_collision())?;
         let found = shard.get(slot).cloned();
         self.path.push(OpenShard { cid, shard });
+
         match found {
             Some(Slot::Shard { cid, .. }) => {
                 self.stage = Stage::Path(cid);
@@ -243,7 +255,11 @@ impl Edit {
     }
 
     /// Changes a directory of a single node.
-    fn plain(&mut self, mut node: PbNode, attributes: Attributes) -> Result<(), DagError> {
+    fn edit_single_node(
+        &mut self,
+        mut node: PbNode,
+        attributes: Attributes,
+    ) -> Result<(), DagError> {
         let old = node
             .links
             .iter()
@@ -254,6 +270,7 @@ impl Edit {
             return Err(self.no_entry());
         }
         node.links.retain(|link| link.name != self.name);
+
         let params = like(&self.params, &self.root)?;
         let mut blocks = Vec::new();
         if let Some((cid, tsize)) = self.put {
@@ -262,6 +279,8 @@ impl Edit {
                 name: self.name.clone(),
                 tsize,
             });
+
+            // Replacing an entry never shards a directory by the number of its entries.
             let count = if old.is_none() { node.links.len() } else { 0 };
             let bytes = node
                 .links
@@ -271,9 +290,9 @@ impl Edit {
                 });
             if params.must_shard(bytes, count) {
                 let mut builder = HamtBuilder::new().with_attributes(attributes);
-                node.links
-                    .into_iter()
-                    .try_for_each(|link| builder.add(link.name, link.cid, link.tsize))?;
+                for link in node.links {
+                    builder.add(link.name, link.cid, link.tsize)?;
+                }
                 let (cid, tsize) = builder.build(&params, &mut |block| {
                     blocks.push(block);
                     Ok(())
@@ -287,6 +306,7 @@ impl Edit {
                 });
             }
         }
+
         node.links.sort_by(|a, b| a.name.cmp(&b.name));
         let (block, tsize) = node.into_block(&params)?;
         let cid = *block.block.cid();
@@ -310,18 +330,20 @@ impl Edit {
             self.params.entry_bytes(&self.name, &cid, tsize) as i64
         });
         let delta = added - old.as_ref().map_or(0, bytes);
-        let known = self.at_least.saturating_add_signed(delta);
+
+        let lower_bound = self.at_least.saturating_add_signed(delta);
         let limit = self.params.hamt_threshold_bytes;
         let may_fit = match self.params.size_estimation {
             SizeEstimation::Disabled => self.params.max_directory_links > 0,
             // As in Kubo: a growing directory is not measured, so one that was sharded early stays
             // sharded.
-            _ => limit > 0 && delta < 0 && known <= limit,
+            _ => limit > 0 && delta < 0 && lower_bound <= limit,
         };
         if !may_fit {
-            let at_least = (self.at_least > 0).then_some(known);
+            let at_least = (self.at_least > 0).then_some(lower_bound);
             return self.write(old, at_least);
         }
+
         let base = self.path.first().map_or(0, |root| {
             self.params.directory_bytes(&root.shard.attributes)
         });
@@ -334,10 +356,12 @@ impl Edit {
             waiting: VecDeque::new(),
             seen: 0,
         };
+
         for (at, opened) in self.path.iter().enumerate() {
-            let next = self.path.get(at + 1).map(|below| below.cid);
+            let next = self.path.get(at + 1).map(|child| child.cid);
             measure.count(&self.params, opened.shard.clone(), next)?;
         }
+
         self.stage = Stage::Measure(measure);
         self.decide()
     }
@@ -347,19 +371,22 @@ impl Edit {
         let Stage::Measure(measure) = &mut self.stage else {
             return Ok(());
         };
+
         let bytes = measure.bytes.saturating_add_signed(measure.delta);
         let entries = measure.entries.len() + usize::from(self.put.is_some())
             - usize::from(measure.old.is_some());
+
         // Measuring up to twice the limit avoids a new measurement at each of many removals.
         let limit = self.params.hamt_threshold_bytes;
-        let enough = match self.params.size_estimation {
+        let is_too_large = match self.params.size_estimation {
             SizeEstimation::Disabled => self.params.must_shard(0, entries),
             _ => bytes > limit.saturating_mul(2),
         };
-        let whole = measure.requested.is_empty() && measure.waiting.is_empty();
-        if !enough && !whole {
+        let is_complete = measure.requested.is_empty() && measure.waiting.is_empty();
+        if !is_too_large && !is_complete {
             return Ok(());
         }
+
         let mut measure = match std::mem::replace(&mut self.stage, Stage::Path(self.root)) {
             Stage::Measure(measure) => measure,
             _ => return Ok(()),
@@ -385,6 +412,7 @@ impl Edit {
             cid,
             tsize,
         });
+
         for entry in entries
             .into_iter()
             .filter(|entry| entry.name != self.name)
@@ -392,6 +420,7 @@ impl Edit {
         {
             dir.add(entry.name, entry.cid, entry.tsize)?;
         }
+
         let (block, tsize) = dir.build(&params)?;
         self.done(Edited {
             cid: *block.block.cid(),
@@ -402,12 +431,12 @@ impl Edit {
         })
     }
 
-    /// Writes the shards on the path.
+    /// Re-encodes the shards on the path, from the deepest to the root.
     fn write(&mut self, old: Option<DirEntry>, at_least: Option<u64>) -> Result<(), DagError> {
         let mut blocks = Vec::new();
         let mut path = std::mem::take(&mut self.path);
         // The new content of the slot in the parent shard.
-        let mut replace = self.put.map(|(cid, tsize)| {
+        let mut replacement = self.put.map(|(cid, tsize)| {
             Slot::Entry(DirEntry {
                 name: self.name.clone(),
                 cid,
@@ -415,6 +444,7 @@ impl Edit {
             })
         });
         let mut root = None;
+
         for level in (0..path.len()).rev() {
             let Some(OpenShard { cid, mut shard }) = path.pop() else {
                 break;
@@ -424,7 +454,8 @@ impl Edit {
                 .ok_or_else(|| self.hash_collision())?;
             let mut params = like(&self.params, &cid)?;
             params.hamt_fanout = shard.fanout();
-            replace = match (shard.get(slot), replace) {
+
+            replacement = match (shard.get(slot), replacement) {
                 // Another entry has the same slot: both move one level down.
                 (Some(Slot::Entry(other)), Some(Slot::Entry(entry)))
                     if other.name != entry.name =>
@@ -436,31 +467,35 @@ impl Edit {
                     })?;
                     Some(Slot::Shard { slot, cid, tsize })
                 }
-                (_, replace) => replace,
+                (_, replacement) => replacement,
             };
-            shard.set(slot, replace.take());
+            shard.set(slot, replacement.take());
+
             // A shard below the root with a single entry is replaced by that entry, an empty one is
             // removed.
             match (level, shard.slots.as_slice()) {
                 (1.., []) => continue,
                 (1.., [Slot::Entry(entry)]) => {
-                    replace = Some(Slot::Entry(entry.clone()));
+                    replacement = Some(Slot::Entry(entry.clone()));
                     continue;
                 }
                 _ => {}
             }
+
             let (block, tsize) = shard.encode(&params)?;
             let cid = *block.block.cid();
             blocks.push(block);
             root = Some((cid, tsize));
+
             if level > 0 {
-                let above = path
+                let parent = path
                     .last()
-                    .and_then(|above| above.shard.slot_of(&self.name, level - 1));
-                let slot = above.ok_or_else(|| self.hash_collision())?;
-                replace = Some(Slot::Shard { slot, cid, tsize });
+                    .and_then(|parent| parent.shard.slot_of(&self.name, level - 1));
+                let slot = parent.ok_or_else(|| self.hash_collision())?;
+                replacement = Some(Slot::Shard { slot, cid, tsize });
             }
         }
+
         let (cid, tsize) = root.ok_or_else(|| self.hash_collision())?;
         self.done(Edited {
             cid,
@@ -485,15 +520,13 @@ impl Edit {
     }
 
     fn hash_collision(&self) -> DagError {
-        DagError::BadName {
-            name: printable(&self.name),
-            reason: "its hash is the same as another name's",
-        }
+        DagError::hash_collision(&self.name)
     }
 }
 
 impl Measure {
-    /// Counts a shard's entries; `counted` is its child that is counted separately.
+    /// Counts a shard's entries and queues its children, except `counted`, which is on the path and
+    /// is counted separately.
     fn count(
         &mut self,
         params: &ImportParams,
@@ -501,15 +534,12 @@ impl Measure {
         counted: Option<Cid>,
     ) -> Result<(), DagError> {
         self.seen += 1;
-        if self.seen + self.waiting.len() > MAX_MEASURED {
-            let count = (self.seen + self.waiting.len()) as u64;
-            let limit = MAX_MEASURED as u64;
-            return Err(DagError::TooLarge {
-                what: "shards of a directory that is measured",
-                count,
-                limit,
-            });
-        }
+        DagError::check_limit(
+            "shards read to measure a directory",
+            self.seen + self.waiting.len(),
+            MAX_MEASURED,
+        )?;
+
         let mut skip = counted;
         for slot in shard.slots {
             match slot {
@@ -527,240 +557,4 @@ impl Measure {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::{BTreeMap, HashMap};
-
-    use proptest::prelude::*;
-
-    use super::*;
-    use crate::base::{Block, Codec};
-
-    type Store = HashMap<Cid, Bytes>;
-
-    fn cid(number: u64, raw: bool) -> Cid {
-        let data = number.to_le_bytes().to_vec();
-        if raw {
-            *Block::new(Codec::Raw, Hash::Sha2_256, data).unwrap().cid()
-        } else {
-            *Block::new_v0(data).unwrap().cid()
-        }
-    }
-
-    /// A new directory with these entries.
-    fn built(
-        params: &ImportParams,
-        entries: &BTreeMap<Vec<u8>, (Cid, u64)>,
-        store: &mut Store,
-    ) -> Cid {
-        let bytes = entries.iter().fold(
-            params.directory_bytes(&Attributes::default()),
-            |sum, (name, (cid, tsize))| sum + params.entry_bytes(name, cid, *tsize),
-        );
-        let mut put = |block: LinkedBlock| {
-            store.insert(*block.block.cid(), block.block.data().clone());
-            Ok(())
-        };
-        if params.must_shard(bytes, entries.len()) {
-            let mut builder = HamtBuilder::new();
-            entries
-                .iter()
-                .for_each(|(name, (cid, tsize))| builder.add(name.clone(), *cid, *tsize).unwrap());
-            return builder.build(params, &mut put).unwrap().0;
-        }
-        let mut builder = DirBuilder::new();
-        entries
-            .iter()
-            .for_each(|(name, (cid, tsize))| builder.add(name.clone(), *cid, *tsize).unwrap());
-        let (block, _) = builder.build(params).unwrap();
-        put(block.clone()).unwrap();
-        *block.block.cid()
-    }
-
-    /// Runs an edit; returns its result and the number of blocks read.
-    fn run(mut edit: Edit, store: &mut Store) -> Result<(Edited, usize), DagError> {
-        let mut read = 0;
-        loop {
-            let needs = edit.needs();
-            if needs.is_empty() {
-                break;
-            }
-            for cid in needs {
-                read += 1;
-                edit.feed(&cid, &store[&cid].clone())?;
-            }
-        }
-        let edited = edit.finish().unwrap();
-        for block in &edited.blocks {
-            store.insert(*block.block.cid(), block.block.data().clone());
-            assert_eq!(
-                block.links,
-                crate::dag::links(block.block.cid(), block.block.data()).unwrap()
-            );
-        }
-        Ok((edited, read))
-    }
-
-    fn params() -> impl Strategy<Value = ImportParams> {
-        let estimation = prop_oneof![
-            Just(SizeEstimation::Links),
-            Just(SizeEstimation::Block),
-            Just(SizeEstimation::Disabled)
-        ];
-        (
-            estimation,
-            0u8..2,
-            prop::sample::select(vec![8usize, 16, 256, 1024]),
-            60u64..2500,
-            0usize..30,
-        )
-            .prop_map(
-                |(
-                    size_estimation,
-                    cid_version,
-                    hamt_fanout,
-                    hamt_threshold_bytes,
-                    max_directory_links,
-                )| ImportParams {
-                    size_estimation,
-                    cid_version,
-                    hamt_fanout,
-                    hamt_threshold_bytes,
-                    max_directory_links,
-                    ..ImportParams::default()
-                },
-            )
-    }
-
-    proptest! {
-        /// After any order of changes the CID is that of a new directory with the same entries.
-        #[test]
-        #[ignore = "slow; .ci/run slow runs it"]
-        fn any_order_of_changes_gives_the_same_directory(
-            params in params(),
-            changes in proptest::collection::vec((0u16..120, any::<bool>(), any::<bool>(), any::<bool>()), 1..150),
-        ) {
-            let (mut store, mut model) = (Store::new(), BTreeMap::new());
-            let mut root = built(&params, &model, &mut store);
-            let mut at_least = 0;
-            for (number, (key, put, raw, long)) in changes.into_iter().enumerate() {
-                let name = if long { format!("{key}-{}", "n".repeat(40)) } else { key.to_string() }.into_bytes();
-                let value = (cid(number as u64, raw), number as u64 * 1000);
-                let edit = if put {
-                    Edit::put(params.clone(), root, &name, value.0, value.1).unwrap()
-                } else {
-                    Edit::remove(params.clone(), root, &name).unwrap()
-                };
-                let old = if put { model.insert(name.clone(), value) } else { model.remove(&name) };
-                match run(edit.knowing(at_least), &mut store) {
-                    Ok((edited, _)) => {
-                        prop_assert_eq!(edited.old.map(|e| (e.cid, e.tsize)), old);
-                        prop_assert_eq!(edited.blocks.last().map(|b| *b.block.cid()), Some(edited.cid));
-                        root = edited.cid;
-                        at_least = edited.at_least.unwrap_or(0);
-                    }
-                    Err(DagError::NoEntry { .. }) => prop_assert!(!put && old.is_none()),
-                    Err(error) => panic!("{error}"),
-                }
-                prop_assert_eq!(root, built(&params, &model, &mut Store::new()), "after change {}", number);
-            }
-        }
-
-        #[test]
-        fn damaged_directories_never_panic(at: prop::sample::Index, to: u8, name in 0u16..300, put: bool) {
-            let params = ImportParams { hamt_threshold_bytes: 500, ..ImportParams::default() };
-            let (mut store, mut model) = (Store::new(), BTreeMap::new());
-            for n in 0..300u64 {
-                model.insert(n.to_string().into_bytes(), (cid(n, true), n));
-            }
-            let root = built(&params, &model, &mut store);
-            let mut damaged = store[&root].to_vec();
-            let at = at.index(damaged.len());
-            damaged[at] = to;
-            store.insert(root, damaged.into());
-            let name = name.to_string().into_bytes();
-            let mut edit = if put { Edit::put(params, root, &name, cid(1, true), 1) } else { Edit::remove(params, root, &name) }.unwrap();
-            'run: loop {
-                let needs = edit.needs();
-                if needs.is_empty() { break }
-                for cid in needs {
-                    let Some(bytes) = store.get(&cid) else { break 'run };
-                    if edit.feed(&cid, bytes).is_err() { break 'run }
-                }
-            }
-        }
-    }
-
-    #[test]
-    #[ignore = "slow; .ci/run slow runs it"]
-    fn a_change_of_a_large_directory_reads_only_its_way() {
-        let params = ImportParams::default();
-        let mut store = Store::new();
-        let mut model = BTreeMap::new();
-        for n in 0..50_000u64 {
-            model.insert(format!("file-{n}").into_bytes(), (cid(n, true), n));
-        }
-        let mut root = built(&params, &model, &mut store);
-        let edit = Edit::put(params.clone(), root, b"new", cid(1, true), 1).unwrap();
-        let (edited, read) = run(edit, &mut store).unwrap();
-        assert!(read <= 5 && edited.blocks.len() <= 5, "{read} blocks read");
-        // The first removal measures, those that follow need not.
-        let mut at_least = 0;
-        for n in 0..1000 {
-            let edit = Edit::remove(params.clone(), root, format!("file-{n}").as_bytes())
-                .unwrap()
-                .knowing(at_least);
-            let (edited, read) = run(edit, &mut store).unwrap();
-            (root, at_least) = (edited.cid, edited.at_least.unwrap());
-            model.remove(format!("file-{n}").as_bytes());
-            assert!(
-                if n == 0 { read < 150 } else { read <= 5 },
-                "removal {n} read {read} blocks"
-            );
-        }
-        assert_eq!(root, built(&params, &model, &mut store));
-    }
-
-    #[test]
-    fn a_directory_keeps_its_attributes_when_it_is_sharded_and_flattened() {
-        let params = ImportParams {
-            hamt_threshold_bytes: 100,
-            cid_version: 1,
-            ..ImportParams::default()
-        };
-        let attributes = Attributes {
-            mode: Some(0o750),
-            mtime: Some((1_700_000_000, 5)),
-        };
-        let (empty, _) = DirBuilder::new()
-            .with_attributes(attributes)
-            .build(&params)
-            .unwrap();
-        let first = *empty.block.cid();
-        let mut store = Store::from([(first, empty.block.data().clone())]);
-        let mut root = first;
-        for n in 0..10u64 {
-            let name = n.to_string();
-            root = run(
-                Edit::put(params.clone(), root, name.as_bytes(), cid(n, true), n).unwrap(),
-                &mut store,
-            )
-            .unwrap()
-            .0
-            .cid;
-        }
-        assert_eq!(
-            Shard::decode(&root, &store[&root]).unwrap().attributes,
-            attributes
-        );
-        for n in 0..10u64 {
-            root = run(
-                Edit::remove(params.clone(), root, n.to_string().as_bytes()).unwrap(),
-                &mut store,
-            )
-            .unwrap()
-            .0
-            .cid;
-        }
-        assert_eq!(root, first);
-    }
-}
+mod tests;

@@ -1,5 +1,6 @@
 //! Sans-IO: errors of reading and building DAGs.
 
+use super::dir::printable;
 use crate::base::{BlockError, Cid, CidError, HasKind, Kind};
 
 /// Why a node, a tree of nodes, a path or parameters are invalid.
@@ -15,11 +16,15 @@ pub enum DagError {
         reason: String,
     },
     /// The codec is not supported.
-    #[error("codec 0x{code:x}{} is not read or written here; use dag-cbor, dag-json, dag-jose, dag-pb, cbor, json or raw", name.map_or(String::new(), |name| format!(" ({name})")))]
+    #[error(
+        "codec 0x{code:x}{} is not supported; use dag-cbor, dag-json, dag-jose, dag-pb, cbor, \
+     json or raw",
+        name.map_or(String::new(), |name| format!(" ({name})"))
+    )]
     UnknownCodec {
-        /// Its multicodec number.
+        /// The multicodec code.
         code: u64,
-        /// Its name.
+        /// The codec's name, if it is known.
         name: Option<&'static str>,
     },
     /// A limit is exceeded.
@@ -27,7 +32,7 @@ pub enum DagError {
     TooLarge {
         /// The limited quantity.
         what: &'static str,
-        /// Its value.
+        /// The quantity's actual value.
         count: u64,
         /// The limit.
         limit: u64,
@@ -46,7 +51,8 @@ pub enum DagError {
     },
     /// The directory does not fit into one node; [`super::hamt`] builds a sharded one.
     #[error(
-        "the directory is too large for one node ({bytes} bytes of names and links, at most {limit}); shard it"
+        "the directory is too large for one node ({bytes} bytes of names and links, at most \
+         {limit}); shard it"
     )]
     WouldShard {
         /// Bytes of names and CIDs.
@@ -61,11 +67,11 @@ pub enum DagError {
         cid: Box<Cid>,
     },
     /// A file was needed.
-    #[error("{cid} is a {found}, not a file; get it whole, or name a file in it: CID/NAME")]
+    #[error("{cid} is a {found}, not a file; download it with `get`, or name a file: CID/NAME")]
     NotAFile {
         /// The node.
         cid: Box<Cid>,
-        /// Its actual type.
+        /// The node's actual type.
         found: &'static str,
     },
     /// A directory was needed.
@@ -73,7 +79,7 @@ pub enum DagError {
     NotADirectory {
         /// The node.
         cid: Box<Cid>,
-        /// Its actual type.
+        /// The node's actual type.
         found: &'static str,
     },
     /// The codec holds no files.
@@ -81,7 +87,7 @@ pub enum DagError {
     NotUnixFs {
         /// The node.
         cid: Box<Cid>,
-        /// Its multicodec number.
+        /// The node's multicodec code.
         codec: u64,
     },
     /// A directory has no such entry.
@@ -93,31 +99,31 @@ pub enum DagError {
         name: String,
     },
     /// An invalid name of a directory entry.
-    #[error("'{name}' cannot be the name of a directory's entry: {reason}")]
+    #[error("invalid directory entry name '{name}': {reason}")]
     BadName {
         /// The name, made printable.
         name: String,
-        /// Why not.
+        /// Why the name is invalid.
         reason: &'static str,
     },
     /// Not a content path.
-    #[error("'{path}' is not a content path: {reason}; write CID, CID/NAME or /ipfs/CID/NAME")]
+    #[error("'{path}' is not a content path: {reason}; expected CID, CID/NAME or /ipfs/CID/NAME")]
     BadPath {
         /// The input, shortened.
         path: String,
         /// The reason.
         reason: String,
     },
-    /// Settings of an import or a conversion that cannot be used, or not together.
+    /// The options of an import or a conversion are invalid, or conflict.
     #[error("{reason}")]
     BadParams {
         /// The reason.
         reason: String,
     },
-    /// The block cannot be made.
+    /// The block cannot be created.
     #[error(transparent)]
     Block(#[from] BlockError),
-    /// A CID in it is not admitted.
+    /// A CID is invalid, or its hash function is not supported.
     #[error(transparent)]
     Cid(#[from] CidError),
 }
@@ -127,6 +133,34 @@ impl DagError {
         DagError::Malformed {
             codec,
             reason: reason.into(),
+        }
+    }
+
+    /// Fails with [`DagError::TooLarge`] if `count` exceeds `limit`.
+    #[inline]
+    pub(super) fn check_limit(what: &'static str, count: usize, limit: usize) -> Result<(), Self> {
+        if count > limit {
+            return Err(DagError::TooLarge {
+                what,
+                count: count as u64,
+                limit: limit as u64,
+            });
+        }
+        Ok(())
+    }
+
+    pub(super) fn duplicate_name(name: &[u8]) -> Self {
+        DagError::BadName {
+            name: printable(name),
+            reason: "two entries have this name",
+        }
+    }
+
+    /// The error for a name that shares its slot with another name at every level of a HAMT.
+    pub(super) fn hash_collision(name: &[u8]) -> Self {
+        DagError::BadName {
+            name: printable(name),
+            reason: "its hash collides with that of another name",
         }
     }
 }

@@ -16,9 +16,9 @@ use crate::base::{Cid, LinkedBlock};
 /// The root of a file or of a part of one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileRoot {
-    /// Its CID.
+    /// The CID of the root node.
     pub cid: Cid,
-    /// Bytes of all its blocks, duplicates included.
+    /// Total size of the DAG's blocks in bytes, duplicates included.
     pub tsize: u64,
     /// Bytes of the file.
     pub size: u64,
@@ -26,7 +26,7 @@ pub struct FileRoot {
 
 /// Builds the leaf of a chunk.
 pub fn leaf(params: &ImportParams, chunk: Bytes) -> Result<(LinkedBlock, FileRoot), DagError> {
-    leaf_with(params, chunk, NONE)
+    leaf_with(params, chunk, NO_ATTRIBUTES)
 }
 
 /// Builds the leaf of a chunk that is the whole file, with the file's attributes. Raw leaves have
@@ -42,6 +42,7 @@ pub fn leaf_with(
     } else {
         params.pb_block(wrap_leaf(params, &chunk, attributes))?
     };
+
     let root = FileRoot {
         cid: *block.cid(),
         tsize: block.data().len() as u64,
@@ -58,33 +59,40 @@ pub fn leaf_with(
 
 /// Encodes a DAG-PB node and its UnixFS message together, so that the data is copied only once.
 fn wrap_leaf(params: &ImportParams, chunk: &[u8], attributes: &Attributes) -> Vec<u8> {
-    use super::wire;
+    use super::{pb, unixfs, wire};
+
+    /// The encoded length of the UnixFS field `Type`.
+    const TYPE_BYTES: usize = 2;
+
     let kind = match params.layout {
         Layout::Balanced => DataType::File,
         Layout::Trickle => DataType::Raw,
     };
+
     // Attributes are the last fields, so they are appended to the message without them.
-    let tail = match attributes.is_empty() {
-        true => Vec::new(),
-        false => UnixFs::with_attributes(kind, attributes)
+    let tail = if attributes.is_empty() {
+        Vec::new()
+    } else {
+        UnixFs::with_attributes(kind, attributes)
             .encode()
-            .split_off(2),
+            .split_off(TYPE_BYTES)
     };
+
     let len = chunk.len() as u64;
     let data_field = if chunk.is_empty() {
         0
     } else {
         1 + wire::varint_len(len) + chunk.len()
     };
-    let message = 2 + data_field + 1 + wire::varint_len(len) + tail.len();
-    let mut out = Vec::with_capacity(message + 8);
-    wire::put_varint(&mut out, 1 << 3 | 2);
-    wire::put_varint(&mut out, message as u64);
-    wire::put_number(&mut out, 1, kind as u64);
+    let message_len = TYPE_BYTES + data_field + 1 + wire::varint_len(len) + tail.len();
+
+    let mut out = Vec::with_capacity(message_len + 8);
+    wire::put_bytes_head(&mut out, pb::field::DATA, message_len);
+    wire::put_number(&mut out, unixfs::field::TYPE, kind as u64);
     if !chunk.is_empty() {
-        wire::put_bytes(&mut out, 2, chunk);
+        wire::put_bytes(&mut out, unixfs::field::DATA, chunk);
     }
-    wire::put_number(&mut out, 3, len);
+    wire::put_number(&mut out, unixfs::field::FILESIZE, len);
     out.extend_from_slice(&tail);
     out
 }
@@ -150,20 +158,24 @@ fn insert(
         if level == levels.len() {
             levels.push(Vec::new());
         }
-        let full = levels[level].len() == params.max_file_links;
-        let node = if full {
-            Some(join(params, std::mem::take(&mut levels[level]), NONE, out)?)
-        } else {
-            None
-        };
-        levels[level].push(item);
-        match node {
-            Some(node) => (item, level) = (node, level + 1),
-            None => return Ok(()),
+        if levels[level].len() != params.max_file_links {
+            levels[level].push(item);
+            return Ok(());
         }
+
+        let parent = join(
+            params,
+            std::mem::take(&mut levels[level]),
+            NO_ATTRIBUTES,
+            out,
+        )?;
+        levels[level].push(item);
+        item = parent;
+        level += 1;
     }
 }
 
+/// Joins the remaining nodes of a balanced tree, level by level, and returns its root.
 fn finish(
     params: &ImportParams,
     mut levels: Vec<Vec<FileRoot>>,
@@ -172,32 +184,34 @@ fn finish(
 ) -> Result<FileRoot, DagError> {
     let mut level = 0;
     loop {
-        let top = level + 1 == levels.len();
-        match (top, levels[level].as_slice()) {
+        let is_top = level + 1 == levels.len();
+        match (is_top, levels[level].as_slice()) {
             (true, []) => {
                 return Err(DagError::BadParams {
-                    reason: "a file has at least one leaf".into(),
+                    reason: "a file must have at least one leaf".into(),
                 });
             }
             (true, [root]) => return Ok(*root),
             _ => {}
         }
+
         let node = join(
             params,
             std::mem::take(&mut levels[level]),
-            if top { attributes } else { NONE },
+            if is_top { attributes } else { NO_ATTRIBUTES },
             out,
         )?;
-        if top {
+        if is_top {
             return Ok(node);
         }
+
         level += 1;
         insert(params, &mut levels, level, node, out)?;
     }
 }
 
 /// The attributes of nodes other than the root.
-pub(super) const NONE: &Attributes = &Attributes {
+pub(super) const NO_ATTRIBUTES: &Attributes = &Attributes {
     mode: None,
     mtime: None,
 };
@@ -213,8 +227,9 @@ pub(super) fn join(
     message.blocksizes = children.iter().map(|child| child.size).collect();
     let size = message.blocksizes.iter().sum();
     message.filesize = Some(size);
+
     let links: Vec<Cid> = children.iter().map(|child| child.cid).collect();
-    let below: u64 = children.iter().map(|child| child.tsize).sum();
+    let children_tsize: u64 = children.iter().map(|child| child.tsize).sum();
     let pb_links = children
         .into_iter()
         .map(|c| PbLink {
@@ -228,9 +243,10 @@ pub(super) fn join(
         data: Some(message.encode().into()),
     };
     let block = params.pb_block(node.encode())?;
+
     let root = FileRoot {
         cid: *block.cid(),
-        tsize: block.data().len() as u64 + below,
+        tsize: block.data().len() as u64 + children_tsize,
         size,
     };
     out.push(LinkedBlock { block, links });
@@ -241,7 +257,7 @@ pub(super) fn join(
 #[derive(Debug)]
 pub struct FileBuilder {
     tree: TreeBuilder,
-    any: bool,
+    has_chunks: bool,
 }
 
 impl FileBuilder {
@@ -249,14 +265,14 @@ impl FileBuilder {
     pub fn new(params: ImportParams) -> Result<Self, DagError> {
         Ok(FileBuilder {
             tree: TreeBuilder::new(params)?,
-            any: false,
+            has_chunks: false,
         })
     }
 
     /// Adds the next chunk of a [`super::chunk::Chunker`]; returns the leaf and the inner nodes
     /// that are complete.
     pub fn push(&mut self, chunk: Bytes) -> Result<Vec<LinkedBlock>, DagError> {
-        self.any = true;
+        self.has_chunks = true;
         let (block, root) = leaf(&self.tree.params, chunk)?;
         let mut out = vec![block];
         out.extend(self.tree.push(root)?);
@@ -266,13 +282,14 @@ impl FileBuilder {
     /// The remaining nodes and the root. A balanced file without chunks is one empty leaf.
     pub fn finish(mut self) -> Result<(Vec<LinkedBlock>, FileRoot), DagError> {
         // A trickle tree's root is never a leaf.
-        let leafless = self.any || self.tree.params.layout == Layout::Trickle;
-        let mut out = if leafless {
-            Vec::new()
-        } else {
+        let needs_empty_leaf = !self.has_chunks && self.tree.params.layout != Layout::Trickle;
+        let mut out = if needs_empty_leaf {
             self.push(Bytes::new())?
+        } else {
+            Vec::new()
         };
-        let (rest, root) = self.tree.finish(NONE)?;
+
+        let (rest, root) = self.tree.finish(NO_ATTRIBUTES)?;
         out.extend(rest);
         Ok((out, root))
     }

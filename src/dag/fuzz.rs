@@ -27,6 +27,7 @@ pub fn car(data: &[u8]) {
         }
         reader.finish().map(|()| items)
     };
+
     let whole = read(data, data.len().max(1));
     for piece in [1, 13] {
         let parts = read(data, piece);
@@ -36,6 +37,7 @@ pub fn car(data: &[u8]) {
             "in pieces of {piece}"
         );
     }
+
     let Ok(items) = whole else { return };
     let mut again = Vec::new();
     for item in &items {
@@ -62,6 +64,7 @@ pub fn dag_pb(data: &[u8]) {
     let cids = pb::link_cids(data);
     let value = codec::decode(Codec::DagPb, data);
     assert_eq!((node.is_ok(), node.is_ok()), (cids.is_ok(), value.is_ok()));
+
     let (Ok(node), Ok(cids), Ok(value)) = (node, cids, value) else {
         return;
     };
@@ -73,6 +76,7 @@ pub fn dag_pb(data: &[u8]) {
         PbNode::decode(&node.encode()).expect("what was written is read"),
         node
     );
+
     let canonical = codec::encode(Codec::DagPb, &value).expect("what was read can be written");
     let again = codec::decode(Codec::DagPb, &canonical).expect("what was written is read");
     assert_eq!(
@@ -106,6 +110,7 @@ pub fn hamt(data: &[u8]) {
     let Ok(shard) = Shard::decode(block.cid(), &bytes) else {
         return;
     };
+
     assert!(shard.slots.len() <= shard.fanout());
     let (again, _) = shard
         .encode(&ImportParams::v1_2025())
@@ -114,6 +119,7 @@ pub fn hamt(data: &[u8]) {
         Shard::decode(again.block.cid(), again.block.data()).expect("what was written is read"),
         shard
     );
+
     if shard.check_places(block.cid(), &[]).is_err() {
         return;
     }
@@ -130,6 +136,7 @@ fn shard(input: &mut Input<'_>) -> Bytes {
     message.fanout = Some(1 << (input.byte() % 12));
     message.hash_type = Some(u64::from(input.byte()));
     message.data = Some(Bytes::copy_from_slice(input.counted()));
+
     let digits = slot_digits(message.fanout.unwrap_or(1).max(2) as usize);
     let mut links = Vec::new();
     while !input.is_empty() && links.len() < 64 {
@@ -142,6 +149,7 @@ fn shard(input: &mut Input<'_>) -> Bytes {
             tsize: 1,
         });
     }
+
     PbNode {
         links,
         data: Some(message.encode().into()),
@@ -159,13 +167,13 @@ fn leaf(data: &[u8]) -> Cid {
 /// A file of a few blocks with links and sizes from the input, possibly wrong: the reader
 /// terminates, and returns the expected bytes if the sizes are right.
 pub fn file(data: &[u8]) {
-    const MOST_BYTES: usize = 64 * 1024;
+    const MAX_FILE_BYTES: usize = 64 * 1024;
+
     let mut input = Input(data);
-    let (from, to, window) = (
-        u64::from(input.short()),
-        u64::from(input.short()),
-        u64::from(input.short()),
-    );
+    let from = u64::from(input.short());
+    let to = u64::from(input.short());
+    let window = u64::from(input.short());
+
     let mut blocks: Vec<(Cid, Bytes)> = Vec::new();
     // The content of each block as a file, if its sizes are right and it is not too long.
     let mut files: Vec<Option<Vec<u8>>> = Vec::new();
@@ -182,6 +190,7 @@ pub fn file(data: &[u8]) {
             });
             let mut honest = Some(own.to_vec());
             message.data = (!own.is_empty()).then(|| Bytes::copy_from_slice(own));
+
             let mut size = own.len() as u64;
             let mut links = Vec::new();
             for _ in 0..input.byte() % 32 {
@@ -190,26 +199,27 @@ pub fn file(data: &[u8]) {
                 };
                 let cid = blocks[at].0;
                 let lie = kind & 8 != 0;
-                let said = match &files[at] {
+                let declared = match &files[at] {
                     Some(file) if !lie => file.len() as u64,
                     _ => u64::from(input.short()) << (input.byte() % 48),
                 };
                 honest = honest
                     .zip(files[at].as_ref())
-                    .filter(|(_, child)| child.len() as u64 == said)
+                    .filter(|(_, child)| child.len() as u64 == declared)
                     .map(|(mut bytes, child)| {
                         bytes.extend_from_slice(child);
                         bytes
                     });
-                honest = honest.filter(|bytes| bytes.len() <= MOST_BYTES);
-                size = size.saturating_add(said);
-                message.blocksizes.push(said);
+                honest = honest.filter(|bytes| bytes.len() <= MAX_FILE_BYTES);
+                size = size.saturating_add(declared);
+                message.blocksizes.push(declared);
                 links.push(PbLink {
                     cid,
                     name: Vec::new(),
-                    tsize: said,
+                    tsize: declared,
                 });
             }
+
             message.filesize = Some(size);
             let node = PbNode {
                 links,
@@ -217,18 +227,21 @@ pub fn file(data: &[u8]) {
             };
             (Codec::DagPb, node.encode().into(), honest)
         };
+
         let Ok(block) = Block::new(codec, Hash::Sha2_256, bytes) else {
             return;
         };
         blocks.push((*block.cid(), block.data().clone()));
         files.push(honest);
     }
+
     let (Some((root, _)), Some(file)) = (blocks.last(), files.last()) else {
         return;
     };
     let stored: HashMap<Cid, Bytes> = blocks.iter().cloned().collect();
     let mut reader = FileReader::with_range(*root, from..if to == 0 { u64::MAX } else { to });
     reader.set_window(window);
+
     let mut out = Vec::new();
     let read = loop {
         while let Some(bytes) = reader.next_bytes() {
@@ -237,7 +250,7 @@ pub fn file(data: &[u8]) {
         if reader.is_done() {
             break Ok(());
         }
-        if out.len() > MOST_BYTES {
+        if out.len() > MAX_FILE_BYTES {
             return;
         }
         let needs = reader.needs();
@@ -249,6 +262,7 @@ pub fn file(data: &[u8]) {
             break Err(error);
         }
     };
+
     let Some(file) = file else { return };
     read.expect("an honest file is read");
     let end = if to == 0 {
@@ -281,9 +295,10 @@ fn value(codec: Codec, data: &[u8]) {
     let Ok(value) = codec::decode(codec, data) else {
         return;
     };
+
     for by in [Codec::DagCbor, Codec::DagJson, Codec::Cbor, Codec::Json] {
         let text = matches!(by, Codec::DagJson | Codec::Json);
-        if text && wide(&value) {
+        if text && has_huge_float(&value) {
             continue;
         }
         let bytes = match codec::encode(by, &value) {
@@ -291,9 +306,10 @@ fn value(codec: Codec, data: &[u8]) {
             Err(error) if by == codec => panic!("what was read cannot be written: {error}"),
             _ => continue,
         };
+
         let again = codec::decode(by, &bytes).expect("what was written is read");
         assert!(
-            same(&plain(again.clone()), &plain(value.clone()), text),
+            same(&sorted(again.clone()), &sorted(value.clone()), text),
             "by {by:?}: {again:?} for {value:?}"
         );
         if !text {
@@ -302,25 +318,25 @@ fn value(codec: Codec, data: &[u8]) {
     }
 }
 
-/// Whether it contains a float that JSON formats as an integer of more than 64 bits, which cannot
-/// be decoded, as in Kubo.
-fn wide(value: &Ipld) -> bool {
+/// Whether `value` contains a float that JSON formats as an integer of more than 64 bits, which
+/// cannot be decoded, as in Kubo.
+fn has_huge_float(value: &Ipld) -> bool {
     match value {
         Ipld::Float(n) => n.fract() == 0.0 && n.abs() >= 18_446_744_073_709_551_616.0,
-        Ipld::List(items) => items.iter().any(wide),
-        Ipld::Map(entries) => entries.iter().any(|(_, item)| wide(item)),
+        Ipld::List(items) => items.iter().any(has_huge_float),
+        Ipld::Map(entries) => entries.iter().any(|(_, item)| has_huge_float(item)),
         _ => false,
     }
 }
 
 /// The value with sorted maps.
-fn plain(value: Ipld) -> Ipld {
+fn sorted(value: Ipld) -> Ipld {
     match value {
-        Ipld::List(items) => Ipld::List(items.into_iter().map(plain).collect()),
+        Ipld::List(items) => Ipld::List(items.into_iter().map(sorted).collect()),
         Ipld::Map(entries) => {
             let mut entries: Vec<_> = entries
                 .into_iter()
-                .map(|(key, item)| (key, plain(item)))
+                .map(|(key, item)| (key, sorted(item)))
                 .collect();
             entries.sort_by(|a, b| a.0.cmp(&b.0));
             Ipld::Map(entries)
@@ -360,6 +376,7 @@ pub fn dag_cbor(data: &[u8]) {
             .len(),
         data.len()
     );
+
     let mut expected = Vec::new();
     codec::collect(&value, &mut expected);
     assert_eq!(links.expect("a value's links are found"), expected);
@@ -386,6 +403,7 @@ pub fn cid(data: &[u8]) {
         assert_eq!(cid.to_bytes(), data, "one form");
         assert_eq!(cid::parse(&cid.to_string()), Ok(cid));
     }
+
     let text = String::from_utf8_lossy(data);
     let (text, format) = text
         .split_once('\n')
@@ -393,6 +411,7 @@ pub fn cid(data: &[u8]) {
     if let Ok(cid) = cid::parse(text) {
         assert_eq!(cid::parse(&cid.to_string()), Ok(cid));
     }
+
     let Ok(cid) = cids::parse(text) else { return };
     let parts = cids::inspect(text).expect("a valid CID can be inspected");
     assert_eq!(
@@ -405,6 +424,7 @@ pub fn cid(data: &[u8]) {
             .hash(),
         cid.hash()
     );
+
     // Format strings may be invalid; their output is not checked.
     let _ = Rewrite::default().apply(text, format);
 }

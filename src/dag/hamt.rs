@@ -88,6 +88,7 @@ impl HamtBuilder {
         out: &mut dyn FnMut(LinkedBlock) -> Result<(), DagError>,
     ) -> Result<(Cid, u64), DagError> {
         params.validate()?;
+
         self.entries
             .sort_by(|a, b| (a.hash, &a.entry.name).cmp(&(b.hash, &b.entry.name)));
         if let Some(pair) = self
@@ -95,11 +96,9 @@ impl HamtBuilder {
             .windows(2)
             .find(|pair| pair[0].entry.name == pair[1].entry.name)
         {
-            return Err(DagError::BadName {
-                name: printable(&pair[0].entry.name),
-                reason: "two entries have it",
-            });
+            return Err(DagError::duplicate_name(&pair[0].entry.name));
         }
+
         shard(params, &self.entries, 0, &self.attributes, out)
     }
 }
@@ -117,29 +116,23 @@ fn shard(
     for group in
         entries.chunk_by(|a, b| slot_at(a.hash, fanout, level) == slot_at(b.hash, fanout, level))
     {
-        let Some(slot) = group
-            .first()
-            .and_then(|placed| slot_at(placed.hash, fanout, level))
-        else {
-            let name = group
-                .first()
-                .map(|placed| printable(&placed.entry.name))
-                .unwrap_or_default();
-            return Err(DagError::BadName {
-                name,
-                reason: "its hash is the same as another name's",
-            });
-        };
+        // `chunk_by` yields no empty groups.
+        let first = &group[0];
+        let slot = slot_at(first.hash, fanout, level)
+            .ok_or_else(|| DagError::hash_collision(&first.entry.name))?;
+
         let content = match group {
             [HashedEntry { entry, .. }] => Slot::Entry(entry.clone()),
-            more => {
-                let (cid, tsize) = shard(params, more, level + 1, &Attributes::default(), out)?;
+            colliding => {
+                let (cid, tsize) =
+                    shard(params, colliding, level + 1, &Attributes::default(), out)?;
                 Slot::Shard { slot, cid, tsize }
             }
         };
         out_shard.numbers.push(slot);
         out_shard.slots.push(content);
     }
+
     let (block, tsize) = out_shard.encode(params)?;
     let cid = *block.block.cid();
     out(block)?;
@@ -153,15 +146,15 @@ pub(super) fn shard_of(
     level: usize,
     out: &mut dyn FnMut(LinkedBlock) -> Result<(), DagError>,
 ) -> Result<(Cid, u64), DagError> {
-    let mut placed: Vec<HashedEntry> = entries
+    let mut hashed: Vec<HashedEntry> = entries
         .into_iter()
         .map(|entry| HashedEntry {
             hash: hash_name(&entry.name),
             entry,
         })
         .collect();
-    placed.sort_by_key(|placed| placed.hash);
-    shard(params, &placed, level, &Attributes::default(), out)
+    hashed.sort_by_key(|hashed| hashed.hash);
+    shard(params, &hashed, level, &Attributes::default(), out)
 }
 
 /// The content of a slot.
@@ -183,7 +176,7 @@ pub enum Slot {
 /// One shard of a sharded directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Shard {
-    /// Its used slots, in order.
+    /// The occupied slots, in order.
     pub slots: Vec<Slot>,
     /// The directory's attributes, in the root shard.
     pub attributes: Attributes,
@@ -202,7 +195,7 @@ impl Shard {
         }
     }
 
-    /// Its number of slots, empty ones included.
+    /// The shard's number of slots, empty ones included.
     pub fn fanout(&self) -> usize {
         self.fanout
     }
@@ -235,34 +228,42 @@ impl Shard {
     /// shard. So no name can occur twice in a directory, and no shard with entries at two
     /// positions.
     pub fn check_places(&self, cid: &Cid, path: &[usize]) -> Result<(), DagError> {
-        let bad = |why| Err(DagError::malformed("unixfs shard", format!("{cid}: {why}")));
+        let malformed = |reason| {
+            Err(DagError::malformed(
+                "unixfs shard",
+                format!("{cid}: {reason}"),
+            ))
+        };
         if self.slots.is_empty() && !path.is_empty() {
-            return bad("a child shard is empty");
+            return malformed("a child shard is empty");
         }
+
         for (slot, number) in self.slots.iter().zip(&self.numbers) {
             let Slot::Entry(entry) = slot else { continue };
             let hash = hash_name(&entry.name);
-            let mut places = path.iter().chain([number]).enumerate();
-            if places.any(|(level, slot)| slot_at(hash, self.fanout, level) != Some(*slot)) {
-                return bad("a name is not in the slot of its hash");
+            let mut slots_by_level = path.iter().chain([number]).enumerate();
+            if slots_by_level.any(|(level, slot)| slot_at(hash, self.fanout, level) != Some(*slot))
+            {
+                return malformed("a name is not in the slot of its hash");
             }
         }
         Ok(())
     }
 
-    /// Its slots with their numbers.
+    /// The occupied slots with their numbers.
     pub fn numbered(self) -> impl Iterator<Item = (usize, Slot)> {
         self.numbers.into_iter().zip(self.slots)
     }
 
-    /// Its block and the size of the whole DAG. `params` give the CID version and hash function.
+    /// The shard's block and the size of the whole DAG. `params` give the CID version and hash
+    /// function.
     pub fn encode(&self, params: &ImportParams) -> Result<(LinkedBlock, u64), DagError> {
         let digits = slot_digits(self.fanout);
-        let mut field = vec![0u8; self.fanout / 8];
+        let mut bitfield = vec![0u8; self.fanout / 8];
         let mut links = Vec::with_capacity(self.slots.len());
         for (slot, number) in self.slots.iter().zip(&self.numbers) {
-            let at = field.len() - 1 - number / 8;
-            field[at] |= 1 << (number % 8);
+            let at = bitfield.len() - 1 - number / 8;
+            bitfield[at] |= 1 << (number % 8);
             let mut name = format!("{number:0digits$X}").into_bytes();
             let (cid, tsize) = match slot {
                 Slot::Entry(entry) => {
@@ -273,15 +274,17 @@ impl Shard {
             };
             links.push(PbLink { cid, name, tsize });
         }
+
         let mut message = UnixFs::with_attributes(DataType::HamtShard, &self.attributes);
         // Leading zero bytes are left out.
-        let first = field
+        let first = bitfield
             .iter()
             .position(|byte| *byte != 0)
-            .unwrap_or(field.len());
-        message.data = Some(Bytes::copy_from_slice(&field[first..]));
+            .unwrap_or(bitfield.len());
+        message.data = Some(Bytes::copy_from_slice(&bitfield[first..]));
         message.hash_type = Some(MURMUR3_X64_64);
         message.fanout = Some(self.fanout as u64);
+
         PbNode {
             links,
             data: Some(message.encode().into()),
@@ -293,11 +296,12 @@ impl Shard {
     /// names that could lead out of the directory.
     pub fn decode(cid: &Cid, bytes: &Bytes) -> Result<Self, DagError> {
         let node = PbNode::decode_shared(bytes)?;
-        let bad = |why: String| DagError::malformed("unixfs shard", format!("{cid}: {why}"));
+        let malformed =
+            |reason: String| DagError::malformed("unixfs shard", format!("{cid}: {reason}"));
         let data = node
             .data
             .as_ref()
-            .ok_or_else(|| bad("it has no unixfs data".into()))?;
+            .ok_or_else(|| malformed("missing unixfs data".into()))?;
         let message = UnixFs::decode(data)?;
         if message.kind != DataType::HamtShard {
             return Err(DagError::NotADirectory {
@@ -305,29 +309,32 @@ impl Shard {
                 found: message.kind.as_str(),
             });
         }
+
         let fanout = message.fanout.unwrap_or(0);
         if !(8..=MAX_FANOUT).contains(&fanout) || !fanout.is_power_of_two() {
-            return Err(bad(format!(
-                "a width of {fanout}; powers of two from 8 to {MAX_FANOUT} are read"
+            return Err(malformed(format!(
+                "invalid fanout {fanout}: expected a power of two from 8 to {MAX_FANOUT}"
             )));
         }
         if message.hash_type.is_some_and(|hash| hash != MURMUR3_X64_64) {
-            return Err(bad(format!(
-                "hash function 0x{:x}; only murmur3-x64-64 is known",
+            return Err(malformed(format!(
+                "unsupported hash function 0x{:x}: expected murmur3-x64-64",
                 message.hash_type.unwrap_or(0)
             )));
         }
+
         let fanout = fanout as usize;
         let attributes = message.attributes();
-        let field = message.data.unwrap_or_default();
-        let set: u32 = field.iter().map(|byte| byte.count_ones()).sum();
-        if field.len() > fanout.div_ceil(8) || set as usize != node.links.len() {
-            return Err(bad(format!(
-                "a bit field of {} bytes with {set} bits for {} links",
-                field.len(),
+        let bitfield = message.data.unwrap_or_default();
+        let set_bits: u32 = bitfield.iter().map(|byte| byte.count_ones()).sum();
+        if bitfield.len() > fanout.div_ceil(8) || set_bits as usize != node.links.len() {
+            return Err(malformed(format!(
+                "a bit field of {} bytes with {set_bits} bits for {} links",
+                bitfield.len(),
                 node.links.len()
             )));
         }
+
         let digits = slot_digits(fanout);
         let mut slots = Vec::with_capacity(node.links.len());
         let mut numbers: Vec<usize> = Vec::with_capacity(node.links.len());
@@ -335,27 +342,20 @@ impl Shard {
             let (number, name) = link
                 .name
                 .split_at_checked(digits)
-                .ok_or_else(|| bad("a link without a slot".into()))?;
-            let slot = std::str::from_utf8(number)
-                .ok()
-                .filter(|n| !n.bytes().any(|b| b.is_ascii_lowercase() || b == b'+'))
-                .and_then(|n| usize::from_str_radix(n, 16).ok())
+                .ok_or_else(|| malformed("a link without a slot".into()))?;
+            let slot = parse_slot(number)
                 .filter(|slot| *slot < fanout && numbers.last().is_none_or(|last| last < slot))
                 .ok_or_else(|| {
-                    bad(format!(
+                    malformed(format!(
                         "slot '{}' out of order or range",
                         printable(number)
                     ))
                 })?;
-            let byte = field
-                .len()
-                .checked_sub(1 + slot / 8)
-                .and_then(|at| field.get(at))
-                .copied()
-                .unwrap_or(0);
-            if byte >> (slot % 8) & 1 == 0 {
-                return Err(bad(format!("slot {slot} is not in the bit field")));
+
+            if !has_bit(&bitfield, slot) {
+                return Err(malformed(format!("slot {slot} is not in the bit field")));
             }
+
             numbers.push(slot);
             if name.is_empty() {
                 slots.push(Slot::Shard {
@@ -396,6 +396,20 @@ impl Shard {
     }
 }
 
+/// Parses the slot number that prefixes a link's name, in upper-case hex.
+fn parse_slot(digits: &[u8]) -> Option<usize> {
+    if digits.iter().any(|b| b.is_ascii_lowercase() || *b == b'+') {
+        return None;
+    }
+    usize::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()
+}
+
+/// Whether `slot` is set in a big-endian bit field, whose leading zero bytes may be omitted.
+fn has_bit(bitfield: &[u8], slot: usize) -> bool {
+    let byte = bitfield.iter().nth_back(slot / 8).copied().unwrap_or(0);
+    (byte >> (slot % 8)) & 1 == 1
+}
+
 /// Looks up a name in a directory's root node, or in a shard `level` levels below it: `Continue`
 /// with the next shard, or `Break` with the entry's CID.
 pub fn look(
@@ -408,15 +422,12 @@ pub fn look(
         match entries(cid, bytes) {
             Err(DagError::Sharded { .. }) => {}
             list => {
-                return Ok(Break(
-                    list?
-                        .into_iter()
-                        .find(|entry| entry.name == name)
-                        .map(|entry| entry.cid),
-                ));
+                let entry = list?.into_iter().find(|entry| entry.name == name);
+                return Ok(Break(entry.map(|entry| entry.cid)));
             }
         }
     }
+
     Ok(match Shard::decode(cid, bytes)?.find(name, level) {
         None => Break(None),
         Some(Slot::Entry(entry)) => Break(Some(entry.cid)),
@@ -471,6 +482,7 @@ mod tests {
         for name in names {
             builder.add(name.clone(), root.cid, root.tsize).unwrap();
         }
+
         let (cid, _) = builder
             .build(params, &mut |b| {
                 blocks.insert(*b.block.cid(), b.block.data().clone());
@@ -488,6 +500,7 @@ mod tests {
             cid.to_string(),
             "QmeMiJzmhpJAUgynAcxTQYek5PPKgdv3qEvFsdV3XpVnvP"
         );
+
         let v1 = names("hamt-unixfs-v1-2025", 4766, 11, 22);
         let (cid, _) = build(&ImportParams::v1_2025(), &v1);
         assert_eq!(
@@ -514,6 +527,7 @@ mod tests {
         };
         assert!(names.iter().all(|name| find(name).is_some()));
         assert!(find(b"absent").is_none());
+
         let mut listed = Vec::new();
         let mut todo = vec![root];
         while let Some(cid) = todo.pop() {
@@ -524,6 +538,7 @@ mod tests {
                 }
             }
         }
+
         let mut expected = names.clone();
         expected.sort();
         listed.sort();
@@ -548,6 +563,7 @@ mod tests {
             |node, _| node.links.swap(0, 1),
             |node, _| node.links[3].name.extend_from_slice(b"/../up"),
         ];
+
         for (i, change) in changes.iter().enumerate() {
             let mut node = node.clone();
             let mut fs = UnixFs::decode(node.data.as_ref().unwrap()).unwrap();

@@ -5,26 +5,38 @@
 //! `unixfs-v0-2015`), no input causes a panic, and memory for a file is bounded by a window. Start
 //! with [`mod@file`] to write and [`read`] to read.
 
+#[doc(hidden)]
 pub mod car;
+#[doc(hidden)]
 pub mod cbor;
+#[doc(hidden)]
 pub mod chunk;
 mod chunkers;
 pub mod cids;
+#[doc(hidden)]
 pub mod codec;
 mod compat;
 mod cost;
+#[doc(hidden)]
 pub mod dir;
+#[doc(hidden)]
 pub mod edit;
 mod error;
+#[doc(hidden)]
 pub mod file;
 #[cfg(any(fuzzing, test))]
 pub(crate) mod fuzz;
+#[doc(hidden)]
 pub mod hamt;
 mod params;
 pub(crate) mod parts;
+#[doc(hidden)]
 pub mod path;
+#[doc(hidden)]
 pub mod pb;
+#[doc(hidden)]
 pub mod read;
+#[doc(hidden)]
 pub mod shards;
 mod trickle;
 pub mod unixfs;
@@ -74,13 +86,13 @@ pub fn with_links(block: Block, links: Option<Vec<Cid>>) -> Result<LinkedBlock, 
 fn exact_cid(codec: &'static str, bytes: &[u8]) -> Result<Cid, DagError> {
     let mut rest = bytes;
     let cid = crate::base::cid::read(&mut rest)
-        .map_err(|e| DagError::malformed(codec, format!("a link's CID: {e}")))?;
+        .map_err(|e| DagError::malformed(codec, format!("invalid CID in a link: {e}")))?;
     if rest.is_empty() {
         Ok(cid)
     } else {
         Err(DagError::malformed(
             codec,
-            "trailing bytes behind a link's CID",
+            "trailing bytes after a link's CID",
         ))
     }
 }

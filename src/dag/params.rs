@@ -41,8 +41,8 @@ impl Chunking {
     /// Parses Kubo's notation: `size-N`, `rabin`, `rabin-AVG`, `rabin-MIN-AVG-MAX`, `buzhash`; an
     /// empty text or `default` is the default size.
     pub fn parse(text: &str) -> Result<Self, DagError> {
-        let bad = |reason: &str| DagError::BadParams {
-            reason: format!("chunker '{text}': {reason}"),
+        let invalid = |reason: &str| DagError::BadParams {
+            reason: format!("invalid chunker '{text}': {reason}"),
         };
         let number = |part: &str, label: &str| -> Result<usize, DagError> {
             let digits = part
@@ -51,8 +51,9 @@ impl Chunking {
                 .unwrap_or(part);
             digits
                 .parse()
-                .map_err(|_| bad(&format!("'{part}' is not a number of bytes")))
+                .map_err(|_| invalid(&format!("'{part}' is not a number of bytes")))
         };
+
         let parts: Vec<&str> = text.split('-').collect();
         let chunking = match parts.as_slice() {
             ["" | "default"] => Chunking::Size(DEFAULT_CHUNK_BYTES),
@@ -65,8 +66,9 @@ impl Chunking {
                 avg: number(avg, "avg")?,
                 max: number(max, "max")?,
             },
-            _ => return Err(bad("use size-BYTES, rabin-MIN-AVG-MAX or buzhash")),
+            _ => return Err(invalid("use size-BYTES, rabin-MIN-AVG-MAX or buzhash")),
         };
+
         chunking.validate()?;
         Ok(chunking)
     }
@@ -90,20 +92,21 @@ impl Chunking {
     }
 
     fn validate(&self) -> Result<(), DagError> {
-        let bad = |reason: String| Err(DagError::BadParams { reason });
+        let invalid = |reason: String| Err(DagError::BadParams { reason });
         if !(1..=MAX_CHUNK_BYTES).contains(&self.max_bytes()) {
-            return bad(format!(
-                "chunks of {} bytes; use 1 to {MAX_CHUNK_BYTES}",
+            return invalid(format!(
+                "invalid chunk size of {} bytes; use 1 to {MAX_CHUNK_BYTES}",
                 self.max_bytes()
             ));
         }
+
         match *self {
-            Chunking::Rabin { min, .. } if min < MIN_RABIN_BYTES => bad(format!(
-                "rabin chunks of at least {min} bytes; use {MIN_RABIN_BYTES} or more"
+            Chunking::Rabin { min, .. } if min < MIN_RABIN_BYTES => invalid(format!(
+                "invalid rabin minimum of {min} bytes; use {MIN_RABIN_BYTES} or more"
             )),
-            Chunking::Rabin { min, avg, max } if min >= avg || avg >= max => {
-                bad(format!("rabin-{min}-{avg}-{max}; use MIN < AVG < MAX"))
-            }
+            Chunking::Rabin { min, avg, max } if min >= avg || avg >= max => invalid(format!(
+                "invalid chunker rabin-{min}-{avg}-{max}; use MIN < AVG < MAX"
+            )),
             _ => Ok(()),
         }
     }
@@ -135,9 +138,9 @@ pub enum SizeEstimation {
     /// Bytes of names and CIDs: Kubo's default.
     #[default]
     Links,
-    /// Bytes of its block as a single node: `unixfs-v1-2025`.
+    /// Bytes of the directory's block as a single node: `unixfs-v1-2025`.
     Block,
-    /// Not at all: only the number of entries counts.
+    /// The size is ignored; only the number of entries counts.
     Disabled,
 }
 
@@ -208,37 +211,41 @@ impl ImportParams {
             "unixfs-v0-2015" | "legacy-cid-v0" => Ok(ImportParams::default()),
             "unixfs-v1-2025" => Ok(ImportParams::v1_2025()),
             other => Err(DagError::BadParams {
-                reason: format!(
-                    "profile '{other}' is not known; use unixfs-v0-2015 or unixfs-v1-2025"
-                ),
+                reason: format!("unknown profile '{other}'; use unixfs-v0-2015 or unixfs-v1-2025"),
             }),
         }
     }
 
     /// Checks bounds and combinations.
     pub fn validate(&self) -> Result<(), DagError> {
-        let bad = |reason: String| Err(DagError::BadParams { reason });
+        let invalid = |reason: String| Err(DagError::BadParams { reason });
+
         self.chunker.validate()?;
         if !(2..=MAX_LINKS).contains(&self.max_file_links) {
-            return bad(format!(
-                "{} links in a file's node; use 2 to {MAX_LINKS}",
+            return invalid(format!(
+                "invalid limit of {} links per file node; use 2 to {MAX_LINKS}",
                 self.max_file_links
             ));
         }
+
         if self.cid_version > 1 {
-            return bad(format!("CID version {}; use 0 or 1", self.cid_version));
-        }
-        if self.cid_version == 0 && self.hash != Hash::Sha2_256 {
-            return bad("CID version 0 has only sha2-256; use CID version 1".into());
-        }
-        if let Some(limit) = self.inline.filter(|limit| *limit > MAX_IDENTITY_BYTES) {
-            return bad(format!(
-                "blocks of {limit} bytes inline; use at most {MAX_IDENTITY_BYTES}"
+            return invalid(format!(
+                "invalid CID version {}; use 0 or 1",
+                self.cid_version
             ));
         }
+        if self.cid_version == 0 && self.hash != Hash::Sha2_256 {
+            return invalid("CID version 0 only supports sha2-256; use CID version 1".into());
+        }
+        if let Some(limit) = self.inline.filter(|limit| *limit > MAX_IDENTITY_BYTES) {
+            return invalid(format!(
+                "invalid inline limit of {limit} bytes; use at most {MAX_IDENTITY_BYTES}"
+            ));
+        }
+
         if !(8..=1024).contains(&self.hamt_fanout) || !self.hamt_fanout.is_power_of_two() {
-            return bad(format!(
-                "shards with {} slots; use a power of two from 8 to 1024",
+            return invalid(format!(
+                "invalid HAMT fanout {}; use a power of two from 8 to 1024",
                 self.hamt_fanout
             ));
         }
@@ -258,15 +265,13 @@ impl ImportParams {
 
     /// Builds a DAG-PB block of an encoded node.
     pub fn pb_block(&self, data: Vec<u8>) -> Result<Block, DagError> {
-        if data.len() > MAX_MADE_BLOCK_BYTES {
-            let count = data.len() as u64;
-            let limit = MAX_MADE_BLOCK_BYTES as u64;
-            return Err(DagError::TooLarge {
-                what: "bytes in a node that other peers are to accept",
-                count,
-                limit,
-            });
-        }
+        // Other implementations may refuse larger blocks.
+        DagError::check_limit(
+            "bytes in a new dag-pb node",
+            data.len(),
+            MAX_MADE_BLOCK_BYTES,
+        )?;
+
         Ok(match self.cid_version {
             _ if self.inlines(data.len()) => Block::new(Codec::DagPb, Hash::Identity, data)?,
             0 => Block::new_v0(data)?,
@@ -361,6 +366,7 @@ mod tests {
             assert_eq!(Chunking::parse(text).unwrap(), chunking, "{text}");
             assert_eq!(Chunking::parse(&chunking.to_string()).unwrap(), chunking);
         }
+
         for text in [
             "size",
             "size-0",
@@ -424,6 +430,7 @@ mod tests {
         ] {
             assert!(bad.validate().is_err(), "{bad:?}");
         }
+
         ImportParams {
             chunker: Chunking::Size(MAX_CHUNK_BYTES),
             hamt_fanout: 1024,
@@ -437,6 +444,7 @@ mod tests {
     #[test]
     fn the_estimate_by_block_is_the_blocks_size() {
         use crate::dag::{dir::DirBuilder, file};
+
         let params = ImportParams {
             size_estimation: SizeEstimation::Block,
             ..ImportParams::v1_2025()
@@ -445,6 +453,7 @@ mod tests {
             .unwrap()
             .1
             .cid;
+
         for attributes in [
             Attributes::default(),
             Attributes {

@@ -1,5 +1,5 @@
-//! Sans-IO: cuts the links of a large node into parts, which different members can keep. Start with
-//! [`cut`].
+//! Sans-IO: splits the links of a large node into parts, which different members can pin. Start
+//! with [`cut`].
 //!
 //! A part is a run of consecutive links. The hashes of the links decide where a run ends, so an
 //! edit changes few parts. A run of one link has that link as its root. A longer one has a
@@ -17,16 +17,17 @@ use crate::base::{Block, Cid, Codec, Hash};
 
 /// The most parts of one node. A node that needs more gets larger parts, which are cut again.
 pub const MAX_PARTS: usize = 256;
-/// So many of them keep the node's own block.
+/// The number of parts that hold the node's own block.
 const BLOCK_PARTS: usize = 2;
+/// The most links in one part.
 const MAX_RUN_LINKS: usize = 4_096;
 /// Larger declared sizes count as this one, so that their sum cannot overflow.
 const MAX_WEIGHT: u64 = 1 << 44;
 /// A node whose links understate their sizes is cut as if it filled this many parts.
 const ASSUMED_PARTS: u64 = 8;
 
-/// Manifests have a hash that little other content has, so a member can tell them before it has
-/// their block.
+/// The hash function of manifests. Little other content uses it, so a member can recognise a
+/// manifest by its CID alone.
 const SHA3_256: u64 = 0x16;
 const MANIFEST_DATA: &[u8] = b"ipfs-kit part 1";
 
@@ -34,11 +35,11 @@ const MANIFEST_DATA: &[u8] = b"ipfs-kit part 1";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
     pub root: Cid,
-    /// The position of its first link among those of the node.
+    /// The index of the part's first link among the node's links.
     pub first: u32,
-    /// The number of its links; 0 for the node's own block.
+    /// The number of links in the part; 0 for the node's own block.
     pub count: u32,
-    /// The size that its links declare.
+    /// The total size that the part's links declare.
     pub bytes: u64,
 }
 
@@ -47,8 +48,8 @@ pub fn is_manifest(cid: &Cid) -> bool {
     cid.codec() == Codec::DagPb.code() && cid.hash().code() == SHA3_256
 }
 
-/// The CID by which a hold keeps a block without what it links to. Blocks are stored by their
-/// hashes.
+/// A raw CID for the block of `node`, by which a hold retains that block without its links. This
+/// works because blocks are stored by multihash.
 pub fn block_alone(node: &Cid) -> Cid {
     Cid::new_v1(Codec::Raw.code(), *node.hash())
 }
@@ -76,8 +77,8 @@ pub fn sized_links(node: &Cid, block: &Bytes) -> Result<Vec<(Cid, u64)>, DagErro
 
 /// The parts of a node that is larger than `part_bytes`. Together they have every block of its DAG.
 ///
-/// Everything below a node is lost with its block, so two parts keep that block, which doubles its
-/// copies.
+/// Losing a node's block loses everything below it, so two parts hold that block, which doubles its
+/// replicas.
 pub fn cut(node: &Cid, links: &[(Cid, u64)], part_bytes: u64) -> Vec<Part> {
     let mut bound = part_bytes.clamp(1, MAX_WEIGHT);
     let weighted = with_weights(links, bound);
@@ -144,8 +145,8 @@ fn with_weights(links: &[(Cid, u64)], bound: u64) -> Vec<(Cid, u64)> {
     links.iter().map(|(cid, _)| (*cid, each)).collect()
 }
 
-/// The number of links in each run. Runs have half of `bound` on average, and only a single link
-/// has more than all of it.
+/// The number of links in each run. A run weighs half of `bound` on average, and exceeds `bound`
+/// only if it is a single link.
 fn run_lengths(links: &[(Cid, u64)], bound: u64) -> Vec<usize> {
     let quarter = bound.div_ceil(4);
     let mut lengths = Vec::new();
@@ -172,6 +173,7 @@ fn run_lengths(links: &[(Cid, u64)], bound: u64) -> Vec<usize> {
     lengths
 }
 
+/// Builds the manifest of a run.
 fn encode(run: &[(Cid, u64)]) -> Block {
     let links = run
         .iter()
@@ -215,7 +217,11 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig { cases: 32, rng_seed: RngSeed::Fixed(79), ..ProptestConfig::default() })]
+        #![proptest_config(ProptestConfig {
+            cases: 32,
+            rng_seed: RngSeed::Fixed(79),
+            ..ProptestConfig::default()
+        })]
 
         #[test]
         fn parts_have_every_link_once_and_each_is_smaller_than_the_whole(sizes in sizes()) {
@@ -229,7 +235,8 @@ mod tests {
                     Some(block) => kept.extend(crate::dag::links(block.cid(), block.data()).unwrap()),
                     None => kept.push(part.root),
                 }
-                prop_assert!(part.count == 1 || part.bytes <= BOUND || links.len() + BLOCK_PARTS > MAX_PARTS);
+                let has_many_links = links.len() + BLOCK_PARTS > MAX_PARTS;
+                prop_assert!(part.count == 1 || part.bytes <= BOUND || has_many_links);
             }
 
             let mut expected = vec![block_alone(&cid(0)); BLOCK_PARTS];

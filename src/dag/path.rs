@@ -26,9 +26,10 @@ impl DagPath {
         if text.starts_with("/ipns/") || text.starts_with("ipns:") {
             return Err(bad_path(
                 text,
-                "it begins with a name; 'ipfs-kit resolve' gives its CID".into(),
+                "it begins with an IPNS name; get its CID with `ipfs-kit resolve`".into(),
             ));
         }
+
         let (first, segments) = Self::split(text, Self::bare(text))?;
         let root = cid::parse(first).map_err(|e| match e {
             crate::base::CidError::Malformed { reason, .. } => {
@@ -45,21 +46,24 @@ impl DagPath {
         if text.len() > MAX_PATH_BYTES {
             return Err(bad(format!("it is longer than {MAX_PATH_BYTES} bytes")));
         }
+
         let mut parts = bare.split('/').filter(|part| !part.is_empty());
         let first = parts.next().ok_or_else(|| bad("it is empty".into()))?;
         let segments: Vec<String> = parts.map(str::to_owned).collect();
+
         if segments.len() > MAX_SEGMENTS {
-            return Err(bad(format!("it has more than {MAX_SEGMENTS} names")));
+            return Err(bad(format!("it has more than {MAX_SEGMENTS} segments")));
         }
         if segments
             .iter()
             .any(|s| s == "." || s == ".." || s.contains('\0'))
         {
-            return Err(bad("'.', '..' and NUL are not names".into()));
+            return Err(bad("'.', '..' and NUL are not allowed".into()));
         }
         Ok((first, segments))
     }
 
+    /// `text` without its `ipfs://`, `ipfs:` or `/ipfs/` prefix.
     pub(crate) fn bare(text: &str) -> &str {
         let known = ["ipfs://", "ipfs:", "/ipfs/"]
             .iter()
@@ -139,6 +143,7 @@ mod tests {
         let long = format!("{CID}{}", "/a".repeat(5000));
         let deep = format!("{CID}{}", "/a".repeat(300));
         let up = format!("{CID}/../x");
+
         for text in [
             "",
             "/",

@@ -15,12 +15,22 @@ pub const MAX_LINKS: usize = 65_536;
 
 const CODEC: &str = "dag-pb";
 
+/// The protobuf field numbers of `PBNode` and `PBLink`.
+pub(super) mod field {
+    pub const DATA: u64 = 1;
+    pub const LINKS: u64 = 2;
+
+    pub const LINK_HASH: u64 = 1;
+    pub const LINK_NAME: u64 = 2;
+    pub const LINK_TSIZE: u64 = 3;
+}
+
 /// One link of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PbLink {
-    /// Its target.
+    /// The link's target.
     pub cid: Cid,
-    /// Its name; empty in files.
+    /// The link's name; empty in files.
     pub name: Vec<u8>,
     /// Size of the whole DAG below, in bytes, as declared by its author: the sum of the block
     /// sizes, with duplicates.
@@ -44,8 +54,10 @@ impl PbNode {
         let mut out = Vec::with_capacity(
             data_len + self.links.iter().map(|l| l.name.len() + 60).sum::<usize>(),
         );
+
         for link in &self.links {
             let cid = link.cid.to_bytes();
+            // Each field has a key of one byte, and the first two also have a length.
             let len = 1
                 + wire::varint_len(cid.len() as u64)
                 + cid.len()
@@ -54,14 +66,14 @@ impl PbNode {
                 + link.name.len()
                 + 1
                 + wire::varint_len(link.tsize);
-            wire::put_varint(&mut out, 2 << 3 | 2);
-            wire::put_varint(&mut out, len as u64);
-            wire::put_bytes(&mut out, 1, &cid);
-            wire::put_bytes(&mut out, 2, &link.name);
-            wire::put_number(&mut out, 3, link.tsize);
+            wire::put_bytes_head(&mut out, field::LINKS, len);
+            wire::put_bytes(&mut out, field::LINK_HASH, &cid);
+            wire::put_bytes(&mut out, field::LINK_NAME, &link.name);
+            wire::put_number(&mut out, field::LINK_TSIZE, link.tsize);
         }
+
         if let Some(data) = &self.data {
-            wire::put_bytes(&mut out, 1, data);
+            wire::put_bytes(&mut out, field::DATA, data);
         }
         out
     }
@@ -69,12 +81,13 @@ impl PbNode {
     /// The node's block, built with these parameters, and the size of the whole DAG.
     pub fn into_block(self, params: &ImportParams) -> Result<(LinkedBlock, u64), DagError> {
         let links = self.links.iter().map(|link| link.cid).collect();
-        let below = self
+        let children_tsize = self
             .links
             .iter()
             .fold(0u64, |sum, link| sum.saturating_add(link.tsize));
+
         let block = params.pb_block(self.encode())?;
-        let tsize = below.saturating_add(block.data().len() as u64);
+        let tsize = children_tsize.saturating_add(block.data().len() as u64);
         Ok((LinkedBlock { block, links }, tsize))
     }
 
@@ -116,17 +129,18 @@ pub fn link_cids(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
     Ok(cids)
 }
 
-/// The mean size of the chunks that a file's node links to, by its own account; `None` for other
-/// nodes.
+/// The mean declared size of the chunks that a file's node links to; `None` for other nodes.
 pub(crate) fn mean_chunk_bytes(bytes: &[u8]) -> Option<u32> {
     let mut links = 0;
     let mut total = 0u64;
     let mut named = false;
     let each = |link: RawLink| {
-        (links, total) = (links + 1, total.saturating_add(link.tsize.unwrap_or(0)));
+        links += 1;
+        total = total.saturating_add(link.tsize.unwrap_or(0));
         named |= link.name.is_some_and(|name| !name.is_empty());
     };
     walk(bytes, each).ok()?;
+
     // Larger children are inner nodes.
     total
         .checked_div(links)
@@ -146,42 +160,30 @@ pub(crate) fn walk<'a>(
     bytes: &'a [u8],
     mut each: impl FnMut(RawLink<'a>),
 ) -> Result<Option<&'a [u8]>, DagError> {
-    if bytes.len() > MAX_BLOCK_BYTES {
-        let count = bytes.len() as u64;
-        let limit = MAX_BLOCK_BYTES as u64;
-        return Err(DagError::TooLarge {
-            what: "bytes in a dag-pb node",
-            count,
-            limit,
-        });
-    }
+    DagError::check_limit("bytes in a dag-pb node", bytes.len(), MAX_BLOCK_BYTES)?;
+
     let mut reader = Reader::new(CODEC, bytes);
     let mut data = None;
     let mut links = 0usize;
     let mut links_ended = false;
     while let Some((field, value)) = reader.next()? {
         match (field, value) {
-            (1, Value::Bytes(_)) if data.is_some() => return Err(reader.err("repeated data")),
-            (1, Value::Bytes(bytes)) => {
+            (field::DATA, Value::Bytes(_)) if data.is_some() => {
+                return Err(reader.err("repeated data"));
+            }
+            (field::DATA, Value::Bytes(bytes)) => {
                 data = Some(bytes);
                 links_ended = links > 0;
             }
-            (2, Value::Bytes(_)) if links_ended => {
+            (field::LINKS, Value::Bytes(_)) if links_ended => {
                 return Err(reader.err("links on both sides of the data"));
             }
-            (2, Value::Bytes(bytes)) => {
+            (field::LINKS, Value::Bytes(bytes)) => {
                 links += 1;
-                if links > MAX_LINKS {
-                    let limit = MAX_LINKS as u64;
-                    return Err(DagError::TooLarge {
-                        what: "links in a dag-pb node",
-                        count: links as u64,
-                        limit,
-                    });
-                }
+                DagError::check_limit("links in a dag-pb node", links, MAX_LINKS)?;
                 each(link(bytes)?);
             }
-            _ => return Err(reader.err(format!("a node has no field {field} of this type"))),
+            _ => return Err(reader.err(format!("field {field} is unknown or has the wrong type"))),
         }
     }
     Ok(data)
@@ -194,11 +196,15 @@ fn link(bytes: &[u8]) -> Result<RawLink<'_>, DagError> {
     let mut tsize = None;
     while let Some((field, value)) = reader.next()? {
         match (field, value) {
-            (1, Value::Bytes(bytes)) if cid.is_none() && name.is_none() && tsize.is_none() => {
+            (field::LINK_HASH, Value::Bytes(bytes))
+                if cid.is_none() && name.is_none() && tsize.is_none() =>
+            {
                 cid = Some(super::exact_cid(CODEC, bytes)?);
             }
-            (2, Value::Bytes(bytes)) if name.is_none() && tsize.is_none() => name = Some(bytes),
-            (3, Value::Varint(number)) if tsize.is_none() => tsize = Some(number),
+            (field::LINK_NAME, Value::Bytes(bytes)) if name.is_none() && tsize.is_none() => {
+                name = Some(bytes)
+            }
+            (field::LINK_TSIZE, Value::Varint(number)) if tsize.is_none() => tsize = Some(number),
             _ => {
                 return Err(reader.err(format!(
                     "a link's field {field} is repeated, misplaced or unknown"
@@ -206,6 +212,7 @@ fn link(bytes: &[u8]) -> Result<RawLink<'_>, DagError> {
             }
         }
     }
+
     let cid = cid.ok_or_else(|| reader.err("a link without a CID"))?;
     Ok(RawLink { cid, name, tsize })
 }
@@ -248,11 +255,17 @@ mod tests {
         fn values_round_trip(node in node()) {
             let bytes = node.encode();
             prop_assert_eq!(&PbNode::decode(&bytes).unwrap(), &node);
-            prop_assert_eq!(link_cids(&bytes).unwrap(), node.links.iter().map(|l| l.cid).collect::<Vec<_>>());
+            let cids: Vec<Cid> = node.links.iter().map(|link| link.cid).collect();
+            prop_assert_eq!(link_cids(&bytes).unwrap(), cids);
         }
 
         #[test]
-        fn damage_never_panics(node in node(), at: prop::sample::Index, to: u8, cut: prop::sample::Index) {
+        fn damage_never_panics(
+            node in node(),
+            at: prop::sample::Index,
+            to: u8,
+            cut: prop::sample::Index,
+        ) {
             let mut bytes = node.encode();
             prop_assume!(!bytes.is_empty());
             let at = at.index(bytes.len());
@@ -277,6 +290,7 @@ mod tests {
         let twice_data = [0x0a, 1, b'x', 0x0a, 1, b'y'];
         let both_sides = [&good[..], &[0x0a, 0], &good].concat();
         let before = [&[0x0a, 0], &good[..], &good].concat();
+
         assert!(PbNode::decode(&twice_data).is_err());
         assert!(PbNode::decode(&both_sides).is_err());
         assert_eq!(
@@ -287,6 +301,7 @@ mod tests {
         assert!(PbNode::decode(&[0x12, 0]).is_err(), "a link without a CID");
         assert!(PbNode::decode(&[0x1a, 0]).is_err(), "an unknown field");
         assert!(PbNode::decode(&good[..good.len() - 1]).is_err());
+
         // Name before CID, and the name twice.
         let c = cid(1).to_bytes();
         let mut swapped = Vec::new();
@@ -311,6 +326,7 @@ mod tests {
         for _ in 0..=MAX_LINKS {
             wire::put_bytes(&mut bytes, 2, &tiny);
         }
+
         assert!(matches!(
             PbNode::decode(&bytes),
             Err(DagError::TooLarge { .. })

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::{
     DagError,
-    dir::{check_entry, printable},
+    dir::check_entry,
     pb::{PbLink, PbNode},
     unixfs::{DataType, UnixFs},
 };
@@ -26,9 +26,9 @@ const MAX_PARTS: usize = 200_000;
 /// One entry of a directory.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DirEntry {
-    /// Its name, checked by [`check_entry`].
+    /// The entry's name, checked by [`check_entry`].
     pub name: Vec<u8>,
-    /// Its CID.
+    /// The entry's CID.
     pub cid: Cid,
     /// Size of the whole DAG below, in bytes, as declared by the directory's author.
     pub tsize: u64,
@@ -79,6 +79,7 @@ impl UnixFsNode {
                 });
             }
         }
+
         let node = PbNode::decode_shared(bytes)?;
         let Some(data) = &node.data else {
             return Err(DagError::malformed(
@@ -87,6 +88,7 @@ impl UnixFsNode {
             ));
         };
         let message = UnixFs::decode(data)?;
+
         match message.kind {
             DataType::Raw | DataType::File => Ok(UnixFsNode::File(file(cid, message, node.links)?)),
             DataType::Directory => directory(node.links).map(UnixFsNode::Directory),
@@ -123,12 +125,13 @@ fn file(cid: &Cid, message: UnixFs, links: Vec<PbLink>) -> Result<FileNode, DagE
         return Err(DagError::malformed(
             "unixfs",
             format!(
-                "{cid} has {} links and the sizes of {}",
+                "{cid} has {} links, but {} block sizes",
                 links.len(),
                 message.blocksizes.len()
             ),
         ));
     }
+
     let data = message.data.unwrap_or_default();
     let sum = message
         .blocksizes
@@ -138,6 +141,7 @@ fn file(cid: &Cid, message: UnixFs, links: Vec<PbLink>) -> Result<FileNode, DagE
     if let Some(declared) = message.filesize.filter(|declared| *declared != size) {
         return Err(mismatch(declared, size));
     }
+
     let children = links
         .into_iter()
         .map(|link| link.cid)
@@ -156,20 +160,18 @@ fn directory(links: Vec<PbLink>) -> Result<Vec<DirEntry>, DagError> {
         .into_iter()
         .map(|PbLink { name, cid, tsize }| DirEntry { name, cid, tsize })
         .collect();
+
     let mut names: Vec<&[u8]> = entries.iter().map(|entry| entry.name.as_slice()).collect();
     names.sort_unstable();
     if let Some(pair) = names.windows(2).find(|pair| pair[0] == pair[1]) {
-        return Err(DagError::BadName {
-            name: printable(pair[0]),
-            reason: "two entries have it",
-        });
+        return Err(DagError::duplicate_name(pair[0]));
     }
     names.into_iter().try_for_each(check_entry)?;
     Ok(entries)
 }
 
-/// The entries of a directory, in their order. Errors when the node is no directory, or when a name
-/// could lead out of it.
+/// The entries of a directory, in their order. Errors when the node is not a directory, or when a
+/// name could escape from it.
 pub fn entries(cid: &Cid, bytes: &Bytes) -> Result<Vec<DirEntry>, DagError> {
     match UnixFsNode::decode(cid, bytes)? {
         UnixFsNode::Directory(entries) => Ok(entries),
@@ -180,16 +182,20 @@ pub fn entries(cid: &Cid, bytes: &Bytes) -> Result<Vec<DirEntry>, DagError> {
     }
 }
 
+/// A consecutive part of the file that has not been returned yet.
 #[derive(Debug)]
 enum FilePart {
-    /// A missing child: its CID, its size as declared by the parent (unknown for the root), and its
-    /// offset. One that was `postponed` for its many links is requested again when it is the next.
+    /// A node that has not been fed yet.
     Wanted {
         cid: Cid,
+        /// The size that the parent declares; `None` for the root.
         size: Option<u64>,
+        /// The node's offset in the file.
         offset: u64,
         depth: u8,
         requested: bool,
+        /// Whether the node had too many links to expand ahead of time. It is requested again when
+        /// it is the next part.
         postponed: bool,
     },
     /// Bytes of the file within the range.
@@ -267,11 +273,13 @@ impl FileReader {
         let mut pending: Vec<Cid> = Vec::new();
         let mut ahead = 0u64;
         let mut blocks = 0;
+
         for part in &mut self.parts {
             if ahead >= self.window_bytes || blocks >= MAX_AHEAD_BLOCKS {
                 break;
             }
             blocks += 1;
+
             match part {
                 FilePart::Ready(bytes) => ahead += bytes.len() as u64,
                 FilePart::Wanted {
@@ -303,12 +311,13 @@ impl FileReader {
 
     /// Takes a block. Blocks that are not needed are ignored.
     ///
-    /// Errors when the block is no part of a file or its size differs from the one in its parent;
+    /// Errors when the block is not part of a file or its size differs from the one in its parent;
     /// the reader is then unusable.
     pub fn feed(&mut self, cid: &Cid, bytes: &Bytes) -> Result<(), DagError> {
         let mut at = 0;
         let mut left = self.outstanding;
         let mut decoded = None;
+
         while left > 0 && at < self.parts.len() {
             let FilePart::Wanted {
                 cid: wanted,
@@ -327,6 +336,7 @@ impl FileReader {
                 at += 1;
                 continue;
             }
+
             let size = *size;
             let offset = *offset;
             let depth = *depth;
@@ -335,6 +345,8 @@ impl FileReader {
                 None => decoded.insert(file_node(cid, bytes)?),
             };
             self.outstanding -= 1;
+
+            // Read-ahead leaves half of the link budget for the nodes that are needed first.
             if at > 0
                 && !node.children.is_empty()
                 && self.parts.len() + node.children.len() > MAX_PARTS / 2
@@ -378,6 +390,7 @@ impl FileReader {
                 self.range.end = self.range.end.min(node.size);
             }
         }
+
         if depth >= MAX_DEPTH && !node.children.is_empty() {
             let limit = u64::from(MAX_DEPTH);
             return Err(DagError::TooLarge {
@@ -386,15 +399,17 @@ impl FileReader {
                 limit,
             });
         }
+
         let mut new = Vec::new();
         let data_end = offset + node.data.len() as u64;
-        let cut = self.overlap(offset, data_end);
-        if !cut.is_empty() {
+        let in_range = self.overlap(offset, data_end);
+        if !in_range.is_empty() {
             let data = node
                 .data
-                .slice((cut.start - offset) as usize..(cut.end - offset) as usize);
+                .slice((in_range.start - offset) as usize..(in_range.end - offset) as usize);
             new.push(FilePart::Ready(data));
         }
+
         let mut start = data_end;
         for &(cid, size) in &node.children {
             // Sums were checked when the node was decoded and against its parent, so this cannot
@@ -406,20 +421,20 @@ impl FileReader {
             }
             start = end;
         }
-        if self.parts.len() + new.len() > MAX_PARTS {
-            let count = (self.parts.len() + new.len()) as u64;
-            return Err(DagError::TooLarge {
-                what: "links of a file waiting",
-                count,
-                limit: MAX_PARTS as u64,
-            });
-        }
+
+        DagError::check_limit(
+            "pending links of a file",
+            self.parts.len() + new.len(),
+            MAX_PARTS,
+        )?;
+
         let added = new.len();
         if let [_] = new.as_slice() {
-            // A leaf, by far the most common case: the slots behind it need not move.
+            // A leaf, by far the most common case: the later parts need not move.
             self.parts[at] = new.pop().expect("there is one");
             return Ok(added);
         }
+
         let after = self.parts.split_off(at + 1);
         self.parts.pop_back();
         self.parts.extend(new);
@@ -427,6 +442,7 @@ impl FileReader {
         Ok(added)
     }
 
+    /// The part of `start..end` that is within the requested range.
     fn overlap(&self, start: u64, end: u64) -> Range<u64> {
         start.max(self.range.start)..end.min(self.range.end)
     }
@@ -455,6 +471,7 @@ fn file_node(cid: &Cid, bytes: &Bytes) -> Result<FileNode, DagError> {
         }
         decoded => decoded?,
     };
+
     match decoded {
         UnixFsNode::File(mut node) => {
             node.children.retain(|(_, size)| *size > 0);

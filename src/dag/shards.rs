@@ -41,21 +41,20 @@ impl ShardBuilder {
             self.last = Some((hash, entry));
             return Ok(());
         };
-        let bad = |name: &[u8], reason| {
-            Err(DagError::BadName {
-                name: printable(name),
-                reason,
-            })
-        };
+
         match (last_hash, &last.name).cmp(&(hash, &entry.name)) {
             std::cmp::Ordering::Less => {}
-            std::cmp::Ordering::Equal => return bad(&last.name, "two entries have it"),
+            std::cmp::Ordering::Equal => return Err(DagError::duplicate_name(&last.name)),
             std::cmp::Ordering::Greater => {
-                return bad(&entry.name, "it is out of the order of hashes");
+                return Err(DagError::BadName {
+                    name: printable(&entry.name),
+                    reason: "entries are not sorted by hash",
+                });
             }
         }
+
         let Some(shared) = self.levels_shared(last_hash, hash) else {
-            return bad(&last.name, "its hash is the same as another name's");
+            return Err(DagError::hash_collision(&last.name));
         };
         self.place(last_hash, last, shared);
         while self.open.len() > shared + 1 {
@@ -76,7 +75,7 @@ impl ShardBuilder {
         self.seal(out)
     }
 
-    /// The number of levels at which both hashes have the same slot; `None` for all of them.
+    /// The number of levels at which both hashes have the same slot; `None` if they never differ.
     fn levels_shared(&self, one: u64, other: u64) -> Option<usize> {
         let fanout = self.params.hamt_fanout;
         let mut level = 0;
@@ -96,9 +95,12 @@ impl ShardBuilder {
         while self.open.len() <= level {
             self.open.push(Shard::empty(fanout, Attributes::default()));
         }
+
         let level = self.open.len() - 1;
         // The hash has bits for every open level.
-        if let (Some(slot), Some(shard)) = (slot_at(hash, fanout, level), self.open.last_mut()) {
+        if let Some(slot) = slot_at(hash, fanout, level)
+            && let Some(shard) = self.open.last_mut()
+        {
             shard.set(slot, Some(Slot::Entry(entry)));
         }
     }
@@ -107,11 +109,10 @@ impl ShardBuilder {
     fn close(&mut self, hash: u64, out: &mut Vec<LinkedBlock>) -> Result<(), DagError> {
         let (cid, tsize) = self.seal(out)?;
         let level = self.open.len().saturating_sub(1);
-        if let (Some(slot), Some(above)) = (
-            slot_at(hash, self.params.hamt_fanout, level),
-            self.open.last_mut(),
-        ) {
-            above.set(slot, Some(Slot::Shard { slot, cid, tsize }));
+        if let Some(slot) = slot_at(hash, self.params.hamt_fanout, level)
+            && let Some(parent) = self.open.last_mut()
+        {
+            parent.set(slot, Some(Slot::Shard { slot, cid, tsize }));
         }
         Ok(())
     }

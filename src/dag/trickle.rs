@@ -3,7 +3,7 @@
 
 use super::{
     DagError, ImportParams,
-    file::{FileRoot, NONE, join},
+    file::{FileRoot, NO_ATTRIBUTES, join},
     unixfs::Attributes,
 };
 use crate::base::LinkedBlock;
@@ -20,10 +20,10 @@ pub(super) struct Trickle {
 #[derive(Debug)]
 struct OpenNode {
     children: Vec<FileRoot>,
-    /// Exclusive limit of its subtrees' depth; `None` for the root.
+    /// Exclusive limit of the depth of this node's subtrees; `None` for the root.
     limit: Option<usize>,
-    /// Number of its subtrees.
-    trees: usize,
+    /// The number of subtrees started so far.
+    subtrees: usize,
 }
 
 impl OpenNode {
@@ -31,7 +31,7 @@ impl OpenNode {
         OpenNode {
             children: Vec::new(),
             limit,
-            trees: 0,
+            subtrees: 0,
         }
     }
 }
@@ -55,9 +55,10 @@ impl Trickle {
                 node.children.push(leaf);
                 break;
             }
-            let depth = node.trees / REPEAT + 1;
+
+            let depth = node.subtrees / REPEAT + 1;
             if node.limit.is_none_or(|limit| depth < limit) {
-                node.trees += 1;
+                node.subtrees += 1;
                 self.open.push(OpenNode::new(Some(depth)));
             } else {
                 self.close(params, out)?;
@@ -69,9 +70,9 @@ impl Trickle {
     /// Completes the innermost node, which is not the root, and adds it to its parent.
     fn close(&mut self, params: &ImportParams, out: &mut Vec<LinkedBlock>) -> Result<(), DagError> {
         if let Some(node) = self.open.pop() {
-            let node = join(params, node.children, NONE, out)?;
-            if let Some(above) = self.open.last_mut() {
-                above.children.push(node);
+            let node = join(params, node.children, NO_ATTRIBUTES, out)?;
+            if let Some(parent) = self.open.last_mut() {
+                parent.children.push(node);
             }
         }
         Ok(())
@@ -87,11 +88,12 @@ impl Trickle {
         while self.open.len() > 1 {
             self.close(params, out)?;
         }
-        let root = self
+
+        let children = self
             .open
             .pop()
             .map(|node| node.children)
             .unwrap_or_default();
-        join(params, root, attributes, out)
+        join(params, children, attributes, out)
     }
 }

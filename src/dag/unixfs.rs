@@ -10,6 +10,21 @@ use super::{
 
 const CODEC: &str = "unixfs";
 
+/// The protobuf field numbers of the UnixFS messages `Data` and `UnixTime`.
+pub(super) mod field {
+    pub const TYPE: u64 = 1;
+    pub const DATA: u64 = 2;
+    pub const FILESIZE: u64 = 3;
+    pub const BLOCKSIZES: u64 = 4;
+    pub const HASH_TYPE: u64 = 5;
+    pub const FANOUT: u64 = 6;
+    pub const MODE: u64 = 7;
+    pub const MTIME: u64 = 8;
+
+    pub const TIME_SECONDS: u64 = 1;
+    pub const TIME_NANOS: u64 = 2;
+}
+
 /// The type of a UnixFS node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum DataType {
@@ -63,7 +78,7 @@ pub struct Attributes {
 }
 
 impl Attributes {
-    /// Whether it has neither mode nor modification time.
+    /// Whether neither the mode nor the modification time is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
@@ -93,14 +108,11 @@ pub struct UnixFs {
 impl UnixFs {
     /// A message with only a type.
     pub fn new(kind: DataType) -> Self {
-        let data = None;
-        let filesize = None;
-        let blocksizes = Vec::new();
         UnixFs {
             kind,
-            data,
-            filesize,
-            blocksizes,
+            data: None,
+            filesize: None,
+            blocksizes: Vec::new(),
             hash_type: None,
             fanout: None,
             mode: None,
@@ -127,7 +139,7 @@ impl UnixFs {
         }
     }
 
-    /// Its attributes.
+    /// The node's mode and modification time.
     pub fn attributes(&self) -> Attributes {
         Attributes {
             mode: self.mode,
@@ -140,33 +152,34 @@ impl UnixFs {
         let mut out = Vec::with_capacity(
             self.data.as_ref().map_or(0, Bytes::len) + 24 + self.blocksizes.len() * 5,
         );
-        wire::put_number(&mut out, 1, self.kind as u64);
+
+        wire::put_number(&mut out, field::TYPE, self.kind as u64);
         if let Some(data) = &self.data {
-            wire::put_bytes(&mut out, 2, data);
+            wire::put_bytes(&mut out, field::DATA, data);
         }
         if let Some(filesize) = self.filesize {
-            wire::put_number(&mut out, 3, filesize);
+            wire::put_number(&mut out, field::FILESIZE, filesize);
         }
         for size in &self.blocksizes {
-            wire::put_number(&mut out, 4, *size);
+            wire::put_number(&mut out, field::BLOCKSIZES, *size);
         }
         for (field, value) in [
-            (5, self.hash_type),
-            (6, self.fanout),
-            (7, self.mode.map(u64::from)),
+            (field::HASH_TYPE, self.hash_type),
+            (field::FANOUT, self.fanout),
+            (field::MODE, self.mode.map(u64::from)),
         ] {
             if let Some(value) = value {
                 wire::put_number(&mut out, field, value);
             }
         }
+
         if let Some((seconds, nanos)) = self.mtime {
             let mut time = Vec::new();
-            wire::put_number(&mut time, 1, seconds as u64);
+            wire::put_number(&mut time, field::TIME_SECONDS, seconds as u64);
             if nanos != 0 {
-                wire::put_varint(&mut time, 2 << 3 | 5);
-                time.extend_from_slice(&nanos.to_le_bytes());
+                wire::put_fixed32(&mut time, field::TIME_NANOS, nanos);
             }
-            wire::put_bytes(&mut out, 8, &time);
+            wire::put_bytes(&mut out, field::MTIME, &time);
         }
         out
     }
@@ -178,44 +191,44 @@ impl UnixFs {
         let mut reader = Reader::new(CODEC, bytes);
         let mut kind = None;
         let mut out = UnixFs::new(DataType::Raw);
+        // One bit for each field number that has occurred.
         let mut seen = 0u16;
+
         while let Some((field, value)) = reader.next()? {
-            if !(1..=8).contains(&field) {
+            if !(field::TYPE..=field::MTIME).contains(&field) {
                 continue;
             }
-            if field != 4 {
+            if field != field::BLOCKSIZES {
                 if seen >> field & 1 == 1 {
                     return Err(reader.err(format!("repeated field {field}")));
                 }
                 seen |= 1 << field;
             }
+
             match (field, value) {
-                (1, Value::Varint(number)) => {
+                (field::TYPE, Value::Varint(number)) => {
                     kind = Some(
                         DataType::from_number(number)
-                            .ok_or_else(|| reader.err(format!("node type {number}")))?,
+                            .ok_or_else(|| reader.err(format!("unknown node type {number}")))?,
                     );
                 }
-                (2, Value::Bytes(data)) => out.data = Some(bytes.slice_ref(data)),
-                (3, Value::Varint(size)) => out.filesize = Some(size),
-                (4, Value::Varint(size)) => out.blocksizes.push(size),
-                (4, Value::Bytes(packed)) => unpack(packed, &mut out.blocksizes)?,
-                (5, Value::Varint(number)) => out.hash_type = Some(number),
-                (6, Value::Varint(number)) => out.fanout = Some(number),
-                (7, Value::Varint(number)) => out.mode = Some(number as u32),
-                (8, Value::Bytes(time)) => out.mtime = Some(mtime(time)?),
+                (field::DATA, Value::Bytes(data)) => out.data = Some(bytes.slice_ref(data)),
+                (field::FILESIZE, Value::Varint(size)) => out.filesize = Some(size),
+                (field::BLOCKSIZES, Value::Varint(size)) => out.blocksizes.push(size),
+                (field::BLOCKSIZES, Value::Bytes(packed)) => unpack(packed, &mut out.blocksizes)?,
+                (field::HASH_TYPE, Value::Varint(number)) => out.hash_type = Some(number),
+                (field::FANOUT, Value::Varint(number)) => out.fanout = Some(number),
+                (field::MODE, Value::Varint(number)) => out.mode = Some(number as u32),
+                (field::MTIME, Value::Bytes(time)) => out.mtime = Some(mtime(time)?),
                 _ => return Err(reader.err(format!("field {field} has the wrong type"))),
             }
-            if out.blocksizes.len() > MAX_LINKS {
-                let count = out.blocksizes.len() as u64;
-                let limit = MAX_LINKS as u64;
-                return Err(DagError::TooLarge {
-                    what: "block sizes in a unixfs node",
-                    count,
-                    limit,
-                });
-            }
+            DagError::check_limit(
+                "block sizes in a unixfs node",
+                out.blocksizes.len(),
+                MAX_LINKS,
+            )?;
         }
+
         out.kind = kind.ok_or_else(|| reader.err("the node type is missing"))?;
         Ok(out)
     }
@@ -242,11 +255,12 @@ fn mtime(bytes: &[u8]) -> Result<(i64, u32), DagError> {
     let mut nanos = 0u32;
     while let Some((field, value)) = reader.next()? {
         match (field, value) {
-            (1, Value::Varint(number)) => seconds = Some(number as i64),
-            (2, Value::Fixed(number)) => nanos = number as u32,
+            (field::TIME_SECONDS, Value::Varint(number)) => seconds = Some(number as i64),
+            (field::TIME_NANOS, Value::Fixed(number)) => nanos = number as u32,
             _ => {}
         }
     }
+
     match seconds {
         Some(seconds) if nanos < 1_000_000_000 => Ok((seconds, nanos)),
         _ => Err(reader.err("the modification time is invalid")),
@@ -274,7 +288,16 @@ mod tests {
         ) {
             let kind = DataType::from_number(number).unwrap();
             let data = data.map(Bytes::from);
-            let node = UnixFs { kind, data, filesize, blocksizes, hash_type: Some(0x22), fanout: Some(256), mode, mtime };
+            let node = UnixFs {
+                kind,
+                data,
+                filesize,
+                blocksizes,
+                hash_type: Some(0x22),
+                fanout: Some(256),
+                mode,
+                mtime,
+            };
             prop_assert_eq!(UnixFs::decode(&node.encode().into()).unwrap(), node);
         }
 
@@ -293,12 +316,14 @@ mod tests {
     #[test]
     fn the_compiled_proto_agrees() {
         use prost::Message;
+
         let mut node = UnixFs::new(DataType::File);
         node.data = Some(Bytes::from_static(b"abc"));
         node.filesize = Some(303);
         node.blocksizes = vec![100, 200];
         node.mode = Some(0o644);
         node.mtime = Some((-1, 5));
+
         let other = oracle::Data::decode(node.encode().as_slice()).unwrap();
         assert_eq!(other.encode_to_vec(), node.encode());
         assert_eq!(other.blocksizes, node.blocksizes);
@@ -321,6 +346,7 @@ mod tests {
                 "{bytes:?}"
             );
         }
+
         let unknown = Bytes::from_static(&[0x08, 0x02, 0x18, 0x00, 0x78, 0x01]);
         assert_eq!(UnixFs::decode(&unknown).unwrap().kind, DataType::File);
     }

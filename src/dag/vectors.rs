@@ -10,7 +10,7 @@ use sha2::Digest;
 use super::{
     chunk::Chunker,
     dir::{DirBuilder, symlink},
-    file::{FileBuilder, FileRoot, NONE, TreeBuilder, leaf},
+    file::{FileBuilder, FileRoot, NO_ATTRIBUTES, TreeBuilder, leaf},
     pb::PbNode,
     read::{self, FileReader, UnixFsNode},
     unixfs::Attributes,
@@ -58,6 +58,7 @@ fn import(
             blocks.extend(new)
         }
     };
+
     for piece in pieces {
         chunker.push(piece.into());
         while let Some(chunk) = chunker.next_chunk() {
@@ -67,6 +68,7 @@ fn import(
     if let Some(chunk) = chunker.finish() {
         put(builder.push(chunk).unwrap());
     }
+
     let (rest, root) = builder.finish().unwrap();
     put(rest);
     if let Some(store) = store {
@@ -94,6 +96,7 @@ fn ipip_499_files_v0_2015() {
         "Qmf412jQZiuVUtdgnB36FXFX7xg5V6KEbSJ4dpQuhkLyfD"
     );
     assert_eq!((hello.size, hello.tsize), (11, 19));
+
     for (len, cid) in [
         (262_144, "QmWmRj3dFDZdb6ABvbmKhEL6TmPbAfBZ1t5BxsEyJrcZhE"),
         (262_145, "QmYyLxtzZyW22zpoVAtKANLRHpDjZtNeDjQdJrcQNWoRkJ"),
@@ -114,6 +117,7 @@ fn ipip_499_full_nodes_v0_2015() {
     let mut stream = Keystream::new("v0-seed");
     let mut full = TreeBuilder::new(params.clone()).unwrap();
     let mut over = TreeBuilder::new(params.clone()).unwrap();
+
     for _ in 0..174 {
         let (_, root) = leaf(&params, stream.take(262_144).into()).unwrap();
         assert!(full.push(root).unwrap().is_empty());
@@ -121,8 +125,9 @@ fn ipip_499_full_nodes_v0_2015() {
     }
     over.push(leaf(&params, stream.take(1).into()).unwrap().1)
         .unwrap();
-    let full = full.finish(NONE).unwrap().1;
-    let over = over.finish(NONE).unwrap().1;
+
+    let full = full.finish(NO_ATTRIBUTES).unwrap().1;
+    let over = over.finish(NO_ATTRIBUTES).unwrap().1;
     assert_eq!(
         full.cid.to_string(),
         "QmUbBALi174SnogsUzLpYbD4xPiBSFANF4iztWCsHbMKh2"
@@ -142,6 +147,7 @@ fn ipip_499_files_v1_2025() {
         hello.cid.to_string(),
         "bafkreifzjut3te2nhyekklss27nh3k72ysco7y32koao5eei66wof36n5e"
     );
+
     for (len, cid) in [
         (
             1_048_576,
@@ -217,12 +223,14 @@ fn ipip_499_directories_v1_2025() {
         }
         dir.build(&params)
     };
+
     let (out, _) = dir(21).unwrap();
     assert_eq!(
         out.block.cid().to_string(),
         "bafybeic3h7rwruealwxkacabdy45jivq2crwz6bufb5ljwupn36gicplx4"
     );
     assert_eq!(out.block.data().len(), 262_144);
+
     assert!(matches!(
         dir(22),
         Err(DagError::WouldShard {
@@ -241,11 +249,13 @@ fn well_known_empty_things() {
         "QmUNLLsPACCz1vLxQVkXqqLX5R1X345qqfHbsf67hvA3Nn"
     );
     assert_eq!(tsize, 4);
+
     let file = import(&params, std::iter::empty(), None);
     assert_eq!(
         file.cid.to_string(),
         "QmbFMke1KXqnYyBBWxB74N4c5SBnJMVAiMNRcGu6x1AwQH"
     );
+
     let raw = ImportParams {
         cid_version: 1,
         raw_leaves: true,
@@ -273,6 +283,7 @@ fn symbolic_links_are_their_targets_in_a_node() {
         UnixFsNode::decode(out.block.cid(), out.block.data()).unwrap(),
         UnixFsNode::Symlink(b"../target".to_vec())
     );
+
     for bad in [&b""[..], b"a\0b", &[b'a'; 5000]] {
         assert!(symlink(&ImportParams::default(), bad, &Attributes::default()).is_err());
     }
@@ -286,6 +297,7 @@ fn impossible_names_are_refused_in_both_directions() {
             DirBuilder::new().add(name, file.cid, 1).is_err(),
             "{name:?}"
         );
+
         let links = vec![pb::PbLink {
             cid: file.cid,
             name: name.to_vec(),
@@ -305,6 +317,7 @@ fn impossible_names_are_refused_in_both_directions() {
             "{name:?}"
         );
     }
+
     let mut dir = DirBuilder::new();
     dir.add("a", file.cid, 1).unwrap();
     dir.add("a", file.cid, 1).unwrap();
@@ -323,6 +336,7 @@ fn read_back(
     reader.set_window(window);
     let mut open: Vec<Cid> = Vec::new();
     let mut out = Vec::new();
+
     while !reader.is_done() {
         open.extend(reader.needs());
         assert!(!open.is_empty(), "stuck");
@@ -352,39 +366,58 @@ proptest! {
         mut order: u64,
     ) {
         let chunker = Chunking::Size(chunk_bytes);
-        let params = ImportParams { chunker, max_file_links, raw_leaves, cid_version, ..ImportParams::default() };
-        let data: Vec<u8> = (0..len).map(|i| if repeat { 7 } else { ((i * 31) >> 3) as u8 }).collect();
+        let params = ImportParams {
+            chunker,
+            max_file_links,
+            raw_leaves,
+            cid_version,
+            ..ImportParams::default()
+        };
+        let byte = |i: usize| if repeat { 7 } else { ((i * 31) >> 3) as u8 };
+        let data: Vec<u8> = (0..len).map(byte).collect();
         let mut store = Store::new();
         let root = import(&params, data.chunks(13).map(<[u8]>::to_vec), Some(&mut store));
+
         prop_assert_eq!(root.size, len as u64);
         prop_assert_eq!(&read_back(&store, root.cid, 0..u64::MAX, window, &mut order), &data);
+
         let range = range.0.min(range.1)..range.0.max(range.1);
-        let (from, to) = (range.start.min(len as u64) as usize, range.end.min(len as u64) as usize);
+        let from = range.start.min(len as u64) as usize;
+        let to = range.end.min(len as u64) as usize;
         prop_assert_eq!(read_back(&store, root.cid, range, window, &mut order), &data[from..to]);
     }
 
     #[test]
     fn directories_come_back(names in proptest::collection::btree_set("[a-zA-Zäß .-]{1,12}", 0..30)) {
-        let names: BTreeMap<Vec<u8>, u64> =
-            names.into_iter().filter(|n| n != "." && n != "..").zip(1..).map(|(n, i)| (n.into_bytes(), i)).collect();
+        let names: BTreeMap<Vec<u8>, u64> = names
+            .into_iter()
+            .filter(|n| n != "." && n != "..")
+            .zip(1..)
+            .map(|(n, i)| (n.into_bytes(), i))
+            .collect();
         let cid = import(&ImportParams::default(), std::iter::empty(), None).cid;
         let mut dir = DirBuilder::new();
         for (name, tsize) in names.iter().rev() {
             dir.add(name.clone(), cid, *tsize).unwrap();
         }
+
         let (out, _) = dir.build(&ImportParams::default()).unwrap();
         let entries = read::entries(out.block.cid(), out.block.data()).unwrap();
-        prop_assert_eq!(entries.into_iter().map(|e| (e.name, e.tsize)).collect::<Vec<_>>(), names.into_iter().collect::<Vec<_>>());
+        let listed: Vec<_> = entries.into_iter().map(|e| (e.name, e.tsize)).collect();
+        prop_assert_eq!(listed, names.into_iter().collect::<Vec<_>>());
     }
 
     #[test]
     fn damaged_files_never_panic(at: prop::sample::Index, to: u8) {
-        let params = ImportParams { chunker: Chunking::Size(7), max_file_links: 3, ..ImportParams::default() };
+        let chunker = Chunking::Size(7);
+        let params = ImportParams { chunker, max_file_links: 3, ..ImportParams::default() };
         let mut store = Store::new();
         let root = import(&params, std::iter::once((0..100).collect()), Some(&mut store));
+
         let mut bytes = store[&root.cid].to_vec();
         let at = at.index(bytes.len());
         bytes[at] = to;
+
         let mut reader = FileReader::new(root.cid);
         reader.needs();
         if reader.feed(&root.cid, &bytes.into()).is_ok() {
@@ -430,6 +463,7 @@ fn lying_sizes_are_found() {
         reader.needs();
         reader.feed(leaf.cid(), leaf.data())
     };
+
     feed(&file_block(&[(*leaf.cid(), 3)], 3)).unwrap();
     for (children, filesize) in [
         (vec![(*leaf.cid(), 4)], 4),
@@ -452,10 +486,12 @@ fn trees_that_lead_nowhere_end() {
     for _ in 0..10 {
         node = file_block(&vec![(*node.cid(), 0); 1000], 0);
     }
+
     let mut reader = FileReader::new(*node.cid());
     reader.needs();
     reader.feed(node.cid(), node.data()).unwrap();
     assert!(reader.is_done());
+
     // A chain deeper than the limit.
     let leaf = Block::new(Codec::Raw, Hash::Sha2_256, &b"x"[..]).unwrap();
     let mut chain = vec![leaf];
@@ -463,6 +499,7 @@ fn trees_that_lead_nowhere_end() {
         let below = *chain.last().unwrap().cid();
         chain.push(file_block(&[(below, 1)], 1));
     }
+
     let mut reader = FileReader::new(*chain.last().unwrap().cid());
     let ended = chain.iter().rev().try_for_each(|block| {
         reader.needs();
@@ -481,6 +518,7 @@ fn the_window_bounds_the_needed_blocks() {
     let mut store = Store::new();
     let data = Keystream::new("window").take(1_000_000);
     let root = import(&params, std::iter::once(data), Some(&mut store));
+
     let mut reader = FileReader::new(root.cid);
     reader.set_window(10_000);
     let mut fed = 0;
@@ -494,6 +532,7 @@ fn the_window_bounds_the_needed_blocks() {
             reader.feed(&cid, &store[&cid]).unwrap();
         }
     }
+
     assert_eq!(
         fed,
         1 + 1 + 10,
@@ -507,6 +546,7 @@ fn read_ahead_does_not_make_a_file_of_many_small_leaves_too_wide() {
     let leaf = Block::new(Codec::Raw, Hash::Sha2_256, &b"x"[..]).unwrap();
     let inner = file_block(&[(*leaf.cid(), 1); 1024], 1024);
     let root = file_block(&[(*inner.cid(), 1024); 256], 256 * 1024);
+
     let mut reader = FileReader::new(*root.cid());
     let mut read = 0;
     while !reader.is_done() {
@@ -522,6 +562,7 @@ fn read_ahead_does_not_make_a_file_of_many_small_leaves_too_wide() {
             .map(|bytes| bytes.len())
             .sum::<usize>();
     }
+
     assert_eq!(read, 256 * 1024);
 }
 
@@ -535,6 +576,7 @@ fn errors_name_the_type_of_other_nodes() {
         err.to_string().contains("is a directory, not a file"),
         "{err}"
     );
+
     let shard = PbNode {
         links: vec![],
         data: Some(Bytes::from_static(&[8, 5, 0x28, 0x22, 0x30, 0x80, 2])),
@@ -544,6 +586,7 @@ fn errors_name_the_type_of_other_nodes() {
         UnixFsNode::decode(shard.cid(), shard.data()),
         Err(DagError::Sharded { .. })
     ));
+
     let cbor = Block::new(Codec::DagCbor, Hash::Sha2_256, vec![0xa0]).unwrap();
     assert!(matches!(
         UnixFsNode::decode(cbor.cid(), cbor.data()),
@@ -556,6 +599,7 @@ fn published_blocks_are_read_and_written_alike() {
     let Some(dir) = published("codec") else {
         return;
     };
+
     let mut pb_blocks = 0;
     let mut rewritten = 0;
     let mut cbor_links = 0;
@@ -582,6 +626,7 @@ fn published_blocks_are_read_and_written_alike() {
             }
         }
     }
+
     assert_eq!(pb_blocks, 17);
     assert!(
         rewritten >= 8,
@@ -599,6 +644,7 @@ fn published_malformed_blocks_are_refused() {
         std::fs::read_to_string(dir.join("negative-fixtures/dag-pb/decode/edges.json")).unwrap();
     let cases: Vec<serde_json::Value> = serde_json::from_str(&text).unwrap();
     assert!(cases.len() > 5);
+
     for case in cases {
         let bytes = data_encoding::HEXLOWER
             .decode(case["hex"].as_str().unwrap().as_bytes())

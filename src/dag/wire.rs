@@ -2,6 +2,16 @@
 
 use super::DagError;
 
+// The wire types, in the low three bits of a field's key.
+const VARINT: u64 = 0;
+const FIXED_64: u64 = 1;
+const LENGTH_DELIMITED: u64 = 2;
+const FIXED_32: u64 = 5;
+
+const MAX_FIELD_NUMBER: u64 = 0x1fff_ffff;
+/// The length of a varint of 64 bits.
+const MAX_VARINT_BYTES: usize = 10;
+
 /// The value of a field, by wire type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Value<'a> {
@@ -29,24 +39,27 @@ impl<'a> Reader<'a> {
         if self.rest.is_empty() {
             return Ok(None);
         }
+
         let key = self.varint()?;
         let field = key >> 3;
-        if field == 0 || field > 0x1fff_ffff {
-            return Err(self.err(format!("field number {field}")));
+        if field == 0 || field > MAX_FIELD_NUMBER {
+            return Err(self.err(format!("invalid field number {field}")));
         }
+
         let value = match key & 7 {
-            0 => Value::Varint(self.varint()?),
-            1 => Value::Fixed(u64::from_le_bytes(self.array()?)),
-            2 => {
+            VARINT => Value::Varint(self.varint()?),
+            FIXED_64 => Value::Fixed(u64::from_le_bytes(self.array()?)),
+            LENGTH_DELIMITED => {
                 let len = self.varint()?;
                 let len = usize::try_from(len)
                     .ok()
                     .filter(|len| *len <= self.rest.len());
-                let len = len.ok_or_else(|| self.err("a field is longer than what is left"))?;
+                let len =
+                    len.ok_or_else(|| self.err("a field extends past the end of the input"))?;
                 Value::Bytes(self.take(len)?)
             }
-            5 => Value::Fixed(u64::from(u32::from_le_bytes(self.array()?))),
-            other => return Err(self.err(format!("wire type {other}"))),
+            FIXED_32 => Value::Fixed(u64::from(u32::from_le_bytes(self.array()?))),
+            other => return Err(self.err(format!("unsupported wire type {other}"))),
         };
         Ok(Some((field, value)))
     }
@@ -71,8 +84,8 @@ impl<'a> Reader<'a> {
 
     fn varint(&mut self) -> Result<u64, DagError> {
         let mut value = 0u64;
-        for (i, byte) in self.rest.iter().take(10).enumerate() {
-            if i == 9 && *byte > 1 {
+        for (i, byte) in self.rest.iter().take(MAX_VARINT_BYTES).enumerate() {
+            if i == MAX_VARINT_BYTES - 1 && *byte > 1 {
                 return Err(self.err("a number of more than 64 bits"));
             }
             value |= u64::from(byte & 0x7f) << (7 * i);
@@ -81,7 +94,8 @@ impl<'a> Reader<'a> {
                 return Ok(value);
             }
         }
-        Err(self.err(if self.rest.len() < 10 {
+
+        Err(self.err(if self.rest.len() < MAX_VARINT_BYTES {
             "truncated"
         } else {
             "a number of more than 64 bits"
@@ -103,16 +117,27 @@ pub(crate) fn varint_len(value: u64) -> usize {
     (64 - (value | 1).leading_zeros() as usize).div_ceil(7)
 }
 
-/// Writes a field of wire type 0.
+/// Writes a varint field.
 pub(crate) fn put_number(out: &mut Vec<u8>, field: u64, value: u64) {
     put_varint(out, field << 3);
     put_varint(out, value);
 }
 
-/// Writes a field of wire type 2.
+/// Writes a fixed-width field of 32 bits.
+pub(crate) fn put_fixed32(out: &mut Vec<u8>, field: u64, value: u32) {
+    put_varint(out, field << 3 | FIXED_32);
+    out.extend_from_slice(&value.to_le_bytes());
+}
+
+/// Starts a length-delimited field; the caller appends its `len` bytes.
+pub(crate) fn put_bytes_head(out: &mut Vec<u8>, field: u64, len: usize) {
+    put_varint(out, field << 3 | LENGTH_DELIMITED);
+    put_varint(out, len as u64);
+}
+
+/// Writes a length-delimited field.
 pub(crate) fn put_bytes(out: &mut Vec<u8>, field: u64, value: &[u8]) {
-    put_varint(out, field << 3 | 2);
-    put_varint(out, value.len() as u64);
+    put_bytes_head(out, field, value.len());
     out.extend_from_slice(value);
 }
 
@@ -127,7 +152,9 @@ mod tests {
         fn numbers_survive(value: u64, field in 1u64..1000) {
             let mut out = Vec::new();
             put_number(&mut out, field, value);
-            prop_assert_eq!(Reader::new("test", &out).next().unwrap(), Some((field, Value::Varint(value))));
+            let read = Reader::new("test", &out).next().unwrap();
+            prop_assert_eq!(read, Some((field, Value::Varint(value))));
+
             let mut only = Vec::new();
             put_varint(&mut only, value);
             prop_assert_eq!(only.len(), varint_len(value));
@@ -151,6 +178,7 @@ mod tests {
         let longer = [
             0x12, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01,
         ];
+
         for bytes in [
             &overflow[..],
             &endless,

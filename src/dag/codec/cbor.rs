@@ -1,9 +1,21 @@
 //! Sans-IO: the codecs DAG-CBOR (<https://ipld.io/specs/codecs/dag-cbor/spec/>) and CBOR (no links,
 //! keys not sorted).
 
-use super::{DagError, Ipld, MAX_DEPTH, MAX_INT, MIN_INT, distinct};
+use super::{DagError, Ipld, MAX_DEPTH, MAX_INT, MIN_INT, check_distinct_keys};
+use crate::{
+    base::Cid,
+    dag::cbor::{LINK_TAG, major},
+};
 
-/// The codec.
+// The additional information of items of the type `major::SIMPLE`.
+const FALSE: u8 = 20;
+const TRUE: u8 = 21;
+const NULL: u8 = 22;
+const FLOAT_16: u8 = 25;
+const FLOAT_32: u8 = 26;
+const FLOAT_64: u8 = 27;
+
+/// Which of the two CBOR codecs is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flavour {
     /// Links as tag 42, keys sorted by length and bytes, floats of 64 bits only.
@@ -32,50 +44,55 @@ fn put(out: &mut Vec<u8>, value: &Ipld, flavour: Flavour, depth: usize) -> Resul
     if depth > MAX_DEPTH {
         return err("nested too deeply");
     }
+
     match value {
         Ipld::Null => out.push(0xf6),
         Ipld::Bool(false) => out.push(0xf4),
         Ipld::Bool(true) => out.push(0xf5),
-        Ipld::Int(n @ 0..=MAX_INT) => put_head(out, 0, *n as u64),
-        Ipld::Int(n @ MIN_INT..0) => put_head(out, 1, (-1 - n) as u64),
+        Ipld::Int(n @ 0..=MAX_INT) => put_head(out, major::UNSIGNED, *n as u64),
+        Ipld::Int(n @ MIN_INT..0) => put_head(out, major::NEGATIVE, (-1 - n) as u64),
         Ipld::Int(_) => return err("a number of more than 64 bits"),
         Ipld::Float(n) if n.is_finite() => {
             out.push(0xfb);
             out.extend_from_slice(&n.to_bits().to_be_bytes());
         }
         Ipld::Float(_) => return err("a number that is not finite"),
-        Ipld::String(text) => text_of(out, 3, text.as_bytes()),
-        Ipld::Bytes(bytes) => text_of(out, 2, bytes),
+        Ipld::String(text) => put_string(out, major::TEXT, text.as_bytes()),
+        Ipld::Bytes(bytes) => put_string(out, major::BYTES, bytes),
         Ipld::List(items) => {
-            put_head(out, 4, items.len() as u64);
-            items
-                .iter()
-                .try_for_each(|item| put(out, item, flavour, depth + 1))?;
-        }
-        Ipld::Map(entries) => {
-            put_head(out, 5, entries.len() as u64);
-            let mut order: Vec<&(String, Ipld)> = entries.iter().collect();
-            if flavour == Flavour::Dag {
-                order.sort_by(|a, b| (a.0.len(), &a.0).cmp(&(b.0.len(), &b.0)));
-            }
-            for (key, item) in order {
-                text_of(out, 3, key.as_bytes());
+            put_head(out, major::ARRAY, items.len() as u64);
+            for item in items {
                 put(out, item, flavour, depth + 1)?;
             }
         }
-        Ipld::Link(cid) if flavour == Flavour::Dag => {
-            let cid = cid.to_bytes();
-            out.extend_from_slice(&[0xd8, 0x2a]);
-            put_head(out, 2, cid.len() as u64 + 1);
-            out.push(0);
-            out.extend_from_slice(&cid);
+        Ipld::Map(entries) => {
+            put_head(out, major::MAP, entries.len() as u64);
+            let mut order: Vec<&(String, Ipld)> = entries.iter().collect();
+            if flavour == Flavour::Dag {
+                order.sort_by(|(a, _), (b, _)| (a.len(), a).cmp(&(b.len(), b)));
+            }
+            for (key, item) in order {
+                put_string(out, major::TEXT, key.as_bytes());
+                put(out, item, flavour, depth + 1)?;
+            }
         }
+        Ipld::Link(cid) if flavour == Flavour::Dag => put_link(out, cid),
         Ipld::Link(_) => return err("links cannot be written; use dag-cbor"),
     }
     Ok(())
 }
 
-fn text_of(out: &mut Vec<u8>, major: u8, bytes: &[u8]) {
+/// Encodes a link: a tagged byte string of a zero byte and the CID.
+pub(in crate::dag) fn put_link(out: &mut Vec<u8>, cid: &Cid) {
+    let cid = cid.to_bytes();
+    put_head(out, major::TAG, LINK_TAG);
+    put_head(out, major::BYTES, cid.len() as u64 + 1);
+    out.push(0);
+    out.extend_from_slice(&cid);
+}
+
+/// Encodes a byte string or a text string.
+pub(in crate::dag) fn put_string(out: &mut Vec<u8>, major: u8, bytes: &[u8]) {
     put_head(out, major, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }
@@ -120,6 +137,7 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
         flavour,
     };
     let mut open: Vec<Container> = Vec::new();
+
     loop {
         // Inside a map a key precedes each value.
         if let Some(Container::Map {
@@ -130,10 +148,11 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
         {
             *key = Some(reader.key()?);
         }
+
         let mut value = match reader.item()? {
             Item::Value(value) => value,
             Item::List(left) => {
-                reader.deeper(&open)?;
+                reader.check_depth(&open)?;
                 if left > 0 {
                     open.push(Container::List {
                         left,
@@ -144,7 +163,7 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
                 Ipld::List(Vec::new())
             }
             Item::Map(left) => {
-                reader.deeper(&open)?;
+                reader.check_depth(&open)?;
                 if left > 0 {
                     open.push(Container::Map {
                         left,
@@ -156,6 +175,7 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
                 Ipld::Map(Vec::new())
             }
         };
+
         // A complete value may complete the lists and maps around it.
         loop {
             match open.last_mut() {
@@ -174,9 +194,10 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
                     if *left > 0 {
                         break;
                     }
-                    distinct(flavour.name(), entries)?;
+                    check_distinct_keys(flavour.name(), entries)?;
                 }
             }
+
             value = match open.pop() {
                 Some(Container::List { items, .. }) => Ipld::List(items),
                 Some(Container::Map { entries, .. }) => Ipld::Map(entries),
@@ -186,6 +207,16 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
     }
 }
 
+/// The header of a data item.
+struct Head {
+    major: u8,
+    /// The low five bits of the first byte, which RFC 8949 calls additional information.
+    info: u8,
+    /// A value, a length or a tag number, depending on `major`.
+    argument: u64,
+}
+
+/// A complete scalar, or the start of a list or map with its declared length.
 enum Item {
     Value(Ipld),
     List(u64),
@@ -202,7 +233,7 @@ impl<'a> Reader<'a> {
         DagError::malformed(self.flavour.name(), reason)
     }
 
-    fn deeper(&self, open: &[Container]) -> Result<(), DagError> {
+    fn check_depth(&self, open: &[Container]) -> Result<(), DagError> {
         if open.len() >= MAX_DEPTH {
             Err(self.err("nested too deeply"))
         } else {
@@ -219,11 +250,12 @@ impl<'a> Reader<'a> {
         Ok(head)
     }
 
-    /// The next item's major type and argument, which must have the shortest form.
-    fn head(&mut self) -> Result<(u8, u8, u64), DagError> {
+    /// Reads the next item's header, whose argument must have the shortest form.
+    fn head(&mut self) -> Result<Head, DagError> {
         let first = self.take(1)?[0];
         let major = first >> 5;
         let info = first & 0x1f;
+
         let argument = match info {
             0..=23 => u64::from(info),
             24..=27 => {
@@ -231,20 +263,25 @@ impl<'a> Reader<'a> {
                 let argument = bytes
                     .iter()
                     .fold(0, |sum, byte| sum << 8 | u64::from(*byte));
-                let least = [24, 0x100, 0x1_0000, 0x1_0000_0000][usize::from(info - 24)];
-                if major != 7 && argument < least {
+                let minimum = [24, 0x100, 0x1_0000, 0x1_0000_0000][usize::from(info - 24)];
+                if major != major::SIMPLE && argument < minimum {
                     return Err(self.err("a number or length not in its shortest form"));
                 }
                 argument
             }
             _ => return Err(self.err("an indefinite or reserved length")),
         };
-        Ok((major, info, argument))
+        Ok(Head {
+            major,
+            info,
+            argument,
+        })
     }
 
     fn key(&mut self) -> Result<String, DagError> {
-        match self.head()? {
-            (3, _, len) => self.text(len),
+        let head = self.head()?;
+        match head.major {
+            major::TEXT => self.text(head.argument),
             _ => Err(self.err("a map key that is not a string")),
         }
     }
@@ -258,24 +295,31 @@ impl<'a> Reader<'a> {
     }
 
     fn item(&mut self) -> Result<Item, DagError> {
-        let (major, info, argument) = self.head()?;
+        let Head {
+            major,
+            info,
+            argument,
+        } = self.head()?;
+
         let value = match (major, info) {
-            (0, _) => Ipld::Int(i128::from(argument)),
-            (1, _) => Ipld::Int(-1 - i128::from(argument)),
-            (2, _) => Ipld::Bytes(self.take(argument)?.to_vec()),
-            (3, _) => Ipld::String(self.text(argument)?),
-            (4, _) => return self.held(argument, 1).map(Item::List),
-            (5, _) => return self.held(argument, 2).map(Item::Map),
-            (6, _) if argument == 42 && self.flavour == Flavour::Dag => self.link()?,
-            (6, _) => return Err(self.err(format!("tag {argument}"))),
-            (_, 20) => Ipld::Bool(false),
-            (_, 21) => Ipld::Bool(true),
-            (_, 22) => Ipld::Null,
-            (_, 25) if self.flavour == Flavour::Plain => self.float(half(argument as u16))?,
-            (_, 26) if self.flavour == Flavour::Plain => {
+            (major::UNSIGNED, _) => Ipld::Int(i128::from(argument)),
+            (major::NEGATIVE, _) => Ipld::Int(-1 - i128::from(argument)),
+            (major::BYTES, _) => Ipld::Bytes(self.take(argument)?.to_vec()),
+            (major::TEXT, _) => Ipld::String(self.text(argument)?),
+            (major::ARRAY, _) => return self.check_count(argument, 1).map(Item::List),
+            (major::MAP, _) => return self.check_count(argument, 2).map(Item::Map),
+            (major::TAG, _) if argument == LINK_TAG && self.flavour == Flavour::Dag => {
+                self.link()?
+            }
+            (major::TAG, _) => return Err(self.err(format!("unsupported tag {argument}"))),
+            (_, FALSE) => Ipld::Bool(false),
+            (_, TRUE) => Ipld::Bool(true),
+            (_, NULL) => Ipld::Null,
+            (_, FLOAT_16) if self.flavour == Flavour::Plain => self.float(half(argument as u16))?,
+            (_, FLOAT_32) if self.flavour == Flavour::Plain => {
                 self.float(f64::from(f32::from_bits(argument as u32)))?
             }
-            (_, 27) => self.float(f64::from_bits(argument))?,
+            (_, FLOAT_64) => self.float(f64::from_bits(argument))?,
             _ => {
                 return Err(
                     self.err("a value that is neither false, true, null nor a 64-bit float")
@@ -286,11 +330,11 @@ impl<'a> Reader<'a> {
     }
 
     /// Checks a declared number of items, each of at least `bytes`, against the rest of the input.
-    fn held(&self, items: u64, bytes: u64) -> Result<u64, DagError> {
-        let needed = items
-            .checked_mul(bytes)
-            .filter(|needed| *needed <= self.rest.len() as u64);
-        needed.map(|_| items).ok_or_else(|| self.err("truncated"))
+    fn check_count(&self, items: u64, bytes: u64) -> Result<u64, DagError> {
+        match items.checked_mul(bytes) {
+            Some(needed) if needed <= self.rest.len() as u64 => Ok(items),
+            _ => Err(self.err("truncated")),
+        }
     }
 
     fn float(&self, number: f64) -> Result<Ipld, DagError> {
@@ -302,12 +346,12 @@ impl<'a> Reader<'a> {
     }
 
     fn link(&mut self) -> Result<Ipld, DagError> {
-        let (major, _, len) = self.head()?;
-        match (major, self.take(len)?) {
-            (2, [0, cid @ ..]) => Ok(Ipld::Link(Box::new(crate::dag::exact_cid(
-                self.flavour.name(),
-                cid,
-            )?))),
+        let head = self.head()?;
+        match (head.major, self.take(head.argument)?) {
+            (major::BYTES, [0, cid @ ..]) => {
+                let cid = crate::dag::exact_cid(self.flavour.name(), cid)?;
+                Ok(Ipld::Link(Box::new(cid)))
+            }
             _ => Err(self.err("a link that is not a CID")),
         }
     }
@@ -317,11 +361,15 @@ impl<'a> Reader<'a> {
 fn half(bits: u16) -> f64 {
     let exponent = i32::from(bits >> 10 & 0x1f);
     let mantissa = f64::from(bits & 0x3ff);
-    let size = match exponent {
+    let magnitude = match exponent {
         0 => mantissa * 2f64.powi(-24),
         31 if mantissa == 0.0 => f64::INFINITY,
         31 => f64::NAN,
         _ => (mantissa + 1024.0) * 2f64.powi(exponent - 25),
     };
-    if bits & 0x8000 == 0 { size } else { -size }
+    if bits & 0x8000 == 0 {
+        magnitude
+    } else {
+        -magnitude
+    }
 }

@@ -14,9 +14,11 @@ type Entries = Vec<(String, Ipld)>;
 /// The fields of one kind of object.
 struct Schema {
     required: Option<&'static str>,
+    /// The fields that are bytes in a block and base64url in the value.
     binary: &'static [&'static str],
     /// A field that may hold any value.
     header: Option<&'static str>,
+    /// A field that holds a list of objects, and the schema of those.
     list: Option<(&'static str, &'static Schema)>,
 }
 
@@ -73,14 +75,14 @@ impl Schema {
         }
     }
 
-    /// Checks an object, and writes its binary fields by `write`.
+    /// Validates an object, and converts its binary fields with `write`.
     fn convert(&self, entries: &Entries, write: fn(Vec<u8>) -> Ipld) -> Result<Entries, DagError> {
-        if let Some(required) = self
-            .required
-            .filter(|required| entries.iter().all(|(key, _)| key != required))
+        if let Some(required) = self.required
+            && entries.iter().all(|(key, _)| key != required)
         {
             return Err(malformed(format!("the field {required:?} is missing")));
         }
+
         let field = |key: &str, value: &Ipld| match (self.list, value) {
             _ if self.header == Some(key) => Ok(value.clone()),
             _ if self.binary.contains(&key) => bytes_of(value)
@@ -95,17 +97,19 @@ impl Schema {
                     .map(Ipld::List)
             }
             _ => Err(malformed(format!(
-                "a {} under \"{key:.40}\" has no place here",
+                "unexpected {} under \"{key:.40}\"",
                 value.kind()
             ))),
         };
+
         entries
             .iter()
             .map(|(key, value)| Ok((key.clone(), field(key, value)?)))
             .collect()
     }
 
-    /// JOSE's flattened form has the fields of its only signature or recipient at the top.
+    /// Converts JOSE's flattened form, which has the fields of its only signature or recipient at
+    /// the top level, to the general form.
     fn unflatten(&self, entries: &mut Entries) {
         let Some((name, item)) = self
             .list
@@ -113,6 +117,7 @@ impl Schema {
         else {
             return;
         };
+
         let belongs = |key: &str| item.header == Some(key) || item.binary.contains(&key);
         let only: Entries = entries.extract_if(.., |(key, _)| belongs(key)).collect();
         if !only.is_empty() {
@@ -121,6 +126,7 @@ impl Schema {
     }
 }
 
+/// The payload of a JWS as a link, if it is a CID.
 fn payload_link(value: &Ipld) -> Option<Ipld> {
     let payload = bytes_of(value.step("payload")?)?;
     let cid = Cid::try_from(&payload[..])
@@ -136,6 +142,7 @@ pub(super) fn encode(value: &Ipld) -> Result<Vec<u8>, DagError> {
     {
         return Err(malformed("\"link\" is not the CID in \"payload\""));
     }
+
     let schema = Schema::of(value);
     let mut entries = entries_of(value)?.clone();
     entries.retain(|(key, _)| key != "link");
@@ -192,6 +199,7 @@ mod tests {
                 decode(&bytes).unwrap().step("link").iter().count(),
                 link_count
             );
+
             let cid = Cid::new_v1(0x85, Default::default());
             assert!(
                 crate::dag::links(&cid, &bytes).unwrap().is_empty(),

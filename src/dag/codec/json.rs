@@ -3,13 +3,13 @@
 
 use data_encoding::BASE64_NOPAD;
 
-use super::{DagError, Ipld, MAX_DEPTH, MAX_INT, MIN_INT, distinct};
+use super::{DagError, Ipld, MAX_DEPTH, MAX_INT, MIN_INT, check_distinct_keys};
 use crate::base::cid;
 
 /// Most bytes of output: the indentation of a deep value can be a thousand times its size.
 const MAX_OUTPUT_BYTES: usize = 64 << 20;
 
-/// The codec.
+/// Which of the two JSON codecs is used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flavour {
     /// Links as `{"/": CID}`, bytes as `{"/": {"bytes": BASE64}}`, keys sorted, no whitespace.
@@ -51,15 +51,8 @@ impl Writer {
         if depth > MAX_DEPTH {
             return err("nested too deeply");
         }
-        if self.out.len() > MAX_OUTPUT_BYTES {
-            let count = self.out.len() as u64;
-            let limit = MAX_OUTPUT_BYTES as u64;
-            return Err(DagError::TooLarge {
-                what: "bytes of a value as JSON",
-                count,
-                limit,
-            });
-        }
+        DagError::check_limit("bytes of a value as JSON", self.out.len(), MAX_OUTPUT_BYTES)?;
+
         match value {
             Ipld::Null => self.out.extend_from_slice(b"null"),
             Ipld::Bool(false) => self.out.extend_from_slice(b"false"),
@@ -86,10 +79,10 @@ impl Writer {
             Ipld::List(items) => {
                 self.out.push(b'[');
                 for (i, item) in items.iter().enumerate() {
-                    self.before(i, depth);
+                    self.start_item(i, depth);
                     self.put(item, depth + 1)?;
                 }
-                self.after(items.len(), depth);
+                self.end_items(items.len(), depth);
                 self.out.push(b']');
             }
             Ipld::Map(entries) => {
@@ -98,13 +91,15 @@ impl Writer {
                         "a map that would be read as a link or as bytes; plain JSON can hold it",
                     );
                 }
+
                 let mut order: Vec<&(String, Ipld)> = entries.iter().collect();
                 if self.flavour == Flavour::Dag {
                     order.sort_by(|a, b| a.0.cmp(&b.0));
                 }
+
                 self.out.push(b'{');
                 for (i, (key, item)) in order.into_iter().enumerate() {
-                    self.before(i, depth);
+                    self.start_item(i, depth);
                     self.text(key);
                     self.out.extend_from_slice(if self.flavour == Flavour::Dag {
                         b":"
@@ -113,27 +108,27 @@ impl Writer {
                     });
                     self.put(item, depth + 1)?;
                 }
-                self.after(entries.len(), depth);
+                self.end_items(entries.len(), depth);
                 self.out.push(b'}');
             }
         }
         Ok(())
     }
 
-    fn before(&mut self, item: usize, depth: usize) {
+    fn start_item(&mut self, item: usize, depth: usize) {
         if item > 0 {
             self.out.push(b',');
         }
-        self.line(depth + 1);
+        self.new_line(depth + 1);
     }
 
-    fn after(&mut self, items: usize, depth: usize) {
+    fn end_items(&mut self, items: usize, depth: usize) {
         if items > 0 {
-            self.line(depth);
+            self.new_line(depth);
         }
     }
 
-    fn line(&mut self, tabs: usize) {
+    fn new_line(&mut self, tabs: usize) {
         if self.flavour == Flavour::Plain {
             self.out.push(b'\n');
             self.out.resize(self.out.len() + tabs, b'\t');
@@ -190,22 +185,24 @@ fn is_link_or_bytes(entries: &[(String, Ipld)]) -> bool {
 /// An incomplete list or map.
 enum Container {
     List(Vec<Ipld>),
+    /// The entries so far, and the key of the value that is being read.
     Map(Vec<(String, Ipld)>, String),
 }
 
 pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
     let text = std::str::from_utf8(bytes)
-        .map_err(|_| DagError::malformed(flavour.name(), "it is not UTF-8"))?;
+        .map_err(|_| DagError::malformed(flavour.name(), "invalid UTF-8"))?;
     let mut reader = Reader {
         text,
         at: 0,
         flavour,
     };
     let mut open: Vec<Container> = Vec::new();
+
     loop {
         let mut value = match reader.start()? {
             b'[' => {
-                reader.deeper(&open)?;
+                reader.check_depth(&open)?;
                 if !reader.eat(b']') {
                     open.push(Container::List(Vec::with_capacity(1)));
                     continue;
@@ -213,7 +210,7 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
                 Ipld::List(Vec::new())
             }
             b'{' => {
-                reader.deeper(&open)?;
+                reader.check_depth(&open)?;
                 if !reader.eat(b'}') {
                     let key = reader.key()?;
                     open.push(Container::Map(Vec::new(), key));
@@ -223,6 +220,7 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
             }
             first => reader.scalar(first)?,
         };
+
         // A complete value may complete the lists and maps around it.
         loop {
             match open.last_mut() {
@@ -232,7 +230,7 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
                     if reader.eat(b',') {
                         break;
                     }
-                    reader.need(b']')?;
+                    reader.expect_closing(b']')?;
                 }
                 Some(Container::Map(entries, key)) => {
                     entries.push((std::mem::take(key), value));
@@ -240,9 +238,10 @@ pub(super) fn decode(bytes: &[u8], flavour: Flavour) -> Result<Ipld, DagError> {
                         *key = reader.key()?;
                         break;
                     }
-                    reader.need(b'}')?;
+                    reader.expect_closing(b'}')?;
                 }
             }
+
             value = match open.pop() {
                 Some(Container::List(items)) => Ipld::List(items),
                 Some(Container::Map(entries, _)) => reader.map(entries)?,
@@ -266,7 +265,7 @@ impl Reader<'_> {
         )
     }
 
-    fn deeper(&self, open: &[Container]) -> Result<(), DagError> {
+    fn check_depth(&self, open: &[Container]) -> Result<(), DagError> {
         if open.len() >= MAX_DEPTH {
             Err(self.err("nested too deeply"))
         } else {
@@ -278,7 +277,7 @@ impl Reader<'_> {
         self.text.as_bytes().get(self.at).copied()
     }
 
-    fn space(&mut self) {
+    fn skip_whitespace(&mut self) {
         while matches!(self.peek(), Some(b' ' | b'\t' | b'\r' | b'\n')) {
             self.at += 1;
         }
@@ -286,7 +285,7 @@ impl Reader<'_> {
 
     /// Consumes the first byte of a value.
     fn start(&mut self) -> Result<u8, DagError> {
-        self.space();
+        self.skip_whitespace();
         let first = self.peek().ok_or_else(|| self.err("truncated"))?;
         self.at += 1;
         Ok(first)
@@ -294,13 +293,13 @@ impl Reader<'_> {
 
     /// Consumes `byte` if it is next.
     fn eat(&mut self, byte: u8) -> bool {
-        self.space();
-        let there = self.peek() == Some(byte);
-        self.at += usize::from(there);
-        there
+        self.skip_whitespace();
+        let is_next = self.peek() == Some(byte);
+        self.at += usize::from(is_next);
+        is_next
     }
 
-    fn need(&mut self, byte: u8) -> Result<(), DagError> {
+    fn expect_closing(&mut self, byte: u8) -> Result<(), DagError> {
         if self.eat(byte) {
             Ok(())
         } else {
@@ -309,7 +308,7 @@ impl Reader<'_> {
     }
 
     fn end(&mut self) -> Result<(), DagError> {
-        self.space();
+        self.skip_whitespace();
         if self.peek().is_none() {
             Ok(())
         } else {
@@ -322,11 +321,11 @@ impl Reader<'_> {
             return Err(self.err("a map key that is not a string"));
         }
         let key = self.string()?;
-        self.need_colon()?;
+        self.expect_colon()?;
         Ok(key)
     }
 
-    fn need_colon(&mut self) -> Result<(), DagError> {
+    fn expect_colon(&mut self) -> Result<(), DagError> {
         if self.eat(b':') {
             Ok(())
         } else {
@@ -345,6 +344,7 @@ impl Reader<'_> {
         }
     }
 
+    /// Consumes the `rest` of a keyword whose first letter has been read.
     fn word(&mut self, rest: &str, value: Ipld) -> Result<Ipld, DagError> {
         if !self.text.as_bytes()[self.at..].starts_with(rest.as_bytes()) {
             return Err(self.err("unexpected character"));
@@ -353,6 +353,7 @@ impl Reader<'_> {
         Ok(value)
     }
 
+    /// Reads a number whose first character has been consumed.
     fn number(&mut self) -> Result<Ipld, DagError> {
         let from = self.at - 1;
         let negative = self.text.as_bytes()[from] == b'-';
@@ -367,28 +368,31 @@ impl Reader<'_> {
                 Err(reader.err("a digit is missing"))
             }
         };
-        let whole = from + usize::from(negative);
-        self.at = whole;
+
+        let integer_start = from + usize::from(negative);
+        self.at = integer_start;
         digits(self)?;
-        if self.text.as_bytes()[whole] == b'0' && self.at > whole + 1 {
+        if self.text.as_bytes()[integer_start] == b'0' && self.at > integer_start + 1 {
             return Err(self.err("a number with a leading zero"));
         }
-        let mut fraction = false;
+
+        let mut is_float = false;
         if self.peek() == Some(b'.') {
-            fraction = true;
+            is_float = true;
             self.at += 1;
             digits(self)?;
         }
         if matches!(self.peek(), Some(b'e' | b'E')) {
-            fraction = true;
+            is_float = true;
             self.at += 1;
             if matches!(self.peek(), Some(b'+' | b'-')) {
                 self.at += 1;
             }
             digits(self)?;
         }
+
         let text = &self.text[from..self.at];
-        if fraction {
+        if is_float {
             let number = text.parse::<f64>().ok().filter(|n| n.is_finite());
             return number
                 .map(Ipld::Float)
@@ -403,7 +407,7 @@ impl Reader<'_> {
             .ok_or_else(|| self.err("a number of more than 64 bits"))
     }
 
-    /// Reads a string behind its opening quotation mark.
+    /// Reads a string after its opening quotation mark.
     fn string(&mut self) -> Result<String, DagError> {
         let mut out = String::new();
         loop {
@@ -413,6 +417,7 @@ impl Reader<'_> {
             let plain = plain.ok_or_else(|| self.err("an unterminated string"))?;
             out.push_str(&self.text[self.at..self.at + plain]);
             self.at += plain + 1;
+
             match self.text.as_bytes()[self.at - 1] {
                 b'"' => return Ok(out),
                 b'\\' => out.push(self.escaped()?),
@@ -421,11 +426,13 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads an escape sequence after its backslash.
     fn escaped(&mut self) -> Result<char, DagError> {
         let kind = self
             .peek()
             .ok_or_else(|| self.err("an unterminated string"))?;
         self.at += 1;
+
         Ok(match kind {
             b'"' | b'\\' | b'/' => kind as char,
             b'b' => '\x08',
@@ -436,6 +443,7 @@ impl Reader<'_> {
             b'u' => {
                 let first = self.hex()?;
                 let code = match first {
+                    // A UTF-16 surrogate pair.
                     0xd800..0xdc00 if self.text.as_bytes()[self.at..].starts_with(b"\\u") => {
                         self.at += 2;
                         let second = self.hex()?;
@@ -459,7 +467,7 @@ impl Reader<'_> {
             .filter(|d| d.iter().all(u8::is_ascii_hexdigit));
         let text = digits
             .and_then(|d| std::str::from_utf8(d).ok())
-            .ok_or_else(|| self.err("four digits are missing"))?;
+            .ok_or_else(|| self.err("expected four hex digits"))?;
         self.at += 4;
         u32::from_str_radix(text, 16).map_err(|e| self.err(e))
     }
@@ -477,13 +485,14 @@ impl Reader<'_> {
                         // The specification has no padding, but Kubo reads it.
                         .decode(text.trim_end_matches('=').as_bytes())
                         .map(Ipld::Bytes)
-                        .map_err(|e| self.err(format!("bytes: {e}"))),
+                        .map_err(|e| self.err(format!("invalid base64 in bytes: {e}"))),
                     _ => Err(self.err("bytes that are not a string")),
                 },
                 _ => Err(self.err("an empty link")),
             };
         }
-        distinct(self.flavour.name(), &entries)?;
+
+        check_distinct_keys(self.flavour.name(), &entries)?;
         Ok(Ipld::Map(entries))
     }
 }

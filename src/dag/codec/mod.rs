@@ -14,12 +14,12 @@ mod pbnode;
 #[cfg(test)]
 mod tests;
 
-pub(super) use cbor::put_head;
+pub(super) use cbor::{put_head, put_link, put_string};
 
 use super::DagError;
 use crate::base::{Cid, Codec};
 
-/// DAG-JOSE. Programs match it as this value, so it has no variant of its own.
+/// DAG-JOSE. Existing programs match it as `Codec::Other(0x85)`, so it cannot get its own variant.
 pub(crate) const DAG_JOSE: Codec = Codec::Other(0x85);
 
 /// Deepest nesting of lists and maps, as in Kubo.
@@ -111,15 +111,8 @@ pub fn encode(codec: Codec, value: &Ipld) -> Result<Vec<u8>, DagError> {
 
 /// Decodes a value without trailing bytes.
 pub fn decode(codec: Codec, bytes: &[u8]) -> Result<Ipld, DagError> {
-    if bytes.len() > MAX_INPUT_BYTES {
-        let count = bytes.len() as u64;
-        let limit = MAX_INPUT_BYTES as u64;
-        return Err(DagError::TooLarge {
-            what: "bytes of a value",
-            count,
-            limit,
-        });
-    }
+    DagError::check_limit("bytes of a value", bytes.len(), MAX_INPUT_BYTES)?;
+
     match codec {
         Codec::Raw => Ok(Ipld::Bytes(bytes.to_vec())),
         Codec::DagPb => pbnode::decode(bytes),
@@ -139,6 +132,7 @@ pub(super) fn json_links(bytes: &[u8]) -> Result<Vec<Cid>, DagError> {
     Ok(out)
 }
 
+/// Appends the links in `value` to `out`, in order.
 pub(super) fn collect(value: &Ipld, out: &mut Vec<Cid>) {
     match value {
         Ipld::Link(cid) => out.push(**cid),
@@ -156,13 +150,14 @@ fn unknown(code: u64) -> DagError {
 }
 
 /// Checks that no key is repeated.
-fn distinct(codec: &'static str, entries: &[(String, Ipld)]) -> Result<(), DagError> {
-    let order =
-        |pair: &[(String, Ipld)]| (pair[0].0.len(), &pair[0].0) < (pair[1].0.len(), &pair[1].0);
-    // Fast path: strictly sorted keys are distinct.
-    if entries.windows(2).all(order) || entries.windows(2).all(|pair| pair[0].0 < pair[1].0) {
+fn check_distinct_keys(codec: &'static str, entries: &[(String, Ipld)]) -> Result<(), DagError> {
+    // Fast path: keys that are strictly sorted, as in DAG-CBOR or as in DAG-JSON, are distinct.
+    if entries.is_sorted_by(|(a, _), (b, _)| (a.len(), a) < (b.len(), b))
+        || entries.is_sorted_by(|(a, _), (b, _)| a < b)
+    {
         return Ok(());
     }
+
     let mut seen = std::collections::HashSet::with_capacity(entries.len());
     match entries.iter().find(|(key, _)| !seen.insert(key.as_str())) {
         None => Ok(()),

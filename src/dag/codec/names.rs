@@ -3,6 +3,9 @@
 
 use crate::base::Codec;
 
+/// The multicodec table's range for private use.
+const PRIVATE_USE: std::ops::RangeInclusive<u64> = 0x30_0000..=0x3f_ffff;
+
 /// Codec names by multicodec number.
 pub const CODECS: &[(u64, &str)] = &[
     (0x51, "cbor"),
@@ -84,7 +87,7 @@ pub fn codec_named(text: &str) -> Option<Codec> {
     let found = CODECS
         .iter()
         .find(|(code, name)| *name == text || Some(*code) == number);
-    let private = number.filter(|code| (0x30_0000..=0x3f_ffff).contains(code));
+    let private = number.filter(|code| PRIVATE_USE.contains(code));
     found.map(|(code, _)| *code).or(private).map(Codec::from)
 }
 
@@ -112,10 +115,10 @@ pub fn hash(code: u64) -> Option<String> {
     }
 }
 
-/// The admitted hash functions, by number.
+/// The supported hash functions, by number.
 pub fn hashes() -> Vec<(u64, String)> {
-    let wide = (0xb214..=0xb240).chain(0xb254..=0xb260);
-    let all = HASHES.iter().map(|(code, _)| *code).chain(wide);
+    let blake2 = (0xb214..=0xb240).chain(0xb254..=0xb260);
+    let all = HASHES.iter().map(|(code, _)| *code).chain(blake2);
     all.filter_map(|code| Some((code, hash(code)?))).collect()
 }
 

@@ -4,7 +4,10 @@
 use super::{DagError, Ipld};
 use crate::{
     base::Cid,
-    dag::{pb, wire},
+    dag::{
+        pb::{self, field},
+        wire,
+    },
 };
 
 const CODEC: &str = "dag-pb";
@@ -13,19 +16,17 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Ipld, DagError> {
     let mut links = Vec::new();
     let data = pb::walk(bytes, |link| {
         let mut fields = vec![("Hash".to_owned(), Ipld::Link(Box::new(link.cid)))];
-        // Names are bytes in DAG-PB; invalid UTF-8 is replaced.
-        fields.extend(link.name.map(|name| {
-            (
-                "Name".into(),
-                Ipld::String(String::from_utf8_lossy(name).into_owned()),
-            )
-        }));
-        fields.extend(
-            link.tsize
-                .map(|size| ("Tsize".into(), Ipld::Int(i128::from(size)))),
-        );
+        if let Some(name) = link.name {
+            // Names are bytes in DAG-PB; invalid UTF-8 is replaced.
+            let name = String::from_utf8_lossy(name).into_owned();
+            fields.push(("Name".into(), Ipld::String(name)));
+        }
+        if let Some(size) = link.tsize {
+            fields.push(("Tsize".into(), Ipld::Int(i128::from(size))));
+        }
         links.push(Ipld::Map(fields));
     })?;
+
     let mut fields = vec![("Links".to_owned(), Ipld::List(links))];
     fields.extend(data.map(|data| ("Data".to_owned(), Ipld::Bytes(data.to_vec()))));
     Ok(Ipld::Map(fields))
@@ -47,29 +48,31 @@ pub(super) fn encode(value: &Ipld) -> Result<Vec<u8>, DagError> {
             }
             ("Data", Ipld::Bytes(bytes)) if data.is_none() => data = Some(bytes),
             (key, value) => {
-                return Err(bad(format!(
-                    "a node has no field {key:?} that is a {}",
+                return Err(malformed(format!(
+                    "unexpected field {key:?} of kind {} in a node",
                     value.kind()
                 )));
             }
         }
     }
-    let mut links = links.ok_or_else(|| bad("a node without Links".into()))?;
+
+    let mut links = links.ok_or_else(|| malformed("a node without Links".into()))?;
     links.sort_by(|a, b| a.name.unwrap_or_default().cmp(b.name.unwrap_or_default()));
+
     let mut out = Vec::new();
     for link in links {
         let mut inner = Vec::new();
-        wire::put_bytes(&mut inner, 1, &link.cid.to_bytes());
+        wire::put_bytes(&mut inner, field::LINK_HASH, &link.cid.to_bytes());
         if let Some(name) = link.name {
-            wire::put_bytes(&mut inner, 2, name.as_bytes());
+            wire::put_bytes(&mut inner, field::LINK_NAME, name.as_bytes());
         }
         if let Some(size) = link.tsize {
-            wire::put_number(&mut inner, 3, size);
+            wire::put_number(&mut inner, field::LINK_TSIZE, size);
         }
-        wire::put_bytes(&mut out, 2, &inner);
+        wire::put_bytes(&mut out, field::LINKS, &inner);
     }
     if let Some(data) = data {
-        wire::put_bytes(&mut out, 1, data);
+        wire::put_bytes(&mut out, field::DATA, data);
     }
     Ok(out)
 }
@@ -83,18 +86,21 @@ fn link(value: &Ipld) -> Result<Link<'_>, DagError> {
             ("Hash", Ipld::Link(hash)) if cid.is_none() => cid = Some(&**hash),
             ("Name", Ipld::String(text)) if name.is_none() => name = Some(text.as_str()),
             ("Tsize", Ipld::Int(size)) if tsize.is_none() => {
-                tsize = Some(u64::try_from(*size).map_err(|_| bad(format!("a Tsize of {size}")))?);
+                tsize = Some(
+                    u64::try_from(*size).map_err(|_| malformed(format!("invalid Tsize {size}")))?,
+                );
             }
             (key, value) => {
-                return Err(bad(format!(
-                    "a link has no field {key:?} that is a {}",
+                return Err(malformed(format!(
+                    "unexpected field {key:?} of kind {} in a link",
                     value.kind()
                 )));
             }
         }
     }
+
     Ok(Link {
-        cid: cid.ok_or_else(|| bad("a link without Hash".into()))?,
+        cid: cid.ok_or_else(|| malformed("a link without Hash".into()))?,
         name,
         tsize,
     })
@@ -103,13 +109,13 @@ fn link(value: &Ipld) -> Result<Link<'_>, DagError> {
 fn fields(value: &Ipld) -> Result<&[(String, Ipld)], DagError> {
     match value {
         Ipld::Map(entries) => Ok(entries),
-        other => Err(bad(format!(
-            "a {} is no node; it has to be {{Data, Links}}",
+        other => Err(malformed(format!(
+            "expected a map such as {{Data, Links}}, found {}",
             other.kind()
         ))),
     }
 }
 
-fn bad(reason: String) -> DagError {
+fn malformed(reason: String) -> DagError {
     DagError::malformed(CODEC, reason)
 }

@@ -32,6 +32,7 @@ fn published_values_are_the_same_in_every_codec() {
     let Some(dir) = published("codec") else {
         return;
     };
+
     let mut written = 0;
     for case in fs::read_dir(dir.join("fixtures"))
         .unwrap()
@@ -49,6 +50,7 @@ fn published_values_are_the_same_in_every_codec() {
                 (codec, cid, fs::read(&path).unwrap())
             })
             .collect();
+
         for (from, _, bytes) in &files {
             let value = decode(*from, bytes)
                 .unwrap_or_else(|e| panic!("{} as {from:?}: {e}", case.display()));
@@ -66,6 +68,7 @@ fn published_values_are_the_same_in_every_codec() {
             }
         }
     }
+
     assert!(written > 400, "only {written}");
 }
 
@@ -83,6 +86,7 @@ fn published_malformed_values_are_refused() {
             assert!(decode(codec, &bytes).is_err(), "{file}: {}", case["name"]);
         }
     }
+
     for file in [
         "dag-pb/encode/basic-datamodel-kinds.json",
         "dag-pb/encode/invalid-forms.json",
@@ -95,6 +99,7 @@ fn published_malformed_values_are_refused() {
             {
                 continue;
             }
+
             let value = decode(Codec::DagJson, case["dag-json"].to_string().as_bytes()).unwrap();
             assert!(
                 encode(Codec::DagPb, &value).is_err(),
@@ -120,6 +125,7 @@ fn links_are_written_in_the_order_of_their_names() {
         )
         .unwrap()
     };
+
     assert_eq!(
         node(vec![link("aa", 1), link("a", 2), link("a", 3)]),
         node(vec![link("a", 2), link("a", 3), link("aa", 1)])
@@ -153,7 +159,8 @@ fn invalid_dag_cbor_is_refused() {
         ("d8 2a 41 01", "a link without its zero"),
         ("d8 2a 60", "a link that is text"),
         (
-            "d8 2a 58 26 00 0155 1220 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824 00",
+            "d8 2a 58 26 00 0155 1220 \
+             2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c1fa7425e73043362938b9824 00",
             "a link and more",
         ),
         ("a1 01 01", "a key that is no text"),
@@ -168,12 +175,14 @@ fn invalid_dag_cbor_is_refused() {
             .unwrap();
         assert!(decode(Codec::DagCbor, &bytes).is_err(), "{why}");
     }
+
     // As in Kubo: keys are accepted in any order and sorted by length and bytes when encoding.
     let value = decode(Codec::DagCbor, b"\xa2\x62bb\x01\x61a\x02").unwrap();
     assert_eq!(
         encode(Codec::DagCbor, &value).unwrap(),
         b"\xa2\x61a\x02\x62bb\x01"
     );
+
     assert_eq!(
         decode(Codec::Cbor, b"\xf9\x3e\x00").unwrap(),
         Ipld::Float(1.5)
@@ -223,15 +232,18 @@ fn invalid_json_is_refused() {
         assert!(decode(Codec::DagJson, text.as_bytes()).is_err(), "{text}");
     }
     assert!(decode(Codec::Json, b"\"\xff\"").is_err());
+
     // Only a map with this single key is a link.
     let map = decode(Codec::DagJson, b"{\"/\":\"nonsense\",\"x\":1}").unwrap();
     assert_eq!(map.step("/"), Some(&Ipld::String("nonsense".into())));
+
     let looks = Ipld::Map(vec![("/".into(), Ipld::String("x".into()))]);
     assert!(
         encode(Codec::DagJson, &looks).is_err(),
         "it would be read as a link"
     );
     assert!(encode(Codec::Json, &looks).is_ok());
+
     assert_eq!(
         decode(Codec::DagJson, b"\"\\ud83d\\ude00\\u0041\\/\"").unwrap(),
         Ipld::String("😀A/".into())
@@ -247,6 +259,7 @@ fn json_is_written_as_kubo_writes_it() {
         String::from_utf8(encode(Codec::DagJson, &value).unwrap()).unwrap(),
         "{\"a\":\"\\u2028\\u0008\\n<\",\"f\":[1e+21,1.5e-7,0.1,100000000000000000000],\"m\":[],\"z\":[1,{}]}"
     );
+
     assert_eq!(
         String::from_utf8(
             encode(
@@ -272,6 +285,7 @@ fn bombs_are_refused() {
         (Codec::DagJson, b"{\"a\":", b"}"),
     ] {
         assert!(decode(codec, &deep(open, close, 5000)).is_err());
+
         let edge = [
             open.repeat(MAX_DEPTH),
             b"0".repeat(usize::from(codec == Codec::DagJson)),
@@ -286,10 +300,12 @@ fn bombs_are_refused() {
         let value = decode(codec, &edge).unwrap();
         assert_eq!(encode(codec, &value).unwrap(), edge);
     }
+
     assert!(matches!(
         decode(Codec::Raw, &vec![0; MAX_INPUT_BYTES + 1]),
         Err(DagError::TooLarge { .. })
     ));
+
     // Each item is indented by its depth.
     let indented = (0..1000).fold(Ipld::List(vec![Ipld::Null; 100_000]), |inner, _| {
         Ipld::List(vec![inner])
@@ -327,6 +343,7 @@ fn values(dag: bool) -> impl Strategy<Value = Ipld> {
             }
         ),
     ];
+
     leaf.prop_recursive(5, 60, 8, |inner| {
         let entries = proptest::collection::btree_map("[a-z/ä]{0,6}", inner.clone(), 0..8);
         prop_oneof![
@@ -358,7 +375,9 @@ proptest! {
     fn values_round_trip(value in values(true)) {
         let bytes = encode(Codec::DagCbor, &value).unwrap();
         prop_assert_eq!(&sorted(decode(Codec::DagCbor, &bytes).unwrap()), &value);
-        prop_assert_eq!(encode(Codec::DagCbor, &decode(Codec::DagCbor, &bytes).unwrap()).unwrap(), bytes);
+        let decoded = decode(Codec::DagCbor, &bytes).unwrap();
+        prop_assert_eq!(encode(Codec::DagCbor, &decoded).unwrap(), bytes);
+
         // DAG-JSON cannot represent a map that looks like a link.
         if let Ok(bytes) = encode(Codec::DagJson, &value) {
             prop_assert_eq!(&decode(Codec::DagJson, &bytes).unwrap(), &value);
