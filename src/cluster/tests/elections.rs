@@ -364,9 +364,11 @@ async fn an_overdue_call_to_a_master_that_is_alive_goes_on() {
 
     // On a busy machine the answer to an inquiry may come too late.
     poll("the call is answered", async || {
-        attempt()
-            .await
-            .filter(|response| matches!(response, RpcResponse::Done))
+        let is_answered = matches!(attempt().await, Some(RpcResponse::Done));
+        if !is_answered {
+            crate::base::vectors::loudly("the call was not answered; trying again");
+        }
+        is_answered.then_some(())
     })
     .await;
 
