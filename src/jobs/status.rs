@@ -152,6 +152,8 @@ pub(crate) struct JobStatus {
     pub over: String,
     /// CID of the folder with the results, which are partial if the job failed
     pub cid: Option<String>,
+    /// The dataset or model that the result is to be pushed to
+    pub push: Option<String>,
     /// The pushed version, such as `dataset:NAME@3`
     pub pushed: Option<String>,
     /// Why the job failed

@@ -339,6 +339,9 @@ async fn retry(State(node): State<Node>, caller: Caller, params: Params) -> Repl
         wait_ms: None,
     };
     let job: JobStatus = call(&node, request).await?;
+    if job.push.is_some() {
+        caller.require(Write, "a job that pushes its result")?;
+    }
     for stage in &job.stages {
         caller.check_start(&Work::of_stage(&stage.kind))?;
     }

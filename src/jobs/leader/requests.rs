@@ -256,6 +256,7 @@ impl Leader {
             name: job.name.clone().unwrap_or_else(|| plans[0].name.clone()),
             author: author.to_string(),
             over: job.over.clone(),
+            push: job.push.clone(),
             created_ms: self.log.now_ms(),
             stages: plans.iter().map(JobStage::pending).collect(),
             ..JobStatus::default()

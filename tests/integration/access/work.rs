@@ -221,6 +221,21 @@ fn a_job_needs_the_scopes_of_all_its_stages() {
 }
 
 #[test]
+fn retrying_a_job_that_pushes_needs_the_scope_write() {
+    let folder = tempfile::tempdir().unwrap();
+    let (master, cid) = cluster(folder.path());
+    master.status_when("jobs can push", |status| {
+        status["feature_level"].as_u64() >= Some(6)
+    });
+
+    let line = format!("job run noop --detach --over {cid} --push dataset:counts");
+    let job = id(&master, &token(&master, "admin"), &line);
+
+    let retry = format!("POST /api/v2/jobs/retry?id={job}");
+    assert_needs("write", &master, &token(&master, "tasks"), &retry, "");
+}
+
+#[test]
 fn a_job_pins_its_results_only_with_the_scope_write() {
     let folder = tempfile::tempdir().unwrap();
     let (master, cid) = cluster(folder.path());
