@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::output::{Context, Failure, waiting::Watch};
+use super::output::{self, Context, Failure, waiting::Watch};
 use crate::{
     config::{repo, service},
     http::{
@@ -78,8 +78,18 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
 
     if let Some(url) = named_api(context) {
         let client = with_credentials(Client::connect(&url)?, context)?;
+        if has_path_prefix(&url) {
+            output::warn("the path of the API's URL is ignored; requests go to `/api` on its host");
+        }
         tracing::info!(%url, "using the node of --api-url or its variable");
         return Ok(NodeAccess::remote(client, context));
+    }
+
+    if context.common.api_token_file.is_some() {
+        output::warn(
+            "`--api-token-file` is ignored without `--api-url`; the command uses the local repo, \
+             and the token's scopes do not limit it",
+        );
     }
 
     let folder = context.repo()?;
@@ -113,6 +123,15 @@ pub async fn node(context: &Context, need: Need) -> Result<NodeAccess, Failure> 
         require_repo(&folder)?;
     }
     open_in_process(context, need, folder).await
+}
+
+/// Whether an HTTP URL has a path other than the `/api/v0` that Kubo's clients are given.
+fn has_path_prefix(url: &str) -> bool {
+    let Some(("http" | "https", rest)) = url.split_once("://") else {
+        return false;
+    };
+    rest.split_once('/')
+        .is_some_and(|(_, path)| !matches!(path.trim_end_matches('/'), "" | "api/v0"))
 }
 
 /// Starts an offline node on the repo in `folder`.

@@ -27,6 +27,18 @@ pub struct FastProvide {
     pub fast_provide: Vec<bool>,
 }
 
+impl FastProvide {
+    /// Warns if one of the options is on, since a script may rely on `--fast-provide-wait`.
+    pub(super) fn warn_if_set(&self) {
+        if self.fast_provide.contains(&true) {
+            output::warn(
+                "`--fast-provide-*` is ignored: the daemon announces pinned roots in the \
+                 background; to wait for an announcement, run `ipfs-kit routing provide CID`",
+            );
+        }
+    }
+}
+
 /// The option of commands that store blocks as they are.
 #[derive(Args, Debug, Clone, Copy, Default)]
 pub struct BigBlocks {

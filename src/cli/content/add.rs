@@ -264,6 +264,7 @@ pub async fn run(args: AddArgs, context: &Context) -> Result<(), Failure> {
         ));
     }
     args.store.copies.check()?;
+    args.provide.warn_if_set();
 
     let options = options(&args, context)?;
     context.note_stdin(&args.paths);

@@ -18,7 +18,7 @@ use crate::{
         reach,
         several::{BigBlocks, FastProvide},
     },
-    dag::{DagPath, cids::CidText},
+    dag::{DagPath, cids::CidText, codec::DAG_JOSE},
     http::{
         client::{ImportOptions, PutOptions},
         model::dag::{DagStatReply, ImportEvent, ImportRoot, ImportStats, StatSummary},
@@ -237,6 +237,19 @@ pub async fn run(args: DagArgs, context: &Context) -> Result<(), Failure> {
     }
 }
 
+/// Warns if a pinned or exported root is in DAG-JOSE, whose payload [`crate::dag::links`] omits.
+pub(in crate::cli) fn warn_of_jose_roots<'a>(roots: impl IntoIterator<Item = &'a String>) {
+    for root in roots {
+        let root = root.trim_start_matches("/ipfs/");
+        if cid::parse(root).is_ok_and(|cid| cid.codec() == DAG_JOSE.code()) {
+            output::warn(&format!(
+                "pins and exports of a dag-jose block do not include its linked payload; if it \
+                 has one, also pin or export `{root}/link`"
+            ));
+        }
+    }
+}
+
 async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
     context.note_stdin(&args.files);
     let node = reach::node(context, Need::Repo).await?;
@@ -262,6 +275,9 @@ async fn put(args: PutArgs, context: &Context) -> Result<(), Failure> {
     let output = PutOutput {
         cids: context.cids(&cids)?,
     };
+    if pin {
+        warn_of_jose_roots(&output.cids);
+    }
     context.show(&output, || output.cids.join("\n"))
 }
 
@@ -362,6 +378,8 @@ async fn export(args: ExportArgs, context: &Context) -> Result<(), Failure> {
     let node = reach::node(context, Need::Repo).await?;
     let mut reply = node.client().dag_export(&path, args.local_only).await?;
 
+    warn_of_jose_roots([&path]);
+
     let progress = Progress::new(context, args.progress, "exported", 1);
     let paths = [path];
     let exporting = output::copy(&mut reply, |done| progress.bytes(done));
@@ -374,6 +392,7 @@ async fn export(args: ExportArgs, context: &Context) -> Result<(), Failure> {
 }
 
 async fn import(args: ImportArgs, context: &Context) -> Result<(), Failure> {
+    args.provide.warn_if_set();
     context.note_stdin(&args.files);
     let node = reach::node(context, Need::Repo).await?;
     let client = args
@@ -420,6 +439,7 @@ async fn import(args: ImportArgs, context: &Context) -> Result<(), Failure> {
         blocks: totals.block_count,
         bytes: totals.block_bytes_count,
     };
+    warn_of_jose_roots(output.roots.iter().map(|root| &root.cid));
     if !args.silent {
         context.show(&output, || output.text(args.stats))?;
     }

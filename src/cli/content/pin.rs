@@ -6,7 +6,7 @@ use clap::{ArgAction, Args, Subcommand};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{list_pins, pin_remote, unpin};
+use super::{dag::warn_of_jose_roots, list_pins, pin_remote, unpin};
 use crate::{
     cli::{
         Context, Failure, Item, Listing, Need, json_help,
@@ -230,6 +230,10 @@ async fn add(args: AddPinArgs, context: &Context) -> Result<(), Failure> {
     let pins = pins?;
     node.close().await;
 
+    if recursive {
+        warn_of_jose_roots(&pins);
+    }
+
     let kind = if recursive { "recursive" } else { "direct" };
     let pins: Vec<_> = pins.into_iter().map(|cid| Pinned { cid, kind }).collect();
     let output = PinOutput {
@@ -300,6 +304,7 @@ async fn update(from: &str, to: &str, unpin: bool, context: &Context) -> Result<
     // The reply arrives only when everything is fetched.
     let client = node.client().clone().with_timeout(context.timeout_or(None));
     let pins = client.pin_update(from, to, unpin).await?;
+    warn_of_jose_roots(pins.last());
     node.close().await;
 
     let from = pins.first().map_or(from, String::as_str);

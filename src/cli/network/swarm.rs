@@ -268,6 +268,12 @@ async fn filters(command: FiltersCommand, context: &Context) -> Result<(), Failu
     let query: Vec<_> = ranges.iter().map(|range| ("arg", range.as_str())).collect();
     let reply: Strings = node.client().call_kubo(path, &query).await?.json().await?;
 
+    if !ranges.is_empty() {
+        context.note(
+            "note: this change lasts until the daemon stops; to keep it, set `network.filters`",
+        );
+    }
+
     let output = FiltersOutput {
         filters: reply.strings,
     };

@@ -321,6 +321,11 @@ pub fn write_stderr(text: &str) {
     let _ = std::io::stderr().lock().write_all(text.as_bytes());
 }
 
+/// Warns that a command does less than it was asked to. Unlike a note, this ignores `--quiet`.
+pub fn warn(text: &str) {
+    write_stderr(&format!("warning: {text}\n"));
+}
+
 /// Writes a piece of a result.
 pub fn write(bytes: &[u8]) -> Result<(), Failure> {
     waiting::data_arrived();

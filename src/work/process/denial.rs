@@ -61,9 +61,10 @@ pub fn advice(printed: &str, is_sent: bool) -> Option<String> {
     };
 
     Some(match Denial::parse(printed)? {
-        Denial::Path => {
-            format!("the sandbox denies paths outside the task's folder; grant them with {grants}")
-        }
+        Denial::Path => format!(
+            "the sandbox ignores `chmod +x`, and denies paths outside the task's folder; grant \
+             them with {grants}"
+        ),
         Denial::SystemCall => format!(
             "the sandbox denies the network and some system calls; send data with the task, or {}",
             opt_out(is_sent)

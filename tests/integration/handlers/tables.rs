@@ -47,9 +47,9 @@ fn tables_are_checked_and_saved_and_show_no_secrets() {
     for (table, why) in [
         (
             "{command: sh -c}",
-            "a.yaml:4:11: tasks.handlers has 'k', whose 'command' is not a list",
+            "a.yaml:4:11: tasks.handlers has an invalid handler 'k': `command` is not a list",
         ),
-        ("{command: [sh], sandbx: no}", "'sandbx' is unknown"),
+        ("{command: [sh], sandbx: no}", "`sandbx` is unknown"),
         ("{command: [sh], read: [data]}", "not an absolute path"),
         ("{command: [sh], memory: 1}", "allowed: 1MiB"),
         ("{command: [sh, {}]}", "need quotes"),

@@ -17,7 +17,7 @@ use crate::{
     base::{Cid, Codec, HasKind, Kind, cid, time},
     cli::{
         Context, Failure, Listing,
-        content::resolve::cid_of,
+        content::{dag::warn_of_jose_roots, resolve::cid_of},
         json_help,
         output::{printable::printable, write_stderr},
         tasks::task::with_waiting_line,
@@ -433,6 +433,7 @@ pub async fn pin(
                 &cids,
             );
             let added = with_waiting_line(context, "the cluster's log", adding).await?;
+            warn_of_jose_roots(&added);
             show_added(client, context, added, wait.then_some(started)).await
         }
         ClusterPinCommand::Update {

@@ -19,7 +19,7 @@ use crate::{
     base::units::plural,
     cli::{
         Context, Failure, Need, json_help,
-        output::{lines, printable::printable},
+        output::{lines, printable::printable, warn},
         reach,
     },
     http::{
@@ -28,7 +28,11 @@ use crate::{
             MetaFound, MetaImported, MetaLocations, MetaRecord, MetaRecords, MetaStats, MetaSynced,
         },
     },
+    metadata::query::MAX_LIMIT,
 };
+
+/// The number of records that `meta query` returns without `--limit`.
+const DEFAULT_QUERY_LIMIT: u32 = 100;
 
 /// Writes and searches metadata records about CIDs. The members of a cluster share them.
 #[derive(Args, Debug)]
@@ -86,7 +90,8 @@ Examples:
         #[arg(long, default_value = "newest")]
         order: String,
         /// Maximum number of records, up to 10000
-        #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+        #[arg(long, default_value_t = DEFAULT_QUERY_LIMIT)]
+        #[arg(value_parser = clap::value_parser!(u32).range(1..))]
         limit: u32,
         /// Show which index was used and how many records were compared
         #[arg(long)]
@@ -123,6 +128,20 @@ Examples:
     Import(import::ImportArgs),
 }
 
+/// Warns if a query has stopped at a limit that the user may not have chosen.
+fn warn_if_truncated(found: usize, limit: u32) {
+    let remedy = if found == MAX_LIMIT {
+        "add a condition, or use `ipfs-kit meta export`"
+    } else if limit == DEFAULT_QUERY_LIMIT && found == limit as usize {
+        "raise `--limit`"
+    } else {
+        return;
+    };
+    warn(&format!(
+        "stopped at {found} records, and more may match; {remedy}"
+    ));
+}
+
 pub async fn run(args: MetaArgs, context: &Context) -> Result<(), Failure> {
     let online = matches!(
         args.command,
@@ -155,11 +174,12 @@ async fn run_on(command: MetaCommand, client: &Client, context: &Context) -> Res
             explain,
         } => {
             let text = conditions.join(" ");
-            let limit = limit.to_string();
-            let query = [("q", text.as_str()), ("order", &order), ("limit", &limit)];
+            let count = limit.to_string();
+            let query = [("q", text.as_str()), ("order", &order), ("limit", &count)];
             let mut output: MetaFound = client.get_json("/api/v1/meta/query", &query).await?;
             rebase(&mut output.records, context)?;
 
+            warn_if_truncated(output.records.len(), limit);
             for hint in &output.hints {
                 context.note(&format!("hint: {}", printable(hint)));
             }

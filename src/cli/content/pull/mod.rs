@@ -53,7 +53,7 @@ pub struct PullArgs {
     /// The version
     #[arg(value_name = "NAME[@VERSION]")]
     reference: String,
-    /// Target folder; must be new or empty unless --update is given [default: NAME@NUMBER]
+    /// Target folder; must be new or empty unless --update is given. The default is NAME@NUMBER
     #[arg(short, long, value_name = "PATH")]
     output: Option<PathBuf>,
     /// Update the folder to this version by writing only the differences

@@ -130,7 +130,7 @@ async fn become_ready(
         .settings()?
         .gateway(node.config(), args.gateway.as_deref())?;
     let gateway = crate::gateway::start(node, gateway, api.token_check(), |server, handler| {
-        serving.serve_beside(server, handler, node.tasks())
+        serving.serve_gateway(server, handler, node.tasks())
     })
     .await?;
 

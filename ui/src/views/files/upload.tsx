@@ -51,7 +51,10 @@ function upload(folder: string, pick: () => Picked[] | Promise<Picked[]>) {
   }
   uploads.set([...uploads.value, state])
   const send = async () => {
-    const entries = withFreeNames(await pick(), await namesIn(folder))
+    const picked = await pick()
+    const visible = picked.filter(({ path }) => !isHidden(path))
+    const hidden = picked.find(({ path }) => isHidden(path))
+    const entries = withFreeNames(visible, await namesIn(folder))
     const roots = [...new Set(entries.map(rootOf))]
     const total = entries.reduce((sum, { content }) => sum + (content?.size ?? 0), 0)
     update({ title: roots.length > 3 ? plural(roots.length, 'item') : roots.join(', '), total })
@@ -63,13 +66,15 @@ function upload(folder: string, pick: () => Picked[] | Promise<Picked[]>) {
       onProgress: (sent) => update({ sent: Math.min(sent, total) }),
     })
     dismiss(state)
-    succeed(`Added ${state.title}`)
+    succeed(`Added ${state.title}${hidden ? `, without hidden entries such as ${hidden.path}` : ''}`)
   }
   queue = queue.then(send).catch((error) => update({ error: reason(error) }))
 }
 
 async function walk(entry: FileSystemEntry): Promise<Picked[]> {
   const path = entry.fullPath.slice(1)
+  // `upload` only reports a hidden entry, so its content is not read.
+  if (isHidden(path)) return [{ path }]
   if (entry.isFile)
     return [
       {
@@ -82,7 +87,7 @@ async function walk(entry: FileSystemEntry): Promise<Picked[]> {
   for (;;) {
     const batch = await new Promise<FileSystemEntry[]>((resolve, reject) => reader.readEntries(resolve, reject))
     if (!batch.length) return found.flat()
-    found.push(...(await Promise.all(batch.filter(({ fullPath }) => !isHidden(fullPath.slice(1))).map(walk))))
+    found.push(...(await Promise.all(batch.map(walk))))
   }
 }
 
@@ -94,9 +99,7 @@ export function UploadButtons({ folder }: { folder: string }) {
     const input = Object.assign(document.createElement('input'), { type: 'file', multiple: true, webkitdirectory })
     input.onchange = () =>
       upload(folder, () =>
-        [...(input.files ?? [])]
-          .map((content) => ({ path: content.webkitRelativePath || content.name, content }))
-          .filter(({ path }) => !isHidden(path)),
+        [...(input.files ?? [])].map((content) => ({ path: content.webkitRelativePath || content.name, content })),
       )
     input.click()
   }

@@ -1,0 +1,118 @@
+//! A command that succeeds, but does less than it was asked to, says so on standard error.
+
+use std::process::Output;
+
+use tempfile::TempDir;
+
+use crate::common::{Daemon, Start, binary, run_on, write_file};
+
+/// An empty block, which is inlined in its CID.
+const EMPTY: &str = "bafkqaaa";
+
+fn start() -> (TempDir, Daemon) {
+    let folder = TempDir::new().unwrap();
+    let daemon = Daemon::start(
+        &folder.path().join("repo"),
+        &Start::in_namespace("warnings"),
+    );
+    (folder, daemon)
+}
+
+#[track_caller]
+fn assert_warns(output: Output, text: &str) {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && stderr.contains(text),
+        "{output:?}"
+    );
+}
+
+#[track_caller]
+fn assert_silent(output: Output) {
+    assert!(
+        output.status.success() && output.stderr.is_empty(),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn a_jose_root_warns_that_its_payload_is_not_kept() {
+    let (folder, daemon) = start();
+    daemon.ok(&["cluster", "init"]);
+    let jws = r#"{"payload":"AVUAAA","protected":"e30","signature":"AQI"}"#;
+    let jws = write_file(&folder.path().join("jws"), jws);
+    let root = daemon.text(&["dag", "put", "--store-codec=dag-jose", &jws]);
+    let root = root.trim();
+    let car = write_file(
+        &folder.path().join("car"),
+        daemon.ok(&["dag", "export", root]),
+    );
+    let payload = format!("{root}/link");
+
+    assert_silent(daemon.run(&["pin", "add", &payload]));
+    for args in [
+        &["pin", "update", EMPTY, root][..],
+        &["pin", "add", "--quiet", root],
+        &["cluster", "pin", "add", root],
+        &["dag", "put", "--store-codec=dag-jose", "--pin", &jws],
+        &["dag", "export", root],
+        &["dag", "import", &car],
+    ] {
+        assert_warns(daemon.run(args), &payload);
+    }
+}
+
+#[test]
+fn ignored_connection_options_warn() {
+    let (folder, daemon) = start();
+    let id_at = |path: &str| {
+        let url = format!("http://127.0.0.1:{}{path}", daemon.api_port());
+        binary().args(["--api-url", &url, "id"]).output().unwrap()
+    };
+
+    assert_warns(id_at("/node2"), "URL is ignored");
+    assert_silent(id_at("/"));
+    assert_silent(id_at("/api/v0"));
+
+    let token = write_file(&folder.path().join("token"), "unused");
+    assert_warns(
+        run_on(&daemon.repo, &["id", "--api-token-file", &token]),
+        "`--api-token-file` is ignored",
+    );
+}
+
+#[test]
+fn commands_that_do_less_than_in_kubo_say_so() {
+    let (folder, daemon) = start();
+    let file = write_file(&folder.path().join("file"), "text");
+
+    assert_warns(
+        daemon.run(&["add", "-Q", "--fast-provide-wait", &file]),
+        "routing provide",
+    );
+    assert_silent(daemon.run(&["add", "--fast-provide-wait=false", &file]));
+
+    assert_warns(
+        daemon.run(&["swarm", "filters", "add", "/ip4/10.0.0.0/ipcidr/8"]),
+        "until the daemon stops",
+    );
+    assert_silent(daemon.run(&["swarm", "filters", "ls"]));
+}
+
+#[test]
+fn a_query_warns_when_it_stops_at_the_default_limit() {
+    let (folder, daemon) = start();
+    let mut table = String::from("cid,title\n");
+    for number in 0..101 {
+        table += &format!("f01551220{number:064x},report\n");
+    }
+    let table = write_file(&folder.path().join("records.csv"), table);
+    daemon.ok(&["meta", "import", &table]);
+
+    assert_warns(
+        daemon.run(&["meta", "query", "--quiet"]),
+        "stopped at 100 records",
+    );
+    assert_silent(daemon.run(&["meta", "query", "--limit=5"]));
+    assert_silent(daemon.run(&["meta", "query", "--limit=200"]));
+}
