@@ -13,9 +13,12 @@ pub mod rpc {
 pub mod replication {
     pub(crate) use crate::cluster::link::pin_messages::{CopyFailure, ReplicaState};
     pub use crate::cluster::{
-        link::pin_messages::{self as wire, PinState, PinStatus, PinsPage, ReplicaStatus},
-        state::group::{self, Pool},
+        link::pin_messages::{PinState, PinStatus, PinsPage, ReplicaStatus},
+        state::{PinId, group::Pool},
     };
+
+    #[doc(hidden)]
+    pub use crate::cluster::{link::pin_messages as wire, state::group};
 }
 
 /// The former path of `tasks::session`.

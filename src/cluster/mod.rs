@@ -21,11 +21,14 @@ mod membership;
 pub mod model;
 mod pins;
 mod privacy;
+#[doc(hidden)]
 pub mod raft;
 mod registry;
 mod service;
 pub mod settings;
+#[doc(hidden)]
 pub mod state;
+#[doc(hidden)]
 pub mod tasks;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -63,10 +66,13 @@ pub(crate) use api::{
 };
 pub(crate) use api::{batches, catalog, holds, parts};
 pub(crate) use api::{changes, job_leader, rollout, space, versions};
-pub use compat::{plan, replication, rpc, session};
+pub use compat::replication;
+#[doc(hidden)]
+pub use compat::{plan, rpc, session};
 pub use error::ClusterError;
 pub(crate) use founding::{FoundingOptions, read_secrets};
 pub use health::alert_events::AlertEvent;
+#[doc(hidden)]
 pub use local::options;
 pub use membership::{join::JOIN_LIMIT, recovery::Recovery, tokens};
 pub use model::alerts::{Alert, problems};
@@ -74,6 +80,7 @@ pub use model::{
     Certificate, ClusterId, Fence, Outcome, PinRecord, Receipt, ReceiptBody, TaskId, TaskRecord,
     TaskSpec, TaskState, Token, task::FailedAttempt, token::TOKEN_MS,
 };
+#[doc(hidden)]
 pub use model::{cluster_error as error, view};
 pub use options::{
     Assignment, BoxFuture, ClusterOptions, CopyError, DataPlane, NoData, SUSPENDED, TaskOutcome,
@@ -161,7 +168,7 @@ impl Cluster {
         net.filter()
             .set_privacy(Cluster::privacy_on_disk(repo.dir()));
 
-        let metrics = ClusterMetrics::new(&mut net.metrics().lock());
+        let metrics = ClusterMetrics::new(&mut net.lock_metrics());
         let saved_values = MemberValues::load(repo.dir()).unwrap_or_else(|error| {
             tracing::warn!(%error, "failed to load the cluster's settings; asking a master");
             MemberValues::default()
@@ -579,6 +586,7 @@ impl Cluster {
     }
 
     /// The Raft node, on masters only; for benchmarks and tools.
+    #[doc(hidden)]
     pub fn raft(&self) -> Option<raft::Raft> {
         self.link()
             .ok()?

@@ -28,7 +28,7 @@ pub enum NodeError {
     Cluster(Box<ClusterError>),
     /// The operation needs a network, and this node has none.
     #[error(
-        "no daemon runs on the repo {}, and this needs the network: start one with \
+        "no daemon is running on the repo {}, and this needs the network: start one with \
          `ipfs-kit --repo {} daemon`",
         repo.display(), repo.display()
     )]

@@ -53,7 +53,7 @@ impl Scrub {
     pub fn new(content: Content, net: &Net, options: &PinOptions) -> Scrub {
         let counter = |name: &str, about: &str| {
             let counter: Counter = Counter::default();
-            net.metrics().lock().register(name, about, counter.clone());
+            net.lock_metrics().register(name, about, counter.clone());
             counter
         };
 

@@ -241,7 +241,7 @@ fn wrong_requests_web_pages_and_revoked_tokens_get_no_events() {
     let node = Daemon::start(folder.path(), &Start::default());
 
     for (query, why) in [
-        ("?topics=pin", "use peers"),
+        ("?topics=pin", "expected one of peers"),
         ("?after=x", "number"),
         ("?format=x", "sse"),
         ("/ws", "WebSocket"),

@@ -123,7 +123,7 @@ fn exercise(cli: &Cli, folder: &Path) {
     );
     let text = cli.fails(&["add", "--to-files", "/none/", file]);
     assert!(
-        text.contains(&format!("file is added as {added}")) && text.contains("files mkdir"),
+        text.contains(&format!("added file as {added}")) && text.contains("files mkdir"),
         "{text}"
     );
     assert_eq!(

@@ -231,7 +231,7 @@ fn wrong_entries_are_named_and_right_ones_are_saved() {
     let notes = String::from_utf8(config().arg("check").output().unwrap().stderr).unwrap();
     for words in [
         "given.yaml:3:3",
-        "earlier one",
+        "earlier plugin has the same name",
         "`name` must be",
         "unknown field `pth`",
     ] {

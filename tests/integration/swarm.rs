@@ -227,7 +227,7 @@ fn peers_are_named_in_any_spelling() {
     assert!(
         daemon
             .fails(&["bootstrap", "rm", address.split_once("/p2p/").unwrap().0])
-            .contains("names no peer")
+            .contains("expected a peer ID")
     );
 
     // One without a connection does not keep the next connected.

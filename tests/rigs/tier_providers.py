@@ -166,7 +166,7 @@ def services_give_temporary_keys() -> None:
         service.answer = lambda exchange: exchange.refuse(404, "NoSuchKey", SECRET)
         node.fails(f"cat {cid}", "has no credentials")
         service.answer = lambda exchange: exchange.reply(200, json.dumps(SECRET).encode())
-        node.fails(f"cat {cid}", "answers without a key")
+        node.fails(f"cat {cid}", "returned no key")
         assert "tier-damaged" not in alerts(node)
 
         service.seen.clear()
@@ -276,7 +276,7 @@ def class_and_encryption_cover_uploads_and_copies() -> None:
     assert stored(MINIO, first["folder"], "x-amz-storage-class", ".index") == {None}
 
     node.fails(tier_add(MINIO, "--sse-kms-key absent"), "KMS key")
-    node.fails(tier_add(MINIO, "--storage-class STANDARD_IA"), "check --storage-class")
+    node.fails(tier_add(MINIO, "--storage-class STANDARD_IA"), "check `--storage-class`")
     plain = node.json(tier_add(MINIO, "--sse none --storage-class none"))
     assert [plain[key] for key in ("sse", "sse_kms_key", "storage_class")] == [None] * 3
 
@@ -286,10 +286,10 @@ def wrong_and_ignored_options_are_refused() -> None:
     for flags, words in [
         ("--sse AES256", "ignores server-side encryption"),
         ("--storage-class STANDARD_IA", "ignores the storage class"),
-        ("--storage-class glacier", "cannot be read at once"),
-        ("--storage-class DEEP_ARCHIVE", "cannot be read at once"),
-        ("--sse rot13", "--sse is"),
-        ("--sse AES256 --sse-kms-key tier", "needs --sse aws:kms"),
+        ("--storage-class glacier", "no instant access"),
+        ("--storage-class DEEP_ARCHIVE", "no instant access"),
+        ("--sse rot13", "invalid `--sse`"),
+        ("--sse AES256 --sse-kms-key tier", "needs `--sse aws:kms`"),
         ("--virtual-hosts", "host name"),
         (f"--proxy http://me:{SECRET}@{GARAGE.address}", "without a user"),
     ]:

@@ -15,7 +15,7 @@ BIN=$BIN IPFS_KIT_PATH=${REPO_OF[first]} terminal new-session -d -x 80 -y 24 bas
 PIDS+=("$(terminal display-message -p '#{pid}')")
 # shellcheck disable=SC2016
 terminal send-keys 'before=$(stty -g); "$BIN" top; code=$?; [ "$(stty -g)" = "$before" ] && echo "restored $code"' Enter
-check "a lone peer" shows 'RUNNING +peer' 'In no cluster'
+check "a lone peer" shows 'RUNNING +peer' 'Not in a cluster'
 
 kit first cluster init >/dev/null || exit 1
 token=$(kit first cluster token create --role worker --format json | jq -r .token)

@@ -133,8 +133,8 @@ def test_a_process_that_ends_early_fails_its_task(lone: Daemon, texts: Path) -> 
     endings = {
         "before every file was processed": lambda: os._exit(0),
         "exit status 3": lambda: os._exit(3),
-        "ended by signal 11": lambda: signal.raise_signal(signal.SIGSEGV),
-        "ended by signal 9": lambda: signal.raise_signal(signal.SIGKILL),
+        "killed by signal 11": lambda: signal.raise_signal(signal.SIGSEGV),
+        "killed by signal 9": lambda: signal.raise_signal(signal.SIGKILL),
     }
     for reason, end in endings.items():
         with pytest.raises(errors.TaskError, match=reason):

@@ -14,6 +14,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ClusterError::NoLeader`] when the leader cannot be reached.
+    #[doc(hidden)]
     pub async fn all_settings(&self) -> Result<ClusterSettings, ClusterError> {
         let document = fetch(&*self.link()?).await?;
         let member_keys = self
@@ -114,6 +115,7 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::set_setting`], and [`ClusterError::Refused`] when there are too many
     /// proposals.
+    #[doc(hidden)]
     pub async fn propose_setting(
         &self,
         name: &str,
@@ -148,6 +150,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`ClusterError::NeedsMaster`]; [`ClusterError::Refused`] when there is no such proposal.
+    #[doc(hidden)]
     pub async fn vote_on_setting(
         &self,
         id: u64,

@@ -18,11 +18,7 @@ use super::{
         member_file::{self, MemberFile},
         peer_limits::PeerLimits,
     },
-    membership::{
-        Members, discovery,
-        introduction::{self, MAX_MET},
-        relay,
-    },
+    membership::{Members, discovery, introduction, relay},
     model::{ClusterError, ClusterKey, MasterInfo, MemberInfo, Subject},
     pins::{self, PinTracker, Replicator},
     privacy::{self, RosterFeed},
@@ -96,7 +92,7 @@ impl Services {
             master,
             leaving: AtomicBool::new(false),
             jobs: Default::default(),
-            meetings: PeerLimits::new(MAX_MET.0, MAX_MET.1),
+            meetings: introduction::inbound_limits(),
         });
 
         link.handler

@@ -62,6 +62,7 @@ async fn changed(events: &mut Receiver<(u64, Event)>) -> bool {
 
 /// Answers a member that knows the revision `known`, as soon as the revision differs. After
 /// `wait_ms` the values are sent anyway, because a restored cluster reuses revision numbers.
+#[doc(hidden)]
 pub async fn answer(
     feed: &ValueFeed,
     known: Option<u64>,

@@ -41,6 +41,10 @@ pub struct StateReader<R> {
     pub(super) member_cache: Option<Arc<MemberCache>>,
 }
 
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl<R: std::panic::UnwindSafe> std::panic::UnwindSafe for StateReader<R> {}
+impl<R: std::panic::RefUnwindSafe> std::panic::RefUnwindSafe for StateReader<R> {}
+
 impl<R: StateRead> StateReader<R> {
     /// Reads from `tables`.
     pub fn new(tables: R) -> Self {

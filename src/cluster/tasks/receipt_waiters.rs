@@ -25,6 +25,10 @@ pub struct ReceiptWaiters {
     changes: TaskSignals,
 }
 
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::UnwindSafe for ReceiptWaiters {}
+impl std::panic::RefUnwindSafe for ReceiptWaiters {}
+
 impl ReceiptWaiters {
     /// Stores a verified receipt and wakes the waiters.
     pub fn note(&self, receipt: Receipt) {

@@ -356,6 +356,9 @@ pub struct ExportFolder {
     bad_pins: Mutex<Vec<Skipped>>,
 }
 
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::RefUnwindSafe for ExportFolder {}
+
 impl ExportFolder {
     /// Opens the export in `dir`.
     pub fn open(dir: &Path) -> Result<ExportFolder, ContentError> {

@@ -100,6 +100,9 @@ pub struct MemoryDhtStore {
     map: Mutex<BTreeMap<Vec<u8>, Vec<u8>>>,
 }
 
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::RefUnwindSafe for MemoryDhtStore {}
+
 impl DhtStore for MemoryDhtStore {
     fn load(&self, after: Option<&[u8]>, limit: usize) -> Result<Vec<StoreRecord>, String> {
         use std::ops::Bound;

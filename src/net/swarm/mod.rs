@@ -21,8 +21,7 @@ use super::{
     discovery::mdns,
     gossip::FilteredGossipsub,
     peers::AddressBook,
-    reachability::direct_upnp::DirectUpnp,
-    reachability::{autonat_client, observed, relay_client, relay_server},
+    reachability::{autonat_client, direct_upnp::DirectUpnp, observed, relay_client, relay_server},
     streams,
     transport::{self, tunnels::Tunnels},
 };

@@ -41,6 +41,8 @@ pub(crate) struct Backend {
 
 /// The [`Backend::status`] of a failed check.
 const FAILED: &str = "failed";
+/// The `status` of a backend that has nothing to work with.
+const IDLE: &str = "idle";
 
 /// The outcome of a check, with its details.
 enum Finding {
@@ -68,7 +70,7 @@ impl Backend {
     fn new(name: &str, finding: Finding, took: Duration) -> Backend {
         let (status, detail) = match finding {
             Finding::Works(detail) => ("ok", detail),
-            Finding::Idle(detail) => ("idle", detail.to_owned()),
+            Finding::Idle(detail) => (IDLE, detail.to_owned()),
             Finding::Fails(detail) => (FAILED, detail),
         };
         Backend {
@@ -77,6 +79,10 @@ impl Backend {
             detail,
             time_ms: took.as_millis() as u64,
         }
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.status == IDLE
     }
 
     pub fn has_failed(&self) -> bool {

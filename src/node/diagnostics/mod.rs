@@ -5,7 +5,7 @@ mod benchmark;
 mod sources;
 
 pub(crate) use backends::Backend;
-pub(crate) use benchmark::{Benchmark, BenchmarkOptions, Measurement};
+pub(crate) use benchmark::{Benchmark, BenchmarkOptions};
 pub(crate) use sources::{ContentRoute, RouteStats, Source};
 
 use crate::base::{HasKind, Kind};

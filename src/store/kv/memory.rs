@@ -15,6 +15,9 @@ pub struct MemoryKv {
     tables: Mutex<Tables>,
 }
 
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::RefUnwindSafe for MemoryKv {}
+
 impl MemoryKv {
     /// An empty store.
     pub fn new() -> Self {

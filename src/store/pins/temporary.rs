@@ -34,6 +34,10 @@ pub struct TemporaryPin {
     cid: Cid,
 }
 
+// The released type is unwind-safe, which parking_lot's locks do not declare.
+impl std::panic::UnwindSafe for TemporaryPin {}
+impl std::panic::RefUnwindSafe for TemporaryPin {}
+
 impl Drop for TemporaryPin {
     fn drop(&mut self) {
         let mut counts = self.roots.counts.lock();

@@ -266,7 +266,7 @@ fn every_route_of_the_api_bears_its_largest_input() {
                 "{what} did not reach its handler"
             );
             assert!(
-                !reply.text.contains("an internal error"),
+                !reply.text.contains("internal error"),
                 "{what} caused a panic"
             );
         }

@@ -99,7 +99,7 @@ test('config and config/show', async () => {
     await client.config.set(key, value)
     assert.deepEqual(await client.config.get(key), value)
   }
-  await assert.rejects(client.config.set('Swarm.ConnMgr.HighWater', 'many'), /no whole number/)
+  await assert.rejects(client.config.set('Swarm.ConnMgr.HighWater', 'many'), /not a whole number/)
   await assert.rejects(client.config.get('Identity.PrivKey'), /neither shows nor changes/)
 })
 
