@@ -36,7 +36,35 @@ fn assert_silent(output: Output) {
 }
 
 #[test]
-fn a_jose_root_warns_that_its_payload_is_not_kept() {
+fn garbage_collection_keeps_the_stored_payload_of_a_pinned_jws() {
+    let (folder, daemon) = start();
+    let put = |codec: &str, json: String| {
+        let file = write_file(&folder.path().join("node"), json);
+        let cid = daemon.text(&["dag", "put", "--store-codec", codec, &file]);
+        cid.trim().to_owned()
+    };
+    let link = |cid: &str| put("dag-cbor", format!(r#"{{"to":{{"/":"{cid}"}}}}"#));
+
+    let leaf = put("dag-cbor", "7".into());
+    let payload = ipfs_kit::base::cid::parse(&link(&leaf)).unwrap();
+    let payload = data_encoding::BASE64URL_NOPAD.encode(&payload.to_bytes());
+    let jws = put(
+        "dag-jose",
+        format!(r#"{{"payload":"{payload}","protected":"e30","signature":"AQI"}}"#),
+    );
+    let root = link(&jws);
+    daemon.ok(&["pin", "add", &root]);
+
+    daemon.ok(&["repo", "gc"]);
+    daemon.ok(&["--offline", "dag", "get", &format!("{root}/to/link/to")]);
+
+    daemon.ok(&["pin", "rm", &root]);
+    daemon.ok(&["repo", "gc"]);
+    daemon.fails(&["--offline", "dag", "get", &leaf]);
+}
+
+#[test]
+fn a_jose_root_warns_that_its_payload_is_not_fetched() {
     let (folder, daemon) = start();
     daemon.ok(&["cluster", "init"]);
     let jws = r#"{"payload":"AVUAAA","protected":"e30","signature":"AQI"}"#;

@@ -243,8 +243,8 @@ pub(in crate::cli) fn warn_of_jose_roots<'a>(roots: impl IntoIterator<Item = &'a
         let root = root.trim_start_matches("/ipfs/");
         if cid::parse(root).is_ok_and(|cid| cid.codec() == DAG_JOSE.code()) {
             output::warn(&format!(
-                "pins and exports of a dag-jose block do not include its linked payload; if it \
-                 has one, also pin or export `{root}/link`"
+                "the linked payload of a dag-jose block is not fetched, copied or exported; if \
+                 it has one, also pin or export `{root}/link`"
             ));
         }
     }

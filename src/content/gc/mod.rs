@@ -6,6 +6,7 @@
 //! [`Content::collect`].
 
 mod cold;
+mod jose;
 mod reclaim;
 #[cfg(test)]
 mod tests;
@@ -106,6 +107,7 @@ impl Content {
                 strict: false,
                 in_files_tree: false,
                 damaged: None,
+                signed: HashSet::new(),
             };
             walk.marker.keep(&root);
             walk.mark_reachable(|| Ok(()))
@@ -254,6 +256,8 @@ struct MarkWalk<K> {
     /// The store's count of damaged blocks, and their hashes at that count. They are read again
     /// when the count changes, as the walk itself may find damage.
     damaged: Option<(usize, HashSet<Multihash>)>,
+    /// The blocks that [`MarkWalk::mark_payload`] has visited.
+    signed: HashSet<Cid>,
 }
 
 impl<K: AsMut<Marker>> MarkWalk<K> {
@@ -266,6 +270,7 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
             strict: true,
             in_files_tree: false,
             damaged: None,
+            signed: HashSet::new(),
         }
     }
 
@@ -371,6 +376,10 @@ impl<K: AsMut<Marker>> MarkWalk<K> {
                     return Err(ContentError::KeptMissing { cid: Box::new(cid) });
                 }
                 MarkStep::Unread(cid) => {
+                    if cid.codec() == dag::codec::DAG_JOSE.code() {
+                        self.mark_payload(cid, &check_cancelled)?;
+                    }
+
                     let read = self.runtime.block_on(self.source.get(&cid));
                     match read.and_then(|bytes| Ok(dag::links(&cid, &bytes)?)) {
                         Ok(links) => {

@@ -71,7 +71,7 @@ pub enum MarkStep {
     /// More blocks are pending; call it again.
     More,
     /// The caller has to decode this block's links and mark them: it is stored under another codec,
-    /// or is an identity CID.
+    /// is an identity CID, or is in DAG-JOSE.
     Unread(Cid),
     /// This block, which may have links, is missing or damaged.
     Missing(Cid),
@@ -185,6 +185,9 @@ impl Core {
         markers
     }
 }
+
+/// The codec of signed blocks, whose recorded links omit their payload.
+const DAG_JOSE: u64 = 0x85;
 
 /// A marked block whose links are not followed yet.
 struct PendingBlock {
@@ -334,7 +337,7 @@ impl Marker {
             self.reports.push(MarkStep::Missing(cid));
             return Ok(());
         };
-        if found.cid.codec() != cid.codec() {
+        if found.cid.codec() != cid.codec() || cid.codec() == DAG_JOSE {
             if self.walked.insert(cid) {
                 self.reports.push(MarkStep::Unread(cid));
             }

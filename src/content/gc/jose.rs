@@ -1,0 +1,51 @@
+//! Keeps the stored blocks of a signed DAG: the payload of a JWS in DAG-JOSE.
+//!
+//! [`crate::dag::links`] omits a payload, so a pin is complete without it. A user who has stored
+//! the payload still expects the pin to keep it.
+
+use super::MarkWalk;
+use crate::{
+    base::Cid,
+    content::ContentError,
+    dag::codec::{self, DAG_JOSE, Ipld},
+    store::blocks::Marker,
+};
+
+impl<K: AsMut<Marker>> MarkWalk<K> {
+    /// Marks the stored blocks below a JWS, one by one. They must not count as walked, because a
+    /// pin of the same DAG has to notice the blocks that are missing.
+    pub(super) fn mark_payload(
+        &mut self,
+        jws: Cid,
+        check_cancelled: &dyn Fn() -> Result<(), ContentError>,
+    ) -> Result<(), ContentError> {
+        let mut pending = vec![jws];
+        while let Some(cid) = pending.pop() {
+            if !self.signed.insert(cid) {
+                continue;
+            }
+            check_cancelled()?;
+            self.marker.as_mut().keep_alone(&cid);
+
+            match self.links_with_payload(&cid) {
+                Ok(links) => pending.extend(links),
+                Err(error @ ContentError::Store(_)) => return Err(error),
+                // The block is absent, malformed or denied.
+                Err(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn links_with_payload(&self, cid: &Cid) -> Result<Vec<Cid>, ContentError> {
+        if cid.codec() != DAG_JOSE.code() {
+            return self.runtime.block_on(self.source.links(cid));
+        }
+
+        let bytes = self.runtime.block_on(self.source.get(cid))?;
+        match codec::decode(DAG_JOSE, &bytes)?.step("link") {
+            Some(Ipld::Link(payload)) => Ok(vec![**payload]),
+            _ => Ok(Vec::new()),
+        }
+    }
+}
