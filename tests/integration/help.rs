@@ -545,7 +545,8 @@ fn copied(from: &Path, to: &Path) {
 fn every_form_of_the_top_level_help_leads_with_the_common_commands() {
     let forms: [&[&str]; 4] = [&["--help"], &["-h"], &["help"], &[]];
     for args in forms {
-        let out = binary().args(args).output().unwrap();
+        // An option that is set by a variable counts as an argument.
+        let out = binary().env_clear().args(args).output().unwrap();
         // Without arguments, the help is a usage error and goes to standard error.
         let text = String::from_utf8([out.stdout, out.stderr].concat()).unwrap();
 

@@ -274,7 +274,7 @@ fn pin_verify_reads_and_hashes_blocks_from_disk() {
     assert!(
         daemon
             .fails(&["pin", "verify", &root])
-            .contains("1 of the DAGs named")
+            .contains("1 of the given DAGs")
     );
     assert_eq!(daemon.ok(&["pin", "verify"]), b"", "no pin is broken");
 

@@ -335,9 +335,10 @@ fn a_member_that_leaves_keeps_its_copies_as_pins_of_its_own() {
     watch.wait().unwrap();
 
     let status = master.text(&["cluster", "status"]);
+    let unwrapped = Vec::from_iter(status.split_whitespace()).join(" ");
     assert!(
         status.starts_with("health     needs attention")
-            && status.contains("is draining and still holds"),
+            && unwrapped.contains("is draining and still holds"),
         "{status}"
     );
     let metrics = http(master, "GET /metrics", &[], "").2;

@@ -63,7 +63,7 @@ fn members_adopt_settings_and_run_the_tasks_that_fit_their_machines() {
     assert!(
         String::from_utf8(set)
             .unwrap()
-            .starts_with("storage.max 64MiB (revision 1, guarded): limit")
+            .starts_with("storage.max 64MiB (revision 1, guarded): maximum")
     );
     adopted(&plain, &|bytes| bytes == 64 << 20);
     adopted(&master, &|bytes| bytes == 64 << 20);

@@ -141,7 +141,10 @@ fn a_master_that_has_not_joined_does_not_call_the_first_token_wrong() {
     });
 
     for (token, expected) in [
-        (first, "503 - Service Unavailable: this node has not joined"),
+        (
+            first,
+            "503 - Service Unavailable: failed to verify the token: this node has not joined",
+        ),
         (new_token(), "401"),
     ] {
         let error = stderr_of(

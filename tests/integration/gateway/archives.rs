@@ -173,7 +173,7 @@ fn hostile_dags_meet_limits() {
         .expect(422, "2 bytes declared, 1 found");
     gateway
         .ipfs(&chain, &"/d".repeat(257))
-        .expect(400, "256 names");
+        .expect(400, "256 segments");
     gateway
         .ipfs(&outside, "?format=tar")
         .expect(422, "out of the archive");

@@ -77,7 +77,7 @@ fn tokens_have_their_own_pins_and_quotas(server: &Daemon, holder: &Daemon) {
 
     let too_large = ann.post("", pin(&other));
     assert!(
-        text(&ann.wait(&too_large, "failed")["info"]["status_details"]).contains("400 are left")
+        text(&ann.wait(&too_large, "failed")["info"]["status_details"]).contains("400 bytes left")
     );
     let (status, reply) = ann.call("POST", "", &pin(&shared));
     assert_eq!(
