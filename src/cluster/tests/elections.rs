@@ -250,6 +250,16 @@ async fn a_follower_reports_an_election_during_its_call_to_the_leader_as_such() 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
     let masters = masters().await;
+    // The command for a change depends on the level, and both calls must make the same one.
+    let is_current = |master: &Node| {
+        master.cluster.raft().unwrap().state().level().unwrap()
+            == crate::cluster::state::FEATURE_LEVEL
+    };
+    poll("the highest feature level", async || {
+        masters.iter().all(is_current).then_some(())
+    })
+    .await;
+
     let worker = member(&masters, Role::Worker).await;
     let link = worker.cluster.link().unwrap();
     let [first, second, third] = &masters;
@@ -285,10 +295,8 @@ async fn a_change_of_pins_that_arrives_after_its_repetition_undoes_nothing() {
         };
 
         change(!add, pool).await;
-        assert!(matches!(
-            link.call(second.net.local_peer(), late, TIMEOUT).await,
-            Ok(RpcResponse::Done)
-        ));
+        let response = link.call(second.net.local_peer(), late, TIMEOUT).await;
+        assert!(matches!(response, Ok(RpcResponse::Done)), "{response:?}");
         let pinned = first.cluster.pin_status(cid).await.unwrap().is_some();
         assert_eq!(pinned, !add, "a late change with add: {add}, in {pool:?}");
     }
